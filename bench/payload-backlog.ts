@@ -6,7 +6,7 @@
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
-import type { ClusterView } from '../src/protocol/schemas.js';
+import type { ClusterView } from '../src/protocol/schemas/cluster.js';
 import { createInput } from './support/payload.js';
 import { waitFor } from './support/processes.js';
 import { getJson, QuorateProcesses } from './support/quorate.js';

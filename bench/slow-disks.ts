@@ -5,7 +5,7 @@
  */
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
-import type { LeaderResponse } from '../src/protocol/schemas.js';
+import type { LeaderResponse } from '../src/protocol/schemas/cluster.js';
 import { end, start, waitFor } from './support/processes.js';
 import { getJson, QuorateProcesses } from './support/quorate.js';
 import { printTable, progress, series, spread } from './support/report.js';

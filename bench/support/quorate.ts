@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path';
 import { request } from 'undici';
-import type { LeaderResponse } from '../../src/protocol/schemas.js';
+import type { LeaderResponse } from '../../src/protocol/schemas/cluster.js';
 import { packageRoot } from '../../test/package-root.js';
 import { end, freePorts, remove, type Started, start, temporary, waitFor } from './processes.js';
 

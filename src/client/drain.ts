@@ -1,6 +1,7 @@
 import { type Clock, sleep } from '../clock.js';
 import { QuorateError } from '../protocol/errors.js';
-import type { NodeView, TaskView } from '../protocol/schemas.js';
+import type { NodeView } from '../protocol/schemas/nodes.js';
+import type { TaskView } from '../protocol/schemas/tasks.js';
 
 export interface DrainOptions {
   /** After this time (`'10m'`, or milliseconds), remaining tasks are stopped and run elsewhere. */

@@ -1,6 +1,6 @@
 import type { SerializedError } from '../model/model.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError } from '../protocol/errors.js';
-import type { SubmitResult, TaskView } from '../protocol/schemas.js';
+import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.js';
 
 /** The code of a rejected task. A code that this release does not know becomes `internal`. */
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>

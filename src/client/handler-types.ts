@@ -1,8 +1,8 @@
 import type { TimeOption } from '../model/model.js';
 import type { Handlers, InputOf, NameOf } from '../protocol/handlers.js';
-import type { ScheduleBody, ScheduledTask } from '../protocol/schedule-schemas.js';
-import type { TaskRequest } from '../protocol/schemas.js';
-import type { WorkflowDefinition } from '../protocol/workflow-schemas.js';
+import type { ScheduleBody, ScheduledTask } from '../protocol/schemas/schedules.js';
+import type { TaskRequest } from '../protocol/schemas/tasks.js';
+import type { WorkflowDefinition } from '../protocol/schemas/workflows.js';
 
 /** Request types. A client that knows the handlers accepts only their names and inputs. */
 

@@ -2,26 +2,25 @@ export type { Clock, Timer } from '../clock.js';
 export type { Transport, RequestResult } from '../protocol/transport.js';
 export type { EventKind, EventType, EventAction } from '../model/event-types.js';
 export type { ErrorGroup, FailureCount } from '../model/error-groups.js';
-export type { AuditEvent } from '../protocol/event-schemas.js';
+export type { AuditEvent } from '../protocol/schemas/events.js';
 export type { EventView } from '../protocol/events.js';
 export { CompactedError, QuorateError, type ErrorCode } from '../protocol/errors.js';
+export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.js';
 export type {
-  ClusterView,
   Explanation,
-  LeaderResponse,
-  NodeView,
   RetriedTask,
   SubmitResult,
   TaskRequest,
   TaskUpdate,
   PurgeFilter,
   TaskView,
-} from '../protocol/schemas.js';
+} from '../protocol/schemas/tasks.js';
+export type { NodeView } from '../protocol/schemas/nodes.js';
 export { InvalidInputError } from '../protocol/handlers.js';
-export type { ScheduleBody, ScheduleView } from '../protocol/schedule-schemas.js';
-export type { Throughput } from '../protocol/overview-schemas.js';
-export type { QueueOptions, QueueView } from '../protocol/queue-schemas.js';
-export type { Verification } from '../protocol/manager-schemas.js';
+export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
+export type { Throughput } from '../protocol/schemas/overview.js';
+export type { QueueOptions, QueueView } from '../protocol/schemas/queues.js';
+export type { Verification } from '../protocol/schemas/managers.js';
 export type { VerifyOptions } from './verify.js';
 export type { Random } from '../random.js';
 export type {
@@ -29,10 +28,10 @@ export type {
   ErrorGroupRetry,
   FailureFilter,
   GetTaskOptions,
-  NodeList,
   TaskFilter,
   TaskList,
-} from './client.js';
+} from './resources/tasks.js';
+export type { NodeList } from './resources/nodes.js';
 export { type WaitOptions, WaitTimeoutError } from './wait.js';
 export {
   type ClientMiddleware,
@@ -60,7 +59,7 @@ export type {
   WorkflowStep,
   WorkflowTask,
   WorkflowView,
-} from '../protocol/workflow-schemas.js';
+} from '../protocol/schemas/workflows.js';
 export { RolloutError, type RolloutOptions } from './services.js';
 export type {
   ApplyResult,
@@ -70,4 +69,4 @@ export type {
   ServiceEndpoint,
   ServiceSummary,
   ServiceView,
-} from '../protocol/service-schemas.js';
+} from '../protocol/schemas/services.js';

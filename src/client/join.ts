@@ -1,4 +1,4 @@
-import type { SubmitResult, TaskRequest, TaskView } from '../protocol/schemas.js';
+import type { SubmitResult, TaskRequest, TaskView } from '../protocol/schemas/tasks.js';
 
 /**
  * Whether a submit has ended up with a task that may be another caller's work, so that giving up

@@ -1,5 +1,5 @@
 import { type Clock, sleep } from '../clock.js';
-import type { LogPage, LogOffset } from '../protocol/log-schemas.js';
+import type { LogPage, LogOffset } from '../protocol/schemas/logs.js';
 import type { QueryOf } from '../protocol/http.js';
 import { splitByStream } from './output.js';
 

@@ -2,7 +2,7 @@ import type { Clock, Timer } from '../clock.js';
 import type { UnaryTransport, RequestResult, Unreachable } from '../protocol/transport.js';
 import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
 import type { Problem } from '../protocol/errors.js';
-import type { LeaderResponse } from '../protocol/schemas.js';
+import type { LeaderResponse } from '../protocol/schemas/cluster.js';
 import { jitter, type Random } from '../random.js';
 
 /**

@@ -10,10 +10,11 @@ import {
   type ResultOf,
   withInput,
 } from '../protocol/handlers.js';
-import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/schedule-schemas.js';
-import type { SubmitResult, TaskRequest } from '../protocol/schemas.js';
+import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/schemas/schedules.js';
+import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import { type Random, systemRandom, uuidBytes } from '../random.js';
-import { Client, type ClientOptions } from './client.js';
+import { Client } from './client.js';
+import type { ClientOptions } from './resources/base.js';
 import type {
   AnyRun,
   HandlerArgs,
@@ -30,7 +31,7 @@ import { checkOptions, type OptionNames } from './check-options.js';
 import { TaskFailedError, TasksRejectedError } from './errors.js';
 import type { WaitOptions } from './wait.js';
 import { isSharedTask } from './join.js';
-import type { SubmittedWorkflow } from '../protocol/workflow-schemas.js';
+import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
 import { Workflow, type WorkflowOptions } from './workflow.js';
 
 /**

@@ -2,7 +2,8 @@ import { types } from 'node:util';
 import type { WithDates } from './handler-types.js';
 import { type Problem, problem } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
-import { type Route, type RouteName, routes } from '../protocol/routes.js';
+import type { Route } from '../protocol/routes/route.js';
+import { type RouteName, routes } from '../protocol/routes.js';
 import { errorMessage } from './response.js';
 import { stringifyJson } from '../model/json-numbers.js';
 

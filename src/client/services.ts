@@ -1,6 +1,6 @@
 import { type Clock, sleep } from '../clock.js';
 import { QuorateError } from '../protocol/errors.js';
-import type { ServiceView } from '../protocol/service-schemas.js';
+import type { ServiceView } from '../protocol/schemas/services.js';
 import { parseDurationOption } from './duration.js';
 
 export interface RolloutOptions {

@@ -1,7 +1,7 @@
 import type { Clock } from '../clock.js';
 import { RawJson, stringifyJson } from '../model/json-numbers.js';
 import { QuorateError } from '../protocol/errors.js';
-import type { SubmitResult, TaskRequest } from '../protocol/schemas.js';
+import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import { type RetryContext, execute } from './retry.js';
 
 /** A task whose caller waits for the outcome. */

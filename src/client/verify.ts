@@ -1,6 +1,6 @@
 import { type Clock, sleep } from '../clock.js';
 import { QuorateError } from '../protocol/errors.js';
-import type { Verification } from '../protocol/manager-schemas.js';
+import type { Verification } from '../protocol/schemas/managers.js';
 import { parseDurationOption } from './duration.js';
 
 export interface VerifyOptions {

@@ -4,7 +4,7 @@ import type { Progress } from '../model/model.js';
 import type { QueryOf } from '../protocol/http.js';
 import { checkOptions } from './check-options.js';
 import { type ErrorCode, QuorateError } from '../protocol/errors.js';
-import type { TaskView } from '../protocol/schemas.js';
+import type { TaskView } from '../protocol/schemas/tasks.js';
 import { parseDurationOption } from './duration.js';
 import type { RetryLimits } from './retry.js';
 

@@ -1,8 +1,8 @@
 import type { Condition } from '../model/model.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { Handlers, InputOf, NameOf, ResultOf } from '../protocol/handlers.js';
-import type { TaskRequest, TaskView } from '../protocol/schemas.js';
-import type { SubmittedWorkflow, WorkflowView } from '../protocol/workflow-schemas.js';
+import type { TaskRequest, TaskView } from '../protocol/schemas/tasks.js';
+import type { SubmittedWorkflow, WorkflowView } from '../protocol/schemas/workflows.js';
 import { TaskFailedError } from './errors.js';
 import type { AnyRun, HandlerArgs, RequestOf, RunOf, WorkflowOf } from './handler-types.js';
 import type { WaitOptions } from './wait.js';

@@ -1,6 +1,6 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
 import type { EventView } from '../protocol/events.js';
-import type { Overview } from '../protocol/overview-schemas.js';
+import type { Overview } from '../protocol/schemas/overview.js';
 import { Frame } from './frame.js';
 import { Page } from './page.js';
 import { useLocation } from './router.js';

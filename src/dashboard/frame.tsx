@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import { PAGES } from '../protocol/pages.js';
-import type { ClusterView } from '../protocol/schemas.js';
+import type { ClusterView } from '../protocol/schemas/cluster.js';
 import { type ApiError, logOut } from './api.js';
 import { linkTo } from './router.js';
 import { duration } from './text.js';

@@ -1,7 +1,7 @@
 import type { Role } from '../model/access.js';
 import type { Scope } from '../model/scope.js';
 import type { EventView } from '../protocol/events.js';
-import type { Overview } from '../protocol/overview-schemas.js';
+import type { Overview } from '../protocol/schemas/overview.js';
 import type { Query } from './router.js';
 
 export interface ViewProps {

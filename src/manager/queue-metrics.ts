@@ -1,7 +1,7 @@
 import { listQueueNames } from '../cluster/queries/queues.js';
 import type { MetricsPage, Sample } from '../metrics/page.js';
 import { QUEUE_SETTINGS } from '../model/queue.js';
-import type { QueueView } from '../protocol/queue-schemas.js';
+import type { QueueView } from '../protocol/schemas/queues.js';
 import type { Replica } from './replica/replica.js';
 
 /** Further queues share one label. No real name has brackets. */

@@ -1,5 +1,5 @@
 import type { MetricsPage, Sample } from '../metrics/page.js';
-import type { ServiceSummary } from '../protocol/service-schemas.js';
+import type { ServiceSummary } from '../protocol/schemas/services.js';
 import { toSummary } from './api/handlers/services/views.js';
 import { oncePerScrape } from './queue-metrics.js';
 import type { Replica } from './replica/replica.js';

@@ -1,4 +1,4 @@
-import type { AuditEvent } from './event-schemas.js';
+import type { AuditEvent } from './schemas/events.js';
 
 /** The lines of GET /v1/events. Without schemas, because clients load this file. */
 

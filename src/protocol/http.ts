@@ -5,25 +5,25 @@ import { NODE_ORDERS } from '../model/node-order.js';
 import {
   ClusterVersionSchema,
   ClusterViewSchema,
-  Duration,
-  ExplanationSchema,
-  Id,
   LeaderResponseSchema,
   SettingsBodySchema,
   SettingsViewSchema,
-  NodeViewSchema,
-  PurgeResponseSchema,
-  PurgeBodySchema,
   PauseBodySchema,
   PausesResponseSchema,
+} from './schemas/cluster.js';
+import { Duration, Id, TargetsResponseSchema, closed } from './schemas/common.js';
+import {
+  ExplanationSchema,
+  PurgeResponseSchema,
+  PurgeBodySchema,
   RetriedTaskSchema,
   SubmitResponseSchema,
   SubmitBodySchema,
-  TargetsResponseSchema,
   TaskStateSchema,
   TaskViewSchema,
   TaskUpdateSchema,
-} from './schemas.js';
+} from './schemas/tasks.js';
+import { NodeViewSchema } from './schemas/nodes.js';
 import {
   RegisterResponseSchema,
   RegisterBodySchema,
@@ -32,7 +32,7 @@ import {
   RenewLeasesBodySchema,
   RenewLeasesResponseSchema,
   ReportsBodySchema,
-} from './worker-schemas.js';
+} from './schemas/workers.js';
 import {
   JoinResponseSchema,
   JoinBodySchema,
@@ -42,7 +42,7 @@ import {
   OkToStopResponseSchema,
   VerificationSchema,
   MoveManagerBodySchema,
-} from './manager-schemas.js';
+} from './schemas/managers.js';
 import {
   CaResponseSchema,
   RecordCertificateBodySchema,
@@ -53,23 +53,23 @@ import {
   CreateTokenBodySchema,
   RecoveryKeyBodySchema,
   TokenViewSchema,
-} from './access-schemas.js';
-import { EventFilterFields, AuditResponseSchema } from './event-schemas.js';
-import { QueueOptionsSchema, QueuesResponseSchema, QueueViewSchema } from './queue-schemas.js';
-import { LogPageSchema, LogQuerySchema } from './log-schemas.js';
+} from './schemas/access.js';
+import { EventFilterFields, AuditResponseSchema } from './schemas/events.js';
+import { QueueOptionsSchema, QueuesResponseSchema, QueueViewSchema } from './schemas/queues.js';
+import { LogPageSchema, LogQuerySchema } from './schemas/logs.js';
 import {
   FailuresResponseSchema,
   OverviewSchema,
   THROUGHPUT_RANGES,
   ThroughputSchema,
-} from './overview-schemas.js';
+} from './schemas/overview.js';
 import {
   CalendarSchema,
   ScheduleBodySchema,
   SchedulesResponseSchema,
   ScheduleViewSchema,
   TriggerScheduleBodySchema,
-} from './schedule-schemas.js';
+} from './schemas/schedules.js';
 import {
   ApplyResultSchema,
   EndpointsResponseSchema,
@@ -81,7 +81,7 @@ import {
   ServiceTargetsQuerySchema,
   ServiceViewSchema,
   TraefikConfigSchema,
-} from './service-schemas.js';
+} from './schemas/services.js';
 import type { RouteName } from './routes.js';
 import {
   ResultsResponseSchema,
@@ -93,7 +93,7 @@ import {
   WorkflowStateSchema,
   WorkflowTasksResponseSchema,
   WorkflowViewSchema,
-} from './workflow-schemas.js';
+} from './schemas/workflows.js';
 
 /** The schemas of the requests and responses of a route. */
 export interface Contract {
@@ -105,7 +105,6 @@ export interface Contract {
   readonly response: TSchema | null;
 }
 
-const closed = { additionalProperties: false } as const;
 const none = Type.Object({}, closed);
 const byId = Type.Object({ id: Id }, closed);
 const Session = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER });

@@ -1,18 +1,24 @@
 import type { TSchema } from 'typebox';
-import * as access from './access-schemas.js';
-import * as event from './event-schemas.js';
-import * as log from './log-schemas.js';
-import * as manager from './manager-schemas.js';
-import * as overview from './overview-schemas.js';
-import * as queue from './queue-schemas.js';
-import * as schedule from './schedule-schemas.js';
-import * as schemas from './schemas.js';
-import * as stream from './stream-schemas.js';
-import * as worker from './worker-schemas.js';
-import * as workflow from './workflow-schemas.js';
+import * as access from './schemas/access.js';
+import * as event from './schemas/events.js';
+import * as log from './schemas/logs.js';
+import * as manager from './schemas/managers.js';
+import * as overview from './schemas/overview.js';
+import * as queue from './schemas/queues.js';
+import * as schedule from './schemas/schedules.js';
+import * as cluster from './schemas/cluster.js';
+import * as common from './schemas/common.js';
+import * as node from './schemas/nodes.js';
+import * as runs from './schemas/run.js';
+import * as option from './schemas/task-options.js';
+import * as task from './schemas/tasks.js';
+import * as stream from './schemas/streams.js';
+import * as worker from './schemas/workers.js';
+import * as workflow from './schemas/workflows.js';
 import { problem } from './errors.js';
 import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.js';
-import { type Route, type RouteName, routes } from './routes.js';
+import type { Route } from './routes/route.js';
+import { type RouteName, routes } from './routes.js';
 
 /** Each export of these modules that ends in `Schema` becomes a named schema. */
 const EXPORTS = {
@@ -23,7 +29,12 @@ const EXPORTS = {
   ...overview,
   ...queue,
   ...schedule,
-  ...schemas,
+  ...common,
+  ...runs,
+  ...option,
+  ...task,
+  ...node,
+  ...cluster,
   ...stream,
   ...worker,
   ...workflow,
@@ -90,7 +101,7 @@ const EXAMPLES: { [Name in RouteName]?: { body: BodyOf<Name>; response?: Respons
 
 /** The schema of each line, for requests and responses in NDJSON. */
 const LINES: { [Name in RouteName]?: { body?: TSchema; response: TSchema } } = {
-  submitTasks: { body: schemas.TaskRequestSchema, response: schemas.SubmitResultSchema },
+  submitTasks: { body: task.TaskRequestSchema, response: task.SubmitResultSchema },
   watchAssignments: { response: stream.AssignmentUpdateSchema },
   watchEvents: { response: stream.EventLineSchema },
 };
@@ -109,7 +120,7 @@ export function createOpenApi(version: string) {
     };
   }
   const error = {
-    schema: components.convert(schemas.ProblemSchema),
+    schema: components.convert(common.ProblemSchema),
     example: problem('taskNotFound', 'there is no task resize-a'),
   };
   return {

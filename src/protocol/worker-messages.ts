@@ -1,8 +1,8 @@
 import type { ClusterRef } from './timeline.js';
 import type { Problem } from './errors.js';
 import type { RequestInput } from './http.js';
-import type { LogResponse, LogRequest } from './log-schemas.js';
-import type { AssignmentUpdate } from './worker-schemas.js';
+import type { LogResponse, LogRequest } from './schemas/logs.js';
+import type { AssignmentUpdate } from './schemas/workers.js';
 
 /**
  * The protocol between a worker and a manager, over a WebSocket that stays open

@@ -5,7 +5,7 @@ import { olderFirst } from '../cluster/state/queue.js';
 import { countBefore, firstUngrouped } from '../cluster/state/walk.js';
 import type { Task } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';
-import type { Explanation } from '../protocol/schemas.js';
+import type { Explanation } from '../protocol/schemas/tasks.js';
 import type { Scope } from './node-index.js';
 import type { Scheduler } from './scheduler.js';
 

@@ -5,7 +5,7 @@ import type { Task } from '../model/model.js';
 import { partsOf } from '../model/scope.js';
 import { queueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
-import type { Explanation } from '../protocol/schemas.js';
+import type { Explanation } from '../protocol/schemas/tasks.js';
 
 const MAX_CHAIN = 100_000;
 const MAX_LISTED = 10;

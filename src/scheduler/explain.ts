@@ -27,7 +27,7 @@ import {
   findQuarantineObstacle,
 } from './filters.js';
 import { formatDuration } from '../protocol/durations.js';
-import type { Explanation } from '../protocol/schemas.js';
+import type { Explanation } from '../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
 
 const MAX_LISTED_NODES = 100;

@@ -1,4 +1,4 @@
-import type { Explanation } from '../protocol/schemas.js';
+import type { Explanation } from '../protocol/schemas/tasks.js';
 
 const MAX_SAMPLES = 100;
 /** Beyond this, the queue that was added first is dropped. */

@@ -10,7 +10,7 @@ import { silentLogger } from '../../src/logger.js';
 import { openBackup, saveBackup } from '../../src/manager/backup/file.js';
 import { restore } from '../../src/manager/bootstrap/restore.js';
 import { openManager } from '../../src/manager/open.js';
-import type { TaskView } from '../../src/protocol/schemas.js';
+import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 import { fraction, systemRandom } from '../../src/random.js';
 import { waitFor } from '../e2e/cluster.js';
 import { seededRandom } from '../seeded-random.js';

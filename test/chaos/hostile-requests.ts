@@ -1,6 +1,7 @@
 import type { TSchema } from 'typebox';
 import { type Contract, contracts } from '../../src/protocol/http.js';
-import { type Route, routes } from '../../src/protocol/routes.js';
+import type { Route } from '../../src/protocol/routes/route.js';
+import { routes } from '../../src/protocol/routes.js';
 import type { Random } from '../../src/random.js';
 
 /**

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { sleep, systemClock } from '../../src/clock.js';
-import type { TaskRequest, TaskView } from '../../src/protocol/schemas.js';
+import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { SimRandom } from '../sim/random.js';
 
 /**

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
-import type { ManagerView } from '../../src/protocol/manager-schemas.js';
+import type { ManagerView } from '../../src/protocol/schemas/managers.js';
 import { fraction } from '../../src/random.js';
 import { waitFor } from '../e2e/cluster.js';
 import { seededRandom } from '../seeded-random.js';

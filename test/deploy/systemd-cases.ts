@@ -4,7 +4,7 @@
  */
 import t, { type Test } from '../exact-tap.js';
 import { QuorateClient } from '../../src/client/index.js';
-import type { TaskRequest } from '../../src/protocol/schemas.js';
+import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import { eventually, Guest, GUEST_ADDRESS, STEP_TIMEOUT_MS } from './guest.js';
 import { scriptsUnder } from './page.js';
 import { allocate, forkUntilRejected } from './workloads.js';

@@ -3,7 +3,7 @@
  * LONG=1 runs all kinds, and KIND=NAME one.
  */
 import t from '../exact-tap.js';
-import type { TaskRequest } from '../../src/protocol/schemas.js';
+import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import { submitUntil } from './fill.js';
 import { TestCluster, waitFor } from './cluster.js';
 

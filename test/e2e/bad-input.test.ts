@@ -14,12 +14,14 @@ import type { RunningManager } from '../../src/manager/manager.js';
 import { openManager } from '../../src/manager/open.js';
 import type { ManagerOptions } from '../../src/manager/options.js';
 import { getNewestVersion, VERSIONS } from '../../src/model/versions.js';
-import type { ClusterView, NodeView, SubmitResult, TaskView } from '../../src/protocol/schemas.js';
+import type { ClusterView } from '../../src/protocol/schemas/cluster.js';
+import type { NodeView } from '../../src/protocol/schemas/nodes.js';
+import type { SubmitResult, TaskView } from '../../src/protocol/schemas/tasks.js';
 import type {
   AssignmentUpdate,
   RegisterResponse,
   ReportsResponse,
-} from '../../src/protocol/worker-schemas.js';
+} from '../../src/protocol/schemas/workers.js';
 import { freePort, until } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);

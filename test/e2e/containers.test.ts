@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
-import type { TaskRequest, TaskView } from '../../src/protocol/schemas.js';
+import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { systemClock } from '../../src/clock.js';
 import { DockerClient, findDockerSocket } from '../../src/worker/executors/docker/client.js';
 import { pullImage } from '../../src/worker/executors/docker/pull.js';

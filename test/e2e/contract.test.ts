@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import type { Child } from '../../src/cli/lib/local/children.js';
 import { systemClock } from '../../src/clock.js';
-import type { TaskRequest, TaskView } from '../../src/protocol/schemas.js';
+import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
 import { type BehaviourName, NON_RETRYABLE_EXIT_CODE, toArgv } from './contract-behaviours.js';

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import type { QuorateError } from '../../src/protocol/errors.js';
-import type { TaskRequest } from '../../src/protocol/schemas.js';
+import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import type { TestCluster } from './cluster.js';
 
 /** After an election, part of a batch can have these errors. The SDK passes them on. */

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import { freePort } from '../../src/cli/lib/local/children.js';
 import { sleep, systemClock } from '../../src/clock.js';
-import type { ServiceDefinition } from '../../src/protocol/service-schemas.js';
+import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
 import { BLOCKS } from './pages.js';

@@ -1,7 +1,7 @@
 import type { Caller } from '../../src/manager/api/access/roles.js';
 import type { BodyOf, RequestInput, ResponseOf } from '../../src/protocol/http.js';
 import type { JsonRoute } from '../../src/protocol/routes.js';
-import type { Assignment } from '../../src/protocol/worker-schemas.js';
+import type { Assignment } from '../../src/protocol/schemas/workers.js';
 import type { SimRandom } from '../sim/random.js';
 
 /** What a call may know: only what clients and workers were told. */

@@ -12,7 +12,7 @@ import type { EventLine } from '../../src/protocol/events.js';
 import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
 import { serializeUpdate } from '../../src/manager/leadership/assignment-update.js';
-import type { AssignmentUpdate } from '../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../src/protocol/schemas/workers.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
 import type { Process } from './scheduler.js';

@@ -1,5 +1,5 @@
 import { type QuorateClient, QuorateError } from '../../src/client/index.js';
-import type { TaskRequest } from '../../src/protocol/schemas.js';
+import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import type { HandlerContext } from '../../src/worker/index.js';
 import type { WorkflowChecker } from './checkers/workflows.js';
 import { fail } from './failure.js';

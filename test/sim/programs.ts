@@ -1,4 +1,4 @@
-import type { TaskRequest } from '../../src/protocol/schemas.js';
+import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import {
   createOutcome,
   type ExecutionOutcome,

@@ -1,6 +1,6 @@
 import { type QuorateClient, QuorateError } from '../../src/client/index.js';
 import { getVersion, type Service } from '../../src/model/service.js';
-import type { ServiceDefinition } from '../../src/protocol/service-schemas.js';
+import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
 import {
   createOutcome,
   type ExecutionOutcome,

@@ -2,7 +2,7 @@ import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
 import { ALL_TASKS } from '../../src/cluster/state/queues/paused.js';
 import { getNewestVersion } from '../../src/model/versions.js';
-import type { Verification } from '../../src/protocol/manager-schemas.js';
+import type { Verification } from '../../src/protocol/schemas/managers.js';
 import { NEXT_BUILD } from './builds.js';
 import { findDeviation } from './checkers/services.js';
 import { SimRandom } from './random.js';

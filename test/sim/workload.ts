@@ -5,7 +5,7 @@ import {
   WaitTimeoutError,
 } from '../../src/client/index.js';
 import type { Transport } from '../../src/protocol/transport.js';
-import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas.js';
+import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { sleep } from '../../src/clock.js';
 import { toWallTime } from '../../src/model/dates.js';
 import { canonical } from './checkers/ledger.js';

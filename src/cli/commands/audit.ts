@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { EventAction } from '../../model/event-types.js';
-import type { AuditEvent } from '../../protocol/event-schemas.js';
+import type { AuditEvent } from '../../protocol/schemas/events.js';
 import { clusterNowMs } from '../lib/date.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { printStderr, colorizeState, print, printJson, formatTime } from '../lib/output.js';

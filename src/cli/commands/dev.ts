@@ -5,7 +5,7 @@ import { Command, Option } from 'commander';
 import { createDirectory, openFailed } from '../../../storage/directory.js';
 import type { QuorateClient } from '../../client/index.js';
 import { sleep, systemClock } from '../../clock.js';
-import type { ClusterView } from '../../protocol/schemas.js';
+import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import {
   asChild,
   Child,

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { sleep, systemClock } from '../../clock.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
-import type { ManagersResponse, ManagerView } from '../../protocol/manager-schemas.js';
+import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.js';
 import {
   type ClusterFlags,
   createClusterCommand,

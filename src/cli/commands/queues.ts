@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
-import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/overview-schemas.js';
-import type { QueueOptions, QueueView } from '../../protocol/queue-schemas.js';
+import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/schemas/overview.js';
+import type { QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
 import {
   type ClusterFlags,
   createClusterCommand,

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
-import type { ScheduleBody, ScheduleView } from '../../protocol/schedule-schemas.js';
+import type { ScheduleBody, ScheduleView } from '../../protocol/schemas/schedules.js';
 import {
   type ClusterFlags,
   createClusterCommand,

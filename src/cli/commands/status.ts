@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import type { ClusterView } from '../../protocol/schemas.js';
+import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import { updateContextManagers } from '../lib/contexts.js';
 import {
   type ClusterFlags,

@@ -3,7 +3,7 @@ import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { clusterNowMs } from '../lib/date.js';
 import { ROLES, type Role } from '../../model/access.js';
-import type { CreatedToken, TokenView } from '../../protocol/access-schemas.js';
+import type { CreatedToken, TokenView } from '../../protocol/schemas/access.js';
 import { systemRandom, randomString } from '../../random.js';
 import { withPendingSecret } from '../lib/pending-secret.js';
 import { createTokenFile, outOption } from '../lib/token-file.js';

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { sleep, systemClock } from '../../clock.js';
-import type { Overview } from '../../protocol/overview-schemas.js';
+import type { Overview } from '../../protocol/schemas/overview.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { formatError } from '../lib/exit.js';
 import {

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import type { ClusterVersionView } from '../../protocol/schemas.js';
+import type { ClusterVersionView } from '../../protocol/schemas/cluster.js';
 import { type ClusterFlags, createClusterCommand, mergeFlags, withClient } from '../lib/command.js';
 import { print, printJson, formatTime } from '../lib/output.js';
 

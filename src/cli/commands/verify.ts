@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import type { Verification } from '../../protocol/manager-schemas.js';
+import type { Verification } from '../../protocol/schemas/managers.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { EXIT, ExitError } from '../lib/exit.js';
 import { print, printJson } from '../lib/output.js';

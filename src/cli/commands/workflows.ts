@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { MEMBER_STATES, type MemberState } from '../../model/workflow.js';
-import type { WorkflowStep, WorkflowView } from '../../protocol/workflow-schemas.js';
+import type { WorkflowStep, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { clusterNowMs } from '../lib/date.js';
 import { formatDependencies, formatLabels } from '../lib/describe.js';
 import { UsageError } from '../lib/exit.js';

@@ -1,4 +1,6 @@
-import type { ClusterView, NodeView, TaskView } from '../../protocol/schemas.js';
+import type { ClusterView } from '../../protocol/schemas/cluster.js';
+import type { NodeView } from '../../protocol/schemas/nodes.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { attemptLimit } from '../../model/attempts.js';
 import {
   formatCount,

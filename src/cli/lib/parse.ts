@@ -7,7 +7,7 @@ import {
 } from '../../model/ids.js';
 import { parseDurationMs } from '../../protocol/durations.js';
 import { parseBytes } from '../../protocol/sizes.js';
-import type { TaskRequest } from '../../protocol/schemas.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { UsageError } from './exit.js';
 import { parsePayload } from '../../model/json-numbers.js';
 

@@ -1,4 +1,4 @@
-import type { QueueView } from '../../protocol/queue-schemas.js';
+import type { QueueView } from '../../protocol/schemas/queues.js';
 import { formatCount, formatDuration, formatTime } from './output.js';
 import { type Column, formatTable } from './table.js';
 

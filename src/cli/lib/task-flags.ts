@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { ProgramOptions, Resources, TaskSpecOptions } from '../../model/model.js';
-import type { TaskRequest } from '../../protocol/schemas.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { collect } from './command.js';
 import { RTMIN, signalName, signalNumber } from '../../worker/executors/signals.js';
 import { UsageError } from './exit.js';

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import type { TaskView } from '../../protocol/schemas.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { type ClusterFlags, createClusterCommand, forEachId, withClient } from './command.js';
 import { clusterNowMs } from './date.js';
 import { formatTaskTable } from './describe.js';

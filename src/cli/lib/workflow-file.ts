@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
-import type { TaskRequest } from '../../protocol/schemas.js';
-import type { WorkflowRequest } from '../../protocol/workflow-schemas.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
 import { UsageError } from './exit.js';
 import { parseId, parsePairs } from './parse.js';
 import {

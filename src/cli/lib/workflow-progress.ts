@@ -1,5 +1,5 @@
 import type { Client } from '../../client/client.js';
-import type { WorkflowTask, WorkflowView } from '../../protocol/workflow-schemas.js';
+import type { WorkflowTask, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { colorizeState, formatCount, formatDuration } from './output.js';
 import { ProgressBar } from './progress.js';
 

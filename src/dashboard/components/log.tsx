@@ -1,5 +1,5 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
-import type { LogPage, LogOffset } from '../../protocol/log-schemas.js';
+import type { LogPage, LogOffset } from '../../protocol/schemas/logs.js';
 import { type ApiError, callApi } from '../api.js';
 import { untilVisible } from '../hooks.js';
 import { count, stripColours } from '../text.js';

@@ -1,6 +1,6 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { NODE_CONDITIONS, type NodeCondition, toCondition } from '../../model/node-order.js';
-import type { Overview } from '../../protocol/overview-schemas.js';
+import type { Overview } from '../../protocol/schemas/overview.js';
 import { linkTo, navigate } from '../router.js';
 import { count, pluralize } from '../text.js';
 import { State } from './common.js';

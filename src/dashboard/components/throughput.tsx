@@ -1,5 +1,5 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
-import type { Throughput, ThroughputRange } from '../../protocol/overview-schemas.js';
+import type { Throughput, ThroughputRange } from '../../protocol/schemas/overview.js';
 import { useQuery } from '../hooks.js';
 import { linkTo, type Query } from '../router.js';
 import { duration, formatTime } from '../text.js';

@@ -1,4 +1,4 @@
-import type { Calendar } from '../../protocol/schedule-schemas.js';
+import type { Calendar } from '../../protocol/schemas/schedules.js';
 import { useQuery } from '../hooks.js';
 import { pluralize, clusterNow, formatDayTime } from '../text.js';
 import { ErrorMessage, Section } from './common.js';

@@ -1,4 +1,4 @@
-import type { NodeView } from '../../protocol/schemas.js';
+import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { Ago, ErrorMessage, Section } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
 import { Meter } from '../components/meter.js';

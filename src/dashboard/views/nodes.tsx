@@ -1,6 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
 import { NODE_ORDERS, type NodeOrder, type NodeSortKey } from '../../model/node-order.js';
-import type { NodeView } from '../../protocol/schemas.js';
+import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { ErrorMessage } from '../components/common.js';
 import { Meter } from '../components/meter.js';
 import { Pager } from '../components/pager.js';

@@ -1,6 +1,6 @@
 import { WORKFLOW_HANDLER } from '../../model/workflow.js';
 import type { EventView } from '../../protocol/events.js';
-import type { Overview } from '../../protocol/overview-schemas.js';
+import type { Overview } from '../../protocol/schemas/overview.js';
 import { PAGES } from '../../protocol/pages.js';
 import { linkTo } from '../router.js';
 import type { ViewProps } from '../view-props.js';

@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks';
 import { inScope } from '../../model/scope.js';
-import type { QueueView } from '../../protocol/queue-schemas.js';
+import type { QueueView } from '../../protocol/schemas/queues.js';
 import { ErrorMessage } from '../components/common.js';
 import { Figure } from '../components/figure.js';
 import { OutOfScope } from '../components/out-of-scope.js';

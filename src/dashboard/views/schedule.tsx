@@ -1,5 +1,5 @@
 import { summarizeError } from '../../model/error-text.js';
-import type { ScheduleView } from '../../protocol/schedule-schemas.js';
+import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { Ago, ErrorMessage, Section, State } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
 import { FactList } from '../components/fact-list.js';

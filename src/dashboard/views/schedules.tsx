@@ -1,5 +1,5 @@
 import { summarizeError } from '../../model/error-text.js';
-import type { ScheduleView } from '../../protocol/schedule-schemas.js';
+import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { ErrorMessage } from '../components/common.js';
 import { Pager } from '../components/pager.js';
 import { Week } from '../components/week.js';

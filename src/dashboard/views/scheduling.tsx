@@ -1,4 +1,4 @@
-import type { TaskView } from '../../protocol/schemas.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { useQuery } from '../hooks.js';
 import { ErrorMessage, Section, TaskLink } from '../components/common.js';
 import { linkTo } from '../router.js';

@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks';
 import { toRule } from '../../model/service.js';
-import type { ServiceView } from '../../protocol/service-schemas.js';
+import type { ServiceView } from '../../protocol/schemas/services.js';
 import { callApi } from '../api.js';
 import { Ago, ConfirmButton, ErrorMessage, Section } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';

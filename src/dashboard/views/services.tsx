@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks';
 import { summarizeError } from '../../model/error-text.js';
-import type { ServiceSummary } from '../../protocol/service-schemas.js';
+import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { Ago, ErrorMessage } from '../components/common.js';
 import { describeRollout, Health } from '../components/service/status.js';
 import { useQuery } from '../hooks.js';

@@ -1,7 +1,7 @@
 import { useEffect, useMemo } from 'preact/hooks';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { serviceOf } from '../../model/service.js';
-import type { TaskView } from '../../protocol/schemas.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { ErrorMessage, Section, State } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
 import { Log } from '../components/log.js';

@@ -1,6 +1,6 @@
 import { useEffect, useRef } from 'preact/hooks';
 import { getGraphMaxAge } from '../../model/workflow.js';
-import type { WorkflowStep, WorkflowView } from '../../protocol/workflow-schemas.js';
+import type { WorkflowStep, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { callApi } from '../api.js';
 import {
   Ago,

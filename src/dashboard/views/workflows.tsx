@@ -1,5 +1,5 @@
 import type { QueryOf, ResponseOf } from '../../protocol/http.js';
-import type { WorkflowView } from '../../protocol/workflow-schemas.js';
+import type { WorkflowView } from '../../protocol/schemas/workflows.js';
 import { callApi } from '../api.js';
 import { Ago, ErrorMessage, State } from '../components/common.js';
 import { Pager } from '../components/pager.js';

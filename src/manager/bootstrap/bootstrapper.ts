@@ -5,7 +5,7 @@ import { type Clock, sleep } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { Transport } from '../../protocol/transport.js';
 import { type Problem, problem } from '../../protocol/errors.js';
-import type { ManagerIdentity } from '../../protocol/manager-schemas.js';
+import type { ManagerIdentity } from '../../protocol/schemas/managers.js';
 import { jitter, type Random, randomString } from '../../random.js';
 import { deriveJoinKey } from '../keys/token.js';
 import { encodeAddressBook } from '../members/address-book.js';

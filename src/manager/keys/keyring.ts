@@ -4,7 +4,7 @@ import { CLUSTER_NAME, isManager, type TlsOptions } from '../../client/trust.js'
 import type { Clock, Timer } from '../../clock.js';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { Logger } from '../../logger.js';
-import type { CertificateResponse } from '../../protocol/access-schemas.js';
+import type { CertificateResponse } from '../../protocol/schemas/access.js';
 import {
   type CertificateSubject,
   parseCertificateSubject,

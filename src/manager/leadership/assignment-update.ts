@@ -1,8 +1,8 @@
 import { getVersion, type Service } from '../../model/service.js';
 import type { Services } from '../../cluster/state/services/services.js';
 import { LazyHandlerRun } from '../../cluster/queries/views.js';
-import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
-import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
+import { MAX_JSON_DEPTH } from '../../model/model.js';
+import type { Assignment, AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { Queues } from '../../cluster/state/entries.js';
 import type { TaskSpec } from '../../model/model.js';
 import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';

@@ -5,7 +5,7 @@ import type { ClusterState, NodeEntry, RecordLookup } from '../../cluster/state/
 import type { InputReader, Task } from '../../model/model.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { toAssignment } from '../../cluster/queries/views.js';
-import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/worker-schemas.js';
+import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/schemas/workers.js';
 import { assignmentBytes, withContext } from './assignment-update.js';
 
 export interface WatchSource {

@@ -5,7 +5,7 @@ import { type LocalSnapshot, type Storage, StorageError } from '../../../storage
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
-import type { Verification } from '../../protocol/manager-schemas.js';
+import type { Verification } from '../../protocol/schemas/managers.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
 import type { DigestReport, StateDigest } from '../peers/transport.js';

@@ -2,7 +2,7 @@ import type { Transport } from '../../protocol/transport.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../../protocol/http.js';
-import type { LogResponse, LogRequest } from '../../protocol/log-schemas.js';
+import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { RouteName } from '../../protocol/routes.js';
 
 /**

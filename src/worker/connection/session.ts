@@ -5,7 +5,7 @@ import type { Logger } from '../../logger.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
 import type { BodyOf } from '../../protocol/http.js';
-import type { AssignmentUpdate, RegisterResponse } from '../../protocol/worker-schemas.js';
+import type { AssignmentUpdate, RegisterResponse } from '../../protocol/schemas/workers.js';
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from '../task/attempts.js';
 import { sendLastReport } from '../task/last-report.js';

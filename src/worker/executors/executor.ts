@@ -2,10 +2,10 @@ import type { Static } from 'typebox';
 import type { RetryHints } from '../../model/attempts.js';
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
 import { type AttemptResult, NO_RESULT } from '../../model/model.js';
-import type { Assignment, ReportedResultSchema } from '../../protocol/worker-schemas.js';
+import type { Assignment, ReportedResultSchema } from '../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { AttemptOutput } from './output.js';
-import type { ResultsPage } from '../../protocol/workflow-schemas.js';
+import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 
 export type { AttemptResult };
 export type ReportedResult = Static<typeof ReportedResultSchema>;

@@ -2,8 +2,8 @@ import { sliceSegments, type EncodedOutput, encodeOutput } from '../../client/ou
 import type { Clock, Timer } from '../../clock.js';
 import type { AttemptResult } from '../../model/model.js';
 import type { WallTime } from '../../model/time.js';
-import type { LogResponse } from '../../protocol/log-schemas.js';
-import type { Assignment } from '../../protocol/worker-schemas.js';
+import type { LogResponse } from '../../protocol/schemas/logs.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { OutputStream } from './exec/launcher.js';
 
 /** How much output stays with the result: the last bytes of stdout and stderr together. */

@@ -2,7 +2,7 @@ import { appendFile } from 'node:fs';
 import { promisify } from 'node:util';
 import { stringifyJson } from '../../model/json-numbers.js';
 import type { DependencyResult } from '../../protocol/handlers.js';
-import type { Assignment } from '../../protocol/worker-schemas.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultReader } from './executor.js';
 
 /** The name of the file in which a program or container gets the results of its dependencies. */

@@ -1,7 +1,7 @@
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { HealthCheck, InstanceOptions, InstanceStatus } from '../../model/service.js';
-import type { Assignment } from '../../protocol/worker-schemas.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
 import {
   type CommandRunner,
   createOutcome,

@@ -5,7 +5,7 @@ import type { Clock, Timer } from '../../clock.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Logger } from '../../logger.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
-import type { Assignment, StopRequest } from '../../protocol/worker-schemas.js';
+import type { Assignment, StopRequest } from '../../protocol/schemas/workers.js';
 import {
   type ExecutionOutcome,
   createOutcome,

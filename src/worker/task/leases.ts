@@ -1,7 +1,7 @@
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { MonotonicTime } from '../../model/time.js';
-import type { Assignment } from '../../protocol/worker-schemas.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ConnectionPort } from '../connection/port.js';
 import type { AttemptLease } from '../resources/attempt-resources.js';
 

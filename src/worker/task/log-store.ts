@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
-import type { Assignment } from '../../protocol/worker-schemas.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { OutputStoreFactory, ReopenedStore } from '../executors/output.js';
 import { dataPath, StoredLog, segmentsPath } from './stored-log.js';
 

@@ -1,8 +1,8 @@
 import type { Clock } from '../../clock.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Logger } from '../../logger.js';
-import type { LogResponse, LogRequest } from '../../protocol/log-schemas.js';
-import type { Assignment } from '../../protocol/worker-schemas.js';
+import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
 import { toLogResponse, AttemptOutput } from '../executors/output.js';
 import { LogStore } from './log-store.js';
 import { readStored } from './stored-log.js';

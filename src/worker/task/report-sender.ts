@@ -2,7 +2,7 @@ import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { RequestResult } from '../../protocol/transport.js';
-import type { RegisterResponse, ReportsResponse } from '../../protocol/worker-schemas.js';
+import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.js';
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from './attempts.js';
 import { createOutcome, toReportedResult } from '../executors/executor.js';

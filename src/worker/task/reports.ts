@@ -1,6 +1,6 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { ReportedResult } from '../executors/executor.js';
-import type { ReportsBody, ReportsResponse } from '../../protocol/worker-schemas.js';
+import type { ReportsBody, ReportsResponse } from '../../protocol/schemas/workers.js';
 import type { Progress } from '../../model/model.js';
 import type { InstanceStatus } from '../../model/service.js';
 

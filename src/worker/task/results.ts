@@ -1,8 +1,8 @@
 import { pause } from '../../client/retry.js';
 import type { Clock } from '../../clock.js';
 import { ERROR_STATUS, QuorateError } from '../../protocol/errors.js';
-import type { Assignment } from '../../protocol/worker-schemas.js';
-import type { ResultsPage } from '../../protocol/workflow-schemas.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
 
 const RETRY_MS = 250;

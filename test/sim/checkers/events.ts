@@ -1,5 +1,5 @@
 import type { Event } from '../../../src/model/event.js';
-import type { AuditEvent } from '../../../src/protocol/event-schemas.js';
+import type { AuditEvent } from '../../../src/protocol/schemas/events.js';
 import { fail } from '../failure.js';
 
 const CHECK = 'no event is missed or doubled';

@@ -1,4 +1,4 @@
-import type { TaskView } from '../../../src/protocol/schemas.js';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
 import { fail } from '../failure.js';
 import type { HandlerContext } from '../../../src/worker/index.js';
 

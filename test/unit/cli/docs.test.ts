@@ -7,7 +7,7 @@ import { parseDurationFlag } from '../../../src/cli/lib/parse.js';
 import { taskId } from '../../../src/model/ids.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { TASK_OPTIONS } from '../../../src/model/model.js';
-import { TaskRequestSchema } from '../../../src/protocol/schemas.js';
+import { TaskRequestSchema } from '../../../src/protocol/schemas/tasks.js';
 import { packageRoot } from '../../package-root.js';
 
 const text = readFileSync(join(packageRoot(), 'docs/cli.md'), 'utf8');

@@ -26,7 +26,7 @@ import {
   type Explanation,
   TaskRequestSchema,
   type TaskView,
-} from '../../../src/protocol/schemas.js';
+} from '../../../src/protocol/schemas/tasks.js';
 
 const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);
 

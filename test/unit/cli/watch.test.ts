@@ -6,7 +6,7 @@ import { sparkline, formatTop } from '../../../src/cli/commands/top.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
-import type { Overview } from '../../../src/protocol/overview-schemas.js';
+import type { Overview } from '../../../src/protocol/schemas/overview.js';
 import { sendRequest, isProblem, serve } from '../manager/http-helpers.js';
 import { until } from '../manager/process-helpers.js';
 import { EMPTY_INPUT, Trio } from '../manager/trio.js';

@@ -4,7 +4,7 @@ import { SubmitBatcher, estimateBytes, prepareTask } from '../../../src/client/s
 import { Managers } from '../../../src/client/managers.js';
 import { stringifyJson } from '../../../src/model/json-numbers.js';
 import { problem } from '../../../src/protocol/errors.js';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { FakeCluster, refusal } from './fake-cluster.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';

@@ -4,13 +4,13 @@ import type { Transport, RequestResult } from '../../../src/protocol/transport.j
 import { type ErrorCode, problem } from '../../../src/protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
-import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas.js';
+import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.js';
 import type {
   Assignment,
   AssignmentUpdate,
   RegisterBody,
   ReportsBody,
-} from '../../../src/protocol/worker-schemas.js';
+} from '../../../src/protocol/schemas/workers.js';
 import { LineQueue } from '../../../src/client/lines.js';
 
 type Item = ReportsBody['items'][number];

@@ -9,7 +9,7 @@ import { LineSplitter } from '../../../src/protocol/ndjson.js';
 import { newToken } from '../../../src/manager/keys/token.js';
 import { systemRandom } from '../../../src/random.js';
 import { problem } from '../../../src/protocol/errors.js';
-import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import { freePort } from '../manager/process-helpers.js';
 import { ManualClock } from '../../manual-clock.js';
 

@@ -10,7 +10,7 @@ import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/wor
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { TaskSpec } from '../../../src/model/model.js';
-import type { TaskRequest } from '../../../src/protocol/schemas.js';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { getReleasedTasks } from '../../../src/scheduler/released-tasks.js';
 import { WorkflowChecker } from '../../sim/checkers/workflows.js';

@@ -18,11 +18,9 @@ import { hashString } from '../../../src/cluster/state/id-hash.js';
 import type { createState } from '../../../src/cluster/state/state.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findTask, taskView } from '../../../src/cluster/queries/views.js';
-import type {
-  NodeView as ProtocolNodeView,
-  TaskView as ProtocolTaskView,
-} from '../../../src/protocol/schemas.js';
-import type { Assignment } from '../../../src/protocol/worker-schemas.js';
+import type { NodeView as ProtocolNodeView } from '../../../src/protocol/schemas/nodes.js';
+import type { TaskView as ProtocolTaskView } from '../../../src/protocol/schemas/tasks.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { toAssignment, nodeView } from '../../../src/cluster/queries/views.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { bare, Cluster, item, register, submit, readInline } from './helpers.js';

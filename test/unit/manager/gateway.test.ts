@@ -12,7 +12,7 @@ import { WorkQueue } from '../../../src/manager/shared/work-queue.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { LeaderInfo } from '../../../src/protocol/worker-messages.js';
-import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { memoryLogger } from './process-helpers.js';
 

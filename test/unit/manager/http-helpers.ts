@@ -12,8 +12,8 @@ import {
 } from '../../../src/manager/api/http/server.js';
 import { ERROR_STATUS, type ErrorCode, type Problem } from '../../../src/protocol/errors.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
-import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { memoryLogger } from './process-helpers.js';
 

@@ -12,8 +12,9 @@ import {
   type Problem,
   QuorateError,
 } from '../../../src/protocol/errors.js';
-import { type Route, type RouteName, routes } from '../../../src/protocol/routes.js';
-import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
+import type { Route } from '../../../src/protocol/routes/route.js';
+import { type RouteName, routes } from '../../../src/protocol/routes.js';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { until } from './process-helpers.js';
 import { sendRequest, isProblem, pushed, serve, TASK, taken } from './http-helpers.js';

@@ -9,7 +9,7 @@ import {
   type TaskPageOptions,
 } from '../../../src/manager/api/handlers/list-tasks.js';
 import type { ResponseOf } from '../../../src/protocol/http.js';
-import type { TaskView } from '../../../src/protocol/schemas.js';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
 import { VirtualCluster, succeeded } from './helpers.js';
 import { readInline } from '../cluster/helpers.js';
 

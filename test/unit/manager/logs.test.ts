@@ -8,7 +8,7 @@ import type {
   LogPage,
   LogOffset,
   LogRequest,
-} from '../../../src/protocol/log-schemas.js';
+} from '../../../src/protocol/schemas/logs.js';
 import type { Socket } from '../../../src/protocol/worker-messages.js';
 import { type VirtualManager, VirtualCluster, running } from './helpers.js';
 

@@ -12,7 +12,7 @@ import {
   findUnschedulable,
 } from '../../../src/manager/api/handlers/overview/overview.js';
 import { computeAlerts } from '../../../src/manager/api/handlers/overview/alerts.js';
-import type { Overview } from '../../../src/protocol/overview-schemas.js';
+import type { Overview } from '../../../src/protocol/schemas/overview.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { bareAt, Cluster, register, submit } from '../cluster/helpers.js';
 

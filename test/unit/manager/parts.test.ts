@@ -8,7 +8,7 @@ import type {
   Assignment,
   AssignmentUpdate,
   StopRequest,
-} from '../../../src/protocol/worker-schemas.js';
+} from '../../../src/protocol/schemas/workers.js';
 import { logIndex, term } from '../../../raft/ids.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import { ClusterClock } from '../../../src/manager/leadership/cluster-clock.js';

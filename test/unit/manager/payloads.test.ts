@@ -1,7 +1,7 @@
 /** Large inputs, and submits that wait for results, in a cluster on virtual time. */
 import t from '../../exact-tap.js';
 import { payloadKey } from '../../../src/cluster/codec/records.js';
-import type { SubmitResult, TaskView } from '../../../src/protocol/schemas.js';
+import type { SubmitResult, TaskView } from '../../../src/protocol/schemas/tasks.js';
 import { succeeded, VirtualCluster, type VirtualManager } from './helpers.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { UnaryTransport } from '../../../src/protocol/transport.js';

@@ -3,8 +3,8 @@ import t from '../../exact-tap.js';
 import { QueueActivity } from '../../../src/manager/leadership/queues/activity.js';
 import { taskId } from '../../../src/model/ids.js';
 import { MAX_QUEUES } from '../../../src/model/queue.js';
-import type { QueueOptions } from '../../../src/protocol/queue-schemas.js';
-import type { TaskRequest } from '../../../src/protocol/schemas.js';
+import type { QueueOptions } from '../../../src/protocol/schemas/queues.js';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { succeeded, VirtualCluster } from './helpers.js';
 
 const ANN = { caller: { name: 'ann', role: 'admin' } } as never;

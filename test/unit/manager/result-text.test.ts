@@ -1,7 +1,7 @@
 /** Submit answers have a hand-written serializer, which must match JSON.stringify. */
 import t from '../../exact-tap.js';
 import { serializeResponse } from '../../../src/manager/api/http/result-text.js';
-import type { SubmitResult } from '../../../src/protocol/schemas.js';
+import type { SubmitResult } from '../../../src/protocol/schemas/tasks.js';
 
 const done = (id: string, more: Partial<SubmitResult> = {}): SubmitResult => ({
   id,

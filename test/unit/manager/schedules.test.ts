@@ -5,7 +5,7 @@ import { nextRun } from '../../../src/manager/cron/next-run.js';
 import { countRunsByHour } from '../../../src/manager/cron/calendar.js';
 import { DueSchedules } from '../../../src/manager/leadership/controllers/schedules.js';
 import { getDueOccurrences, nextOccurrence } from '../../../src/manager/cron/trigger.js';
-import type { ScheduleBody, ScheduleView } from '../../../src/protocol/schedule-schemas.js';
+import type { ScheduleBody, ScheduleView } from '../../../src/protocol/schemas/schedules.js';
 import { VirtualCluster, type VirtualClusterOptions } from './helpers.js';
 
 t.setTimeout(300_000);

@@ -7,8 +7,8 @@ import { createHttpTransport } from '../../../src/client/http-call.js';
 import type { CallContext } from '../../../src/manager/api/api.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
-import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import { until } from './process-helpers.js';
 import {
   type HttpResponse,

@@ -9,7 +9,7 @@ import { silentLogger } from '../../../src/logger.js';
 import { loginHeader } from '../../../src/protocol/token.js';
 import type { Role } from '../../../src/model/access.js';
 import { type JsonRoute, type RouteName, routes } from '../../../src/protocol/routes.js';
-import type { ServiceDefinition } from '../../../src/protocol/service-schemas.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { Worker } from '../../../src/worker/index.js';
 import { fetchWith } from '../../e2e/http.js';
 import { until } from './process-helpers.js';

@@ -21,12 +21,8 @@ import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import { systemRandom } from '../../../src/random.js';
 import type { Problem } from '../../../src/protocol/errors.js';
-import {
-  type RequiredRole,
-  type Route,
-  type RouteName,
-  routes,
-} from '../../../src/protocol/routes.js';
+import type { RequiredRole, Route } from '../../../src/protocol/routes/route.js';
+import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import { ALLOWED_ROLES, SCOPED_ROUTES } from './route-roles.js';
 import { sendRequest } from './http-helpers.js';
 import { freePort, until } from './process-helpers.js';

@@ -10,7 +10,7 @@ import type { ManagerOptions } from '../../../src/manager/options.js';
 import type { Transport, RequestResult } from '../../../src/protocol/transport.js';
 import type { ResponseOf, RequestInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { freePort, until } from './process-helpers.js';
 
 export const tasks = (tag: string, count: number, input = ''): TaskRequest[] =>

@@ -3,8 +3,8 @@ import t from '../../exact-tap.js';
 import { scanJson } from '../../../src/manager/api/http/parse-budget.js';
 import { compileValidator, queryCoercion } from '../../../src/manager/api/http/validate.js';
 import { contracts } from '../../../src/protocol/http.js';
-import { SubmitBodySchema } from '../../../src/protocol/schemas.js';
-import { ReportsBodySchema } from '../../../src/protocol/worker-schemas.js';
+import { SubmitBodySchema } from '../../../src/protocol/schemas/tasks.js';
+import { ReportsBodySchema } from '../../../src/protocol/schemas/workers.js';
 import { TASK } from './http-helpers.js';
 
 const ITEM = {

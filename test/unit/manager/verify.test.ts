@@ -5,7 +5,7 @@ import { verifyState } from '../../../src/client/verify.js';
 import { Readiness } from '../../../src/manager/replica/readiness.js';
 import { serverId } from '../../../raft/ids.js';
 import { judgeDigests } from '../../../src/manager/replica/verdict.js';
-import type { Verification } from '../../../src/protocol/manager-schemas.js';
+import type { Verification } from '../../../src/protocol/schemas/managers.js';
 import { type JsonRoute, routes } from '../../../src/protocol/routes.js';
 import { VirtualCluster, type VirtualManager } from './helpers.js';
 

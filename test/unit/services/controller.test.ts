@@ -3,7 +3,7 @@ import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision } from '../../../src/model/ids.js';
 import type { Service } from '../../../src/model/service.js';
-import type { ServiceDefinition } from '../../../src/protocol/service-schemas.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import { succeeded } from '../manager/helpers.js';
 import { type FakeWorker, nodesOf, ServiceCluster } from './helpers.js';

@@ -1,8 +1,8 @@
 import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
 import type { Role } from '../../../src/model/access.js';
-import type { ServiceDefinition, ServiceView } from '../../../src/protocol/service-schemas.js';
-import type { Assignment } from '../../../src/protocol/worker-schemas.js';
+import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { type Reader, running, VirtualCluster } from '../manager/helpers.js';
 
 const STEP_MS = 50;

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import { type Logger, silentLogger } from '../../../src/logger.js';
-import type { Assignment } from '../../../src/protocol/worker-schemas.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { ExecutorHooks } from '../../../src/worker/executors/executor.js';
 import type { HandlerContext, Handlers } from '../../../src/protocol/handlers.js';

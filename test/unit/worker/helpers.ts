@@ -1,6 +1,6 @@
 import type { Test } from '../../exact-tap.js';
 import type { Logger } from '../../../src/logger.js';
-import type { Assignment } from '../../../src/protocol/worker-schemas.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import {
   defineHandlers,
   type HandlerContext,

@@ -2,7 +2,7 @@
 import { readdirSync } from 'node:fs';
 import t from '../../exact-tap.js';
 import { splitByStream } from '../../../src/client/output.js';
-import type { LogResponse } from '../../../src/protocol/log-schemas.js';
+import type { LogResponse } from '../../../src/protocol/schemas/logs.js';
 import { silentLogger } from '../../../src/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
 import { TaskLogs } from '../../../src/worker/task/logs.js';

@@ -5,7 +5,7 @@ import type { Test } from '../../exact-tap.js';
 import type { ProgramOptions } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
-import type { Assignment } from '../../../src/protocol/worker-schemas.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { createExecExecutor, type ExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';

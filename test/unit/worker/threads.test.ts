@@ -2,7 +2,7 @@
 import t, { type Test } from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
-import type { Assignment } from '../../../src/protocol/worker-schemas.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import type { ExecutionOutcome, RunningAttempt } from '../../../src/worker/index.js';
 import { createHandlerThreads } from '../../../src/worker/executors/handler/threads.js';
 import { Worker } from '../../../src/worker/worker.js';

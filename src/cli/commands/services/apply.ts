@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { stringifyJson } from '../../../model/json-numbers.js';
-import type { ApplyResult } from '../../../protocol/service-schemas.js';
+import type { ApplyResult } from '../../../protocol/schemas/services.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -33,7 +33,7 @@ export const command = (): Command =>
       .option('--schema', 'print the JSON Schema of the file, for editors'),
   ).action(async (path: string | undefined, flags: Flags) => {
     if (flags.schema === true) {
-      const { ManifestSchema } = await import('../../../protocol/service-schemas.js');
+      const { ManifestSchema } = await import('../../../protocol/schemas/services.js');
       const $schema = 'http://json-schema.org/draft-07/schema#';
       print(JSON.stringify({ $schema, ...ManifestSchema }, null, 2));
     } else if (path === undefined) throw new UsageError('name a file: quorate apply FILE');

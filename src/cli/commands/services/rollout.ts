@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import { RolloutError } from '../../../client/services.js';
-import type { ServiceView } from '../../../protocol/service-schemas.js';
+import type { ServiceView } from '../../../protocol/schemas/services.js';
 import { printStderr } from '../../lib/output.js';
 import { parseDurationFlag } from '../../lib/parse.js';
 import { sanitize } from '../../lib/text.js';

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import { sleep, systemClock } from '../../../clock.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { InstanceView, ServiceView } from '../../../protocol/service-schemas.js';
+import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
 import { MAX_REPLICAS } from '../../../model/service.js';
 import {
   type ClusterFlags,

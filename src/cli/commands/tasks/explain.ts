@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import type { Explanation } from '../../../protocol/schemas.js';
+import type { Explanation } from '../../../protocol/schemas/tasks.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { colorize, colorizeState, print, printJson } from '../../lib/output.js';
 import { parseId } from '../../lib/parse.js';

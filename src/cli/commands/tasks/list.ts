@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { clusterNowMs } from '../../lib/date.js';
 import { type ClusterFlags, createListCommand, withClient } from '../../lib/command.js';
 import { formatTaskDetail, formatTaskTable } from '../../lib/describe.js';

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import type { PausesResponse } from '../../../protocol/schemas.js';
+import type { PausesResponse } from '../../../protocol/schemas/cluster.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { print, printJson, formatTime } from '../../lib/output.js';
 import { parseId } from '../../lib/parse.js';

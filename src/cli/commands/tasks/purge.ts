@@ -3,7 +3,7 @@ import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/c
 import { formatCount, print, printJson } from '../../lib/output.js';
 import { parseDurationFlag, parseId } from '../../lib/parse.js';
 import { ProgressBar } from '../../lib/progress.js';
-import type { PurgeFilter } from '../../../protocol/schemas.js';
+import type { PurgeFilter } from '../../../protocol/schemas/tasks.js';
 
 interface Flags extends ClusterFlags, PurgeFilter {
   readonly olderThan: string;

@@ -6,7 +6,7 @@ import type { Client } from '../../../client/client.js';
 import { pause } from '../../../client/retry.js';
 import { systemClock, type Timer } from '../../../clock.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { formatDependencies, formatProgress } from '../../lib/describe.js';
 import { EXIT, ExitError, formatError } from '../../lib/exit.js';
@@ -21,7 +21,7 @@ import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../../lib/task
 import { printLog } from './logs.js';
 import { formatErrorLine } from '../../lib/text.js';
 import { getSuccessor, isSharedTask } from '../../../client/join.js';
-import type { WorkflowRequest } from '../../../protocol/workflow-schemas.js';
+import type { WorkflowRequest } from '../../../protocol/schemas/workflows.js';
 import { readWorkflowFile } from '../../lib/workflow-file.js';
 import { followWorkflow, formatCounts } from '../../lib/workflow-progress.js';
 

@@ -5,7 +5,7 @@ import { TasksRejectedError } from '../../../client/errors.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
 import { HIDDEN } from '../../../model/access.js';
 import { type ExecRun, TASK_OPTIONS, type TaskSpecOptions } from '../../../model/model.js';
-import type { TaskRequest, TaskView } from '../../../protocol/schemas.js';
+import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { EXIT, ExitError, formatError, toExitCode, UsageError } from '../../lib/exit.js';
 import { uuidv7 } from '../../lib/ids.js';
@@ -33,7 +33,7 @@ import { ProgressBar } from '../../lib/progress.js';
 import { parseDocument } from '../../../model/json-numbers.js';
 import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
-import type { WorkflowRequest } from '../../../protocol/workflow-schemas.js';
+import type { WorkflowRequest } from '../../../protocol/schemas/workflows.js';
 import { isWorkflowFile, readWorkflowFile } from '../../lib/workflow-file.js';
 import { followWorkflow } from '../../lib/workflow-progress.js';
 

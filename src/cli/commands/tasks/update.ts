@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import type { TaskUpdate } from '../../../protocol/schemas.js';
+import type { TaskUpdate } from '../../../protocol/schemas/tasks.js';
 import { UsageError } from '../../lib/exit.js';
 import { parseInteger } from '../../lib/parse.js';
 import { createBulkCommand, type SelectionFlags } from '../../lib/task-selection.js';

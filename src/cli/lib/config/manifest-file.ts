@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { Manifest } from '../../../protocol/service-schemas.js';
+import type { Manifest } from '../../../protocol/schemas/services.js';
 import { UsageError } from '../exit.js';
 import { isMap, isScalar, isSeq, type Node, YamlFile } from './yaml.js';
 

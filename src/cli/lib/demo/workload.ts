@@ -1,5 +1,5 @@
-import type { TaskRequest } from '../../../protocol/schemas.js';
-import type { Manifest, ServiceDefinition } from '../../../protocol/service-schemas.js';
+import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
+import type { Manifest, ServiceDefinition } from '../../../protocol/schemas/services.js';
 import type { QuorateClient } from '../../../client/index.js';
 import { DEMO_DIRECTORY } from './machines.js';
 

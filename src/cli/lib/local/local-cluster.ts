@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { QuorateClient } from '../../../client/index.js';
 import { sleep, systemClock } from '../../../clock.js';
-import type { ClusterView } from '../../../protocol/schemas.js';
+import type { ClusterView } from '../../../protocol/schemas/cluster.js';
 import {
   asChild,
   Child,

@@ -1,4 +1,4 @@
-import type { QueueView } from '../../../protocol/queue-schemas.js';
+import type { QueueView } from '../../../protocol/schemas/queues.js';
 import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
 import { ErrorMessage } from '../common.js';

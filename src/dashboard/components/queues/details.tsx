@@ -1,6 +1,6 @@
 import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.js';
 import { formatExactDuration } from '../../../protocol/durations.js';
-import type { Bottleneck, QueueView } from '../../../protocol/queue-schemas.js';
+import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 import { linkTo } from '../../router.js';
 import { count, duration, pluralize } from '../../text.js';
 import { Section } from '../common.js';

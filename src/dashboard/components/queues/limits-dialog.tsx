@@ -1,7 +1,7 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { StartLimits } from '../../../model/queue.js';
 import { formatExactDuration } from '../../../protocol/durations.js';
-import type { QueueOptions, QueueView } from '../../../protocol/queue-schemas.js';
+import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.js';
 import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
 import { ErrorMessage } from '../common.js';

@@ -1,5 +1,5 @@
 import { isFull } from '../../../model/queue.js';
-import type { QueueActivityView, QueueView } from '../../../protocol/queue-schemas.js';
+import type { QueueActivityView, QueueView } from '../../../protocol/schemas/queues.js';
 import { count, duration } from '../../text.js';
 
 export const NONE = '–';

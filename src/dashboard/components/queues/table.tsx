@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks';
-import type { QueueView } from '../../../protocol/queue-schemas.js';
+import type { QueueView } from '../../../protocol/schemas/queues.js';
 import { linkTo } from '../../router.js';
 import { count, duration } from '../../text.js';
 import { QueueActions } from './actions.js';

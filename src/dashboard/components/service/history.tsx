@@ -1,6 +1,6 @@
 import { summarizeError } from '../../../model/error-text.js';
-import type { AuditEvent } from '../../../protocol/event-schemas.js';
-import type { ServiceView } from '../../../protocol/service-schemas.js';
+import type { AuditEvent } from '../../../protocol/schemas/events.js';
+import type { ServiceView } from '../../../protocol/schemas/services.js';
 import { useQuery } from '../../hooks.js';
 import { Ago, ErrorMessage, Section, TaskLink } from '../common.js';
 

@@ -1,4 +1,4 @@
-import type { InstanceView, ServiceView } from '../../../protocol/service-schemas.js';
+import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
 import { Section } from '../common.js';

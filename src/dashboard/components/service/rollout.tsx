@@ -1,4 +1,4 @@
-import type { ServiceView } from '../../../protocol/service-schemas.js';
+import type { ServiceView } from '../../../protocol/schemas/services.js';
 import { linkTo } from '../../router.js';
 import { count, pluralize, stripColours } from '../../text.js';
 import { Ago, TaskLink } from '../common.js';

@@ -1,4 +1,4 @@
-import type { ServiceSummary } from '../../../protocol/service-schemas.js';
+import type { ServiceSummary } from '../../../protocol/schemas/services.js';
 
 const TONES: { readonly [state: string]: string } = {
   ready: 'good',

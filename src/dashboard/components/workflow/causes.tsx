@@ -1,5 +1,5 @@
-import type { Explanation } from '../../../protocol/schemas.js';
-import type { WorkflowView } from '../../../protocol/workflow-schemas.js';
+import type { Explanation } from '../../../protocol/schemas/tasks.js';
+import type { WorkflowView } from '../../../protocol/schemas/workflows.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { ErrorView } from '../error-view.js';

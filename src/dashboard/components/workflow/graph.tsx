@@ -1,6 +1,6 @@
 import { Graph, layout, type Point } from '@dagrejs/dagre';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
-import type { WorkflowStep } from '../../../protocol/workflow-schemas.js';
+import type { WorkflowStep } from '../../../protocol/schemas/workflows.js';
 import { clusterNow, count, duration } from '../../text.js';
 import { formatCounts, stepLink, stepName, stepState } from './steps.js';
 

@@ -1,6 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
 import type { MemberState } from '../../../model/workflow.js';
-import type { WorkflowTask } from '../../../protocol/workflow-schemas.js';
+import type { WorkflowTask } from '../../../protocol/schemas/workflows.js';
 import { callApi } from '../../api.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';

@@ -1,5 +1,5 @@
 import type { MemberState } from '../../../model/workflow.js';
-import type { WorkflowStep } from '../../../protocol/workflow-schemas.js';
+import type { WorkflowStep } from '../../../protocol/schemas/workflows.js';
 import { linkTo } from '../../router.js';
 import { count } from '../../text.js';
 

@@ -1,4 +1,4 @@
-import type { WorkflowStep } from '../../../protocol/workflow-schemas.js';
+import type { WorkflowStep } from '../../../protocol/schemas/workflows.js';
 import { clusterNow, duration, formatDateTime } from '../../text.js';
 import { Section } from '../common.js';
 import { stepLink, stepName, stepState } from './steps.js';

@@ -1,5 +1,5 @@
 import { toCondition } from '../../../model/node-order.js';
-import type { NodeView } from '../../../protocol/schemas.js';
+import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { State } from '../../components/common.js';
 import { linkTo } from '../../router.js';
 import { count, memory } from '../../text.js';

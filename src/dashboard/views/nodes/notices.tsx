@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact';
-import type { NodeView } from '../../../protocol/schemas.js';
+import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { Ago } from '../../components/common.js';
 import { clusterNow, duration, pluralize } from '../../text.js';
 

@@ -1,5 +1,6 @@
 import { serviceOf } from '../../../model/service.js';
-import type { NodeView, TaskView } from '../../../protocol/schemas.js';
+import type { NodeView } from '../../../protocol/schemas/nodes.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, ErrorMessage, Section, State, TaskLink } from '../../components/common.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';

@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks';
 import type { Role } from '../../../model/access.js';
 import { inScope, type Scope } from '../../../model/scope.js';
-import type { ScheduleView } from '../../../protocol/schedule-schemas.js';
+import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import { callApi } from '../../api.js';
 import { ErrorMessage } from '../../components/common.js';
 import { useAction } from '../../hooks.js';

@@ -1,5 +1,5 @@
 import type { RunOutcome } from '../../../model/schedule.js';
-import type { ScheduleView } from '../../../protocol/schedule-schemas.js';
+import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import { State } from '../../components/common.js';
 import { clusterNow, count, duration, formatDateTime } from '../../text.js';
 

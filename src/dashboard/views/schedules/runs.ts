@@ -1,7 +1,7 @@
 import { useCallback, useState } from 'preact/hooks';
 import type { FinishedState } from '../../../model/model.js';
-import type { ScheduleView } from '../../../protocol/schedule-schemas.js';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { usePolling } from '../../hooks.js';
 import { linkTo } from '../../router.js';

@@ -1,7 +1,7 @@
 import { findOutOfScope } from '../../../model/scope.js';
 import { serviceOf } from '../../../model/service.js';
 import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
-import type { RetriedTask, TaskView } from '../../../protocol/schemas.js';
+import type { RetriedTask, TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { hasRole } from '../../text.js';
 import type { ViewProps } from '../../view-props.js';

@@ -1,5 +1,5 @@
 import { attemptLimit } from '../../../model/attempts.js';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, Section, State } from '../../components/common.js';
 import { ErrorView } from '../../components/error-view.js';
 import { linkTo } from '../../router.js';

@@ -1,5 +1,5 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { ErrorMessage, TaskLink } from '../../components/common.js';
 import { count, pluralize } from '../../text.js';
 import { CANCEL, type Caller, canApply, RUN_NOW, type TaskAction } from './actions.js';

@@ -1,5 +1,5 @@
 import { serviceOf } from '../../../model/service.js';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import type { ApiError } from '../../api.js';
 import { type Caller, canApply, narrow, type TaskAction } from './actions.js';
 import { isWorkflow } from './facts.js';

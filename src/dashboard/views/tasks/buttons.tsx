@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
 import { useAction } from '../../hooks.js';

@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact';
 import { serviceOf } from '../../../model/service.js';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, Section, TaskLink } from '../../components/common.js';
 import { FactList } from '../../components/fact-list.js';
 import { linkTo } from '../../router.js';

@@ -1,7 +1,7 @@
 import type { PendingReason } from '../../../model/queue.js';
 import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
 import type { Run } from '../../../model/model.js';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { clusterNow, duration } from '../../text.js';
 
 export const runOf = ({ run }: TaskView): Run => run as Run;

@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { QueryOf, ResponseOf } from '../../../protocol/http.js';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ApiError, callApi } from '../../api.js';
 import { untilVisible } from '../../hooks.js';
 import { type Filter, toApiQuery } from './filter.js';

@@ -1,7 +1,7 @@
 import { useMemo, useRef } from 'preact/hooks';
 import { attemptLimit } from '../../../model/attempts.js';
 import { summarizeError } from '../../../model/error-text.js';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, ErrorMessage, State, TaskLink } from '../../components/common.js';
 import { useAction } from '../../hooks.js';
 import { linkTo } from '../../router.js';

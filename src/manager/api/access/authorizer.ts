@@ -3,7 +3,7 @@ import type { Role, Token } from '../../../model/access.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Transport } from '../../../protocol/transport.js';
 import { TOKEN_HINT, QuorateError } from '../../../protocol/errors.js';
-import type { RequiredRole, Route } from '../../../protocol/routes.js';
+import type { RequiredRole, Route } from '../../../protocol/routes/route.js';
 import { parseToken } from '../../../protocol/token.js';
 import type { Keyring } from '../../keys/keyring.js';
 import { hasJoined } from '../../members/address-book.js';

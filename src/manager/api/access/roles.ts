@@ -1,8 +1,8 @@
 import type { TaskSnapshot } from '../../../cluster/queries/views.js';
 import { HIDDEN, type Role } from '../../../model/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { RequiredRole } from '../../../protocol/routes.js';
-import type { TaskRequest } from '../../../protocol/schemas.js';
+import type { RequiredRole } from '../../../protocol/routes/route.js';
+import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { findOutOfScope, type Scope, inScope } from '../../../model/scope.js';
 
 export interface Caller {

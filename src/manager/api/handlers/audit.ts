@@ -9,7 +9,7 @@ import { type Event, isBefore, type EventPosition, getEventType } from '../../..
 import { EVENT_TYPES, EVENT_ACTIONS, type EventType } from '../../../model/event-types.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { toWallTime, toClusterTime } from '../../../model/dates.js';
-import type { AuditEvent } from '../../../protocol/event-schemas.js';
+import type { AuditEvent } from '../../../protocol/schemas/events.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { nearest } from '../../../protocol/nearest.js';

@@ -4,7 +4,7 @@ import type { CertificateAuthority } from '../../../model/access.js';
 import type { Command } from '../../../model/command.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
 import { checkClaim } from '../../../cluster/commands/node-owners.js';
-import type { CertificateBody } from '../../../protocol/access-schemas.js';
+import type { CertificateBody } from '../../../protocol/schemas/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import {
   issueCertificate,

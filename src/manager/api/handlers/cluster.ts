@@ -7,8 +7,12 @@ import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
-import type { Verification } from '../../../protocol/manager-schemas.js';
-import type { ClusterVersionView, ClusterView, SettingsView } from '../../../protocol/schemas.js';
+import type { Verification } from '../../../protocol/schemas/managers.js';
+import type {
+  ClusterVersionView,
+  ClusterView,
+  SettingsView,
+} from '../../../protocol/schemas/cluster.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, ApiHandlers } from '../api.js';

@@ -1,6 +1,7 @@
 import { serviceHandlers } from './services/services.js';
 import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
-import { type JsonRoute, type Route, routes } from '../../../protocol/routes.js';
+import { type JsonRoute, routes } from '../../../protocol/routes.js';
+import type { Route } from '../../../protocol/routes/route.js';
 import { divergedError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, ApiHandlers } from '../api.js';

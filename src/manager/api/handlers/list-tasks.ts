@@ -28,7 +28,7 @@ import type { ClusterTime } from '../../../model/time.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
 import type { Clock } from '../../../clock.js';
-import { MAX_JSON_DEPTH } from '../../../protocol/schemas.js';
+import { MAX_JSON_DEPTH } from '../../../model/model.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
 import { MAX_PAGE_BYTES } from '../../shared/page-size.js';

@@ -3,7 +3,7 @@ import { findTask } from '../../../cluster/queries/views.js';
 import { taskId } from '../../../model/ids.js';
 import { type Attempt, type AttemptResult, FINISHED, type Task } from '../../../model/model.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { LogResponse, LogPage, LogOffset } from '../../../protocol/log-schemas.js';
+import type { LogResponse, LogPage, LogOffset } from '../../../protocol/schemas/logs.js';
 import { hasJoined } from '../../members/address-book.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { CallContext, ApiHandlers } from '../api.js';

@@ -1,7 +1,7 @@
 import type { ManagerAction } from '../../../model/event-types.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { ManagerView } from '../../../protocol/manager-schemas.js';
+import type { ManagerView } from '../../../protocol/schemas/managers.js';
 import {
   type AddressBook,
   parseAddressBook,

@@ -2,7 +2,7 @@ import { toWallTime } from '../../../model/dates.js';
 import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { PausesResponse } from '../../../protocol/schemas.js';
+import type { PausesResponse } from '../../../protocol/schemas/cluster.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';

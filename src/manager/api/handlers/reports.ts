@@ -4,7 +4,7 @@ import { epoch, taskId as toTaskId } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
 import type { RequestInput } from '../../../protocol/http.js';
-import { MAX_JSON_DEPTH } from '../../../protocol/schemas.js';
+import { MAX_JSON_DEPTH } from '../../../model/model.js';
 import { largerThan, measureJson } from '../../shared/json-size.js';
 
 /** A report is split into commands of about this size. */

@@ -12,8 +12,8 @@ import {
   type Trigger,
 } from '../../../model/schedule.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
-import type { ScheduleBody, ScheduleView } from '../../../protocol/schedule-schemas.js';
-import type { TaskRequest } from '../../../protocol/schemas.js';
+import type { ScheduleBody, ScheduleView } from '../../../protocol/schemas/schedules.js';
+import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { randomString } from '../../../random.js';
 import { TriggerError } from '../../cron/next-run.js';
 import { nextOccurrence, upcoming } from '../../cron/trigger.js';

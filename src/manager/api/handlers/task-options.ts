@@ -10,7 +10,7 @@ import type { WallTime } from '../../../model/time.js';
 import { type DurationField, MAX_DURATIONS, toMilliseconds } from '../../../protocol/durations.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { SpecRequest } from '../../../cluster/commands/spec.js';
-import type { TaskRequest } from '../../../protocol/schemas.js';
+import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { compileComparison } from '../../../cluster/codec/fields.js';
 
 /** Normalizes the times and durations of task options to milliseconds. */

@@ -6,7 +6,7 @@ import { toWallTime, toClusterTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { SubmitResult, TaskView } from '../../../protocol/schemas.js';
+import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
 import { explain } from '../../../scheduler/explain.js';
 import { type Caller, redactFor } from '../access/roles.js';
 import type { ApiHandlers } from '../api.js';

@@ -1,7 +1,7 @@
 import { revocableTokens } from '../../../cluster/commands/node-owners.js';
 import { type JoinToken, SCOPABLE_ROLES } from '../../../model/access.js';
 import type { Command, Outcome } from '../../../model/command.js';
-import type { TokenView } from '../../../protocol/access-schemas.js';
+import type { TokenView } from '../../../protocol/schemas/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';

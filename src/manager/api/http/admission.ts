@@ -1,5 +1,6 @@
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
-import { type RequiredRole, type Route, type RouteName, routes } from '../../../protocol/routes.js';
+import type { RequiredRole, Route } from '../../../protocol/routes/route.js';
+import { type RouteName, routes } from '../../../protocol/routes.js';
 import type { AccessRule, Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 

@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
-import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
 import { serializeUpdate } from '../../leadership/assignment-update.js';
 import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';

@@ -1,6 +1,7 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest, HTTPMethods } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
-import { type Route, routes } from '../../../protocol/routes.js';
+import type { Route } from '../../../protocol/routes/route.js';
+import { routes } from '../../../protocol/routes.js';
 import { DASHBOARD_FILES } from './dashboard.js';
 import type { Replies } from './replies.js';
 

@@ -2,7 +2,7 @@ import type { Clock } from '../../../clock.js';
 import { sleep } from '../../../clock.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
-import type { SubmitResult, TaskRequest } from '../../../protocol/schemas.js';
+import type { SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { type ParseBudget, parsedBytes } from './parse-budget.js';
 import type { Validator } from './validate.js';
 import { parseDocument } from '../../../model/json-numbers.js';

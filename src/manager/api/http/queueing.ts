@@ -1,5 +1,6 @@
 import type { FastifyInstance, FastifyRequest } from 'fastify';
-import { type Route, type RouteName, routes } from '../../../protocol/routes.js';
+import type { Route } from '../../../protocol/routes/route.js';
+import { type RouteName, routes } from '../../../protocol/routes.js';
 import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
 import { JsonBody } from './bodies.js';
 import { getRouteName } from './replies.js';

@@ -1,4 +1,4 @@
-import type { SubmitResult } from '../../../protocol/schemas.js';
+import type { SubmitResult } from '../../../protocol/schemas/tasks.js';
 import { stringifyJson } from '../../../model/json-numbers.js';
 
 /** PERF: submit results skip JSON.stringify, as ids (ID_PATTERN) and states need no escaping. */

@@ -2,12 +2,13 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
 import type { Clock } from '../../../clock.js';
 import { problem, QuorateError } from '../../../protocol/errors.js';
 import { type RequestInput, contracts } from '../../../protocol/http.js';
-import { FORWARDED_HEADER, type Route, type RouteName, routes } from '../../../protocol/routes.js';
+import { FORWARDED_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
+import type { Route } from '../../../protocol/routes/route.js';
 import {
   type SubmitResult,
   type TaskRequest,
   TaskRequestSchema,
-} from '../../../protocol/schemas.js';
+} from '../../../protocol/schemas/tasks.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import type { AssignmentStreams } from './assignments.js';

@@ -10,7 +10,8 @@ import {
 } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import { routes } from '../../../protocol/routes.js';
-import { ClusterRefSchema, Id } from '../../../protocol/schemas.js';
+import { ClusterRefSchema } from '../../../protocol/schemas/cluster.js';
+import { Id } from '../../../protocol/schemas/common.js';
 import {
   parseHeartbeat,
   type WorkerHeartbeat,
@@ -20,7 +21,7 @@ import {
   type WorkerRoute,
   type Socket,
 } from '../../../protocol/worker-messages.js';
-import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
 import { serializeUpdate } from '../../leadership/assignment-update.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import type { WorkQueue } from '../../shared/work-queue.js';

@@ -4,7 +4,7 @@ import { nodeId as toNodeId } from '../../../model/ids.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import type { LeaderInfo, WorkerHeartbeat } from '../../../protocol/worker-messages.js';
-import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
 import type { Caller } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
 import { checkWorkerCluster } from '../handlers/check-cluster.js';

@@ -4,7 +4,7 @@ import {
   type LogResponse,
   LogResponseSchema,
   type LogRequest,
-} from '../../../protocol/log-schemas.js';
+} from '../../../protocol/schemas/logs.js';
 import { compilePruner, compileValidator } from '../http/validate.js';
 
 /** `unconnected`: no connection here. `silent`: timed out, perhaps blocked by a handler. */

@@ -1,7 +1,7 @@
 import type { FinishedState } from '../../../model/model.js';
 import { MAX_QUEUES } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
-import type { QueueActivityView } from '../../../protocol/queue-schemas.js';
+import type { QueueActivityView } from '../../../protocol/schemas/queues.js';
 
 const STEP_MS = 30_000;
 /** Five minutes, of which the last step is incomplete. */

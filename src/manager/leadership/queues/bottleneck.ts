@@ -5,7 +5,7 @@ import type { RateLimit, StartLimits } from '../../../model/queue.js';
 import { rateOpensAt } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { formatDuration, formatExactDuration } from '../../../protocol/durations.js';
-import type { Bottleneck, QueueView } from '../../../protocol/queue-schemas.js';
+import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 
 /** A rate limit that binds is open from each refill to the next start. It counts for this long. */
 const RATE_OPEN_MS = 1000;

@@ -3,7 +3,7 @@ import { pause } from '../../../client/retry.js';
 import type { Clock, Timer } from '../../../clock.js';
 import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
-import type { Assignment } from '../../../protocol/worker-schemas.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { PortBinding } from '../../resources/attempt-resources.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import {

@@ -1,7 +1,7 @@
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
-import type { Assignment } from '../../../protocol/worker-schemas.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
 import { type Executor, type ExecutorHooks, failure, type RunningAttempt } from '../executor.js';
 import { Watchdog } from '../watchdog.js';

@@ -4,7 +4,7 @@ import { isAbsolute, join } from 'node:path';
 import type { Clock, Timer } from '../../../clock.js';
 import { PROGRAM_OPTIONS, type ProgramOptions } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
-import type { Assignment } from '../../../protocol/worker-schemas.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import {
   type ExecutionOutcome,
   createOutcome,

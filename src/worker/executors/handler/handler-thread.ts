@@ -3,7 +3,7 @@ import { parentPort, workerData } from 'node:worker_threads';
 import { describeHandlers } from './describe.js';
 import { systemClock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
-import type { Assignment } from '../../../protocol/worker-schemas.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { ResultReader, RunningAttempt } from '../executor.js';
 import { createHandlerExecutor, loadHandlers } from './handler.js';
 import type { OutputStream } from '../exec/launcher.js';
@@ -11,7 +11,7 @@ import { AttemptOutput } from '../output.js';
 import { formatErrorChain } from '../errors.js';
 import { getCurrentOwner } from './code-owner.js';
 import type { ThreadCommand, ThreadEvent } from './threads.js';
-import type { ResultsPage } from '../../../protocol/workflow-schemas.js';
+import type { ResultsPage } from '../../../protocol/schemas/workflows.js';
 
 /** The longest timer in Node.js. The main thread enforces limits by terminating this one. */
 const NO_LIMIT_MS = 2 ** 31 - 1;

@@ -11,7 +11,7 @@ import {
   type OutputOf,
   withInput,
 } from '../../../protocol/handlers.js';
-import type { Assignment } from '../../../protocol/worker-schemas.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import {
   type ExecutionOutcome,
   createOutcome,

@@ -2,7 +2,7 @@ import type { Worker as Thread } from 'node:worker_threads';
 import type { HandlerInfo } from './describe.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger, LogLevel } from '../../../logger.js';
-import type { Assignment } from '../../../protocol/worker-schemas.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { startThread } from '../../assets.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import {
@@ -19,7 +19,7 @@ import {
   withOutput,
 } from '../executor.js';
 import type { OutputStream } from '../exec/launcher.js';
-import type { ResultsPage } from '../../../protocol/workflow-schemas.js';
+import type { ResultsPage } from '../../../protocol/schemas/workflows.js';
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
 export type ThreadCommand =

@@ -5,7 +5,7 @@ import { toWallTime } from '../../../../model/dates.js';
 import type { NodeEntry } from '../../../../cluster/state/state.js';
 import { nodeWithDates } from '../../../../cluster/queries/dates.js';
 import { nodeView } from '../../../../cluster/queries/views.js';
-import type { NodeView } from '../../../../protocol/schemas.js';
+import type { NodeView } from '../../../../protocol/schemas/nodes.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import type { ApiHandlers } from '../../api.js';

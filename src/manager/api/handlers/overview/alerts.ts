@@ -1,6 +1,6 @@
 import type { RunKind } from '../../../../cluster/state/entries.js';
-import type { Overview } from '../../../../protocol/overview-schemas.js';
-import type { ServiceSummary } from '../../../../protocol/service-schemas.js';
+import type { Overview } from '../../../../protocol/schemas/overview.js';
+import type { ServiceSummary } from '../../../../protocol/schemas/services.js';
 import { describePause } from '../pauses.js';
 import { computeQueueAlerts } from './queue-alerts.js';
 

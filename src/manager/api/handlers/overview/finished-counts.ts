@@ -3,7 +3,7 @@ import type { PackSummary } from '../../../../cluster/state/pack-header.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import type { ClusterState, RecordLookup } from '../../../../cluster/state/state.js';
 import { toWallTime, lastClockSegment } from '../../../../model/dates.js';
-import type { Throughput } from '../../../../protocol/overview-schemas.js';
+import type { Throughput } from '../../../../protocol/schemas/overview.js';
 import { holdsTask } from '../../../../cluster/codec/records.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
 

@@ -4,7 +4,7 @@ import { isPaused } from '../../../../cluster/state/queues/paused.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import { firstWaiting } from '../../../../cluster/state/walk.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import type { Overview } from '../../../../protocol/overview-schemas.js';
+import type { Overview } from '../../../../protocol/schemas/overview.js';
 import type { ApiHandlers } from '../../api.js';
 import { clusterView } from '../cluster.js';
 import { explain } from '../../../../scheduler/explain.js';

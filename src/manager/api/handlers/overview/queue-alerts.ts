@@ -1,7 +1,7 @@
 import { isFull } from '../../../../model/queue.js';
 import { formatDuration } from '../../../../protocol/durations.js';
-import type { Overview, QueueSummary } from '../../../../protocol/overview-schemas.js';
-import type { QueueView } from '../../../../protocol/queue-schemas.js';
+import type { Overview, QueueSummary } from '../../../../protocol/schemas/overview.js';
+import type { QueueView } from '../../../../protocol/schemas/queues.js';
 
 const MAX_NAMED_QUEUES = 3;
 

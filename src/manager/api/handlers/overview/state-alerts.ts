@@ -2,7 +2,7 @@ import { listTrouble } from '../../../../cluster/queries/trouble.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { Schedule } from '../../../../model/schedule.js';
 import { canSee, type Scope } from '../../../../model/scope.js';
-import type { Overview } from '../../../../protocol/overview-schemas.js';
+import type { Overview } from '../../../../protocol/schemas/overview.js';
 
 const MAX_NAMED_SCHEDULES = 3;
 

@@ -1,4 +1,4 @@
-import type { ThroughputRange } from '../../../../protocol/overview-schemas.js';
+import type { ThroughputRange } from '../../../../protocol/schemas/overview.js';
 import type { ApiHandlers } from '../../api.js';
 import { requireQueueInScope } from '../../access/roles.js';
 import type { HandlersOptions } from '../options.js';

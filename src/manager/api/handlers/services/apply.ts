@@ -20,13 +20,13 @@ import {
 } from '../../../../model/service.js';
 import { workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
-import type { QueueOptions } from '../../../../protocol/queue-schemas.js';
-import type { ScheduleBody } from '../../../../protocol/schedule-schemas.js';
+import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
+import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
 import type {
   ApplyResult,
   Manifest,
   ServiceDefinition,
-} from '../../../../protocol/service-schemas.js';
+} from '../../../../protocol/schemas/services.js';
 import { fitInstances } from '../../../../scheduler/services/spread.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { allows, type Caller, permissionDenied } from '../../access/roles.js';

@@ -21,8 +21,8 @@ import {
 } from '../../../../model/service.js';
 import { MAX_DURATIONS, toMilliseconds } from '../../../../protocol/durations.js';
 import { QuorateError } from '../../../../protocol/errors.js';
-import type { TaskRequest } from '../../../../protocol/schemas.js';
-import type { ServiceDefinition } from '../../../../protocol/service-schemas.js';
+import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
+import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import { parseBytes } from '../../../../protocol/sizes.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';

@@ -2,7 +2,7 @@ import { sameJson } from '../../../../cluster/codec/json.js';
 import { HIDDEN } from '../../../../model/access.js';
 import { RawNumber } from '../../../../model/json-numbers.js';
 import type { Json } from '../../../../model/model.js';
-import type { ApplyResult } from '../../../../protocol/service-schemas.js';
+import type { ApplyResult } from '../../../../protocol/schemas/services.js';
 
 type Field = ApplyResult['changes'][number]['fields'][number];
 

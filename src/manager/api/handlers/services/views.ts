@@ -24,7 +24,7 @@ import type {
   ServiceEndpoint,
   ServiceSummary,
   ServiceView,
-} from '../../../../protocol/service-schemas.js';
+} from '../../../../protocol/schemas/services.js';
 import { summarizeError } from '../../../../model/error-text.js';
 import { findPendingReason } from '../../../../scheduler/pending-reason.js';
 import type { Replica } from '../../../replica/replica.js';

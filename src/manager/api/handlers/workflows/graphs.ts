@@ -17,7 +17,7 @@ import {
   workflowOf,
   workflowSize,
 } from '../../../../model/workflow.js';
-import type { WorkflowGraph, WorkflowStep } from '../../../../protocol/workflow-schemas.js';
+import type { WorkflowGraph, WorkflowStep } from '../../../../protocol/schemas/workflows.js';
 import type { ListSource } from '../list-tasks.js';
 
 const MAX_CACHED_GRAPHS = 16;

@@ -22,7 +22,7 @@ import {
   MAX_EARLIER_DEPENDENCIES,
   WORKFLOW_HANDLER,
 } from '../../../../model/workflow.js';
-import type { TaskRequest } from '../../../../protocol/schemas.js';
+import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 

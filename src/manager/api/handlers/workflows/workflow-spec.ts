@@ -12,7 +12,7 @@ import {
   withId,
 } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
-import type { WorkflowDefinition } from '../../../../protocol/workflow-schemas.js';
+import type { WorkflowDefinition } from '../../../../protocol/schemas/workflows.js';
 import type { Caller } from '../../access/roles.js';
 import {
   countOrderedSteps,

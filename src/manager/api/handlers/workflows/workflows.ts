@@ -14,7 +14,7 @@ import type { Task, TaskSpec } from '../../../../model/model.js';
 import { canSee, findOutOfScope, runsOnlyHandlers } from '../../../../model/scope.js';
 import { MAX_WORKFLOW_BYTES, WORKFLOW_HANDLER, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
-import type { WorkflowView } from '../../../../protocol/workflow-schemas.js';
+import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { ownershipError, toWorkerCredential } from '../../access/node-owners.js';
 import { allows, type Caller, requireOwnNode } from '../../access/roles.js';

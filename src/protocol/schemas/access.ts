@@ -1,10 +1,9 @@
 import { type Static, Type } from 'typebox';
-import { ROLES } from '../model/access.js';
-import { MAX_SCOPE_PATTERNS } from '../model/scope.js';
-import { HOST_GRANT_PATTERN } from '../model/service.js';
-import { Duration, Id, Labels, QueuePatterns } from './schemas.js';
+import { ROLES } from '../../model/access.js';
+import { MAX_SCOPE_PATTERNS } from '../../model/scope.js';
+import { HOST_GRANT_PATTERN } from '../../model/service.js';
+import { Duration, Id, Labels, QueuePatterns, closed } from './common.js';
 
-const closed = { additionalProperties: false } as const;
 const RoleSchema = Type.Enum([...ROLES]);
 const TimeOrNull = Type.Union([
   Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),

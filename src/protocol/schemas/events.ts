@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
-import type { EventType, EventAction } from '../model/event-types.js';
-import { Id } from './schemas.js';
+import type { EventType, EventAction } from '../../model/event-types.js';
+import { Id } from './common.js';
 
 const TextOrNull = Type.Union([Type.String(), Type.Null()]);
 

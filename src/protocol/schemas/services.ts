@@ -1,5 +1,5 @@
 import { type Static, type TSchema, Type } from 'typebox';
-import { ID_PATTERN } from '../model/ids.js';
+import { ID_PATTERN } from '../../model/ids.js';
 import {
   INSTANCE_STATES,
   MAX_REPLICAS,
@@ -9,13 +9,14 @@ import {
   ROLLOUT_STATES,
   ROUTE_HOST_PATTERN,
   SERVICE_ID_PATTERN,
-} from '../model/service.js';
-import { MAX_IMAGE_CHARS } from './image-name.js';
-import { QueueOptionsSchema } from './queue-schemas.js';
-import { ScheduleBodySchema } from './schedule-schemas.js';
-import { ContainerSchemas, Duration, Id, Label, Nullable, OptionSchemas } from './schemas.js';
+} from '../../model/service.js';
+import { MAX_IMAGE_CHARS } from '../image-name.js';
+import { QueueOptionsSchema } from './queues.js';
+import { ScheduleBodySchema } from './schedules.js';
+import { ContainerSchemas } from './run.js';
+import { Duration, Id, Label, Nullable, closed } from './common.js';
+import { OptionSchemas } from './task-options.js';
 
-const closed = { additionalProperties: false } as const;
 const MAX_PORTS = 16;
 
 const Optional = <Fields extends Record<string, TSchema>>(fields: Fields, description: string) =>

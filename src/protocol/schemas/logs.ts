@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
-import { AttemptResultSchema, Duration, TaskStateSchema } from './schemas.js';
+import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
+import { Duration, closed } from './common.js';
 
-const closed = { additionalProperties: false } as const;
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const { output, outputSegments, outputBase64 } = AttemptResultSchema.properties;
 /** The output in the format of a result: see NO_RESULT in model/model.ts. */

@@ -1,22 +1,20 @@
-import type { InstanceOptions } from '../model/service.js';
-import { InstanceStatusSchema } from './service-schemas.js';
-import type { DependencyTraces } from './handlers.js';
+import type { InstanceOptions } from '../../model/service.js';
+import { InstanceStatusSchema } from './services.js';
+import type { DependencyTraces } from '../handlers.js';
 import { type Static, Type } from 'typebox';
-import { MAX_POSTPONE_MS, type StopCause } from '../model/attempts.js';
-import type { ContainerRun, DeviceCounts, ExecRun, Resources, RunOptions } from '../model/model.js';
-import type { KeyedRateLimit } from '../model/queue.js';
-import {
-  CapabilitiesSchema,
-  AttemptResultSchema,
-  ClusterRefSchema,
-  DeviceIds,
-  Id,
-  Labels,
-  Nullable,
-  ProgressSchema,
-  ResourcesSchema,
-  SecretName,
-} from './schemas.js';
+import { MAX_POSTPONE_MS, type StopCause } from '../../model/attempts.js';
+import type {
+  ContainerRun,
+  DeviceCounts,
+  ExecRun,
+  Resources,
+  RunOptions,
+} from '../../model/model.js';
+import type { KeyedRateLimit } from '../../model/queue.js';
+import { CapabilitiesSchema } from './nodes.js';
+import { AttemptResultSchema, ProgressSchema } from './tasks.js';
+import { ClusterRefSchema } from './cluster.js';
+import { DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.

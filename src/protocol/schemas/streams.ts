@@ -1,8 +1,10 @@
 /** The lines of the NDJSON responses, for the OpenAPI document. */
 import { type TSchema, Type } from 'typebox';
-import { AuditEventSchema } from './event-schemas.js';
-import { Nullable, ResourcesSchema, RunSchema, TaskViewFields } from './schemas.js';
-import type { Assignment } from './worker-schemas.js';
+import { AuditEventSchema } from './events.js';
+import { Nullable, ResourcesSchema } from './common.js';
+import { RunSchema } from './run.js';
+import { TaskViewFields } from './tasks.js';
+import type { Assignment } from './workers.js';
 
 const task = TaskViewFields;
 const [program, container, handler] = RunSchema.anyOf;

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
-import { ManagerViewSchema } from './manager-schemas.js';
-import { QueueViewSchema } from './queue-schemas.js';
-import { ClusterViewSchema } from './schemas.js';
+import { ManagerViewSchema } from './managers.js';
+import { QueueViewSchema } from './queues.js';
+import { ClusterViewSchema } from './cluster.js';
 
 const Counts = Type.Array(Type.Integer());
 

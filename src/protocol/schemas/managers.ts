@@ -1,9 +1,8 @@
 import { type Static, Type } from 'typebox';
-import { Id, Nullable } from './schemas.js';
+import { Id, Nullable, closed } from './common.js';
 
 /** The schemas for managers: their identity, their addresses, and how one joins. */
 
-const closed = { additionalProperties: false } as const;
 /** host:port */
 const PeerAddress = Type.String({ minLength: 3, maxLength: 300 });
 /** Base URL */

@@ -1,14 +1,9 @@
 import { type Static, type TProperties, type TSchema, Type } from 'typebox';
-import { DEFAULTABLE_OPTIONS, PENDING_REASONS } from '../model/queue.js';
-import {
-  ClusterViewSchema,
-  Duration,
-  Nullable,
-  TaskRequestSchema,
-  TaskViewFields,
-} from './schemas.js';
+import { DEFAULTABLE_OPTIONS, PENDING_REASONS } from '../../model/queue.js';
+import { ClusterViewSchema } from './cluster.js';
+import { Duration, Nullable, closed } from './common.js';
+import { TaskRequestSchema, TaskViewFields } from './tasks.js';
 
-const closed = { additionalProperties: false } as const;
 const Count = (description: string, maximum = 1_000_000) =>
   Type.Integer({ minimum: 1, maximum, description });
 

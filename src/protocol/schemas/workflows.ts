@@ -1,16 +1,7 @@
 import { type Static, Type } from 'typebox';
-import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../model/workflow.js';
-import {
-  DependencyViewSchema,
-  DependsOn,
-  Id,
-  Labels,
-  Nullable,
-  TaskRequestSchema,
-  TaskStateSchema,
-} from './schemas.js';
-
-const closed = { additionalProperties: false } as const;
+import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.js';
+import { DependencyViewSchema, DependsOn, TaskRequestSchema, TaskStateSchema } from './tasks.js';
+import { Id, Labels, Nullable, closed } from './common.js';
 
 export const WorkflowTaskRequestSchema = Type.Object(
   {

@@ -1,17 +1,11 @@
 import { type Static, Type } from 'typebox';
-import { ID_PATTERN } from '../model/ids.js';
-import {
-  DependencyViewSchema,
-  Duration,
-  TaskRequestSchema,
-  TaskViewFields,
-  Time,
-} from './schemas.js';
-import { RUN_OUTCOMES } from '../model/schedule.js';
-import { omitTimeOptions } from '../model/model.js';
-import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflow-schemas.js';
+import { ID_PATTERN } from '../../model/ids.js';
+import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
+import { Duration, Time, closed } from './common.js';
+import { RUN_OUTCOMES } from '../../model/schedule.js';
+import { omitTimeOptions } from '../../model/model.js';
+import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.js';
 
-const closed = { additionalProperties: false } as const;
 const OverlapSchema = Type.Enum(['allow', 'skip', 'replace'], {
   description:
     'What happens at a due time while the previous task is not finished. allow: both run. skip: the new one is skipped. replace: the previous one is cancelled, and the new one runs when it has finished',

@@ -1,0 +1,139 @@
+import { type Clock, systemClock } from '../../clock.js';
+import { type ErrorCode, type Problem, QuorateError } from '../../protocol/errors.js';
+import type { RequestInput, ResponseOf } from '../../protocol/http.js';
+import type { RouteName } from '../../protocol/routes.js';
+import type { UnaryTransport } from '../../protocol/transport.js';
+import { type Random, systemRandom } from '../../random.js';
+import { parseDurationOption } from '../duration.js';
+import { Managers } from '../managers.js';
+import { type OperationResult, type RetryContext, type RetryLimits, execute } from '../retry.js';
+
+export interface ClientOptions {
+  /** Base URLs of some managers, such as http://127.0.0.1:7101. The client finds the others. */
+  readonly managers: readonly string[];
+  /** The limit for one operation with all its retries: `'30s'` (the default), or milliseconds. */
+  readonly requestTimeout?: number | string;
+  /** The limit for one attempt at one manager: `'5s'` (the default), or milliseconds. */
+  readonly attemptTimeout?: number | string;
+  /** The transport. close() does not close it. */
+  readonly transport: UnaryTransport;
+  readonly clock?: Clock;
+  readonly random?: Random;
+}
+
+/** The input of a call. The parts that have no required field may be omitted. */
+type CallInput<Name extends RouteName, Input = RequestInput<Name>> = Partial<RequestInput<Name>> & {
+  [Part in keyof Input as Input[Part] extends null
+    ? never
+    : object extends Input[Part]
+      ? never
+      : Part]: Input[Part];
+};
+
+/** What the methods of all resources share: the known managers, time limits and retries. */
+export abstract class BaseClient {
+  /** The limit for one operation with all its retries. */
+  readonly timeoutMs: number;
+  readonly #attemptMs: number;
+  readonly #context: RetryContext;
+  #learned = false;
+
+  constructor(options: ClientOptions) {
+    const { transport } = options;
+    const clock = options.clock ?? systemClock;
+    const random = options.random ?? systemRandom;
+    this.timeoutMs = parseDurationOption('requestTimeout', options.requestTimeout ?? '30s');
+    this.#attemptMs = parseDurationOption('attemptTimeout', options.attemptTimeout ?? '5s');
+    const managers = new Managers({ addresses: options.managers, transport, clock, random });
+    this.#context = { transport, managers, clock, random };
+  }
+
+  /** The last status of each manager while the client searches for a leader, otherwise null. */
+  get withoutLeader(): string | null {
+    return this.context.managers.searching ? this.context.managers.summary() : null;
+  }
+
+  async close(): Promise<void> {
+    this.context.managers.close();
+  }
+
+  protected get context(): RetryContext {
+    return this.#context;
+  }
+
+  /** The time limits of a call whose response the manager may hold for `wait`. */
+  protected limitsFor(wait: number | string | undefined = 0): RetryLimits {
+    const waitMs = parseDurationOption('wait', wait ?? 0);
+    return { timeoutMs: this.timeoutMs + waitMs, attemptMs: this.#attemptMs + waitMs };
+  }
+
+  /** Calls a route, with retries. A rejection is returned as a value. */
+  protected execute<Name extends RouteName>(
+    name: Name,
+    input: CallInput<Name>,
+    limits = this.limitsFor(),
+  ): Promise<OperationResult<Name>> {
+    const { params = {}, query = {}, body = null } = input;
+    return execute(this.#context, name, { params, query, body } as RequestInput<Name>, limits);
+  }
+
+  /** Like `execute`, but throws a rejection as QuorateError. */
+  protected async request<Name extends RouteName>(
+    name: Name,
+    input: CallInput<Name>,
+    limits?: RetryLimits,
+  ): Promise<ResponseOf<Name>> {
+    const result = await this.execute(name, input, limits);
+    if (result.kind === 'rejected') throw toError(result.problem);
+    this.#learnManagers();
+    return result.response;
+  }
+
+  /** Requests one page after another, until a page has no cursor. */
+  protected async *pages<Name extends RouteName>(
+    name: Name,
+    input: CallInput<Name>,
+  ): AsyncIterable<ResponseOf<Name>> {
+    for (let next = input; ; ) {
+      const page = await this.request(name, next);
+      yield page;
+      const { cursor } = page as { readonly cursor: string | null };
+      if (cursor === null) return;
+      next = { ...input, query: { ...(input.query as object), cursor } };
+    }
+  }
+
+  /** If an earlier attempt had no response, "not found" means that it succeeded. */
+  protected async remove(
+    route: 'deleteTask' | 'removeNode' | 'removeSchedule' | 'removeManager' | 'removeService',
+    id: string,
+    notFoundCode: ErrorCode,
+  ): Promise<void> {
+    const result = await this.execute(route, { params: { id } });
+    if (result.kind === 'ok' || (result.ambiguous && result.problem.code === notFoundCode)) return;
+    throw toError(result.problem);
+  }
+
+  /** A client with one address would fail with that manager, so it asks once for the others. */
+  #learnManagers(): void {
+    if (this.#learned) return;
+    this.#learned = true;
+    if (this.context.managers.addresses.length > 1 || this.context.managers.target === null) return;
+    void this.context.managers.discover(this.context.managers.target, this.#attemptMs);
+  }
+}
+
+export const toError = (problem: Problem): QuorateError =>
+  new QuorateError(problem.code, problem.detail, problem.retryAfterMs ?? null);
+
+/** JSON would turn NaN and Infinity into null, which silently removes a setting. */
+export function checkFinite<Value>(value: Value, path: readonly string[] = []): Value {
+  if (typeof value === 'number' && !Number.isFinite(value))
+    throw new QuorateError(
+      'invalidRequest',
+      `${path.join('.')} is ${value}: give a finite number, or null for the default`,
+    );
+  if (typeof value === 'object' && value !== null)
+    for (const [name, field] of Object.entries(value)) checkFinite(field, [...path, name]);
+  return value;
+}

@@ -1,0 +1,49 @@
+import type { QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
+import type { PausesResponse } from '../../protocol/schemas/cluster.js';
+import { checkFinite } from './base.js';
+import { ServiceClient } from './services.js';
+
+/** The methods of `Client` for queues. */
+export abstract class QueueClient extends ServiceClient {
+  /** The queues that have settings, a pause or tasks, sorted by name. Reads all pages. */
+  async listQueues(): Promise<QueueView[]> {
+    const queues: QueueView[] = [];
+    for await (const page of this.pages('listQueues', {})) queues.push(...page.queues);
+    return queues;
+  }
+
+  /** The settings and counts of a queue. An unused one has default settings and counts of 0. */
+  getQueue(name: string): Promise<QueueView> {
+    return this.request('getQueue', { params: { id: name } });
+  }
+
+  /**
+   * Replaces the settings of a queue; omitted ones get their defaults. A pause and the used part of
+   * a rate limit stay, so a program can call this at each start. Needs the role operate.
+   *
+   * @throws QuorateError invalidRequest (with field and reason), tooManyQueues, stateFull.
+   */
+  async upsertQueue(name: string, options: QueueOptions): Promise<QueueView> {
+    return this.request('upsertQueue', { params: { id: name }, body: checkFinite(options) });
+  }
+
+  /** Like `upsertQueue`, but changes only the given settings. null restores a default. */
+  async updateQueue(name: string, changes: QueueOptions): Promise<QueueView> {
+    return this.request('updateQueue', { params: { id: name }, body: checkFinite(changes) });
+  }
+
+  /** Removes the settings of a queue. Its tasks and its pause stay. */
+  resetQueue(name: string): Promise<QueueView> {
+    return this.request('resetQueue', { params: { id: name } });
+  }
+
+  /** Stops starting this queue's tasks, or all. Running ones continue. Returns all pauses. */
+  pause(queue?: string): Promise<PausesResponse> {
+    return this.request('pause', { body: queue === undefined ? {} : { queue } });
+  }
+
+  /** Starts tasks again. A queue that was paused by name must be resumed by name. */
+  resume(queue?: string): Promise<PausesResponse> {
+    return this.request('resume', { body: queue === undefined ? {} : { queue } });
+  }
+}

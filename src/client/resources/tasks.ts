@@ -1,0 +1,383 @@
+import { type ErrorGroup, ErrorGroupTotals } from '../../model/error-groups.js';
+import { ERROR_STATUS, type ErrorCode, QuorateError } from '../../protocol/errors.js';
+import type { QueryOf, ResponseOf } from '../../protocol/http.js';
+import type {
+  Explanation,
+  PurgeFilter,
+  RetriedTask,
+  SubmitResult,
+  TaskRequest,
+  TaskUpdate,
+  TaskView,
+} from '../../protocol/schemas/tasks.js';
+import { checkOptions } from '../check-options.js';
+import { TasksRejectedError, toErrorCode } from '../errors.js';
+import type { AnyRun, ByHandler, TaskWithId, WithDates } from '../handler-types.js';
+import { getSuccessor } from '../join.js';
+import { type LogChunk, type LogOptions, readLog } from '../logs.js';
+import { toQuery } from '../request.js';
+import { SubmitBatcher, prepareTask } from '../submit-batcher.js';
+import { TaskWaiter, type WaitOptions } from '../wait.js';
+import { toError } from './base.js';
+import { ScheduleClient } from './schedules.js';
+
+export interface GetTaskOptions {
+  /** How long to wait for the task to finish: `'10s'`, or milliseconds. At most a minute. */
+  readonly wait?: number | string;
+  readonly consistency?: 'linearizable' | 'stale';
+}
+export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
+export type TaskList = ResponseOf<'listTasks'>;
+export type FailureFilter<Name extends string = string> = ByHandler<
+  Omit<QueryOf<'listFailures'>, 'cursor'>,
+  Name
+>;
+export interface ErrorGroupList {
+  /** The largest first. */
+  readonly groups: ErrorGroup[];
+  /** The number of failed tasks in all groups. */
+  readonly count: number;
+  /** False if the search ended at `maxTasks`: older failures are not counted. */
+  readonly isComplete: boolean;
+}
+export interface ErrorGroupRetry {
+  /** The number of tasks that were found. */
+  readonly total: number;
+  readonly retried: number;
+  /** The tasks that the cluster refused to retry, such as those of a full queue. */
+  readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
+}
+
+/** The methods of `Client` for tasks. */
+export abstract class TaskClient<
+  Name extends string,
+  Run extends AnyRun,
+> extends ScheduleClient<Run> {
+  readonly #batcher = new SubmitBatcher({ context: this.context, ...this.limitsFor() });
+  readonly #waiter = new TaskWaiter({
+    clock: this.context.clock,
+    ...this.limitsFor(),
+    poll: (id, query, limits) => this.request('getTask', { params: { id }, query }, limits),
+  });
+
+  /**
+   * Submits one task. Resolves when it is committed. Concurrent calls share a request, but each has
+   * its own outcome.
+   */
+  submit(task: TaskWithId<Run>): Promise<SubmitResult> {
+    return this.submitOne(task, false);
+  }
+
+  /** With `awaitsResult`, the response may be held briefly, and then have the task's `result`. */
+  protected submitOne(task: TaskWithId<Run>, awaitsResult: boolean): Promise<SubmitResult> {
+    return new Promise((resolve, reject) => {
+      this.#enqueue(
+        task,
+        (result) => {
+          if (result.error === null) resolve(result);
+          else reject(new QuorateError(toErrorCode(result.error), result.error.detail));
+        },
+        reject,
+        awaitsResult,
+      );
+    });
+  }
+
+  /**
+   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRejectedError
+   * if some were rejected, or if the outcome of some is unknown.
+   */
+  submitMany(tasks: readonly TaskWithId<Run>[]): Promise<SubmitResult[]> {
+    if (!Array.isArray(tasks))
+      return Promise.reject(
+        new QuorateError('invalidRequest', `tasks: expected an array, got ${describeType(tasks)}`),
+      );
+    return new Promise((resolve, reject) => {
+      const results = new Array<SubmitResult>(tasks.length);
+      let left = tasks.length;
+      const done = (): void => {
+        if (results.some(({ error }) => error !== null)) reject(new TasksRejectedError(results));
+        else resolve(results);
+      };
+      if (left === 0) done();
+      for (let index = 0; index < tasks.length; index++) {
+        this.#enqueue(
+          tasks[index] as TaskWithId<Run>,
+          (result) => {
+            results[index] = result;
+            if (--left === 0) done();
+          },
+          reject,
+        );
+      }
+    });
+  }
+
+  async getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
+    return this.request(
+      'getTask',
+      { params: { id }, query: { ...options } },
+      this.limitsFor(options.wait),
+    );
+  }
+
+  /**
+   * Waits until the task is finished, and resolves with it. Continues after a failover.
+   *
+   * @throws WaitTimeoutError after `timeout`; the signal's reason; QuorateError when no manager
+   * responds for the client's `requestTimeout`.
+   */
+  waitFor(id: string, options: WaitOptions = {}): Promise<TaskView> {
+    return this.#waiter.waitFor(id, options);
+  }
+
+  /** Like waitFor, but follows a `coalesce` task to the tasks that replace it. */
+  async waitForLatest(id: string, options: Omit<WaitOptions, 'timeout'> = {}): Promise<TaskView> {
+    let task = await this.waitFor(id, options);
+    for (let next = getSuccessor(task); next !== null; next = getSuccessor(task))
+      task = await this.waitFor(next, options);
+    return task;
+  }
+
+  /**
+   * With `await`: one page of matching tasks, which has `limit` of them (default 100) unless it is
+   * the last. With `for await`: all matching tasks, fetched page by page.
+   */
+  listTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> & AsyncIterable<TaskView> {
+    const first = this.#fillPage(filter);
+    const rest = (cursor: string) => this.tasks({ ...filter, cursor });
+    return Object.assign(first, {
+      async *[Symbol.asyncIterator]() {
+        const { tasks, cursor } = await first;
+        yield* tasks;
+        if (cursor !== null) yield* rest(cursor);
+      },
+    });
+  }
+
+  async #fillPage(filter: TaskFilter<Name>): Promise<TaskList> {
+    const { limit = 100 } = filter;
+    // By id, because a task that finishes between two requests is found twice.
+    const found = new Map<string, TaskView>();
+    let page = await this.scanTasks({ ...filter, limit });
+    for (;;) {
+      for (const task of page.tasks) found.set(task.id, task);
+      if (page.cursor === null || found.size >= limit)
+        return { ...page, tasks: [...found.values()] };
+      page = await this.scanTasks({ ...filter, limit: limit - found.size, cursor: page.cursor });
+    }
+  }
+
+  /** One step of a search: the matches that a manager finds in a few milliseconds, maybe none. */
+  scanTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> {
+    return this.request('listTasks', { query: toQuery(filter) });
+  }
+
+  /** Iterates over all matching tasks. `onProgress` gets the time of the last task scanned. */
+  async *tasks(
+    filter: TaskFilter<Name> = {},
+    onProgress: (scannedAt: number) => void = () => {},
+  ): AsyncIterable<TaskView> {
+    let page = await this.scanTasks(filter);
+    for (;;) {
+      if (page.lastScannedAt !== null) onProgress(page.lastScannedAt);
+      yield* page.tasks;
+      if (page.cursor === null) return;
+      page = await this.scanTasks({ ...filter, cursor: page.cursor });
+    }
+  }
+
+  /**
+   * The output of a task: `for await (const { stream, bytes } of client.logs(id, { follow: true }))
+   * process[stream].write(bytes)`. With `follow` it continues over failovers and attempts until the
+   * task is finished. A reader that is too slow learns how many bytes it has missed.
+   */
+  logs(id: string, options: LogOptions = {}): AsyncGenerator<LogChunk, void, undefined> {
+    checkOptions('logs', options, { follow: true, after: true, last: true, signal: true });
+    const fetchPage = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) =>
+      this.request(
+        'getLog',
+        { params: { id }, query },
+        { ...this.limitsFor(query.wait), ...(signal && { signal }) },
+      );
+    return readLog(fetchPage, options, this.context.clock);
+  }
+
+  explain(id: string): Promise<Explanation> {
+    return this.request('explainTask', { params: { id } });
+  }
+
+  /**
+   * Cancels a task; a string is the reason. A running task ends when its code has stopped. With
+   * `force` it ends at once, and releases its slots, key and limits even if the code still runs.
+   */
+  async cancel(
+    id: string,
+    options: string | { readonly reason?: string; readonly force?: boolean } = {},
+  ): Promise<TaskView> {
+    const body = typeof options === 'string' ? { reason: options } : options;
+    const input = { params: { id }, body };
+    const result = await this.execute('cancelTask', input);
+    if (result.kind === 'ok') return result.response;
+    if (result.ambiguous && result.problem.code === 'taskFinished') {
+      // An earlier attempt of this call may have cancelled the task.
+      const task = await this.getTask(id);
+      if (task.state === 'cancelled') return task;
+    }
+    throw toError(result.problem);
+  }
+
+  /**
+   * Reruns a failed or cancelled task with all its attempts, or ends a pending task's backoff. Of a
+   * workflow or array it reruns what did not succeed. The response names the tasks that ended because
+   * of it, and `dependents: true` reruns those too.
+   */
+  async retry(id: string, options: { readonly dependents?: boolean } = {}): Promise<RetriedTask> {
+    checkOptions('retry', options, { dependents: true });
+    const query = options.dependents === true ? ({ dependents: 'retry' } as const) : {};
+    const result = await this.execute('retryTask', { params: { id }, query });
+    if (result.kind === 'ok') return result.response;
+    // The task may have succeeded after an earlier attempt of this call.
+    if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
+    throw toError(result.problem);
+  }
+
+  /**
+   * Groups the failed tasks by their error. Reads the newest first, and stops at the end of the
+   * page that reaches `maxTasks` (default 20,000). `tasks({ fingerprint })` lists those of a group.
+   */
+  async listErrorGroups(
+    filter: FailureFilter<Name> = {},
+    options: { readonly maxTasks?: number } = {},
+  ): Promise<ErrorGroupList> {
+    checkOptions('listErrorGroups', options, { maxTasks: true });
+    const { maxTasks = 20_000 } = options;
+    if (!(maxTasks >= 1))
+      throw new QuorateError('invalidRequest', `maxTasks: expected at least 1, got ${maxTasks}`);
+    const totals = new ErrorGroupTotals();
+    for (let query = toQuery<QueryOf<'listFailures'>>(filter); ; ) {
+      const { groups, cursor } = await this.request('listFailures', { query });
+      for (const group of groups) totals.add(group);
+      if (cursor === null || totals.count >= maxTasks)
+        return { groups: totals.list(), count: totals.count, isComplete: cursor === null };
+      query = { ...query, cursor };
+    }
+  }
+
+  /**
+   * Retries the failed tasks of an error group that match `filter`, one by one in the order of their
+   * submits. A task that the cluster refuses is listed in `rejected`, and the others continue.
+   *
+   * @throws QuorateError if the search fails, the token is refused, or no leader responds. A
+   * repeated call continues with the tasks that are still failed.
+   */
+  async retryErrorGroup(
+    fingerprint: string,
+    filter: Omit<FailureFilter<Name>, 'fingerprint'> = {},
+    onProgress: (progress: ErrorGroupRetry) => void = () => {},
+  ): Promise<ErrorGroupRetry> {
+    // Without one, the search would find every failed task.
+    if (typeof fingerprint !== 'string')
+      throw new QuorateError(
+        'invalidRequest',
+        `fingerprint: expected a string, got ${describeType(fingerprint)}`,
+      );
+    // Search first, or a task that fails again could be found again and again.
+    const found = new Map<string, number>();
+    for await (const task of this.tasks({ ...filter, fingerprint, state: 'failed', limit: 1000 }))
+      found.set(task.id, task.submittedRevision);
+    const rejected: { id: string; error: QuorateError }[] = [];
+    let progress = { total: found.size, retried: 0, rejected };
+    for (const [id] of [...found].reverse().sort((a, b) => a[1] - b[1])) {
+      try {
+        await this.retry(id);
+        progress = { ...progress, retried: progress.retried + 1 };
+      } catch (error) {
+        if (!(error instanceof QuorateError) || !concernsOneTask(error.code)) throw error;
+        rejected.push({ id, error });
+      }
+      onProgress(progress);
+    }
+    return progress;
+  }
+
+  /**
+   * Changes a pending task. `runAt` is `'now'`, a Date, milliseconds or an ISO 8601 time, and
+   * also ends a delay or backoff. Pauses, limits and unique keys still apply.
+   *
+   * @throws QuorateError taskNotFound, taskNotPending, deadlineExceeded, stateFull.
+   */
+  async updateTask(id: string, update: WithDates<TaskUpdate>): Promise<TaskView> {
+    const result = await this.execute('updateTask', { params: { id }, body: update as TaskUpdate });
+    if (result.kind === 'ok') return result.response;
+    if (result.ambiguous && result.problem.code === 'taskNotPending') {
+      // The task may have started because of an earlier attempt of this call.
+      const task = await this.getTask(id);
+      const { priority = task.priority, runAt = 'now' } = update;
+      if (
+        priority === task.priority &&
+        (runAt === 'now' || new Date(runAt).getTime() <= task.runAt)
+      )
+        return task;
+    }
+    throw toError(result.problem);
+  }
+
+  /**
+   * Deletes a finished task, with its input and result.
+   *
+   * @throws QuorateError taskNotFound, taskNotFinished.
+   */
+  deleteTask(id: string): Promise<void> {
+    return this.remove('deleteTask', id, 'taskNotFound');
+  }
+
+  /** Deletes tasks that finished more than `olderThan` ago, with results. Repeat while `more`. */
+  purgeTasks(
+    olderThan: number | string,
+    filter: PurgeFilter = {},
+  ): Promise<ResponseOf<'purgeTasks'>> {
+    return this.request('purgeTasks', { body: { ...filter, olderThan } });
+  }
+
+  /** How many requests submit() has sent, and how many tasks they had. */
+  get submitStats(): { readonly requests: number; readonly tasks: number } {
+    return this.#batcher.stats;
+  }
+
+  override async close(): Promise<void> {
+    this.#batcher.close();
+    await super.close();
+  }
+
+  #enqueue(
+    task: TaskWithId,
+    settle: (result: SubmitResult) => void,
+    fail: (error: unknown) => void,
+    awaitsResult = false,
+  ): void {
+    if (typeof task !== 'object' || task === null || Array.isArray(task)) {
+      settle({
+        id: '',
+        state: null,
+        existing: false,
+        revision: 0,
+        error: {
+          code: 'invalidRequest',
+          detail: `task: expected an object, got ${describeType(task)}`,
+        },
+      });
+      return;
+    }
+    const { task: prepared, bytes } = prepareTask(task as TaskRequest);
+    this.#batcher.add({ task: prepared, bytes, awaitsResult, settle, fail });
+  }
+}
+
+/** Callers without TypeScript can pass anything. */
+const describeType = (value: unknown): string =>
+  value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value;
+
+/** Whether a retry of another task may succeed after this error. */
+const concernsOneTask = (code: ErrorCode): boolean =>
+  code === 'queueFull' || [404, 409].includes(ERROR_STATUS[code]);

@@ -1,0 +1,105 @@
+import type { Route } from './route.js';
+
+export const accessRoutes = {
+  setRecoveryKey: {
+    method: 'POST',
+    path: '/v1/recovery-key',
+    where: 'leader',
+    role: 'admin',
+    scoped: 'deny',
+    summary:
+      'Set a new recovery key, for which backups encrypt the CA. The cluster gets only its public half',
+  },
+  createLogin: {
+    method: 'POST',
+    path: '/v1/login',
+    where: 'leader',
+    role: 'read',
+    scoped: 'allow',
+    summary:
+      "Exchange the request's token for a credential that expires after a day, for the dashboard. It is sent as `authorization: Login CREDENTIAL`",
+  },
+  deleteLogin: {
+    method: 'DELETE',
+    path: '/v1/login',
+    where: 'leader',
+    role: 'read',
+    scoped: 'allow',
+    summary: 'End the login in the header `authorization: Login CREDENTIAL`',
+  },
+  whoAmI: {
+    method: 'GET',
+    path: '/v1/whoami',
+    where: 'leader',
+    role: 'known',
+    scoped: 'allow',
+    summary: 'The name and role of the token of this request',
+  },
+  getCa: {
+    method: 'GET',
+    path: '/v1/ca',
+    where: 'local',
+    role: 'anybody',
+    scoped: 'allow',
+    summary:
+      'The certificates of the CAs of this cluster, newest last. Compare their fingerprints before you trust them',
+  },
+  issueCertificate: {
+    method: 'POST',
+    path: '/v1/certificates',
+    where: 'leader',
+    role: 'certificate',
+    scoped: 'filter',
+    summary: 'Issue or renew the certificate of a worker or manager',
+  },
+  recordCertificate: {
+    method: 'POST',
+    path: '/v1/certificates/self-issued',
+    where: 'leader',
+    role: 'manager',
+    scoped: 'deny',
+    summary: 'A manager reports a certificate that it issued to itself, for the audit log',
+  },
+  rotateCa: {
+    method: 'POST',
+    path: '/v1/ca',
+    where: 'leader',
+    role: 'admin',
+    scoped: 'deny',
+    summary:
+      'Create a new CA, which signs from now on. Earlier ones stay trusted until they are removed',
+  },
+  pruneCa: {
+    method: 'DELETE',
+    path: '/v1/ca/previous',
+    where: 'leader',
+    role: 'admin',
+    scoped: 'deny',
+    summary: 'Remove all CAs but the newest',
+  },
+  listTokens: {
+    method: 'GET',
+    path: '/v1/tokens',
+    where: 'leader',
+    role: 'admin',
+    scoped: 'deny',
+    summary: 'The tokens of the cluster, without their secrets',
+  },
+  createToken: {
+    method: 'POST',
+    path: '/v1/tokens',
+    where: 'leader',
+    role: 'admin',
+    scoped: 'deny',
+    summary: 'Make a token. Only this response has its secret text',
+  },
+  revokeToken: {
+    method: 'DELETE',
+    path: '/v1/tokens/:id',
+    where: 'leader',
+    role: 'admin',
+    scoped: 'deny',
+    summary:
+      'Revoke a token, and end its logins and open streams. Its schedules keep running, and the response lists them',
+  },
+} as const satisfies Record<string, Route>;

@@ -1,0 +1,103 @@
+import type { Route } from './route.js';
+
+export const nodeRoutes = {
+  listNodes: {
+    method: 'GET',
+    path: '/v1/nodes',
+    where: 'leader',
+    role: 'read',
+    scoped: 'deny',
+    summary: 'List nodes',
+  },
+  getNode: {
+    method: 'GET',
+    path: '/v1/nodes/:id',
+    where: 'leader',
+    role: 'read',
+    scoped: 'deny',
+    summary: 'One node',
+  },
+  registerNode: {
+    method: 'POST',
+    path: '/v1/nodes',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary: 'A worker registers its node',
+  },
+  getRegistration: {
+    method: 'GET',
+    path: '/v1/nodes/:id/registration',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary: 'A worker asks who has registered its node last',
+  },
+  drainNode: {
+    method: 'POST',
+    path: '/v1/nodes/:id/drain',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'deny',
+    summary: 'Assign no new tasks to the node',
+  },
+  undrainNode: {
+    method: 'POST',
+    path: '/v1/nodes/:id/undrain',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'deny',
+    summary: 'Assign tasks to the node again',
+  },
+  removeNode: {
+    method: 'DELETE',
+    path: '/v1/nodes/:id',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'deny',
+    summary:
+      'Remove the node, revoke its certificate and free its name; its attempts are lost at once',
+  },
+  reportNode: {
+    method: 'POST',
+    path: '/v1/nodes/:id/reports',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary: 'A worker reports its attempts. Also counts as a heartbeat',
+  },
+  renewLeases: {
+    method: 'POST',
+    path: '/v1/nodes/:id/leases',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary: 'A worker gets or renews the leases of its exclusive attempts',
+  },
+  listResults: {
+    method: 'GET',
+    path: '/v1/nodes/:id/results',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary:
+      'A worker reads the results of the dependencies of one of its attempts, a page at a time',
+  },
+  leaveNode: {
+    method: 'POST',
+    path: '/v1/nodes/:id/leave',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary:
+      'A worker that stops removes its node from the registry. A draining node stays listed as lost, and is still draining when it comes back',
+  },
+  watchAssignments: {
+    method: 'GET',
+    path: '/v1/nodes/:id/assignments',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary: 'NDJSON stream of assignments, on the leader only',
+  },
+} as const satisfies Record<string, Route>;

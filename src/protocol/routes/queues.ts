@@ -1,0 +1,60 @@
+import type { Route } from './route.js';
+
+export const queueRoutes = {
+  pause: {
+    method: 'POST',
+    path: '/v1/pause',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'filter',
+    summary: 'Stop starting tasks of a queue, or all tasks. Running tasks continue',
+  },
+  resume: {
+    method: 'POST',
+    path: '/v1/resume',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'filter',
+    summary: 'Start tasks again. A queue that was paused by name must be resumed by name',
+  },
+  listQueues: {
+    method: 'GET',
+    path: '/v1/queues',
+    where: 'leader',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'List the queues that have settings, a pause or tasks, with their counts',
+  },
+  getQueue: {
+    method: 'GET',
+    path: '/v1/queues/:id',
+    where: 'leader',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'The settings and counts of a queue. Every name is a queue, even an unused one',
+  },
+  upsertQueue: {
+    method: 'POST',
+    path: '/v1/queues/:id',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'filter',
+    summary: 'Replace the settings of a queue. Omitted ones get their defaults; a pause stays',
+  },
+  updateQueue: {
+    method: 'POST',
+    path: '/v1/queues/:id/update',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'filter',
+    summary: 'Change only the given settings of a queue. null restores a default',
+  },
+  resetQueue: {
+    method: 'POST',
+    path: '/v1/queues/:id/reset',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'filter',
+    summary: 'Remove the settings of a queue. Its tasks and its pause stay',
+  },
+} as const satisfies Record<string, Route>;

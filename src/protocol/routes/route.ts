@@ -1,0 +1,33 @@
+import type { Role } from '../../model/access.js';
+
+/**
+ * A route of the API. Paths appear only in this folder. The schemas of requests and responses are in
+ * ../http.ts, under the same names. They are separate because a command needs only the routes, and
+ * loading the schemas takes longer than its request.
+ */
+export interface Route {
+  readonly method: 'GET' | 'POST' | 'DELETE';
+  /** In the format of fastify: /v1/tasks/:id */
+  readonly path: string;
+  /**
+   * Which manager responds. leader: only the leader, and the others forward the request. any: every
+   * manager, from its own copy of the state. local: each manager, about itself. A read with
+   * `consistency=stale` is always served by the manager that gets it.
+   */
+  readonly where: 'leader' | 'any' | 'local';
+  /**
+   * The role that a caller needs, if the manager requires tokens. anybody: no token is needed.
+   * known: any valid token. certificate: the token of a machine, or its certificate, even if that
+   * has expired.
+   */
+  readonly role: RequiredRole;
+  /**
+   * How it treats a token that is limited to queues. deny: rejects it. filter: the handler shows and
+   * changes only what belongs to the caller. allow: the route has no data of any queue.
+   */
+  readonly scoped: ScopePolicy;
+  readonly summary: string;
+}
+
+export type ScopePolicy = 'deny' | 'filter' | 'allow';
+export type RequiredRole = Role | 'anybody' | 'known' | 'certificate';

@@ -1,0 +1,68 @@
+import type { Route } from './route.js';
+
+export const scheduleRoutes = {
+  listSchedules: {
+    method: 'GET',
+    path: '/v1/schedules',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'List schedules, sorted by id',
+  },
+  getSchedule: {
+    method: 'GET',
+    path: '/v1/schedules/:id',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'One schedule, with its next due times',
+  },
+  upsertSchedule: {
+    method: 'POST',
+    path: '/v1/schedules',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary: 'Create a schedule, or change the one with this id. Idempotent',
+  },
+  removeSchedule: {
+    method: 'DELETE',
+    path: '/v1/schedules/:id',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary: 'Remove a schedule. Its tasks continue',
+  },
+  pauseSchedule: {
+    method: 'POST',
+    path: '/v1/schedules/:id/pause',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary: 'Pause a schedule: it submits no more tasks',
+  },
+  resumeSchedule: {
+    method: 'POST',
+    path: '/v1/schedules/:id/resume',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary: 'Resume a schedule with its next due time',
+  },
+  triggerSchedule: {
+    method: 'POST',
+    path: '/v1/schedules/:id/run',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary: 'Submit a task of the schedule now, even if it is paused',
+  },
+  getCalendar: {
+    method: 'GET',
+    path: '/v1/calendar',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'How many tasks the schedules will submit in each hour of the next seven days',
+  },
+} as const satisfies Record<string, Route>;

@@ -1,0 +1,86 @@
+import type { Route } from './route.js';
+
+export const serviceRoutes = {
+  apply: {
+    method: 'POST',
+    path: '/v1/apply',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary:
+      'Create or change services, queues and schedules together. Services need the role execute, and queues operate. Idempotent',
+  },
+  listServices: {
+    method: 'GET',
+    path: '/v1/services',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'All services, sorted by id',
+  },
+  getService: {
+    method: 'GET',
+    path: '/v1/services/:id',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'One service, with its instances and its rollout',
+  },
+  scaleService: {
+    method: 'POST',
+    path: '/v1/services/:id/scale',
+    where: 'leader',
+    role: 'execute',
+    scoped: 'filter',
+    summary: 'Change the number of replicas',
+  },
+  restartService: {
+    method: 'POST',
+    path: '/v1/services/:id/restart',
+    where: 'leader',
+    role: 'execute',
+    scoped: 'filter',
+    summary: 'Replace all instances, as an update does',
+  },
+  rollbackService: {
+    method: 'POST',
+    path: '/v1/services/:id/rollback',
+    where: 'leader',
+    role: 'execute',
+    scoped: 'filter',
+    summary: 'Roll out an earlier version',
+  },
+  removeService: {
+    method: 'DELETE',
+    path: '/v1/services/:id',
+    where: 'leader',
+    role: 'execute',
+    scoped: 'filter',
+    summary: 'Stop all instances, and then delete the service',
+  },
+  listEndpoints: {
+    method: 'GET',
+    path: '/v1/services/:id/endpoints',
+    where: 'any',
+    role: 'metrics',
+    scoped: 'filter',
+    summary: 'The addresses of the healthy instances. 503 without a quorum',
+  },
+  listServiceTargets: {
+    method: 'GET',
+    path: '/v1/discovery/prometheus',
+    where: 'any',
+    role: 'metrics',
+    scoped: 'filter',
+    summary:
+      'The ports of healthy instances, for http_sd_configs of Prometheus. 503 without a quorum',
+  },
+  getTraefikConfig: {
+    method: 'GET',
+    path: '/v1/discovery/traefik',
+    where: 'any',
+    role: 'metrics',
+    scoped: 'filter',
+    summary: 'Healthy instances and routes, for the HTTP provider of Traefik. 503 without a quorum',
+  },
+} as const satisfies Record<string, Route>;

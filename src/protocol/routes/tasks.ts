@@ -1,0 +1,99 @@
+import type { Route } from './route.js';
+
+export const taskRoutes = {
+  submitTasks: {
+    method: 'POST',
+    path: '/v1/tasks',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary:
+      'Submit one task, an array, or NDJSON; responds after the commit, or with `wait` after the end',
+  },
+  listTasks: {
+    method: 'GET',
+    path: '/v1/tasks',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary:
+      'List tasks: unfinished ones in the order of submission, then finished ones, newest first; `order` is for both. A page has what was found within some milliseconds, at most limit; the last one has no cursor',
+  },
+  getTask: {
+    method: 'GET',
+    path: '/v1/tasks/:id',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'One task; `wait` holds the response until it is finished',
+  },
+  getLog: {
+    method: 'GET',
+    path: '/v1/tasks/:id/log',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary:
+      'A chunk of the output of a task, while it runs and afterwards. `next` has the position of the next chunk. With `wait` the response waits for new output',
+  },
+  cancelTask: {
+    method: 'POST',
+    path: '/v1/tasks/:id/cancel',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary:
+      'Cancel a task; a running attempt is stopped by its worker. With `force` the task ends at once, even if its code still runs',
+  },
+  retryTask: {
+    method: 'POST',
+    path: '/v1/tasks/:id/retry',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary:
+      'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once. A workflow or array reruns only what did not succeed',
+  },
+  updateTask: {
+    method: 'POST',
+    path: '/v1/tasks/:id/update',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary: 'Change the priority or the start time of a pending task',
+  },
+  deleteTask: {
+    method: 'DELETE',
+    path: '/v1/tasks/:id',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary: 'Delete a finished task, with its input and result',
+  },
+  explainTask: {
+    method: 'GET',
+    path: '/v1/tasks/:id/explain',
+    where: 'leader',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'Why a task does not run, with the reason for each node',
+  },
+  purgeTasks: {
+    method: 'POST',
+    path: '/v1/tasks/purge',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'filter',
+    summary:
+      'Delete tasks that finished more than `olderThan` ago, with their results. If the response has `more`, call it again',
+  },
+  listFailures: {
+    method: 'GET',
+    path: '/v1/failures',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary:
+      'Failed tasks grouped by their error. Pages go back in time, and the search for one ends after some milliseconds, so groups must be summed by fingerprint over all pages',
+  },
+} as const satisfies Record<string, Route>;

@@ -1,0 +1,126 @@
+import { type Static, Type } from 'typebox';
+import { Id, Nullable, closed } from './common.js';
+
+/** The id of a cluster and its timeline (timeline.ts). */
+export const ClusterRefSchema = Type.Object({
+  id: Type.String({ maxLength: 128 }),
+  timeline: Type.String({ maxLength: 64 }),
+  proof: Type.Optional(Type.String({ maxLength: 1024 })),
+});
+
+export const LeaderResponseSchema = Type.Object({
+  leader: Nullable(Type.Object({ serverId: Type.Integer(), address: Type.String() })),
+  term: Type.Integer(),
+  cluster: ClusterRefSchema,
+});
+export type LeaderResponse = Static<typeof LeaderResponseSchema>;
+
+/** Without `queue` it applies to all tasks. */
+export const PauseBodySchema = Type.Object({ queue: Type.Optional(Id) }, closed);
+/** An entry with `queue` null means that all tasks are paused. */
+const PausesSchema = Type.Array(
+  Type.Object({ queue: Nullable(Type.String()), pausedAt: Type.Number() }),
+);
+
+export const PausesResponseSchema = Type.Object({ paused: PausesSchema });
+export type PausesResponse = Static<typeof PausesResponseSchema>;
+
+/** The version in effect, the oldest `release` that can read the log, and the planned `next`. */
+export const ClusterVersionSchema = Type.Object({
+  number: Type.Integer(),
+  release: Type.String(),
+  next: Nullable(Type.Object({ number: Type.Integer(), at: Type.Number() })),
+});
+export type ClusterVersionView = Static<typeof ClusterVersionSchema>;
+
+export const ClusterViewSchema = Type.Object({
+  clusterId: Type.String(),
+  clusterName: Type.Optional(Type.String({ description: 'Absent if it has none' })),
+  serverId: Type.Integer(),
+  role: Type.String(),
+  term: Type.Integer(),
+  leader: Nullable(Type.Integer()),
+  commit: Type.Integer(),
+  revision: Type.Integer(),
+  managers: Type.Array(
+    Type.Object({
+      serverId: Type.Integer(),
+      name: Type.String(),
+      address: Type.String(),
+      role: Type.String(),
+      match: Nullable(Type.Integer()),
+      active: Nullable(Type.Boolean()),
+    }),
+  ),
+  tasks: Type.Object({
+    pending: Type.Integer(),
+    assigned: Type.Integer(),
+    running: Type.Integer(),
+    succeeded: Type.Integer(),
+    failed: Type.Integer(),
+    cancelled: Type.Integer(),
+  }),
+  nodes: Type.Object({ ready: Type.Integer(), draining: Type.Integer(), lost: Type.Integer() }),
+  paused: PausesSchema,
+  /** The disk with the data directory of the responding manager, or null if not known. */
+  disk: Nullable(
+    Type.Object({
+      freeBytes: Type.Number(),
+      sizeBytes: Type.Number(),
+      compactionBytes: Type.Optional(
+        Type.Number({ description: 'Free space that the database needs for its next compaction' }),
+      ),
+      snapshotBytes: Type.Optional(
+        Type.Number({ description: 'The free space that is kept for receiving a snapshot.' }),
+      ),
+      releasedBytes: Type.Optional(
+        Type.Number({
+          description: 'The space that the reserve file has released. Not counted as free.',
+        }),
+      ),
+      backlogBytes: Type.Optional(
+        Type.Number({
+          description: 'Free space that is kept for finishing or cancelling the unfinished tasks',
+        }),
+      ),
+    }),
+  ),
+  /** Problems for a person, such as tasks that fit on no node. */
+  warnings: Type.Array(Type.String()),
+  version: Type.String(),
+  /** Omitted by builds without cluster versions. */
+  clusterVersion: Type.Optional(ClusterVersionSchema),
+});
+export type ClusterView = Static<typeof ClusterViewSchema>;
+
+const SettingsSchema = Type.Object({
+  name: Type.String({
+    pattern: '^[^\\x00-\\x1f\\x7f-\\x9f]*$',
+    maxLength: 64,
+    description: 'The name of the cluster, for people. Empty for none',
+  }),
+  maxStateBytes: Type.Integer({
+    minimum: 2 ** 20,
+    maximum: 2 ** 40,
+    description:
+      'The limit for the size of all unfinished tasks, schedules and unique keys. Default: 1 GiB',
+  }),
+  maxPayloadStorageBytes: Type.Integer({
+    minimum: 2 ** 20,
+    maximum: 2 ** 40,
+    description:
+      'The limit for the large inputs of all unfinished tasks, which are on disk. Default: 16 GiB',
+  }),
+});
+/** Omitted settings keep their value. */
+export const SettingsBodySchema = Type.Partial(SettingsSchema, closed);
+export const SettingsViewSchema = Type.Object({
+  ...SettingsSchema.properties,
+  stateLimitBytes: Type.Integer({
+    description:
+      'The limit in effect: less than maxStateBytes if the heap of a manager is too small for that',
+  }),
+  stateBytes: Type.Integer({ description: 'The current size' }),
+  payloadStorageBytes: Type.Integer({ description: 'The current size of the large inputs' }),
+});
+export type SettingsView = Static<typeof SettingsViewSchema>;

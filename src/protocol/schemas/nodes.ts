@@ -1,0 +1,91 @@
+import { type Static, Type } from 'typebox';
+import { DeviceIds, Id, Nullable, QueuePatterns, ResourcesSchema, closed } from './common.js';
+import { AttemptOutcomeSchema } from './tasks.js';
+
+/** The types of tasks that a worker can run. */
+export const CapabilitiesSchema = Type.Object({
+  programs: Type.Boolean(),
+  containers: Type.Optional(Type.Boolean()),
+  services: Type.Optional(Type.Boolean()),
+  handlers: Type.Array(Id, { maxItems: 10_000 }),
+  concurrency: Type.Optional(
+    Type.Record(Id, Type.Integer({ minimum: 1, maximum: 100_000 }), {
+      maxProperties: 10_000,
+      ...closed,
+      description: 'The most attempts at once, by handler',
+    }),
+  ),
+  variant: Type.Optional(
+    Type.String({ maxLength: 64, description: 'The same for workers that accept the same tasks' }),
+  ),
+});
+
+export const NodeViewSchema = Type.Object({
+  id: Type.String(),
+  state: Type.Enum(['ready', 'draining', 'lost']),
+  labels: Type.Record(Type.String(), Type.String()),
+  /** null if the worker did not report it. */
+  capabilities: Nullable(CapabilitiesSchema),
+  capacity: ResourcesSchema,
+  used: ResourcesSchema,
+  /** The ids of its devices, by kind, and how many of each are in use. */
+  devices: DeviceIds,
+  usedDevices: Type.Record(Type.String(), Type.Integer()),
+  /** The names of its secrets. */
+  secrets: Type.Unsafe<readonly string[]>(Type.Array(Type.String())),
+  limits: Type.Boolean({
+    description: 'Whether programs are limited to the memory and CPU time that they asked for',
+  }),
+  /** HOST:PORT of the metrics of its worker, or null. */
+  metrics: Nullable(Type.String()),
+  stuckTasks: Type.Integer({ description: 'How many of its tasks run beyond their stop timeout' }),
+  degraded: Type.Array(Type.String(), {
+    description: 'The kinds of work that it fails while other nodes complete them',
+  }),
+  streaks: Type.Optional(
+    Type.Array(
+      Type.Object({
+        work: Type.String(),
+        tasks: Type.Integer({
+          description: 'How many different tasks failed since the last success',
+        }),
+        firstFailedAt: Type.Number(),
+        lastFailedAt: Type.Number(),
+        lastError: Nullable(Type.String({ description: 'If this leader has seen one' })),
+      }),
+      { description: 'The kinds of work of which it has failed at least three tasks in a row' },
+    ),
+  ),
+  recentFailures: Type.Optional(
+    Type.Integer({
+      description:
+        'Attempts that failed, timed out, were rejected or were lost here in the last 15 minutes. Only the leader knows, and a new one counts from zero',
+    }),
+  ),
+  lastFailures: Type.Optional(
+    Type.Array(
+      Type.Object({
+        taskId: Type.String(),
+        queue: Type.String(),
+        outcome: AttemptOutcomeSchema,
+        error: Nullable(Type.String({ description: 'One line, without the stack' })),
+        at: Type.Number(),
+      }),
+      { description: 'The last ten such attempts of any age, newest first. Not in lists' },
+    ),
+  ),
+  drainDeadline: Type.Number({ description: 'When its remaining tasks will be stopped, or 0' }),
+  stopping: Type.Boolean({ description: 'Whether its worker is shutting down' }),
+  tasks: Type.Integer(),
+  /** How long a handler has blocked the worker's main loop, or 0. Null in a follower's view. */
+  busyMs: Nullable(Type.Integer()),
+  /** The token that it joined with, even if expired. Null if it needed none, or it was revoked. */
+  joinToken: Nullable(Type.Object({ id: Type.String(), name: Type.String() })),
+  queues: Type.Optional(QueuePatterns),
+  incarnation: Type.String(),
+  session: Type.Integer(),
+  registeredAt: Type.Number(),
+  updatedAt: Type.Number(),
+  revision: Type.Integer(),
+});
+export type NodeView = Static<typeof NodeViewSchema>;

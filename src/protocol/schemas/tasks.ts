@@ -1,0 +1,295 @@
+import { type Static, Type } from 'typebox';
+import type { SerializedError, Task } from '../../model/model.js';
+import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
+import { MAX_DEPENDENCIES } from '../../model/workflow.js';
+import { Duration, Id, Nullable, Time, closed } from './common.js';
+import { RunSchema } from './run.js';
+import { OptionSchemas, OptionViewSchemas } from './task-options.js';
+
+const ConditionSchema = Type.Enum(['succeeded', 'failed', 'finished']);
+export const DependsOn = Type.Array(
+  Type.Union([
+    Id,
+    Type.Object(
+      {
+        id: Id,
+        on: Type.Optional(ConditionSchema),
+        results: Type.Optional(Type.Boolean({ description: 'false: its result is not passed on' })),
+      },
+      closed,
+    ),
+  ]),
+  {
+    maxItems: MAX_DEPENDENCIES,
+    description: 'Tasks, workflows or arrays that must end first. An id alone must succeed',
+  },
+);
+export const DependencyViewSchema = Type.Object({
+  id: Type.String(),
+  on: ConditionSchema,
+  results: Type.Optional(Type.Boolean()),
+});
+const ArrayIndex = Type.Integer({ minimum: 0, maximum: 2 ** 31 - 1 });
+const ArrayRangeSchema = Type.Object(
+  {
+    from: ArrayIndex,
+    to: ArrayIndex,
+    maxParallel: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 31 - 1 })),
+  },
+  { ...closed, description: 'Runs it once for each index, both ends included, as tasks ID:INDEX' },
+);
+
+/** A task to submit. Everything but `run` has a default; the default id is a new UUID v7. */
+export const TaskRequestSchema = Type.Object(
+  {
+    id: Type.Optional(Id),
+    run: RunSchema,
+    ...Type.Partial(Type.Object(OptionSchemas)).properties,
+    dependsOn: Type.Optional(DependsOn),
+    array: Type.Optional(ArrayRangeSchema),
+  },
+  closed,
+);
+export type TaskRequest = Static<typeof TaskRequestSchema>;
+
+export const TaskUpdateSchema = Type.Object(
+  {
+    priority: Type.Optional(OptionSchemas.priority),
+    runAt: Type.Optional(Time('Replaces runAt, delay and the current backoff. `now`, or a time')),
+  },
+  closed,
+);
+export type TaskUpdate = Static<typeof TaskUpdateSchema>;
+
+export const SubmitBodySchema = Type.Union([
+  TaskRequestSchema,
+  Type.Array(TaskRequestSchema, { minItems: 1, maxItems: 10_000 }),
+]);
+
+export const TaskStateSchema = Type.Enum([
+  'pending',
+  'assigned',
+  'running',
+  'succeeded',
+  'failed',
+  'cancelled',
+]);
+
+export const AttemptOutcomeSchema = Type.Enum([
+  'succeeded',
+  'failed',
+  'timedOut',
+  'cancelled',
+  'released',
+  'postponed',
+  'rejected',
+  'lost',
+]);
+
+export const AttemptSchema = Type.Object({
+  attempt: Type.Integer(),
+  epoch: Type.Integer(),
+  nodeId: Type.String(),
+  assignedAt: Type.Number(),
+  startedAt: Nullable(Type.Number()),
+  finishedAt: Nullable(Type.Number()),
+  outcome: Nullable(AttemptOutcomeSchema),
+  reason: Nullable(Type.String()),
+});
+
+const SerializedErrorSchema = Type.Object({
+  name: Type.String({ maxLength: 1024 }),
+  message: Type.String({ maxLength: 8192 }),
+  code: Type.Union([Type.String({ maxLength: 1024 }), Type.Number(), Type.Null()]),
+});
+
+export const AttemptResultSchema = Type.Object({
+  exitCode: Nullable(Type.Integer({ minimum: -1, maximum: 255 })),
+  signal: Nullable(Type.String({ maxLength: 32 })),
+  output: Type.String({ maxLength: 262_144 }),
+  outputTruncated: Type.Boolean(),
+  outputOffset: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+  outputSegments: Type.Unsafe<readonly number[]>(
+    Type.Array(Type.Integer({ minimum: 0, maximum: 262_144 }), { maxItems: 10_000 }),
+  ),
+  outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
+  value: Type.Unknown(),
+  error: Nullable(Type.String({ maxLength: 65_536 })),
+  errors: Type.Unsafe<readonly SerializedError[]>(
+    Type.Array(SerializedErrorSchema, { maxItems: 10 }),
+  ),
+  nonRetryable: Type.Boolean(),
+});
+
+/**
+ * The result for each submitted task. `existing` means that it was submitted before. `error` is set
+ * if it was rejected, which does not affect the others.
+ */
+export const SubmitResultSchema = Type.Object({
+  id: Type.String(),
+  state: Type.Union([TaskStateSchema, Type.Null()]),
+  existing: Type.Boolean(),
+  revision: Type.Integer(),
+  error: Type.Union([Type.Object({ code: Type.String(), detail: Type.String() }), Type.Null()]),
+  /** Only with `wait`, if the task has finished and the response is not too large yet. */
+  result: Type.Optional(AttemptResultSchema),
+});
+export type SubmitResult = Static<typeof SubmitResultSchema>;
+export const SubmitResponseSchema = Type.Union([
+  SubmitResultSchema,
+  Type.Object({ results: Type.Array(SubmitResultSchema) }),
+]);
+
+export const ProgressSchema = Type.Object({
+  fraction: Nullable(Type.Number({ minimum: 0, maximum: 1 })),
+  message: Nullable(Type.String({ maxLength: 1024 })),
+});
+
+const PendingReasonSchema = Type.Unsafe<PendingReason | null>(
+  Nullable(
+    Type.Enum([...PENDING_REASONS], {
+      description: 'Why a pending task has not started. It changes without a new revision',
+    }),
+  ),
+);
+
+export const TaskViewFields = {
+  id: Type.String(),
+  state: TaskStateSchema,
+  pendingReason: PendingReasonSchema,
+  run: Type.Unknown(),
+  ...OptionViewSchemas,
+  attempt: Type.Integer(),
+  epoch: Type.Integer(),
+  nodeId: Nullable(Type.String()),
+  lostAttempts: Type.Integer({ description: 'Lost attempts that do not count for maxAttempts' }),
+  cancelRequested: Type.Boolean(),
+  deadlineMissed: Type.Boolean({ description: 'It is being stopped because of its deadline' }),
+  evicted: Type.Boolean({ description: 'It is being stopped because its node is drained' }),
+  revocation: Nullable(
+    Type.Object(
+      {
+        outcome: AttemptOutcomeSchema,
+        reason: Nullable(Type.String()),
+        nonRetryable: Type.Boolean(),
+      },
+      { description: 'How its exclusive attempt will end, once its lease has run out' },
+    ),
+  ),
+  rejections: Type.Unsafe<Task['rejections']>(
+    Type.Array(Type.Object({ nodeId: Type.String(), variant: Nullable(Type.String()) }), {
+      description: 'The nodes that could not run it',
+    }),
+  ),
+  stuckAt: Type.Number({ description: 'Since when its code runs beyond its stop timeout, or 0' }),
+  replacedBy: Nullable(
+    Type.String({ description: 'The task with the same unique key that cancelled it' }),
+  ),
+  backoffUntil: Type.Number(),
+  quarantinedUntil: Type.Number(),
+  submittedAt: Type.Number(),
+  retriedAt: Type.Number({
+    description:
+      'When the finished task was retried. Its attempts are counted from then on. 0 if never',
+  }),
+  finishedAt: Nullable(Type.Number()),
+  revision: Type.Integer(),
+  submittedRevision: Type.Integer(),
+  progress: Nullable(ProgressSchema),
+  attempts: Type.Array(AttemptSchema),
+  result: Nullable(AttemptResultSchema),
+};
+/** Present only where they apply. */
+const TaskLinksSchema = Type.Partial(
+  Type.Object({
+    dependsOn: Type.Array(DependencyViewSchema),
+    workflowId: Type.String({ description: 'The workflow or array to which it belongs' }),
+    scheduleId: Type.String({ description: 'The schedule of which it is a run' }),
+    causedBy: Type.String({ description: 'The root cause, if it ended because of another task' }),
+  }),
+);
+/** Spelled out, because TypeBox's own type for this many fields is too deep for the compiler. */
+export type TaskView = {
+  [Name in keyof typeof TaskViewFields]: Static<(typeof TaskViewFields)[Name]>;
+} & Static<typeof TaskLinksSchema>;
+const ALL_VIEW_FIELDS: Type.TProperties = { ...TaskViewFields, ...TaskLinksSchema.properties };
+export const TaskViewSchema = Type.Unsafe<TaskView>(Type.Object(ALL_VIEW_FIELDS));
+
+export type RetriedTask = TaskView & { dependents?: string[] };
+export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
+  Type.Object({
+    ...ALL_VIEW_FIELDS,
+    dependents: Type.Optional(
+      Type.Array(Type.String(), {
+        description: 'Up to 1000 tasks that had ended because of it, or of its root cause',
+      }),
+    ),
+  }),
+);
+export const PurgeBodySchema = Type.Object(
+  {
+    olderThan: Duration('olderThan', 'The minimum time since the tasks finished'),
+    queue: Type.Optional(Id),
+    state: Type.Optional(Type.Enum(['succeeded', 'failed', 'cancelled'])),
+  },
+  closed,
+);
+export type PurgeFilter = Omit<Static<typeof PurgeBodySchema>, 'olderThan'>;
+export const PurgeResponseSchema = Type.Object({ purged: Type.Integer(), more: Type.Boolean() });
+
+export const ExplanationSchema = Type.Object({
+  id: Type.String(),
+  state: TaskStateSchema,
+  /** A sentence for people. */
+  summary: Type.String(),
+  /** What would unblock the task, one sentence each. */
+  unblock: Type.Array(Type.String()),
+  pendingReason: PendingReasonSchema,
+  waitsFor: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'The chain of tasks for which it waits: the first nine, and the last',
+    }),
+  ),
+  facts: Type.Array(Type.String(), {
+    description: 'position, competing, reservation and recentWaits as sentences',
+  }),
+  position: Nullable(
+    Type.Integer({
+      description:
+        'From 1, among the due tasks of its queue and group that could use the same nodes. null unless it is due and has such nodes',
+    }),
+  ),
+  competing: Type.Array(
+    Type.Object({
+      queue: Nullable(Type.String({ description: 'null for the sum of all beyond the first ten' })),
+      running: Type.Integer(),
+      pending: Type.Integer(),
+      maxPriority: Nullable(Type.Integer({ description: 'The highest among the pending tasks' })),
+    }),
+    { description: 'The other tasks that use, or wait for, the nodes that could run it' },
+  ),
+  reservation: Nullable(
+    Type.Object(
+      {
+        nodeId: Type.String(),
+        taskId: Nullable(Type.String({ description: 'null if the caller may not see the task' })),
+        priority: Type.Integer(),
+      },
+      { description: 'Its own reservation, or else one that keeps it off a node' },
+    ),
+  ),
+  recentWaits: Nullable(
+    Type.Object(
+      { count: Type.Integer(), medianMs: Type.Number(), maxMs: Type.Number() },
+      { description: 'How long the last tasks of its queue waited. A new leader counts from zero' },
+    ),
+  ),
+  nodes: Type.Array(
+    Type.Object({
+      nodeId: Type.String(),
+      fits: Type.Boolean(),
+      reasons: Type.Array(Type.Object({ code: Type.String(), detail: Type.String() })),
+    }),
+  ),
+});
+export type Explanation = Static<typeof ExplanationSchema>;

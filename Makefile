@@ -17,10 +17,15 @@ NODE ?= 26
 SECONDS_OF_CHAOS ?= 60
 CHAOS_SEED ?=
 HISTORY ?=
-BASE ?= HEAD
-LOAD ?= submit
 # `baseline` is the revision in bench/baseline: a tag does not travel with every clone.
 BASE_REVISION = $(if $(filter baseline,$(BASE)),$(shell cat bench/baseline),$(BASE))
+# Builds the revision BASE in .out/base.
+define BUILD_BASE
+@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
+rm -rf .out/base && mkdir -p .out/base
+git archive '$(BASE_REVISION)' | tar -x -C .out/base --exclude biome.json
+cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
+endef
 # tap's default limit of 30 s per file is too short for slow machines.
 RUN_TESTS := TAP_TIMEOUT=400 node --test --test-reporter=./dist/test/reporter.js
 
@@ -123,112 +128,28 @@ chaos: build ## kill, partition and pause real managers, and check linearizabili
 # Release 0.1.0, the last with cluster version 1.
 upgrade-test: BASE = 40ca8724
 upgrade-test: build ## upgrade a cluster from release 0.1.0, or BASE=revision, to this build and back, under load
-	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make upgrade-test BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
-	rm -rf .out/base && mkdir -p .out/base
-	git archive '$(BASE_REVISION)' | tar -x -C .out/base --exclude biome.json
-	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
+	$(BUILD_BASE)
 	node dist/test/chaos/upgrade.js --base .out/base $(if $(CHAOS_SEED),--seed $(CHAOS_SEED))
 	rm -rf .out/base
 
 test-crash: build ## kill a writing process CYCLES=300 times and reopen its storage each time
 	CYCLES=$(CYCLES) node dist/test/chaos/storage-kill.js
 
-bench: bench-submit bench-lifecycle bench-latency bench-failover ## run the submit, lifecycle, latency and failover benchmarks, against etcd and BullMQ if installed
-
-bench/peers/node_modules/.package-lock.json: bench/peers/package.json bench/peers/package-lock.json
+BENCHES := $(sort scheduler $(basename $(notdir $(wildcard bench/*.ts))))
+BENCH_PEERS := bench/peers/node_modules/.package-lock.json
+$(BENCH_PEERS): bench/peers/package.json bench/peers/package-lock.json
 	cd bench/peers && npm ci --no-audit --no-fund --loglevel=error
 	@touch $@
 
-bench-submit: build bench/peers/node_modules/.package-lock.json ## durable submits, single and in arrays, against etcd and BullMQ
-	node dist/bench/submit.js
-
-bench-lifecycle: build bench/peers/node_modules/.package-lock.json ## submit to accepted completion, against BullMQ
-	node dist/bench/lifecycle.js
-
-bench-payloads: build bench/peers/node_modules/.package-lock.json ## inputs of 2 to 128 KiB and client.run, with and without TLS, against BullMQ; then the memory for a backlog of GIB=5
-	node dist/bench/payloads.js
-	node dist/bench/payload-backlog.js $(if $(GIB),--gib $(GIB))
-
-bench-queues: build bench/peers/node_modules/.package-lock.json ## the cost of groups and limits, and group concurrency against pg-boss
-	node dist/bench/queues.js
-
-bench-workflows: build bench/peers/node_modules/.package-lock.json ## a fan-in of 10,000 and a chain, against the flows of BullMQ
-	node dist/bench/workflows.js
-
-bench-failover: build ## time from killing the leader to the next acknowledged submit, against etcd
-	node dist/bench/failover.js
-
-bench-latency: build bench/peers/node_modules/.package-lock.json ## submit to the start of the task, 50 workers connected, against BullMQ
-	node dist/bench/latency.js
-
-bench-backlog: build ## a million pending tasks: memory, submit latency, restart
-	node dist/bench/backlog.js
-
-bench-connections: build ## 5,000 worker connections to a manager: HTTP, WebSockets and raw frames (WORKERS=1000 for fewer)
-	node dist/bench/connections.js $(if $(WORKERS),--workers $(WORKERS))
-
-bench-fleet: build ## thousands of workers at three managers: at rest, at work through a million tasks, and after a leader's death (WORKERS=1000 TASKS=100000 IDLE=2000 for fewer; MANAGER_CPU=0.25 for slow managers)
-	node dist/bench/fleet.js $(if $(WORKERS),--workers $(WORKERS)) $(if $(TASKS),--tasks $(TASKS)) $(if $(IDLE),--idle $(IDLE)) $(if $(MANAGER_CPU),--only tasks --manager-cpu $(MANAGER_CPU))
-
-bench-cold: build ## submits a second of managers that were just started, against warm ones
-	node dist/bench/cold.js
-
-bench-slow-disks: build ## submits and elections while strace delays the managers' syncs
-	node dist/bench/slow-disks.js
-
-bench-footprint: build ## the size of the managers' databases while 10 million tasks pass and 100,000 are kept (TASKS=1000000 for fewer)
-	node dist/bench/footprint.js $(if $(TASKS),--tasks $(TASKS))
-
-bench-raft-step: build ## the Raft core alone: microseconds per step, clone and encode
-	node dist/bench/raft-step.js
-
-bench-apply: build ## the state machine and scheduler alone: microseconds per command, bytes per pending task
-	node --expose-gc dist/bench/apply.js 1000000
-
-bench-verify: build ## what quorate verify costs a manager with a million tasks
-	node --expose-gc dist/bench/verify.js
-
-bench-compare: build ## compare this build with BASE=revision or BASE=baseline (LOAD=submit, single, arrays, lifecycle or pickup)
-	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make bench-compare BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
-	rm -rf .out/base && mkdir -p .out/base
-	git archive '$(BASE_REVISION)' | tar -x -C .out/base
-	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
-	node dist/bench/compare.js --base .out/base --load $(LOAD)
-	rm -rf .out/base
-
-bench-tls: build ## compare this build with and without TLS (LOADS=submit,arrays,lifecycle,single)
-	node dist/bench/tls.js $(if $(LOADS),--loads $(LOADS))
-
-bench-programs: build ## program starts per second on a worker, against BASE=revision or BASE=baseline
-	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make bench-programs BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
-	rm -rf .out/base && mkdir -p .out/base
-	git archive '$(BASE_REVISION)' | tar -x -C .out/base
-	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
-	node dist/bench/programs.js --base .out/base
-	rm -rf .out/base
-
-bench-overload: build ## completed tasks against offered load, beside the baseline, with a plot (needs root for cgroups, or MANAGER_CPU=none)
-	@git rev-parse --verify --quiet "$$(cat bench/baseline)^{commit}" >/dev/null || { echo 'error: this clone lacks the revision in bench/baseline: run git fetch --unshallow first' >&2; exit 2; }
-	rm -rf .out/base && mkdir -p .out/base
-	git archive "$$(cat bench/baseline)" | tar -x -C .out/base
-	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
-	node dist/bench/overload.js --base .out/base $(if $(WORKERS),--workers $(WORKERS)) $(if $(MANAGER_CPU),--manager-cpu $(MANAGER_CPU))
-	rm -rf .out/base
-
-bench-floods: build ## elections and lost nodes while slow managers are flooded with each kind of request (needs root for cgroups)
-	node dist/bench/floods.js
-
-bench-cpu: build ## CPU microseconds per operation, by process (PROFILE_DIR=folder for V8 profiles)
-	node dist/bench/cpu.js $(if $(PROFILE_DIR),--profile $(PROFILE_DIR))
-
-bench-schedules: build ## 100,000 idle schedules, and 10,000 that come due in the same second
-	node dist/bench/schedules.js
-
-bench-scheduler: build ## replay production traces from TRACES=folder; draws the chart of docs/scheduling.md (BASE_DIR=folder compares with another build)
-	node dist/bench/scheduler/main.js $(if $(TRACES),--traces '$(TRACES)') $(if $(BASE_DIR),--base '$(BASE_DIR)')
-
-bench-start: build ## CPU time of short commands (status, tasks, --help, ...), against node -e 0
-	node dist/bench/start.js
+bench: NAME = submit lifecycle latency failover
+bench: BASE = $(if $(filter compare heap overload programs,$(NAME)),baseline)
+bench: build $(BENCH_PEERS) ## run benchmarks (NAME=payloads selects one from bench/README.md, ARGS='--rounds 3' are its flags, BASE=revision is the build to compare with)
+	$(if $(filter-out $(BENCHES),$(NAME)),@echo 'error: there is no bench "$(NAME)". NAME is one of: $(BENCHES)' >&2; exit 2)
+	$(if $(BASE),$(BUILD_BASE))
+	for name in $(patsubst scheduler,scheduler/main,$(NAME)); do \
+		node --expose-gc dist/bench/$$name.js $(if $(BASE),--base .out/base) $(ARGS) || exit; \
+	done
+	@rm -rf .out/base
 
 pack: $(NODE_MODULES) ## compile from scratch, write quorate-VERSION.tgz, and try the package (docs/releasing.md)
 	@test -z "$$(git status --porcelain)" || { echo 'error: there are uncommitted changes; commit them first' >&2; exit 2; }

@@ -1,6 +1,6 @@
 /**
  * Compares this build with another one, in interleaved windows of the same run.
- * `make bench-compare BASE=revision` builds the other one. By hand:
+ * `make bench NAME=compare BASE=revision` builds the other one. By hand:
  *
  *   node dist/bench/compare.js --base CLONE [--load submit] [--rounds 12] [--warm 4] [--seconds 3]
  *

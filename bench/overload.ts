@@ -1,5 +1,6 @@
 /**
- * Completed tasks against offered load, beside another build. `make bench-overload` builds that.
+ * Completed tasks against offered load, beside another build.
+ * `make bench NAME=overload` builds that.
  *
  *   node dist/bench/overload.js [--base CLONE] [--workers 1000] [--slots 10] [--array 100]
  *     [--seconds 15] [--loads 0.5,1,2,3,5] [--manager-cpu 0.25|none]

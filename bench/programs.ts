@@ -1,7 +1,7 @@
 /**
  * Starts of `true` a second through the worker's executor: this build beside another one, in
- * interleaved windows of the same run. `make bench-programs BASE=revision` builds the other one; by
- * hand: `node dist/bench/programs.js --base /path/to/a/built/clone`
+ * interleaved windows of the same run. `make bench NAME=programs BASE=revision` builds the other
+ * one; by hand: `node dist/bench/programs.js --base /path/to/a/built/clone`
  */
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';

@@ -1,6 +1,6 @@
 /**
  * What TLS costs: this build with it and without it, in interleaved windows of the same run. Writes
- * bench/results/tls.json. `make bench-tls`, or by hand: node dist/bench/tls.js [--loads
+ * bench/results/tls.json. `make bench NAME=tls`, or by hand: node dist/bench/tls.js [--loads
  * submit,arrays] [--rounds 12] [--warm 4] [--seconds 3]
  */
 import { parseArgs } from 'node:util';

@@ -131,6 +131,17 @@ t.test('every make target named in a document is in the Makefile', async (t) => 
   );
 });
 
+t.test('every bench named in a document exists', async (t) => {
+  const named = [...documents.values()].flatMap((text) =>
+    [...text.matchAll(/make bench NAME=([a-z-]+)/g)].map(([, name]) => `bench/${name}`),
+  );
+  t.ok(named.length > 10, `${named.length} are named`);
+  t.same(
+    named.filter((path) => !files.has(`${path}.ts`) && !files.has(`${path}/main.ts`)),
+    [],
+  );
+});
+
 t.test('each decision has a unique number and starts with its current status', async (t) => {
   const decisions = [...documents].filter(([path]) => path.startsWith('docs/decisions/'));
   t.ok(decisions.length > 20, `${decisions.length} decisions`);

@@ -8,7 +8,7 @@ const NODES = 'openb_node_list_gpu_node.csv';
 const PODS = 'openb_pod_list_default.csv';
 const PHILLY = 'philly.csv';
 
-export const HOW_TO_GET_TRACES = `The traces are not part of this repository. Put them into a folder, and run make bench-scheduler TRACES=folder
+export const HOW_TO_GET_TRACES = `The traces are not part of this repository. Put them into a folder, and run make bench NAME=scheduler ARGS='--traces FOLDER'
 
   ${NODES}, ${PODS} and any other openb_pod_list_*.csv
     Alibaba's cluster-trace-gpu-v2023, from data/csv of

@@ -1,4 +1,7 @@
 import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
+import { defaultsOf, having, type Values } from './options/option.js';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
+import { TASK_ROWS, WORKER_ROWS } from './options/task.js';
 import type { ClusterTime } from './time.js';
 
 export type Json =
@@ -11,13 +14,6 @@ export type Json =
 
 /** The deepest nesting of a task's input or result. */
 export const MAX_JSON_DEPTH = 64;
-
-/** cpu in millicores (1000 = one core), memory in MiB, slots in whole tasks. */
-export interface Resources {
-  readonly cpuMillis: number;
-  readonly memoryMiB: number;
-  readonly slots: number;
-}
 
 /** What a task runs: a program (without a shell), a container, or a worker's named function. */
 export type Run =
@@ -46,16 +42,10 @@ export type StoredRun =
 export const handlerOf = (run: { readonly type: string; readonly name?: string }): string | null =>
   run.name ?? null;
 
-/** Defaults for programs. Stored runs omit them, so a released default must never change. */
-export const PROGRAM_OPTIONS = {
-  /** The signal that asks its processes to end. */
-  stopSignal: 'SIGTERM',
-  /** Sends stderr to stdout's pipe, which keeps the exact order. */
-  mergeOutput: false,
-  /** How many milliseconds processes that the program started may run after its own end. */
-  childTimeout: 5000,
-};
-export type ProgramOptions = Readonly<typeof PROGRAM_OPTIONS>;
+const { env: _env, cwd: _cwd, ...OPTIONAL_PROGRAM_ROWS } = PROGRAM_ROWS;
+/** Defaults for programs, which stored runs omit. */
+export const PROGRAM_OPTIONS = defaultsOf(OPTIONAL_PROGRAM_ROWS);
+export type ProgramOptions = typeof PROGRAM_OPTIONS;
 export type ExecRun = Partial<ProgramOptions> & {
   readonly type: 'exec';
   readonly argv: readonly string[];
@@ -63,49 +53,14 @@ export type ExecRun = Partial<ProgramOptions> & {
   readonly cwd: string | null;
 };
 
-/** A file or folder of the worker's machine, as a container sees it. Both paths are absolute. */
-export interface Mount {
-  readonly source: string;
-  readonly target: string;
-  readonly readOnly: boolean;
-  /** Several instances of a service may write to it at once. */
-  readonly shared?: true;
-}
-/** Defaults for containers. Stored runs omit them, so a released default must never change. */
-export const CONTAINER_OPTIONS = {
-  /** Replaces the image's command, but not its entry point, unless it is empty. */
-  command: [] as readonly string[],
-  env: {} as { readonly [name: string]: string },
-  /** Here and below, null leaves it to the image. */
-  cwd: null as string | null,
-  /** Replaces the image's entry point, and drops the image's command. Empty for none. */
-  entrypoint: null as readonly string[] | null,
-  mounts: [] as readonly Mount[],
-  /** `user`, `uid`, `user:group` or `uid:gid`. */
-  user: null as string | null,
-  /** `none`, `host`, or a network of the engine; null for the engine's default. */
-  network: null as string | null,
-  /** When the image is pulled. missing: if the engine does not have it. */
-  pull: 'missing' as 'missing' | 'always' | 'never',
-  /** The most milliseconds that a pull may take; 0 for no limit. */
-  pullTimeout: 1_800_000,
-  /** The size of /dev/shm; null for the engine's default. */
-  shmSizeMiB: null as number | null,
-  /** The signal that asks it to end. */
-  stopSignal: null as string | null,
-};
-export type ContainerOptions = Readonly<typeof CONTAINER_OPTIONS>;
+/** Defaults for containers, which stored runs omit. */
+export const CONTAINER_OPTIONS = defaultsOf(CONTAINER_ROWS);
+export type ContainerOptions = typeof CONTAINER_OPTIONS;
+export type Mount = ContainerOptions['mounts'][number];
 export type ContainerRun = Partial<ContainerOptions> & {
   readonly type: 'container';
   readonly image: string;
 };
-
-/** `values` is for `in` and `notIn`. A missing label is in no set. */
-export interface Constraint {
-  readonly label: string;
-  readonly operator: 'in' | 'notIn' | 'exists' | 'notExists';
-  readonly values: readonly string[];
-}
 
 /*
  * The fields of a task, an attempt and a node, with their defaults. Types, equality, the log,
@@ -115,64 +70,30 @@ export interface Constraint {
  * `{ ...NEW_TASK, spec }`, takes V8 three microseconds.
  */
 
-/** Of the tasks in a queue with this key, at most one runs and one waits for it. */
-export interface Unique {
-  readonly key: string;
-  /** The key is held until the task finishes, and at least this many ms after the submit. */
-  readonly ttl: number;
-  /**
-   * For a submit while the key is held. ignore: returns the holder. replace: cancels it. coalesce:
-   * cancels it only if it is pending, and else waits for it.
-   */
-  readonly onConflict: 'reject' | 'ignore' | 'replace' | 'coalesce';
-}
+/** The defaults of a task's options. Their rows are in options/task.ts. */
+export const TASK_OPTIONS: Values<typeof TASK_ROWS> = defaultsOf(TASK_ROWS);
+export type TaskSpecOptions = typeof TASK_OPTIONS;
 
+/** cpu in millicores (1000 = one core), memory in MiB, slots in whole tasks. */
+export type Resources = TaskSpecOptions['resources'];
+export type Constraint = TaskSpecOptions['constraints'][number];
+export type Unique = NonNullable<TaskSpecOptions['unique']>;
 /** How many devices of each kind: `{ gpu: 2 }`. */
-export type DeviceCounts = { readonly [kind: string]: number };
-/** Shared by all tasks without devices, so that it can be compared by identity. */
-export const NO_DEVICES: DeviceCounts = Object.freeze({});
-/** Shared by all tasks without secrets, so that it can be compared by identity. */
-export const NO_SECRETS: readonly string[] = Object.freeze([]);
-
-export type TaskHeaders = { readonly [name: string]: string };
-/** Shared by all tasks without headers, so that it can be compared by identity. */
-export const NO_HEADERS: TaskHeaders = Object.freeze({});
+export type DeviceCounts = TaskSpecOptions['devices'];
+export type TaskHeaders = TaskSpecOptions['headers'];
+/** Shared by all tasks that have none, so that they can be compared by identity. */
+export const { devices: NO_DEVICES, secrets: NO_SECRETS, headers: NO_HEADERS } = TASK_OPTIONS;
 
 /** Options that the worker needs too, so they are part of each assignment. */
-export const RUN_OPTIONS = {
-  /** The most milliseconds that one attempt may run; 0 for no limit. */
-  timeout: 0,
-  /** Milliseconds between SIGTERM (or abort) and SIGKILL. */
-  stopTimeout: 5000,
-  /** 1 .. 1000 attempts, without lost ones. */
-  maxAttempts: 3,
-  /** Milliseconds that the node keeps a finished attempt's log. 0: only the result's 64 KiB. */
-  logRetention: 0,
-};
+export const RUN_OPTIONS = defaultsOf(WORKER_ROWS);
+export type RunOptions = typeof RUN_OPTIONS;
 
 /** Options that decide which nodes can run a task. They are part of its scheduling class. */
-export const PLACEMENT_OPTIONS = {
-  resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 } as Resources,
-  /** All must hold. */
-  constraints: [] as readonly Constraint[],
-  /** Devices for this task's exclusive use. The worker picks them (docs/decisions/0023). */
-  devices: NO_DEVICES,
-  /** Names of the worker's secrets that the task gets, sorted and unique. Never the values. */
-  secrets: NO_SECRETS,
-  /** How a node is chosen. auto: pack if the task declares CPU, memory or devices, else spread. */
-  placement: 'auto' as 'auto' | 'pack' | 'spread',
-};
-export type PlacementOptions = Readonly<typeof PLACEMENT_OPTIONS>;
+export const PLACEMENT_OPTIONS = defaultsOf(having(TASK_ROWS, 'placement'));
+export type PlacementOptions = typeof PLACEMENT_OPTIONS;
 
 /** Options that are points in time; 0 means none. The API takes and shows them as dates. */
-export const TIME_OPTIONS = {
-  /** The task does not start before this time. */
-  runAt: 0 as ClusterTime,
-  /** The task fails if it has not begun by this time. Later attempts may begin after it. */
-  startDeadline: 0 as ClusterTime,
-  /** The task fails, and is stopped, if it has not finished by this time. */
-  deadline: 0 as ClusterTime,
-};
+export const TIME_OPTIONS = defaultsOf(having(TASK_ROWS, 'time'));
 export type TimeOption = keyof typeof TIME_OPTIONS;
 export const TIME_OPTION_NAMES = Object.keys(TIME_OPTIONS) as readonly TimeOption[];
 export const omitTimeOptions = <Options extends object>(options: Options) =>
@@ -180,45 +101,6 @@ export const omitTimeOptions = <Options extends object>(options: Options) =>
     Options,
     TimeOption
   >;
-
-/** Options of a task. After the submit, only commands/update-task.ts changes them. */
-export const TASK_OPTIONS = {
-  /** Empty for the default queue. Read it with `queueOf` (queue.ts). */
-  queue: '',
-  /** The tenant, customer or key for turns and limits within the queue; empty for none. */
-  group: '',
-  /** -1000 .. 1000, higher first. scheduler/order.ts orders equal priorities. */
-  priority: 0,
-  ...PLACEMENT_OPTIONS,
-  /**
-   * The wait before attempt n + 1 is delay x 2^(n-1) ms, at most maxDelay but at least delay.
-   * jitter (0 .. 1) is its random part: 0.5 gives between half of the wait and all of it.
-   */
-  backoff: { delay: 1000, maxDelay: 60_000, jitter: 0 },
-  /** How often the task runs again after its node was lost. Never if `maxAttempts` is 1. */
-  maxLostAttempts: 10,
-  /** A program that ends with one of these codes is not retried. */
-  nonRetryableExitCodes: [] as readonly number[],
-  ...TIME_OPTIONS,
-  /** The task does not start for this many milliseconds after the submit. */
-  delay: 0,
-  unique: null as Unique | null,
-  /** Its attempts never overlap (lease.ts). Only for programs and containers. */
-  exclusive: false,
-  /** How many milliseconds an exclusive attempt may run after its last contact with a quorum. */
-  leaseDuration: 10_000,
-  /** For people: lists can be filtered by them. */
-  labels: {} as { readonly [label: string]: string },
-  /** The submitter's context, such as its trace. Repeated submits may differ in it. */
-  headers: NO_HEADERS,
-  /** The name of the caller's token, set by the manager. Empty in a cluster without tokens. */
-  submittedBy: '',
-  /** The id of that token. Unlike a name, it does not pass to a later token. */
-  tokenId: '',
-  ...RUN_OPTIONS,
-};
-export type RunOptions = Readonly<typeof RUN_OPTIONS>;
-export type TaskSpecOptions = Readonly<typeof TASK_OPTIONS>;
 
 /** What a dependency must have done. finished: ended in any way. */
 export type Condition = 'succeeded' | 'failed' | 'finished';

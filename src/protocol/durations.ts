@@ -1,27 +1,6 @@
 import { MAX_LEASE_DURATION_MS } from '../model/lease.js';
 
-const UNIT_MS: Readonly<Record<string, number>> = {
-  ms: 1,
-  s: 1000,
-  m: 60_000,
-  h: 3_600_000,
-  d: 86_400_000,
-};
-
-/** Parses `250ms`, `1m30s`, `2h`, `1d` or `0` into milliseconds. NaN if invalid or too large. */
-export function parseDurationMs(text: string): number {
-  if (text === '0') return 0;
-  if (!/^(\d+(\.\d+)?(ms|s|m|h|d))+$/.test(text)) return Number.NaN;
-  let total = 0;
-  for (const [, amount, , unit] of text.matchAll(/(\d+(\.\d+)?)(ms|s|m|h|d)/g))
-    total += Number(amount) * (UNIT_MS[unit as string] as number);
-  const whole = Math.round(total);
-  return Number.isSafeInteger(whole) ? whole : Number.NaN;
-}
-
-/** A duration of a request in whole milliseconds, at least 0, or NaN if its text is invalid. */
-export const toMilliseconds = (duration: number | string): number =>
-  typeof duration === 'number' ? Math.max(0, Math.ceil(duration)) : parseDurationMs(duration);
+export * from '../model/durations.js';
 
 /** The maximum of each duration in a request. */
 export const MAX_DURATIONS = {
@@ -46,22 +25,3 @@ export const MAX_DURATIONS = {
   wait: '60s',
 };
 export type DurationField = keyof typeof MAX_DURATIONS;
-
-/** 0.24 s, 14 s, 3 min, 5 h, 12 d */
-export function formatDuration(ms: number): string {
-  if (!Number.isFinite(ms)) return '-';
-  const seconds = Math.max(0, ms) / 1000;
-  if (seconds < 1) return `${seconds.toFixed(2)} s`;
-  if (seconds < 10) return `${seconds.toFixed(1)} s`;
-  if (seconds < 120) return `${Math.round(seconds)} s`;
-  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
-  if (seconds < 172_800) return `${Math.round(seconds / 3600)} h`;
-  return `${Math.round(seconds / 86_400)} d`;
-}
-
-/** A duration as it can be typed, without rounding. */
-export function formatExactDuration(ms: number): string {
-  if (ms === 0) return '0';
-  const unit = ['d', 'h', 'm', 's'].find((each) => ms % parseDurationMs(`1${each}`) === 0) ?? 'ms';
-  return `${ms / parseDurationMs(`1${unit}`)}${unit}`;
-}

@@ -1,0 +1,260 @@
+/** The options of a task. */
+import { DEVICE_KIND_PATTERN, SECRET_NAME_PATTERN } from '../ids.js';
+import { having, lacking, option } from './option.js';
+import {
+  adjust,
+  boolean,
+  duration,
+  id,
+  integer,
+  list,
+  map,
+  type MapOf,
+  nullable,
+  number,
+  object,
+  oneOf,
+  shorthand,
+  size,
+  sortedKeys,
+  text,
+  time,
+} from './types.js';
+
+const LABEL_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$';
+export const LABEL = text({ minLength: 1, maxLength: 128, pattern: LABEL_PATTERN });
+const LABEL_VALUE = text({ maxLength: 256 });
+
+export const RESOURCES = object({
+  cpuMillis: option(integer(0, 10_000_000), {
+    default: 0,
+    description: 'How much processor time it needs',
+    hint: 'In thousandths of a core',
+    flag: 'cpu',
+    syntax: 'cpu',
+  }),
+  memoryMiB: option(size(0, 100_000_000), {
+    default: 0,
+    description: 'How much memory it needs',
+    flag: 'memory',
+  }),
+  slots: option(integer(0, 100_000), {
+    default: 1,
+    description: 'How many slots of its node it takes',
+    flag: 'slots',
+  }),
+});
+
+export const CONSTRAINT = object({
+  label: option(LABEL, { description: 'A label of nodes' }),
+  operator: option(oneOf('in', 'notIn', 'exists', 'notExists'), {
+    description: 'A node without the label is in no set of values',
+  }),
+  values: option(list(LABEL_VALUE, 64), { default: [], description: 'For in and notIn' }),
+});
+
+const BACKOFF = object({
+  delay: option(duration({ max: '1d' }), {
+    default: '1s',
+    description: 'The wait before the second attempt. It doubles with each attempt',
+    flag: 'backoff',
+  }),
+  maxDelay: option(duration({ max: '60d' }), {
+    default: '1m',
+    description: 'The longest wait between attempts. Up to the first wait, it makes all the same',
+    defaultText: '1m, or 60 times the first wait if that is more',
+    flag: 'max-backoff',
+  }),
+  jitter: option(number(0, 1), {
+    default: 0,
+    description:
+      'The random share of each wait, so that tasks that failed together are not retried together',
+    placeholder: 'share',
+  }),
+});
+
+const UNIQUE = object({
+  key: option(text({ minLength: 1, maxLength: 256 }), {
+    description: 'At most one task of the queue with this key runs at a time',
+    flag: 'unique',
+    placeholder: 'key',
+  }),
+  ttl: option(duration({ max: '36500d' }), {
+    default: 0,
+    description: 'How long the key stays taken after the submit, even if the task has ended',
+  }),
+  onConflict: option(oneOf('reject', 'ignore', 'replace', 'coalesce'), {
+    default: 'reject',
+    description:
+      'What happens while the key is taken: reject this task, ignore it (the response names the other one), replace the other one, or coalesce (one runs, and the newest one waits)',
+    flag: 'on-conflict',
+    placeholder: 'what',
+  }),
+});
+
+/** After the submit, only commands/update-task.ts changes them. */
+export const TASK_ROWS = {
+  // Stored as empty if it is the default. Read it with `queueOf`.
+  queue: option(id, {
+    default: '',
+    description: 'Its queue, which can have limits, and defaults for other options',
+    defaultText: 'the name of the handler, or "default"',
+    see: 'queues.md',
+  }),
+  group: option(text({ maxLength: 128 }), {
+    default: '',
+    description: 'A tenant or key. The groups of a queue take turns, and can have limits',
+  }),
+  priority: option(integer(-1000, 1000), {
+    default: 0,
+    description: 'From -1000 to 1000, higher first',
+    traits: ['queueDefault'],
+  }),
+  maxAttempts: option(integer(1, 1000), {
+    default: 3,
+    description: 'How many attempts may fail or time out. With 1, a lost attempt is final too',
+    defaultText: '3, or 1 for quorate run',
+    see: 'attempts.md',
+    traits: ['toWorker', 'queueDefault'],
+  }),
+  maxLostAttempts: option(integer(0, 1000), {
+    default: 10,
+    description: 'How often it runs again after its node was lost, unless it has only one attempt',
+  }),
+  backoff: option(
+    // The default cap scales with the delay, so that a long backoff grows like a short one.
+    adjust(BACKOFF, (backoff, { maxDelay }) =>
+      maxDelay === undefined
+        ? { ...backoff, maxDelay: Math.max(backoff.maxDelay, 60 * backoff.delay) }
+        : backoff,
+    ),
+    { default: {}, description: 'The waits between its attempts', traits: ['queueDefault'] },
+  ),
+  nonRetryableExitCodes: option(list(integer(1, 255), 255), {
+    default: [],
+    description: 'A program that ends with one of these codes is not tried again',
+    syntax: 'exitCodes',
+  }),
+  timeout: option(duration({ max: '365d' }), {
+    default: 0,
+    description: 'The longest run of one attempt, or 0 for no limit',
+    traits: ['toWorker', 'queueDefault'],
+  }),
+  stopTimeout: option(duration({ max: '1h' }), {
+    default: '5s',
+    description: 'The time between asking it to stop and killing it',
+    traits: ['toWorker', 'queueDefault', 'service'],
+  }),
+  logRetention: option(duration({ max: '36500d' }), {
+    default: 0,
+    description:
+      'How long the whole log of an attempt stays on its node after its end, if there is space. With 0, only the last 64 KiB stay',
+    see: 'logs.md',
+    traits: ['toWorker', 'queueDefault', 'service'],
+  }),
+  resources: option(RESOURCES, {
+    default: {},
+    description: 'What it reserves on its node. For programs, memory and CPU are also limits',
+    see: 'worker.md#memory-and-processor-time',
+    traits: ['placement', 'queueDefault'],
+  }),
+  constraints: option(list(CONSTRAINT, 32), {
+    default: [],
+    description: 'On which nodes it may run. All must match',
+    flag: 'constraint',
+    syntax: 'constraint',
+    traits: ['placement', 'service'],
+  }),
+  devices: option(adjust(map(DEVICE_KIND_PATTERN, integer(1, 10_000), 64), sortedKeys), {
+    default: {},
+    description: 'How many devices of each kind, such as gpu, it needs for itself',
+    see: 'tasks.md#devices-and-secrets',
+    flag: 'device',
+    syntax: 'device',
+    traits: ['placement', 'service'],
+  }),
+  secrets: option(
+    adjust(list(text({ pattern: SECRET_NAME_PATTERN }), 256), (names) =>
+      names.length < 2 ? names : [...new Set(names)].sort(),
+    ),
+    {
+      default: [],
+      description:
+        'Names of secrets of the worker. A program gets them as variables, a handler in its context',
+      see: 'tasks.md#devices-and-secrets',
+      flag: 'secret',
+      syntax: 'secret',
+      traits: ['placement', 'service'],
+    },
+  ),
+  placement: option(oneOf('auto', 'pack', 'spread'), {
+    default: 'auto',
+    description:
+      'How its node is chosen: pack prefers the fullest, spread the emptiest, and auto packs a task that declares CPU, memory or devices',
+    see: 'scheduling.md#packing-and-spreading',
+    placeholder: 'strategy',
+    traits: ['placement'],
+  }),
+  runAt: option(time, { default: 0, description: 'The earliest start, or 0 for at once' }),
+  // A delay is often computed from a date, which may have passed.
+  delay: option(duration({ max: '36500d', allowsNegative: true }), {
+    default: 0,
+    description: 'The time between the submit and the earliest start',
+  }),
+  startDeadline: option(time, {
+    default: 0,
+    description: 'It fails if it has not started by then. 0 means no limit',
+  }),
+  deadline: option(time, {
+    default: 0,
+    description: 'It is stopped and fails if it has not finished by then. 0 means no limit',
+  }),
+  unique: option(nullable(shorthand(UNIQUE, 'key')), {
+    default: null,
+    description: 'A key, or an object with one. At most one task of the queue with this key runs',
+    see: 'tasks.md#unique-keys',
+  }),
+  exclusive: option(boolean, {
+    default: false,
+    description: 'Its attempts never overlap, even in a partition. For programs and containers',
+    see: 'exclusive.md',
+    traits: ['service'],
+  }),
+  leaseDuration: option(duration({ min: '1s', max: '10m' }), {
+    default: '10s',
+    description: 'How long an exclusive attempt may run without reaching a quorum',
+    traits: ['service'],
+  }),
+  labels: option(map(LABEL_PATTERN, LABEL_VALUE, 64), {
+    default: {},
+    description: 'Names and values by which lists can be filtered',
+    flag: 'label',
+    traits: ['service'],
+  }),
+  headers: option(
+    {
+      ...map(LABEL_PATTERN, text({ maxLength: 8192, pattern: '^[^\\x00]*$' }), 32),
+      format: (headers: MapOf<string>) => Object.keys(headers).join(', '),
+    },
+    {
+      default: {},
+      description:
+        'Context for the handler and its middleware, such as traceparent. A repeated submit may have other headers; the first ones stay',
+      flag: 'header',
+    },
+  ),
+  submittedBy: option(text({}), {
+    default: '',
+    description: "The name of the submitter's token, or empty if the managers require none",
+    traits: ['readOnly'],
+  }),
+  tokenId: option(text({}), {
+    default: '',
+    description: "The id of the submitter's token. Unlike a name, it never passes to another token",
+    traits: ['readOnly'],
+  }),
+};
+
+/** The options that a request can give. */
+export const REQUEST_ROWS = lacking(TASK_ROWS, 'readOnly');
+export const WORKER_ROWS = having(TASK_ROWS, 'toWorker');

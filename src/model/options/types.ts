@@ -1,0 +1,286 @@
+/** The types that a row can have. */
+import { formatExactDuration, toMilliseconds } from '../durations.js';
+import { ID_PATTERN } from '../ids.js';
+import type { ClusterTime } from '../time.js';
+import {
+  checkOptions,
+  documentRow,
+  formatOptions,
+  type InputOf,
+  type Inputs,
+  mapRows,
+  type Problem,
+  type Row,
+  type Rows,
+  type Schema,
+  type Syntax,
+  storeOptions,
+  type Trait,
+  type Values,
+  type ValueType,
+} from './option.js';
+
+/** A value that is stored as it is given. */
+const plain = <Value>(
+  syntax: Syntax,
+  type: Schema,
+  bounds: Schema = {},
+): ValueType<Value, Value> => ({
+  schema: { ...type, ...bounds },
+  viewSchema: type,
+  syntax,
+  toStored: (value) => value,
+  format: String,
+});
+
+export const boolean: ValueType<boolean, boolean> = {
+  ...plain('boolean', { type: 'boolean' }),
+  format: (value) => (value ? 'yes' : 'no'),
+};
+export const integer = (minimum: number, maximum: number) =>
+  plain<number>('integer', { type: 'integer' }, { minimum, maximum });
+export const number = (minimum: number, maximum: number) =>
+  plain<number>('number', { type: 'number' }, { minimum, maximum });
+export const text = (bounds: { minLength?: number; maxLength?: number; pattern?: string }) =>
+  plain<string>('text', { type: 'string' }, bounds);
+export const id = plain<string>('id', { type: 'string' }, { pattern: ID_PATTERN, maxLength: 128 });
+export const oneOf = <const Choice extends string>(...choices: Choice[]) =>
+  plain<Choice>('choice', { enum: choices });
+
+/** A whole number of MiB. Its flag takes any unit. */
+export const size = (minimum: number, maximum: number): ValueType<number, number> => ({
+  ...integer(minimum, maximum),
+  syntax: 'size',
+  hint: 'In MiB',
+  format: (value) => `${value}MiB`,
+});
+
+const invalid = (value: unknown, advice: string): Problem => ({
+  path: [],
+  reason: `${JSON.stringify(value)} is not ${advice}`,
+});
+const numberOrText = (bounds: Schema): Schema => ({
+  anyOf: [
+    { type: 'number', ...bounds },
+    { type: 'string', maxLength: 64 },
+  ],
+});
+
+/** Milliseconds or a text such as `90s`, stored as whole milliseconds. A negative number is 0. */
+export function duration(bounds: {
+  readonly min?: string;
+  readonly max: string;
+  readonly allowsNegative?: boolean;
+}): ValueType<number | string, number> {
+  const { min = '0', max, allowsNegative } = bounds;
+  const [minMs, maxMs] = [toMilliseconds(min), toMilliseconds(max)];
+  const range = minMs === 0 ? `at most ${max}` : `from ${min} to ${max}`;
+  return {
+    schema: numberOrText({ ...(!allowsNegative && { minimum: 0 }), maximum: maxMs }),
+    viewSchema: { type: 'integer' },
+    hint: `Milliseconds, or in a request a string like 30s or 1h30m; ${range}`,
+    syntax: 'duration',
+    check(value) {
+      const ms = toMilliseconds(value);
+      return ms >= minMs && ms <= maxMs
+        ? null
+        : invalid(
+            value,
+            `a valid duration: give milliseconds, or a text like 90s, 10m or 1h30m; ${range}`,
+          );
+    },
+    toStored: toMilliseconds,
+    format: formatExactDuration,
+  };
+}
+
+/** 9999-12-31T23:59:59.999Z */
+const YEAR_9999_MS = 253_402_300_799_999;
+
+/** A date, stored as a time of the cluster. 0 means none. */
+export const time: ValueType<number | string, ClusterTime, 'time'> = {
+  schema: numberOrText({ minimum: 0, maximum: YEAR_9999_MS }),
+  viewSchema: { type: 'integer' },
+  hint: 'Milliseconds since 1970, or in a request an ISO 8601 time with its offset, like 2026-12-24T18:00:00+01:00',
+  syntax: 'time',
+  traits: ['time'],
+  check: (value, parseTime) =>
+    Number.isNaN(parseTime(value))
+      ? invalid(
+          value,
+          'a valid time: give milliseconds since 1970 (seconds are too few), or a time with its offset, like 2026-12-24T18:00:00+01:00',
+        )
+      : null,
+  toStored: (value, parseTime) => parseTime(value),
+  format: (value, formatTime) => formatTime(value),
+};
+
+/** Shared by all empty lists and maps, so that they take no memory and compare by identity. */
+export const EMPTY_LIST: readonly never[] = [];
+export const EMPTY_MAP: { readonly [key: string]: never } = Object.freeze({});
+
+/** The first problem among the items of a list or map. */
+const checkEach = <Input>({
+  check,
+}: ValueType<Input, unknown>): Pick<ValueType<object>, 'check'> =>
+  check === undefined
+    ? {}
+    : {
+        check(items, parseTime) {
+          for (const [key, item] of Object.entries(items)) {
+            const problem = check(item, parseTime);
+            if (problem !== null) return { ...problem, path: [key, ...problem.path] };
+          }
+          return null;
+        },
+      };
+
+export const list = <Input, Stored>(
+  item: ValueType<Input, Stored>,
+  maxItems: number,
+): ValueType<readonly Input[], readonly Stored[]> => ({
+  schema: { type: 'array', items: item.schema, maxItems },
+  viewSchema: { type: 'array', items: item.viewSchema },
+  syntax: 'json',
+  ...checkEach(item),
+  toStored: (items, parseTime) =>
+    items.length === 0 ? EMPTY_LIST : items.map((each) => item.toStored(each, parseTime)),
+  format: (items, formatTime) => items.map((each) => item.format(each, formatTime)).join(', '),
+});
+
+export type MapOf<Value> = { readonly [key: string]: Value };
+
+/** Strings or numbers by name, stored as they are given. */
+export const map = <Value extends string | number>(
+  keyPattern: string,
+  value: ValueType<Value, Value>,
+  maxProperties: number,
+): ValueType<MapOf<Value>, MapOf<Value>> => ({
+  schema: {
+    type: 'object',
+    patternProperties: { [keyPattern]: value.schema },
+    maxProperties,
+    additionalProperties: false,
+  },
+  viewSchema: { type: 'object', patternProperties: { '^.*$': value.viewSchema } },
+  syntax: 'pair',
+  toStored: (entries) => (Object.keys(entries).length === 0 ? EMPTY_MAP : entries),
+  format: (entries) =>
+    Object.entries(entries)
+      .map((entry) => entry.join('='))
+      .join(' '),
+});
+
+/** Keeps unions flat, so that a validation error can name the alternative that was meant. */
+const orNull = (schema: Schema): Schema => {
+  const branches = (schema['anyOf'] ?? [schema]) as Schema[];
+  return { anyOf: [...branches.filter(({ type }) => type !== 'null'), { type: 'null' }] };
+};
+
+/** The schema of an option in a request, and in a response. */
+export const requestSchemaOf = (row: Row): Schema => ({
+  ...row.schema,
+  description: documentRow(row),
+});
+export const viewSchemaOf = (row: Row): Schema => ({
+  ...(row.default === null ? orNull(row.viewSchema) : row.viewSchema),
+  description: documentRow(row),
+});
+
+type RequiredInputs<Fields extends Rows> = {
+  [Name in keyof Fields as undefined extends Fields[Name]['default'] ? Name : never]: InputOf<
+    Fields[Name]
+  >;
+};
+
+/** An object that is stored with all its fields. A field without a default is required. */
+export function object<Fields extends Rows>(
+  fields: Fields,
+): ValueType<Inputs<Fields> & RequiredInputs<Fields>, Values<Fields>> & {
+  readonly fields: Fields;
+} {
+  const names = Object.keys(fields);
+  const required = names.filter((name) => fields[name]?.default === undefined);
+  const defaults = { ...mapRows(fields, (row) => row.default) } as Values<Fields>;
+  return {
+    schema: {
+      type: 'object',
+      ...(required.length > 0 && { required }),
+      properties: mapRows(fields, requestSchemaOf),
+      additionalProperties: false,
+    },
+    viewSchema: { type: 'object', required: names, properties: mapRows(fields, viewSchemaOf) },
+    fields,
+    check: (value, parseTime) => checkOptions(fields, value, parseTime),
+    toStored: (value, parseTime) => storeOptions({ ...defaults }, fields, value, parseTime),
+    format: (value, formatTime) =>
+      formatOptions(fields, value, formatTime)
+        .map((field) => field.join(' '))
+        .join(', '),
+  };
+}
+
+/** Also accepts null. */
+export const nullable = <Input, Stored, Traits extends Trait = never>(
+  type: ValueType<Input, Stored, Traits>,
+): ValueType<Input | null, Stored | null, Traits> => ({
+  ...type,
+  schema: orNull(type.schema),
+  check: (value, parseTime) => (value === null ? null : (type.check?.(value, parseTime) ?? null)),
+  toStored: (value, parseTime) => (value === null ? null : type.toStored(value, parseTime)),
+  format: (value, formatTime) => (value === null ? 'none' : type.format(value, formatTime)),
+});
+
+/** Also accepts a string in place of an object that has only the field `name`. */
+export function shorthand<Input, Stored>(
+  type: ValueType<Input, Stored>,
+  name: keyof Input & string,
+): ValueType<string | Input, Stored> {
+  const expand = (value: string | Input) =>
+    (typeof value === 'string' ? { [name]: value } : value) as Input;
+  return {
+    ...type,
+    schema: { anyOf: [type.fields?.[name]?.schema, type.schema] },
+    check: (value, parseTime) => type.check?.(expand(value), parseTime) ?? null,
+    toStored: (value, parseTime) => type.toStored(expand(value), parseTime),
+  };
+}
+
+/** Changes the stored value, for example to sort it, or for a default that depends on a field. */
+export const adjust = <Input, Stored>(
+  type: ValueType<Input, Stored>,
+  change: (stored: NoInfer<Stored>, input: NoInfer<Input>) => NoInfer<Stored>,
+): ValueType<Input, Stored> => ({
+  ...type,
+  toStored: (value, parseTime) => change(type.toStored(value, parseTime), value),
+});
+
+/** Changes to some of these options. null restores a default. */
+export type Patch<Table extends Rows> = {
+  -readonly [Name in keyof Table]?: InputOf<Table[Name]> | null;
+};
+
+/**
+ * Settings that are changed field by field. Only the given fields are converted, and null is kept,
+ * for the command that merges them. `Stored` is the section after that merge.
+ */
+export function section<Fields extends Rows, Stored = Values<Fields>>(
+  fields: Fields,
+): ValueType<Patch<Fields>, Stored> {
+  const changes = mapRows(fields, (row) => ({ ...row, ...nullable(row) }));
+  return {
+    ...(object(changes) as ValueType<Patch<Fields>, never>),
+    fields,
+    toStored: (value, parseTime) => storeOptions({}, changes, value, parseTime) as Stored,
+  } as ValueType<Patch<Fields>, Stored>;
+}
+
+/** Sorts the keys. Uses fromEntries, because assignment would lose a key __proto__. */
+export const sortedKeys = <Value>(entries: MapOf<Value>): MapOf<Value> =>
+  entries === EMPTY_MAP
+    ? entries
+    : Object.fromEntries(
+        Object.keys(entries)
+          .sort()
+          .map((key) => [key, entries[key] as Value]),
+      );

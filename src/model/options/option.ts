@@ -13,7 +13,7 @@ export interface Problem {
 export type TimeParser = (time: number | string) => ClusterTime;
 export type TimeFormatter = (at: number) => string;
 
-/** How a value is written after a flag. cli/lib/option-flags.ts has a parser for each. */
+/** How a value is written after a flag. The command line has a parser for each. */
 export type Syntax =
   | 'boolean'
   | 'choice'

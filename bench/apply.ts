@@ -4,7 +4,7 @@
  */
 import { applyBatch } from '../src/cluster/commands/apply.js';
 import { markDurable, takeChanges } from '../src/cluster/state/dirty-set.js';
-import { decodeBatch, encodeBatch } from '../src/cluster/codec/command-batch.js';
+import { decodeBatch, encodeBatch } from '../src/cluster/commands/command-batch.js';
 import type { CommandBatch, Command } from '../src/model/command.js';
 import { nodeId, revision, type TaskId, taskId } from '../src/model/ids.js';
 import { type AttemptResult, type Json, NODE_SPEC } from '../src/model/model.js';

@@ -38,7 +38,8 @@ type CommandBody =
   /** Retries a task that failed or was cancelled, or ends the backoff of a pending one. */
   | { readonly type: 'retry'; readonly taskId: TaskId }
   /** Stops or allows new starts of this queue; null means all tasks. Running tasks continue. */
-  | { readonly type: 'pause' | 'resume'; readonly queue: string | null }
+  | { readonly type: 'pause'; readonly queue: string | null }
+  | { readonly type: 'resume'; readonly queue: string | null }
   /** Patches the queue's current settings if `merge` is set, else the default settings. */
   | {
       readonly type: 'upsertQueue';
@@ -190,6 +191,14 @@ type CommandBody =
   /** Advances the cluster's time, so that backoffs and deadlines end. */
   | { readonly type: 'tick' };
 
+export type CommandOf<Type extends Command['type']> = Extract<Command, { readonly type: Type }>;
+
+/** The entity that a command is about. `id` is empty if there is only one of its kind. */
+export interface Subject {
+  readonly kind: string;
+  readonly id: string;
+}
+
 /** The option that sets the deadline. */
 export type Deadline = 'startDeadline' | 'deadline';
 
@@ -310,6 +319,11 @@ export type Outcome =
   | { readonly code: 'tokenNameConflict'; readonly name: string }
   | { readonly code: 'tooManyTokens' }
   | { readonly code: 'stale'; readonly reason: string };
+
+/** The outcome of a command that took effect, or had done so before. */
+export type Success = Extract<Outcome, { readonly revision: Revision }>;
+/** The outcome of a command that changed nothing. */
+export type Rejection = Exclude<Outcome, Success | { readonly code: 'assigned' }>;
 
 /** One log entry. `at`, from the proposer's clock, never decreases and is `apply`'s only time. */
 export interface CommandBatch {

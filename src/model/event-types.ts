@@ -36,73 +36,19 @@ export const EVENT_TYPES: readonly string[] = Object.entries(STATES).flatMap(([k
 ]);
 
 /** Changes of managers, which are recorded by a `note`. */
-export type ManagerAction =
-  | 'joinCluster'
-  | 'removeManager'
-  | 'promoteManager'
-  | 'demoteManager'
-  | 'moveManager'
-  | 'transferLeadership';
+export const MANAGER_ACTIONS = [
+  'joinCluster',
+  'removeManager',
+  'promoteManager',
+  'demoteManager',
+  'moveManager',
+  'transferLeadership',
+] as const;
+export type ManagerAction = (typeof MANAGER_ACTIONS)[number];
+/** The causes of events that are neither a command nor a change of a manager. */
+export const OTHER_ACTIONS = ['voidCommand', 'deadline', 'workflow'] as const;
 /** The type of a command that can change something, a ManagerAction, or another cause. */
 export type EventAction =
   | Exclude<Command['type'], 'note' | 'setClock' | 'planVersion' | 'expireOldLeases' | 'tick'>
   | ManagerAction
-  | 'voidCommand'
-  | 'deadline'
-  | 'workflow';
-
-const ACTIONS: Readonly<Record<EventAction, true>> = {
-  submit: true,
-  cancel: true,
-  retry: true,
-  pause: true,
-  resume: true,
-  upsertQueue: true,
-  resetQueue: true,
-  registerNode: true,
-  report: true,
-  assign: true,
-  setDraining: true,
-  loseNode: true,
-  removeNode: true,
-  timeoutAttempt: true,
-  expireLease: true,
-  purge: true,
-  deleteTask: true,
-  updateTask: true,
-  upsertSchedule: true,
-  removeSchedule: true,
-  pauseSchedule: true,
-  resumeSchedule: true,
-  runSchedule: true,
-  triggerSchedule: true,
-  catchUpSchedule: true,
-  upsertService: true,
-  scaleService: true,
-  restartService: true,
-  rollbackService: true,
-  removeService: true,
-  reconcileService: true,
-  putToken: true,
-  removeToken: true,
-  login: true,
-  logout: true,
-  issueCertificate: true,
-  addCa: true,
-  pruneCa: true,
-  setRecoveryKey: true,
-  beginTimeline: true,
-  setVersion: true,
-  updateSettings: true,
-  verify: true,
-  joinCluster: true,
-  removeManager: true,
-  promoteManager: true,
-  demoteManager: true,
-  moveManager: true,
-  transferLeadership: true,
-  voidCommand: true,
-  deadline: true,
-  workflow: true,
-};
-export const EVENT_ACTIONS: readonly string[] = Object.keys(ACTIONS);
+  | (typeof OTHER_ACTIONS)[number];

@@ -5,8 +5,8 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'scope-not-applied',
     "a scoped token changes another team's tasks",
-    'src/cluster/commands/apply.ts',
-    ' || command.scope !== undefined',
+    'src/cluster/commands/table.ts',
+    'command.scope === undefined && ',
     '',
     unit('a scope is checked when its command is applied'),
   ),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { type LogIndex, plus } from '../../raft/ids.js';
-import { decodeBatch } from '../../src/cluster/codec/command-batch.js';
+import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
 import { decodeMeta, META_KEY } from '../../src/cluster/codec/records.js';
 import { allows } from '../../src/manager/api/access/roles.js';
 import { QuorateError } from '../../src/protocol/errors.js';

@@ -1,6 +1,6 @@
 import { applyBatch } from '../../src/cluster/commands/apply.js';
 import { markDurable, liveRecords, takeChanges } from '../../src/cluster/state/dirty-set.js';
-import { decodeBatch } from '../../src/cluster/codec/command-batch.js';
+import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
 import { EventReader } from '../../src/cluster/codec/event-reader.js';
 import {
   decodeFinishedHeader,

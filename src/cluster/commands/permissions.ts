@@ -1,97 +1,88 @@
-import type { ApplyContext } from '../state/state.js';
-import type { Command, Outcome } from '../../model/command.js';
+import type { Command, CommandOf, Rejection, Subject } from '../../model/command.js';
+import { scheduleId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
+import { canSee, findOutOfScope, inScope, runsOnlyHandlers } from '../../model/scope.js';
 import { findTask } from '../queries/views.js';
-import {
-  canSee,
-  findOutOfScope,
-  inScope,
-  runsOnlyHandlers,
-  type Scope,
-} from '../../model/scope.js';
+import type { ApplyContext } from '../state/state.js';
 
-/**
- * Rejects a command whose target is beyond its `scope` or `handlersOnly`, else returns null. The API
- * cannot decide this, because an earlier command in the log may still create or replace the target.
+/*
+ * The checks of a command's `scope` and `handlersOnly`, which the rows of table.ts name. Each returns
+ * null if the command may be applied. What lies in another queue is reported as not found.
  */
-export function checkPermission(
-  { state, lookup }: Pick<ApplyContext, 'state' | 'lookup'>,
+
+export type Reader = Pick<ApplyContext, 'state' | 'lookup'>;
+
+export function checkTask(
+  { state, lookup }: Reader,
   command: Command,
-): Outcome | null {
-  const { scope, handlersOnly } = command;
-  const check = (
-    kind: 'task' | 'schedule',
-    id: string,
-    spec: TaskSpec | undefined,
-    hidden: Outcome,
-  ): Outcome | null => {
-    if (spec === undefined) return null;
-    if (!canSee(scope, spec)) return hidden;
-    const subject = findOutOfScope(scope, spec);
-    if (subject !== null) return outOfScope(subject);
-    return handlersOnly && !runsOnlyHandlers(spec) ? { code: 'permissionDenied', kind, id } : null;
-  };
-  switch (command.type) {
-    case 'cancel':
-    case 'retry':
-    case 'deleteTask':
-    case 'updateTask': {
-      const { taskId } = command;
-      return check('task', taskId, findTask(state, taskId, lookup)?.spec, {
-        code: 'taskNotFound',
-        taskId,
-      });
-    }
-    case 'upsertSchedule': {
-      const { id } = command.schedule;
-      return check(
-        'schedule',
-        id,
-        state.schedules.get(id)?.task,
-        outOfScope(`the existing schedule ${id}`),
-      );
-    }
-    case 'removeSchedule':
-    case 'pauseSchedule':
-    case 'resumeSchedule':
-    case 'triggerSchedule': {
-      const { id } = command;
-      return check('schedule', id, state.schedules.get(id)?.task, { code: 'scheduleNotFound', id });
-    }
-    case 'upsertService': {
-      const { id, queue } = command.settings;
-      const existing = state.services.byId.get(id);
-      const isForeign = existing !== undefined && !inScope(scope, existing.queue);
-      return isForeign ? outOfScope(`the existing service ${id}`) : checkQueue(scope, queue);
-    }
-    case 'scaleService':
-    case 'restartService':
-    case 'rollbackService':
-    case 'removeService': {
-      const { id } = command;
-      const service = state.services.byId.get(id);
-      return service && inScope(scope, service.queue) ? null : { code: 'serviceNotFound', id };
-    }
-    case 'pause':
-    case 'resume':
-      return checkQueue(scope, command.queue);
-    case 'upsertQueue':
-    case 'resetQueue':
-      return checkQueue(scope, command.name);
-    // The API has selected the slots, and a slot never passes to another task.
-    case 'purge':
-      return null;
-    case 'issueCertificate':
-      return command.worker === undefined ? checkQueue(scope, null) : null;
-    default:
-      return checkQueue(scope, null);
-  }
+  { id }: Subject,
+): Rejection | null {
+  const spec = findTask(state, taskId(id), lookup)?.spec;
+  if (spec === undefined) return null;
+  return canSee(command.scope, spec)
+    ? checkRun(command, spec, 'task', id)
+    : { code: 'taskNotFound', taskId: taskId(id) };
 }
 
-/** null means the whole cluster. */
-function checkQueue(scope: Scope, queue: string | null): Outcome | null {
-  if (queue === null) return scope === undefined ? null : outOfScope('the whole cluster');
+export function checkSchedule(
+  { state }: Reader,
+  command: Command,
+  { id }: Subject,
+): Rejection | null {
+  const spec = state.schedules.get(scheduleId(id))?.task;
+  if (spec === undefined) return null;
+  if (canSee(command.scope, spec)) return checkRun(command, spec, 'schedule', id);
+  return command.type === 'upsertSchedule'
+    ? outOfScope(`the existing schedule ${id}`)
+    : { code: 'scheduleNotFound', id: scheduleId(id) };
+}
+
+function checkRun(
+  { scope, handlersOnly }: Command,
+  spec: TaskSpec,
+  kind: 'task' | 'schedule',
+  id: string,
+): Rejection | null {
+  const subject = findOutOfScope(scope, spec);
+  if (subject !== null) return outOfScope(subject);
+  return handlersOnly && !runsOnlyHandlers(spec) ? { code: 'permissionDenied', kind, id } : null;
+}
+
+export function checkService(
+  { state }: Reader,
+  { scope }: Command,
+  { id }: Subject,
+): Rejection | null {
+  const service = state.services.byId.get(id);
+  return service && inScope(scope, service.queue) ? null : { code: 'serviceNotFound', id };
+}
+
+export function checkServiceUpsert(
+  { state }: Reader,
+  { scope, settings: { id, queue } }: CommandOf<'upsertService'>,
+): Rejection | null {
+  const existing = state.services.byId.get(id);
+  if (existing && !inScope(scope, existing.queue)) return outOfScope(`the existing service ${id}`);
   return inScope(scope, queue) ? null : outOfScope(`queue ${queue}`);
 }
 
-const outOfScope = (subject: string): Outcome => ({ code: 'outOfScope', subject });
+/** For a command about one queue or, like a pause of all tasks, about the cluster. */
+export function checkQueue(
+  reader: Reader,
+  command: Command,
+  { kind, id }: Subject,
+): Rejection | null {
+  if (kind !== 'queue') return checkCluster(reader, command);
+  return inScope(command.scope, id) ? null : outOfScope(`queue ${id}`);
+}
+
+/** A limited token obtains certificates only for workers. */
+export const checkCertificate = (
+  reader: Reader,
+  command: CommandOf<'issueCertificate'>,
+): Rejection | null => (command.worker === undefined ? checkCluster(reader, command) : null);
+
+export const checkCluster = (_reader: Reader, { scope }: Command): Rejection | null =>
+  scope === undefined ? null : outOfScope('the whole cluster');
+
+const outOfScope = (subject: string): Rejection => ({ code: 'outOfScope', subject });

@@ -1,6 +1,6 @@
 import { sameJson } from '../codec/json.js';
 import type { ClusterState, ApplyContext } from '../state/state.js';
-import type { Command, Outcome } from '../../model/command.js';
+import type { Outcome, CommandOf } from '../../model/command.js';
 import { type ScheduleId, type TaskId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import {
@@ -25,8 +25,6 @@ import { getEventQueues } from '../state/event-recorder.js';
 
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;
-
-type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
 
 /**
  * Creates or changes a schedule. If the trigger is unchanged, so is the next due time; so a

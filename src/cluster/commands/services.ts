@@ -1,4 +1,4 @@
-import type { Command, Outcome } from '../../model/command.js';
+import type { Outcome, CommandOf } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Json } from '../../model/model.js';
 import {
@@ -25,7 +25,6 @@ import { MAX_FAILURES, putService } from './instances.js';
 import { deleteTask } from './purge.js';
 import { addTask, cancel } from './tasks.js';
 
-type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
 type Upsert = CommandOf<'upsertService'>;
 
 /** Versions that are in use, or to which the service may return, are kept beyond this. */

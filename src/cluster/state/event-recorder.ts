@@ -1,4 +1,4 @@
-import { QUEUE_SEPARATOR, WORKER_OF_NODE } from '../codec/event-writer.js';
+import { QUEUE_SEPARATOR } from '../codec/event-writer.js';
 import {
   encodeEventLog,
   EVENT_LOG_KEY,
@@ -6,8 +6,8 @@ import {
   USER_EVENTS_PREFIX,
   ALL_EVENTS_PREFIX,
 } from '../codec/records.js';
-import { ANONYMOUS_ACTOR, isUserActor } from '../../model/event.js';
-import type { Command } from '../../model/command.js';
+import { isUserActor } from '../../model/event.js';
+import type { Command, Subject } from '../../model/command.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Revision } from '../../model/ids.js';
 import type { TaskSpec, TaskState } from '../../model/model.js';
@@ -55,6 +55,7 @@ export class EventRecorder {
   /** Called before a batch is applied. */
   begin(revision: Revision, at: ClusterTime, queuedSeq: number, lookup: RecordLookup): void {
     this.#command = null;
+    this.#actor = null;
     this.#revision = revision;
     this.#at = at;
     this.#index = 0;
@@ -63,16 +64,15 @@ export class EventRecorder {
     this.users.purge(at, lookup);
   }
 
-  /** Attributes the following events to this command. */
-  beginCommand(command: Command): void {
+  /** Attributes the following events to this command, and to `defaultActor` if it names no actor. */
+  beginCommand(command: Command, defaultActor: string | null = null): void {
     this.#command = command;
+    this.#actor = command.actor ?? defaultActor;
   }
 
-  /** Records a user's command that caused no other event. */
-  endCommand(command: Command): void {
-    if (command.actor === undefined || this.#lastCommand === command) return;
-    const { kind, id } = getSubject(command);
-    this.record(kind, id, null, null);
+  /** Records an event of `subject`, unless the current command has caused one. */
+  endCommand({ kind, id }: Subject): void {
+    if (this.#lastCommand !== this.#command) this.record(kind, id, null, null);
   }
 
   recordTask(task: TaskEntry): void {
@@ -141,7 +141,6 @@ export class EventRecorder {
     const command = this.#command;
     if (command !== this.#lastCommand) {
       this.#lastCommand = command;
-      this.#actor = command === null ? null : getActor(command);
       this.#action =
         command === null ? DEADLINE : command.type === 'note' ? command.action : command.type;
       this.#byUser = command?.actor !== undefined && isUserActor(command.actor);
@@ -169,28 +168,4 @@ function getNodeId({ state, attempts }: TaskEntry, before: TaskState | null): st
   return state === 'assigned' || before === 'assigned' || before === 'running'
     ? (attempts[attempts.length - 1]?.nodeId ?? null)
     : null;
-}
-
-function getActor(command: Command): string | null {
-  if (command.actor !== undefined) return command.actor;
-  switch (command.type) {
-    case 'submit':
-      return command.task.submittedBy === '' ? ANONYMOUS_ACTOR : command.task.submittedBy;
-    case 'report':
-    case 'registerNode':
-      return WORKER_OF_NODE;
-    default:
-      return null;
-  }
-}
-
-/** Derives the entity from a command: `pauseSchedule` with an id changes that schedule. */
-function getSubject(command: Command): { readonly kind: string; readonly id: string } {
-  const { type, taskId, nodeId, id, name } = command as { readonly type: string } & {
-    readonly [name: string]: unknown;
-  };
-  if (typeof taskId === 'string') return { kind: 'task', id: taskId };
-  if (typeof nodeId === 'string') return { kind: 'node', id: nodeId };
-  const kind = type.replace(/^[a-z]+/, '') || 'cluster';
-  return { kind: kind.charAt(0).toLowerCase() + kind.slice(1), id: String(id ?? name ?? '') };
 }

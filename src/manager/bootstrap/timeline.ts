@@ -10,7 +10,7 @@ import {
 } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
 import type { Storage } from '../../../storage/storage.js';
-import { encodeBatch } from '../../cluster/codec/command-batch.js';
+import { encodeBatch } from '../../cluster/commands/command-batch.js';
 import type { Command } from '../../model/command.js';
 import type { Timeline } from '../../protocol/timeline.js';
 import { type Random, randomString } from '../../random.js';

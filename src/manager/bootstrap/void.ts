@@ -1,7 +1,7 @@
 import type { Entry } from '../../../raft/entry.js';
 import type { LogIndex } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
-import { encodeBatch } from '../../cluster/codec/command-batch.js';
+import { encodeBatch } from '../../cluster/commands/command-batch.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { EventAction } from '../../model/event-types.js';
 import type { Command, Outcome, ReportItem } from '../../model/command.js';

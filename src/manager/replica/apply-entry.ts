@@ -1,12 +1,13 @@
 import type { Entry } from '../../../raft/entry.js';
 import type { LogIndex } from '../../../raft/ids.js';
-import { decodeBatch } from '../../cluster/codec/command-batch.js';
+import { decodeBatch } from '../../cluster/commands/command-batch.js';
 import { applyBatch } from '../../cluster/commands/apply.js';
 import type { ApplyResult, ClusterState, RecordLookup } from '../../cluster/state/state.js';
 import type { Command, CommandBatch } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { toFatalError } from '../shared/fatal-error.js';
 import { asTooOld } from '../shared/too-old.js';
+import { getRule } from '../../cluster/commands/table.js';
 
 /** Decodes an entry with commands. Throws TooOldError if a newer build wrote it, or FatalError. */
 export function readBatch({ index, data }: Entry): CommandBatch {
@@ -49,16 +50,6 @@ export function formatCommand(
 
 /** The type of a command, and the id of what it concerns. */
 export function describeCommand(command: Command): string {
-  const id = getSubjectId(command);
-  return id === null ? command.type : `${command.type} ${id}`;
-}
-
-function getSubjectId(command: Command): string | null {
-  if (command.type === 'submit') return command.task.id;
-  if (command.type === 'upsertSchedule') return command.schedule.id;
-  if (command.type === 'upsertService') return command.settings.id;
-  if ('taskId' in command) return command.taskId;
-  if ('nodeId' in command) return command.nodeId;
-  if ('id' in command) return command.id;
-  return 'name' in command ? command.name : null;
+  const { id } = getRule(command).subject(command);
+  return id === '' ? command.type : `${command.type} ${id}`;
 }

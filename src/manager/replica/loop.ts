@@ -7,7 +7,7 @@ import { DEFAULT_OPTIONS, createEffects, Raft, type RaftOptions } from '../../..
 import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
-import { encodeBatch } from '../../cluster/codec/command-batch.js';
+import { encodeBatch } from '../../cluster/commands/command-batch.js';
 import { readInput } from '../../cluster/state/payloads.js';
 import type { InputReader } from '../../model/model.js';
 import type { Command, Outcome } from '../../model/command.js';

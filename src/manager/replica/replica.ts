@@ -28,15 +28,9 @@ import type { Verifier } from './verifier.js';
 import type { Waiters } from './waiters.js';
 import type { WorkClass, WorkQueue } from '../shared/work-queue.js';
 import { WritePacer } from './write-pacer.js';
+import { getRule } from '../../cluster/commands/table.js';
 
 const STOP_WAIT_MS = 1000;
-/** Commands that need more disk space, and are rejected while most disks are nearly full. */
-const GROWING_COMMANDS: ReadonlySet<Command['type']> = new Set([
-  'submit',
-  'retry',
-  'triggerSchedule',
-  'putToken',
-]);
 
 /** The bytes stored for the workflows, arrays and runs of schedules that the commands start. */
 function getExpansionBytes({ schedules }: ClusterState, commands: readonly Command[]): number {
@@ -253,7 +247,7 @@ export class Replica {
   ): Promise<Outcome[]> {
     const { minVoters } = this.members.book;
     if (minVoters > 0) return Promise.reject(bootstrappingError(minVoters));
-    const grows = kind === 'client' && commands.some(({ type }) => GROWING_COMMANDS.has(type));
+    const grows = kind === 'client' && commands.some((command) => getRule(command).grows);
     const expansion = grows ? getExpansionBytes(this.state, commands) : 0;
     const send = (): Promise<Outcome[]> => {
       const error = grows ? this.#checkDisks(expansion) : null;

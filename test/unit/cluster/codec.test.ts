@@ -1,7 +1,7 @@
 /** Encoding and decoding of log entries and state records. */
 import t from '../../exact-tap.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import type { CodecError } from '../../../src/cluster/codec/bytes.js';
 import {
   decodeTaskIds,

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import { markDurable, liveRecords, takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { FINISHED_RANGE, decodePack } from '../../../src/cluster/codec/records.js';
 import type {
   CommandBatch,

@@ -3,7 +3,7 @@
  * the same inputs, and the restart checks that no record is lost or left behind.
  */
 import t from '../../exact-tap.js';
-import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { payloadKey } from '../../../src/cluster/codec/records.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';

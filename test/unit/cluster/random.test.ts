@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from '../../exact-tap.js';
-import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { type Event, isBefore } from '../../../src/model/event.js';
 import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import {

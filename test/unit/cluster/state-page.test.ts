@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
-import { encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';

@@ -7,9 +7,10 @@ import { systemRandom } from '../../../src/random.js';
 import { createCa } from '../../../src/manager/keys/certificates.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
-import { EVENT_TYPES, EVENT_ACTIONS } from '../../../src/model/event-types.js';
+import { EVENT_TYPES } from '../../../src/model/event-types.js';
 import type { JsonRoute, routes } from '../../../src/protocol/routes.js';
 import { type VirtualManager, VirtualCluster } from './helpers.js';
+import { EVENT_ACTIONS } from '../../../src/cluster/commands/table.js';
 
 /** Routes that are called by processes, not by people. */
 type Machine =

@@ -3,7 +3,7 @@ import t from '../../exact-tap.js';
 import { logIndex, term } from '../../../raft/ids.js';
 import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import { revision } from '../../../src/model/ids.js';
-import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import type { QuorateError } from '../../../src/protocol/errors.js';
 import {
   type AppendResult,

@@ -14,7 +14,7 @@ import { openLevelStorage } from '../../../storage/level-storage.js';
 import type { Storage } from '../../../storage/storage.js';
 import { PeerStore } from '../../../storage/peer-book.js';
 import { cli, temporary } from '../../e2e/cluster.js';
-import { encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { applyEntry } from '../../../src/manager/replica/apply-entry.js';
 import { readUnapplied, replay, replayLog } from '../../../src/manager/bootstrap/replay.js';
 import { createState } from '../../../src/cluster/state/state.js';

@@ -1,7 +1,7 @@
 import t from '../../exact-tap.js';
 import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
-import { encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { StateMachine } from '../../../src/manager/replica/state-machine.js';
 import type { Storage } from '../../../storage/storage.js';
 import { deferred } from '../../sim/deferred.js';

@@ -6,7 +6,7 @@ import {
   findEventPack,
 } from '../../../cluster/queries/events.js';
 import { type Event, isBefore, type EventPosition, getEventType } from '../../../model/event.js';
-import { EVENT_TYPES, EVENT_ACTIONS, type EventType } from '../../../model/event-types.js';
+import { EVENT_TYPES, type EventType } from '../../../model/event-types.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { toWallTime, toClusterTime } from '../../../model/dates.js';
 import type { AuditEvent } from '../../../protocol/schemas/events.js';
@@ -20,6 +20,7 @@ import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
 import { inScope } from '../../../model/scope.js';
+import { EVENT_ACTIONS } from '../../../cluster/commands/table.js';
 
 /** A pack costs 1, as do 1,000 events. A rare filter gives short pages instead of slow ones. */
 const MAX_PAGE_COST = 64;

@@ -23,7 +23,7 @@ import { getTrustedCas } from '../access/client-certificate.js';
 import { type Caller, permissionDenied } from '../access/roles.js';
 import { ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOne, unexpected } from './outcomes.js';
+import { proposeOrThrow } from './outcomes.js';
 
 type CertificateHandlers = Pick<
   ApiHandlers,
@@ -93,14 +93,11 @@ export function certificateHandlers({
       });
       // The certificate leaves this manager only after it is committed to the audit log.
       const id = `${kind}/${name}/${new X509Certificate(certificate).serialNumber}`;
-      const outcome = await proposeOne(
+      await proposeOrThrow(
         replica,
         { type: 'issueCertificate', id, ...(worker === null ? {} : { worker }) },
         caller,
       );
-      if (outcome.code === 'nodeOwned' || outcome.code === 'credentialRevoked')
-        throw ownershipError(replica, outcome);
-      if (outcome.code !== 'ok') throw unexpected(outcome);
       const all = cas();
       return { certificate, chain: buildChain(all), cas: toResponse(all).certificates };
     },
@@ -111,33 +108,23 @@ export function certificateHandlers({
           'invalidRequest',
           'only a manager can report its certificates: connect with its certificate, not a token',
         );
-      const outcome = await proposeOne(
+      const outcome = await proposeOrThrow(
         replica,
         { type: 'issueCertificate', id: `manager/${caller.boundTo}/${serial}` },
         caller,
       );
-      if (outcome.code !== 'ok') throw unexpected(outcome);
       return { revision: outcome.revision };
     },
 
     rotateCa: async (_input, { caller }) => {
       const previous = newest();
       const ca = createCa(random, config.clusterId, clock.wallMs(), previous);
-      const outcome = await proposeOne(
-        replica,
-        { type: 'addCa', ca, after: previous.certificate },
-        caller,
-      );
-      if (outcome.code !== 'ok')
-        throw new QuorateError(
-          'membershipChangeInProgress',
-          'another caller has just rotated the CA: check it, and try again if needed',
-        );
+      await proposeOrThrow(replica, { type: 'addCa', ca, after: previous.certificate }, caller);
       return toResponse(cas());
     },
 
     pruneCa: async (_input, { caller }) => {
-      await proposeOne(replica, { type: 'pruneCa' }, caller);
+      await proposeOrThrow(replica, { type: 'pruneCa' }, caller);
       return toResponse(cas());
     },
 
@@ -147,8 +134,7 @@ export function certificateHandlers({
           'invalidRequest',
           'body.publicKey: this is not the public half of a recovery key',
         );
-      const outcome = await proposeOne(replica, { type: 'setRecoveryKey', publicKey }, caller);
-      if (outcome.code !== 'ok') throw unexpected(outcome);
+      const outcome = await proposeOrThrow(replica, { type: 'setRecoveryKey', publicKey }, caller);
       return { revision: outcome.revision };
     },
   };

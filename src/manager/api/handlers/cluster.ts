@@ -18,7 +18,7 @@ import type { Replica } from '../../replica/replica.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import { forward } from './forward.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOne, unexpected } from './outcomes.js';
+import { proposeOrThrow } from './outcomes.js';
 import { describePause, listPauses } from './pauses.js';
 import { getClusterRef, requireLeadership } from './reads.js';
 import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
@@ -58,8 +58,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
         : clusterView(options, context.caller?.queues),
 
     startVerification: async (_input, { caller }) => {
-      const outcome = await proposeOne(replica, { type: 'verify' }, caller);
-      if (outcome.code !== 'ok') throw unexpected(outcome);
+      const outcome = await proposeOrThrow(replica, { type: 'verify' }, caller);
       return requireVerification(replica, String(outcome.revision));
     },
 
@@ -84,8 +83,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
         ...body,
         heapCapacityBytes: heapCapacityFor(requireLeadership(replica).host, maxStateBytes),
       };
-      const outcome = await proposeOne(replica, { type: 'updateSettings', settings }, caller);
-      if (outcome.code !== 'ok') throw unexpected(outcome);
+      await proposeOrThrow(replica, { type: 'updateSettings', settings }, caller);
       return settingsView(replica.state);
     },
 
@@ -111,12 +109,11 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
         kind: 'version',
         id: String(number),
       };
-      const outcome = await proposeOne(
+      await proposeOrThrow(
         replica,
         number < newest ? raiseVersion(newest, replica.members.versions.own) : note,
         caller,
       );
-      if (outcome.code !== 'ok') throw unexpected(outcome);
       return versionView(replica.state);
     },
   };

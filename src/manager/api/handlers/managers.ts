@@ -23,7 +23,7 @@ import { probeVoters } from '../../replica/readiness.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOne } from './outcomes.js';
+import { proposeOrThrow } from './outcomes.js';
 
 export type ManagerHandlers = Pick<
   ApiHandlers,
@@ -49,7 +49,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
     { caller }: CallContext,
   ): Promise<void> => {
     if (book().minVoters === 0)
-      await proposeOne(replica, { type: 'note', action, kind: 'manager', id }, caller);
+      await proposeOrThrow(replica, { type: 'note', action, kind: 'manager', id }, caller);
   };
   const changeMembership = async (
     action: ManagerAction,

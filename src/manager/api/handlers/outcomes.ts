@@ -1,8 +1,9 @@
 import { ANONYMOUS_ACTOR } from '../../../model/event.js';
-import type { Command, Outcome } from '../../../model/command.js';
+import type { Outcome, Success, Command } from '../../../model/command.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
-import { type Caller, outOfScope } from '../access/roles.js';
+import type { Caller } from '../access/roles.js';
+import { type Proposal, toError } from './rejections.js';
 
 /** The name of the caller in the event log. */
 export const getActor = (caller: Caller | null | undefined): string =>
@@ -16,22 +17,34 @@ export const withCaller = (command: Command, caller: Caller | null | undefined):
   actor: getActor(caller),
 });
 
-/** Proposes one command. Rejects if the caller's role or scope does not cover its target. */
+const COMMAND_BYTES = 256;
+
+/** Proposes one command of about `bytes` for the caller, and returns its outcome, even a rejection. */
 export async function proposeOne(
   replica: Replica,
   command: Command,
   caller: Caller | null | undefined,
-  bytes = 256,
+  bytes = COMMAND_BYTES,
 ): Promise<Outcome> {
-  const [outcome] = await replica.propose([withCaller(command, caller)], bytes);
-  if (outcome === undefined) throw unexpected(outcome);
-  if (outcome.code === 'outOfScope') throw outOfScope(caller as Caller, outcome.subject);
-  if (outcome.code === 'permissionDenied')
-    throw new QuorateError(
-      'permissionDenied',
-      `${outcome.kind} ${outcome.id} runs a program or a container, and token ${getActor(caller)} has the role submit: use a token with the role execute`,
-    );
-  return outcome;
+  return (await replica.propose([withCaller(command, caller)], bytes))[0] as Outcome;
+}
+
+/** Like `proposeOne`, but throws a rejection as QuorateError (rejections.ts). */
+export async function proposeOrThrow(
+  replica: Replica,
+  command: Command,
+  caller: Caller | null | undefined,
+  bytes = COMMAND_BYTES,
+): Promise<Success> {
+  const outcome = await proposeOne(replica, command, caller, bytes);
+  return requireSuccess(outcome, { replica, command, caller });
+}
+
+/** Throws a rejection as QuorateError. */
+export function requireSuccess(outcome: Outcome | undefined, proposal: Proposal): Success {
+  if (outcome === undefined || outcome.code === 'assigned') throw unexpected(outcome);
+  if ('revision' in outcome) return outcome;
+  throw toError(outcome, proposal);
 }
 
 /** The error for an outcome that the command cannot have. */

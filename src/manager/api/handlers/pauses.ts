@@ -1,11 +1,10 @@
 import { toWallTime } from '../../../model/dates.js';
 import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { QuorateError } from '../../../protocol/errors.js';
 import type { PausesResponse } from '../../../protocol/schemas/cluster.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOne, unexpected } from './outcomes.js';
+import { proposeOrThrow } from './outcomes.js';
 import { inScope, type Scope } from '../../../model/scope.js';
 
 export const listPauses = (
@@ -32,13 +31,7 @@ export function pauseHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, '
       { body: { queue } }: { readonly body: { readonly queue?: string } },
       { caller }: CallContext,
     ): Promise<PausesResponse> => {
-      const outcome = await proposeOne(replica, { type, queue: queue ?? null }, caller);
-      if (outcome.code === 'tooManyPauses')
-        throw new QuorateError(
-          'tooManyPauses',
-          `queue ${queue}: too many queues are paused already; pause everything, or resume some`,
-        );
-      if (outcome.code !== 'ok') throw unexpected(outcome);
+      await proposeOrThrow(replica, { type, queue: queue ?? null }, caller);
       return { paused: listPauses(replica.state, caller?.queues) };
     };
   return { pause: change('pause'), resume: change('resume') };

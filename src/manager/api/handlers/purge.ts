@@ -1,15 +1,13 @@
 import type { ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOne, unexpected } from './outcomes.js';
+import { proposeOrThrow } from './outcomes.js';
 import { requireDuration } from './task-options.js';
 import type { SlotGroup } from '../../../cluster/state/pack-header.js';
 import { holdsTask } from '../../../cluster/codec/records.js';
 import { Needs } from '../../../cluster/commands/purge.js';
 import { isOlderThan, type PurgeStep, selectPurge } from '../../../cluster/queries/retention.js';
 import { requireLeadership } from './reads.js';
-import { taskNotFound } from './errors.js';
 import { taskId } from '../../../model/ids.js';
-import { QuorateError } from '../../../protocol/errors.js';
 import { inScope } from '../../../model/scope.js';
 import { requireQueueInScope } from '../access/roles.js';
 import { findTask } from '../../../cluster/queries/views.js';
@@ -65,12 +63,7 @@ export function purgeHandlers({
             continue;
           }
           if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
-          const outcome = await proposeOne(
-            replica,
-            { type: 'purge', upTo, seqs, retryWindowMs },
-            caller,
-          );
-          if (outcome.code !== 'ok') throw unexpected(outcome);
+          await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
           hasProposed = true;
           if (select === selectTasks) purged += slots;
         }
@@ -79,18 +72,11 @@ export function purgeHandlers({
 
     deleteTask: async ({ params: { id } }, { caller }) => {
       const task = findTask(replica.state, taskId(id), replica.finished);
-      const outcome = await proposeOne(
+      const outcome = await proposeOrThrow(
         replica,
         { type: 'deleteTask', taskId: taskId(id), retryWindowMs },
         caller,
       );
-      if (outcome.code === 'taskNotFound') throw taskNotFound(id);
-      if (outcome.code === 'taskNotFinished')
-        throw new QuorateError(
-          'taskNotFinished',
-          `task ${id} is ${outcome.state}, and only a finished task can be deleted: cancel it first`,
-        );
-      if (outcome.code !== 'ok') throw unexpected(outcome);
       if (task !== null) await deleteMembers(replica, task, retryWindowMs, caller);
       return { revision: outcome.revision };
     },

@@ -9,9 +9,8 @@ import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import type { ApiHandlers, CallContext } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
-import { orderConflict, queueError, stateFullError } from './errors.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOne, unexpected } from './outcomes.js';
+import { proposeOrThrow } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership } from './reads.js';
 import { toTaskSpec } from './submit.js';
 import { validateTaskOptions } from './task-options.js';
@@ -31,11 +30,7 @@ export function queueHandlers({ replica }: HandlersOptions): QueueHandlers {
   const change = async (command: Command & { readonly name: string }, { caller }: CallContext) => {
     // Taken first, so that a committed change never fails for a lost leadership.
     const leadership = requireLeadership(replica);
-    const outcome = await proposeOne(replica, command, caller, COMMAND_BYTES);
-    if (outcome.code === 'tooManyQueues') throw queueError('the settings', outcome);
-    if (outcome.code === 'orderConflict') throw orderConflict(outcome);
-    if (outcome.code === 'stateFull') throw stateFullError(`queue ${command.name}`, outcome);
-    if (outcome.code !== 'ok') throw unexpected(outcome);
+    await proposeOrThrow(replica, command, caller, COMMAND_BYTES);
     return leadership.describeQueue(command.name);
   };
   const upsert =

@@ -1,6 +1,6 @@
 import { sameJson } from '../../../cluster/codec/json.js';
 import { scheduledTaskView } from '../../../cluster/queries/views.js';
-import type { Command, Outcome } from '../../../model/command.js';
+import type { Command } from '../../../model/command.js';
 import { type ScheduleId, scheduleId, type TaskId } from '../../../model/ids.js';
 import { toWallTime } from '../../../model/dates.js';
 import {
@@ -11,7 +11,7 @@ import {
   type ScheduleSpec,
   type Trigger,
 } from '../../../model/schedule.js';
-import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
+import { QuorateError } from '../../../protocol/errors.js';
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { randomString } from '../../../random.js';
@@ -23,11 +23,11 @@ import type { ApiHandlers } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { parseUnique, requireDuration, TIME_TEXT, timeMs } from './task-options.js';
-import { proposeOne, unexpected } from './outcomes.js';
+import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
-import { scheduleNotFound, stateFullError } from './errors.js';
-import { validateTask, toResult, toTaskSpec } from './submit.js';
+import { scheduleNotFound } from './errors.js';
+import { validateTask, toTaskSpec } from './submit.js';
 import { canSee } from '../../../model/scope.js';
 import { type TaskSpec, TIME_OPTION_NAMES } from '../../../model/model.js';
 import { workflowOf } from '../../../model/workflow.js';
@@ -43,12 +43,11 @@ type ScheduleHandlers = Pick<
   | 'resumeSchedule'
   | 'triggerSchedule'
 >;
-type Ok = Extract<Outcome, { code: 'ok' }>;
 
 /** How many due times are shown for a single schedule. */
 const UPCOMING_COUNT = 5;
 const MIN_INTERVAL_MS = 1000;
-/** A change is repeated if the schedule came due meanwhile. */
+/** An upsert is repeated if the schedule was removed meanwhile. */
 const MAX_TRIES = 5;
 
 export function scheduleHandlers(options: HandlersOptions): ScheduleHandlers {
@@ -60,21 +59,6 @@ export function scheduleHandlers(options: HandlersOptions): ScheduleHandlers {
     return schedule;
   };
 
-  /** Calls `command` before each try, because it depends on the current state. */
-  const change = async (
-    id: string,
-    caller: Caller | null | undefined,
-    bytes: number,
-    command: () => Command,
-  ): Promise<Ok> => {
-    for (let tries = 1; ; tries++) {
-      const outcome = await proposeOne(replica, command(), caller, bytes);
-      if (outcome.code === 'ok') return outcome;
-      if (outcome.code === 'scheduleNotFound') throw scheduleNotFound(id);
-      if (outcome.code === 'stateFull') throw stateFullError(`schedule ${id}`, outcome);
-      if (outcome.code !== 'stale' || tries === MAX_TRIES) throw unexpected(outcome);
-    }
-  };
   const getView = (id: string, caller: Caller | null | undefined): ScheduleView =>
     toView(replica, requireSchedule(id, caller), UPCOMING_COUNT, caller);
   const COMMAND_BYTES = 256;
@@ -109,47 +93,44 @@ export function scheduleHandlers(options: HandlersOptions): ScheduleHandlers {
 
     upsertSchedule: async ({ body }, { caller = null }) => {
       const { schedule, bytes } = await parseSchedule(options, body, caller);
-      await change(body.id, caller, bytes + COMMAND_BYTES, () =>
-        toUpsertCommand(replica, schedule),
-      );
-      return getView(body.id, caller);
+      for (let tries = 1; ; tries++) {
+        // The command depends on the current state.
+        const command = toUpsertCommand(replica, schedule);
+        const outcome = await proposeOne(replica, command, caller, bytes + COMMAND_BYTES);
+        if (outcome.code === 'stale' && tries < MAX_TRIES) continue;
+        requireSuccess(outcome, { replica, command, caller });
+        return getView(body.id, caller);
+      }
     },
 
     removeSchedule: async ({ params }, { caller }) => {
-      const { revision } = await change(params.id, caller, COMMAND_BYTES, () => ({
-        type: 'removeSchedule',
-        id: scheduleId(params.id),
-      }));
+      const { revision } = await proposeOrThrow(
+        replica,
+        { type: 'removeSchedule', id: scheduleId(params.id) },
+        caller,
+      );
       return { revision };
     },
 
     pauseSchedule: async ({ params }, { caller }) => {
-      await change(params.id, caller, COMMAND_BYTES, () => ({
-        type: 'pauseSchedule',
-        id: scheduleId(params.id),
-      }));
+      await proposeOrThrow(replica, { type: 'pauseSchedule', id: scheduleId(params.id) }, caller);
       return getView(params.id, caller);
     },
 
     resumeSchedule: async ({ params }, { caller = null }) => {
-      await change(params.id, caller, COMMAND_BYTES, () => ({
-        type: 'resumeSchedule',
-        id: scheduleId(params.id),
-      }));
+      await proposeOrThrow(replica, { type: 'resumeSchedule', id: scheduleId(params.id) }, caller);
       return getView(params.id, caller);
     },
 
     triggerSchedule: async ({ params, body }, { caller }) => {
       const id = scheduleId(params.id);
       const taskId = `${id}:manual-${body.runId ?? randomString(random, RUN_ID_LENGTH)}` as TaskId;
-      const outcome = await proposeOne(replica, { type: 'triggerSchedule', id, taskId }, caller);
-      if (outcome.code === 'scheduleNotFound') throw scheduleNotFound(id);
-      if (outcome.code === 'scheduleRun') return { taskId };
-      if (outcome.code === 'existing') return { taskId: outcome.taskId };
-      const { error } = toResult(taskId, outcome);
-      throw error === null
-        ? unexpected(outcome)
-        : new QuorateError(error.code as ErrorCode, error.detail);
+      const outcome = await proposeOrThrow(
+        replica,
+        { type: 'triggerSchedule', id, taskId },
+        caller,
+      );
+      return { taskId: outcome.code === 'existing' ? outcome.taskId : taskId };
     },
   };
 }

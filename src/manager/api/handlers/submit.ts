@@ -1,4 +1,4 @@
-import type { Command, Outcome } from '../../../model/command.js';
+import type { CommandOf, Outcome, Rejection as CommandRejection } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
 import { withCompressedInput } from '../../../cluster/codec/payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
@@ -16,16 +16,7 @@ import { validateImageName } from '../../../protocol/image-name.js';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../shared/json-size.js';
 import { type Caller, checkRunPermission } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
-import {
-  deadlineExceeded,
-  dependencyNotFound,
-  STATE_FULL_RETRY_MS,
-  formatStateFull,
-  formatTooEarly,
-  uniqueConflict,
-  QUEUE_FULL_RETRY_MS,
-  queueError,
-} from './errors.js';
+import { formatTooEarly } from './errors.js';
 import type { TaskIds } from './task-ids.js';
 import { parseTaskOptions, validateTaskOptions } from './task-options.js';
 import { countTasks } from '../../../model/workflow.js';
@@ -37,6 +28,8 @@ import {
   validateOrderedSteps,
   withLinks,
 } from './workflows/links.js';
+import { requireSuccess } from './outcomes.js';
+import { type Proposal, describeRejection, STATE_FULL_RETRY_MS } from './rejections.js';
 
 /** The levels of the request around the input. */
 const REQUEST_LEVELS = 2;
@@ -44,6 +37,8 @@ const REQUEST_LEVELS = 2;
 const MAX_BATCH_COMMANDS = 1000;
 const MAX_BATCH_BYTES = 256 << 10;
 const COMMAND_OVERHEAD = 64;
+
+type Submit = CommandOf<'submit'>;
 
 export interface SubmitDeps {
   readonly replica: Replica;
@@ -75,12 +70,11 @@ export async function submitSpec(
   bytes: number,
 ): Promise<SubmitResult> {
   const weight = task.links === null ? bytes : bytes + getLinksWeight(task);
-  const outcomes = await replica.propose([toCommand(task)], weight + COMMAND_OVERHEAD);
-  const result = toResult(task.id, outcomes[0]);
+  const command = toCommand(task);
+  const [outcome] = await replica.propose([command], weight + COMMAND_OVERHEAD);
+  const proposal = { replica, command, caller: null };
+  const result = toResult(requireSuccess(outcome, proposal), proposal);
   if (task.links !== null) await untilExpanded(replica, task.id);
-  throwIfAllFull([result]);
-  if (result.error?.code === 'queueFull')
-    throw new QuorateError('queueFull', result.error.detail, QUEUE_FULL_RETRY_MS);
   if (result.error !== null)
     throw new QuorateError(result.error.code as ErrorCode, result.error.detail);
   return result;
@@ -93,15 +87,15 @@ export async function submitMany(
   caller: Caller | null,
 ): Promise<SubmitResult[]> {
   const results: SubmitResult[] = new Array(requests.length);
-  const batches: { readonly indexes: number[]; readonly outcomes: Promise<Outcome[]> }[] = [];
+  const batches: { indexes: number[]; commands: Submit[]; outcomes: Promise<Outcome[]> }[] = [];
   let indexes: number[] = [];
-  let commands: Command[] = [];
+  let commands: Submit[] = [];
   let bytes = 0;
   const send = (): void => {
     if (commands.length === 0) return;
     const outcomes = deps.replica.propose(commands, bytes);
     outcomes.catch(() => undefined);
-    batches.push({ indexes, outcomes });
+    batches.push({ indexes, commands, outcomes });
     indexes = [];
     commands = [];
     bytes = 0;
@@ -133,10 +127,12 @@ export async function submitMany(
     try {
       const outcomes = await batch.outcomes;
       batch.indexes.forEach((position, index) => {
-        results[position] = toResult(
-          taskId((results[position] as SubmitResult).id),
-          outcomes[index],
-        );
+        const command = batch.commands[index] as Submit;
+        results[position] = toResult(outcomes[index] as Outcome, {
+          replica: deps.replica,
+          command,
+          caller,
+        });
       });
       committed += 1;
     } catch (error) {
@@ -226,7 +222,7 @@ export const toTaskSpec = (
   return hasLinks(request) ? withLinks(spec, request, caller) : spec;
 };
 
-const toCommand = (spec: TaskSpec): Command => ({
+const toCommand = (spec: TaskSpec): Submit => ({
   type: 'submit',
   task: withCompressedInput(spec),
 });
@@ -341,57 +337,25 @@ const rejected = (id: TaskId, { code, detail }: Rejection): SubmitResult => ({
   error: { code, detail },
 });
 
-export function toResult(id: TaskId, outcome: Outcome | undefined): SubmitResult {
-  switch (outcome?.code) {
-    case 'submitted':
-    case 'existing':
-      // Another task has the unique key, and the caller asked for that one instead.
-      if (outcome.taskId !== id)
-        return {
-          id: outcome.taskId,
-          state: outcome.state,
-          existing: true,
-          revision: outcome.revision,
-          error: null,
-        };
-      // Otherwise the caller would wait for a task that never runs.
-      if (outcome.state === 'failed' || outcome.state === 'cancelled')
-        return rejected(id, {
-          code: 'taskFinished',
-          detail: `task ${id} was submitted before and ${outcome.state === 'failed' ? 'has failed' : 'was cancelled'}: a submit does not run it again, quorate retry ${id} does`,
-        });
-      return {
-        id,
-        state: outcome.state,
-        existing: outcome.code === 'existing',
-        revision: outcome.revision,
-        error: null,
-      };
-    case 'taskConflict':
-      return rejected(id, {
-        code: 'taskConflict',
-        detail: outcome.isDeleted
-          ? `task ${outcome.taskId} was just deleted, and its id is remembered for the retry window, or while other tasks need it: use another id, or try again later`
-          : `task ${outcome.taskId} exists already with a different specification: submit this one under another id`,
-      });
-    case 'uniqueConflict':
-      return rejected(id, { code: outcome.code, detail: uniqueConflict(outcome).message });
-    case 'dependencyNotFound':
-      return rejected(id, { code: outcome.code, detail: dependencyNotFound(outcome).message });
-    case 'queueFull':
-    case 'tooManyQueues':
-      return rejected(id, {
-        code: outcome.code,
-        detail: queueError(`task ${id}`, outcome).message,
-      });
-    case 'stateFull':
-      return rejected(id, { code: outcome.code, detail: formatStateFull(`task ${id}`, outcome) });
-    case 'deadlineExceeded':
-      return rejected(id, { code: outcome.code, detail: deadlineExceeded(outcome).message });
-    default:
-      return rejected(id, {
-        code: 'internal',
-        detail: `task ${id}: unexpected outcome ${outcome?.code ?? 'none'}`,
-      });
+function toResult(
+  outcome: Outcome,
+  proposal: Proposal & { readonly command: Submit },
+): SubmitResult {
+  const { id } = proposal.command.task;
+  if (outcome.code !== 'submitted' && outcome.code !== 'existing') {
+    // A submit has no other way to succeed.
+    const { code, message } = describeRejection(outcome as CommandRejection, proposal);
+    return rejected(id, { code, detail: message });
   }
+  const { state, revision } = outcome;
+  // Another task has the unique key, and the caller asked for that one instead.
+  if (outcome.taskId !== id)
+    return { id: outcome.taskId, state, existing: true, revision, error: null };
+  // Otherwise the caller would wait for a task that never runs.
+  if (state === 'failed' || state === 'cancelled')
+    return rejected(id, {
+      code: 'taskFinished',
+      detail: `task ${id} was submitted before and ${state === 'failed' ? 'has failed' : 'was cancelled'}: a submit does not run it again, quorate retry ${id} does`,
+    });
+  return { id, state, existing: outcome.code === 'existing', revision, error: null };
 }

@@ -14,16 +14,8 @@ import type { ClusterTime, WallTime } from '../../../model/time.js';
 import { formatCursor, parseCursor } from './cursors.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOne, unexpected } from './outcomes.js';
+import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE, requireTask } from './reads.js';
-import {
-  deadlineExceeded,
-  dependencyNotFound,
-  stateFullError,
-  taskNotFound,
-  uniqueConflict,
-  queueError,
-} from './errors.js';
 import { findPendingReason } from '../../../scheduler/pending-reason.js';
 import { awaitResults, submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
@@ -33,6 +25,7 @@ import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
 import { canSee, inScope } from '../../../model/scope.js';
 import { getCause, workflowOf } from '../../../model/workflow.js';
 import { visitDependents } from './workflows/cascades.js';
+import type { Command } from '../../../model/command.js';
 
 type TaskHandlers = Pick<
   ApiHandlers,
@@ -143,66 +136,32 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     cancelTask: async ({ params, body }, { caller }) => {
       // A cancelled task is written again, as a finished one.
       const task = replica.state.tasks.get(toTaskId(params.id));
-      const outcome = await proposeOne(
-        replica,
-        {
-          type: 'cancel',
-          taskId: toTaskId(params.id),
-          reason: body.reason ?? '',
-          ...(body.force === true && { force: true }),
-        },
-        caller,
-        task && taskBytes(task),
-      );
-      if (outcome.code === 'taskNotFound') throw taskNotFound(params.id);
-      if (outcome.code === 'taskFinished') {
-        // A repeated cancel gets the same response.
-        if (outcome.state !== 'cancelled')
-          throw new QuorateError(
-            'taskFinished',
-            `task ${params.id} is ${outcome.state} already: there is nothing to cancel`,
-          );
-      } else if (outcome.code !== 'ok') throw unexpected(outcome);
+      const command: Command = {
+        type: 'cancel',
+        taskId: toTaskId(params.id),
+        reason: body.reason ?? '',
+        ...(body.force === true && { force: true }),
+      };
+      const outcome = await proposeOne(replica, command, caller, task && taskBytes(task));
+      // A repeated cancel gets the same response.
+      if (outcome.code !== 'taskFinished' || outcome.state !== 'cancelled')
+        requireSuccess(outcome, { replica, command, caller });
       return getView(caller, params.id);
     },
 
     retryTask: async ({ params, query }, { caller = null }) => {
       await replica.read();
       const task = requireTask(replica, params.id, caller);
-      const outcome = await proposeOne(
-        replica,
-        { type: 'retry', taskId: toTaskId(params.id) },
-        caller,
-        taskBytes(task),
-      );
-      if (outcome.code === 'stateFull') throw stateFullError(`task ${params.id}`, outcome);
-      if (outcome.code === 'taskNotFound') throw taskNotFound(params.id);
-      if (outcome.code === 'dependencyNotFound') throw dependencyNotFound(outcome);
-      if (outcome.code === 'retryRejected')
-        throw new QuorateError(
-          outcome.code,
-          `task ${outcome.taskId} cannot be retried: ${outcome.reason}`,
-        );
-      if (outcome.code === 'taskNotFinished')
-        throw new QuorateError(
-          'taskNotFinished',
-          `task ${params.id} is still being cancelled: wait for its end, then retry it`,
-        );
-      if (outcome.code === 'queueFull' || outcome.code === 'tooManyQueues')
-        throw queueError(`task ${params.id}`, outcome);
-      if (outcome.code === 'uniqueConflict') throw uniqueConflict(outcome);
-      if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
-      if (outcome.code !== 'ok' && outcome.code !== 'taskFinished') throw unexpected(outcome);
+      const command: Command = { type: 'retry', taskId: toTaskId(params.id) };
+      const outcome = await proposeOne(replica, command, caller, taskBytes(task));
+      if (outcome.code !== 'taskFinished') requireSuccess(outcome, { replica, command, caller });
       const view = getView(caller, params.id);
       const shouldRetry = query.dependents === 'retry';
       const cause = getCause(task) ?? task.spec.id;
       const dependents = await visitDependents(replica, cause, shouldRetry, caller);
       // It may have succeeded since an earlier retry that left its dependents out.
-      if (outcome.code === 'taskFinished' && !(shouldRetry && dependents.length > 0))
-        throw new QuorateError(
-          'taskFinished',
-          `task ${params.id} has succeeded: to run it again, submit it under another id`,
-        );
+      if (!shouldRetry || dependents.length === 0)
+        requireSuccess(outcome, { replica, command, caller });
       return dependents.length === 0 ? view : { ...view, dependents };
     },
 
@@ -220,7 +179,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
       if (task && serviceOf(task.spec) !== null && canSee(caller?.queues, task.spec))
         throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
-      const outcome = await proposeOne(
+      await proposeOrThrow(
         replica,
         {
           type: 'updateTask',
@@ -233,15 +192,6 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         caller,
         task && taskBytes(task),
       );
-      if (outcome.code === 'stateFull') throw stateFullError(`task ${id}`, outcome);
-      if (outcome.code === 'taskNotFound') throw taskNotFound(id);
-      if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
-      if (outcome.code === 'taskNotPending')
-        throw new QuorateError(
-          'taskNotPending',
-          `task ${id} is ${outcome.state}, and only a pending task can be changed`,
-        );
-      if (outcome.code !== 'ok') throw unexpected(outcome);
       return getView(caller, id);
     },
 

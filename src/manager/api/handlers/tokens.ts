@@ -1,16 +1,15 @@
 import { revocableTokens } from '../../../cluster/commands/node-owners.js';
 import { type JoinToken, SCOPABLE_ROLES } from '../../../model/access.js';
-import type { Command, Outcome } from '../../../model/command.js';
 import type { TokenView } from '../../../protocol/schemas/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
-import { allows, type Caller } from '../access/roles.js';
+import { allows } from '../access/roles.js';
 import type { ApiHandlers } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOne, unexpected } from './outcomes.js';
+import { proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
 
@@ -22,32 +21,6 @@ export function tokenHandlers({
   random,
   ring: keyring,
 }: HandlersOptions): TokenHandlers {
-  const propose = async (command: Command, caller: Caller | null | undefined): Promise<Outcome> => {
-    const outcome = await proposeOne(replica, command, caller);
-    switch (outcome.code) {
-      case 'ok':
-        return outcome;
-      case 'tokenNotFound':
-        throw new QuorateError(
-          'tokenNotFound',
-          `there is no token ${outcome.id}; quorate tokens lists them`,
-        );
-      case 'lastAdmin':
-        throw new QuorateError(
-          'lastAdmin',
-          `${outcome.name} is the last admin token that is valid for another day, and without it nobody could create tokens. Create another one first: quorate tokens create NAME --role admin`,
-        );
-      case 'tokenNameConflict':
-        throw new QuorateError(
-          'nameConflict',
-          `there is already a token ${outcome.name}: revoke it, or choose another name`,
-        );
-      case 'tooManyTokens':
-        throw new QuorateError('overloaded', 'the cluster has too many tokens: revoke some');
-      default:
-        throw unexpected(outcome);
-    }
-  };
   return {
     whoAmI: async (_input, { caller }) => ({
       name: caller?.name ?? 'anybody',
@@ -105,20 +78,21 @@ export function tokenHandlers({
         },
         secret,
       );
-      await propose({ type: 'putToken', token }, caller);
+      await proposeOrThrow(replica, { type: 'putToken', token }, caller);
       return { ...toView(replica.state.access.tokens.get(token.id) ?? token), token: text };
     },
 
     revokeToken: async ({ params }, { caller }) => {
       await replica.read();
-      const outcome = await propose({ type: 'removeToken', id: params.id }, caller);
+      const { revision } = await proposeOrThrow(
+        replica,
+        { type: 'removeToken', id: params.id },
+        caller,
+      );
       const schedules = [...replica.state.schedules.values()]
         .filter(({ task }) => task.tokenId === params.id)
         .map(({ id }) => id);
-      return {
-        revision: outcome.code === 'ok' ? outcome.revision : 0,
-        schedules: schedules.sort(),
-      };
+      return { revision, schedules: schedules.sort() };
     },
   };
 }

@@ -26,9 +26,9 @@ import { getTrustedCas } from '../access/client-certificate.js';
 import { checkWorkerCluster } from './check-cluster.js';
 import { toWorkerCredential, ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
-import { unexpected } from './outcomes.js';
+import { unexpected, requireSuccess } from './outcomes.js';
 import { getClusterRef, requireLeadership, requireNode } from './reads.js';
-import { nodeNotFound, stateFullError, superseded } from './errors.js';
+import { superseded } from './errors.js';
 import { splitReport } from './reports.js';
 
 type WorkerHandlers = Pick<
@@ -94,15 +94,11 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         body.session !== undefined
           ? []
           : requireLeadership(replica).releaseUnsent(holder.id);
-      const outcome =
+      const reply =
         (body.session === undefined ? null : await resume(replica, command)) ??
         (await replica.propose([...releases, command], measureJson(body, 4), 'worker')).at(-1);
-      if (outcome?.code === 'sessionSuperseded')
-        throw superseded(body.id, body.session ?? 0, replica.state.nodes.get(command.nodeId));
-      if (outcome?.code === 'nodeOwned' || outcome?.code === 'credentialRevoked')
-        throw ownershipError(replica, outcome);
-      if (outcome?.code === 'stateFull') throw stateFullError(`node ${body.id}`, outcome);
-      if (outcome?.code !== 'registered') throw unexpected(outcome);
+      const outcome = requireSuccess(reply, { replica, command, caller });
+      if (outcome.code !== 'registered') throw unexpected(outcome);
       return {
         cluster: signTimeline(
           getClusterRef(replica),
@@ -138,22 +134,18 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
           config.limits.maxTaskBytes,
           allowedResult,
           replica.state.version.number >= SERVICES_VERSION,
-        ).map(({ items, bytes }) =>
-          replica.propose(
-            [{ type: 'report', nodeId: node.id, session: toSession(body.session), items }],
-            bytes,
-            'worker',
-          ),
-        ),
+        ).map(async ({ items, bytes }) => {
+          const session = toSession(body.session);
+          const command: Command = { type: 'report', nodeId: node.id, session, items };
+          const [outcome] = await replica.propose([command], bytes, 'worker');
+          return requireSuccess(outcome, { replica, command, caller });
+        }),
       );
       const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
       const decisions: ReportDecision[] = [];
       let revision = 0;
-      for (const [outcome] of outcomes) {
-        if (outcome?.code === 'nodeNotFound') throw nodeNotFound(params.id);
-        if (outcome?.code === 'sessionSuperseded')
-          throw superseded(params.id, body.session, replica.state.nodes.get(node.id));
-        if (outcome?.code !== 'reported') throw unexpected(outcome);
+      for (const outcome of outcomes) {
+        if (outcome.code !== 'reported') throw unexpected(outcome);
         for (const verdict of outcome.verdicts) verdicts.push(verdict);
         if (outcome.decisions !== undefined) decisions.push(...outcome.decisions);
         revision = outcome.revision;

@@ -12,10 +12,10 @@ import type { ApiHandlers } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
 import { formatNodePosition, selectNodes } from './list-nodes.js';
 import type { HandlersOptions } from '../options.js';
-import { getActor, proposeOne, unexpected } from '../outcomes.js';
+import { getActor, proposeOrThrow, requireSuccess } from '../outcomes.js';
 import { takePage } from '../../../shared/page-size.js';
 import { untilConsistent, requireLeadership, requireNode, DEFAULT_PAGE_SIZE } from '../reads.js';
-import { nodeNotFound } from '../errors.js';
+import type { Command } from '../../../../model/command.js';
 
 type NodeHandlers = Pick<
   ApiHandlers,
@@ -48,7 +48,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
     caller: Caller | null | undefined,
     deadline?: number | string,
   ): Promise<NodeView> => {
-    const outcome = await proposeOne(
+    await proposeOrThrow(
       replica,
       {
         type: 'setDraining',
@@ -58,8 +58,6 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
       },
       caller,
     );
-    if (outcome.code === 'nodeNotFound') throw nodeNotFound(id);
-    if (outcome.code !== 'ok') throw unexpected(outcome);
     return toView(requireNode(replica, id));
   };
 
@@ -98,18 +96,10 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
 
     removeNode: async ({ params }, { caller }) => {
       const nodeId = toNodeId(params.id);
-      const outcome = (
-        await replica.propose(
-          [
-            ...requireLeadership(replica).releaseUnsent(nodeId),
-            { type: 'removeNode', nodeId, actor: getActor(caller) },
-          ],
-          256,
-        )
-      ).at(-1);
-      if (outcome?.code === 'nodeNotFound') throw nodeNotFound(params.id);
-      if (outcome?.code !== 'ok') throw unexpected(outcome);
-      return { revision: outcome.revision };
+      const command: Command = { type: 'removeNode', nodeId, actor: getActor(caller) };
+      const releases = requireLeadership(replica).releaseUnsent(nodeId);
+      const outcome = (await replica.propose([...releases, command], 256)).at(-1);
+      return { revision: requireSuccess(outcome, { replica, command, caller }).revision };
     },
   };
 }

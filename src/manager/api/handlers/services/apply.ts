@@ -1,5 +1,5 @@
 import { checkQueueSettings, resolveSettings } from '../../../../cluster/commands/queues.js';
-import { checkPermission } from '../../../../cluster/commands/permissions.js';
+import { checkPermission } from '../../../../cluster/commands/table.js';
 import { checkService } from '../../../../cluster/commands/services.js';
 import { sameJson } from '../../../../cluster/codec/json.js';
 import { findEligibleNodes, getInstanceLoad } from '../../../../cluster/queries/services.js';
@@ -8,7 +8,7 @@ import type { NodeLoad } from '../../../../cluster/state/entries.js';
 import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import type { Command, Outcome } from '../../../../model/command.js';
+import type { Outcome, Command, Rejection } from '../../../../model/command.js';
 import type { Json } from '../../../../model/model.js';
 import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import type { ScheduleSpec } from '../../../../model/schedule.js';
@@ -31,13 +31,14 @@ import { fitInstances } from '../../../../scheduler/services/spread.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { allows, type Caller, permissionDenied } from '../../access/roles.js';
 import type { HandlersOptions } from '../options.js';
-import { withCaller } from '../outcomes.js';
+import { withCaller, requireSuccess } from '../outcomes.js';
 import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
 import { parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService, toDefinition } from './definition.js';
 import { diff } from './diff.js';
-import { describeNodeShortage, requireServices, toServiceError } from './errors.js';
+import { describeNodeShortage, requireServices } from './errors.js';
+import { describeRejection } from '../rejections.js';
 
 type Change = ApplyResult['changes'][number];
 
@@ -76,7 +77,8 @@ export async function applyManifest(
         const rejection =
           checkPermission(context, withCaller(item.command, caller)) ??
           (item.change.action === 'none' ? null : item.rejection);
-        if (rejection !== null) throw toServiceError(rejection, caller);
+        if (rejection !== null)
+          requireSuccess(rejection, { replica, command: item.command, caller });
         items.push(item);
       } catch (error) {
         throw error instanceof QuorateError
@@ -103,11 +105,15 @@ export async function applyManifest(
   const outcomes = isDryRun || commands.length === 0 ? [] : await replica.propose(commands, bytes);
   const failed = outcomes.findIndex(({ code }) => code !== 'ok');
   if (failed >= 0) {
-    const { kind, id } = (changed[failed] as Item).change;
-    const { code, message } = toServiceError(outcomes[failed] as Outcome, caller);
+    const { command, change } = changed[failed] as Item;
+    const { code, message } = describeRejection(outcomes[failed] as Rejection, {
+      replica,
+      command,
+      caller,
+    });
     throw new QuorateError(
       code,
-      `body.${kind}s.${id}: ${message}. The cluster changed meanwhile, and other parts were applied: apply it again`,
+      `body.${change.kind}s.${change.id}: ${message}. The cluster changed meanwhile, and other parts were applied: apply it again`,
     );
   }
   const { services, revision } = replica.state;

@@ -6,11 +6,11 @@ import { randomString } from '../../../../random.js';
 import type { Caller } from '../../access/roles.js';
 import type { ApiHandlers } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
-import { proposeOne } from '../outcomes.js';
+import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
 import { applyManifest } from './apply.js';
-import { serviceNotFound, toServiceError } from './errors.js';
 import { listEndpoints, toSummary, toView } from './views.js';
+import { serviceNotFound } from '../errors.js';
 
 type ServiceHandlers = Pick<
   ApiHandlers,
@@ -43,9 +43,7 @@ export function serviceHandlers(options: HandlersOptions): ServiceHandlers {
   const change = async (command: Command & { readonly id: string }, caller: Caller | null) => {
     await replica.read();
     requireService(command.id, caller);
-    const outcome = await proposeOne(replica, command, caller);
-    if (outcome.code !== 'ok') throw toServiceError(outcome, caller);
-    return outcome.revision;
+    return (await proposeOrThrow(replica, command, caller)).revision;
   };
   const changeAndView = async (...[command, caller]: Parameters<typeof change>) => {
     await change(command, caller);

@@ -7,7 +7,7 @@ import { canSee } from '../../../../model/scope.js';
 import { workflowOf, workflowSize } from '../../../../model/workflow.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
-import { proposeOne, withCaller } from '../outcomes.js';
+import { withCaller, proposeOrThrow } from '../outcomes.js';
 
 /** What the API does, a batch at a time, to finished tasks that the state has no index for. */
 
@@ -65,7 +65,7 @@ export async function deleteMembers(
       if (task !== null && task.finishedSeq > 0) members.push(task);
     }
     const seqs = members.map(({ finishedSeq }) => finishedSeq).sort((a, b) => a - b);
-    await proposeOne(replica, { type: 'purge', upTo: 0, seqs, retryWindowMs }, caller);
+    await proposeOrThrow(replica, { type: 'purge', upTo: 0, seqs, retryWindowMs }, caller);
     for (const member of members) await deleteMembers(replica, member, retryWindowMs, caller);
   }
 }

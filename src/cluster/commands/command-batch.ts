@@ -1,9 +1,9 @@
 import type { InstanceStatus } from '../../model/service.js';
-import { asBuffer, CodecError, encodeVersioned, parseVersioned } from './bytes.js';
+import { asBuffer, CodecError, encodeVersioned, parseVersioned } from '../codec/bytes.js';
 import { pickHints, type RetryHints } from '../../model/attempts.js';
 import type { CommandBatch, Command, ReportItem } from '../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
-import { assertJson } from './fields.js';
+import { assertJson } from '../codec/fields.js';
 import {
   jsonWithTexts,
   packOptions,
@@ -15,7 +15,8 @@ import {
   stateLetter,
   tabbedInput,
   TabbedTexts,
-} from './packing.js';
+} from '../codec/packing.js';
+import { isCommandType } from './table.js';
 
 /** Frozen, like RECORD_VERSION. An entry of another version is rejected. */
 const BATCH_VERSION = 13;
@@ -111,56 +112,6 @@ function packCommand(command: Command): unknown {
   }
 }
 
-const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
-  Exclude<Command['type'], 'submit' | 'report' | 'assign'>
->([
-  'cancel',
-  'retry',
-  'pause',
-  'resume',
-  'upsertQueue',
-  'resetQueue',
-  'registerNode',
-  'setDraining',
-  'loseNode',
-  'removeNode',
-  'timeoutAttempt',
-  'expireLease',
-  'expireOldLeases',
-  'purge',
-  'deleteTask',
-  'updateTask',
-  'upsertSchedule',
-  'removeSchedule',
-  'pauseSchedule',
-  'resumeSchedule',
-  'runSchedule',
-  'triggerSchedule',
-  'catchUpSchedule',
-  'upsertService',
-  'scaleService',
-  'restartService',
-  'rollbackService',
-  'removeService',
-  'reconcileService',
-  'putToken',
-  'removeToken',
-  'login',
-  'logout',
-  'issueCertificate',
-  'addCa',
-  'pruneCa',
-  'setRecoveryKey',
-  'note',
-  'beginTimeline',
-  'setClock',
-  'planVersion',
-  'setVersion',
-  'updateSettings',
-  'verify',
-  'tick',
-]);
-
 function unpackCommand(packed: unknown, readInput: () => string): Command {
   if (Array.isArray(packed)) {
     switch (packed[0]) {
@@ -176,7 +127,7 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
       case 'a':
         return { type: 'assign', pairs: unpackPairs(packed[1]) };
     }
-  } else if (OBJECT_COMMANDS.has((packed as Command | null)?.type)) {
+  } else if (isCommandType((packed as Command | null)?.type)) {
     return packed as Command;
   }
   throw new CodecError(

@@ -1,0 +1,286 @@
+import { changeService, reconcileService, upsertService } from './services.js';
+import {
+  addCa,
+  addLogin,
+  pruneCa,
+  putToken,
+  removeLogin,
+  removeToken,
+  setRecoveryKey,
+} from './access.js';
+import type { Command, Outcome, CommandOf, Rejection, Subject } from '../../model/command.js';
+import { epoch, session } from '../../model/ids.js';
+import { setClock } from './clock.js';
+import { issueCertificate } from './node-owners.js';
+import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
+import { report } from './reports.js';
+import { resetQueue, upsertQueue } from './queues.js';
+import {
+  catchUpSchedule,
+  setSchedulePaused,
+  triggerSchedule,
+  upsertSchedule,
+  removeSchedule,
+  runSchedule,
+} from './schedules.js';
+import { retryTask } from './retry.js';
+import { pause } from './pause.js';
+import type { ApplyContext } from '../state/state.js';
+import { submit } from './submit.js';
+import { assign, cancel, expireLease, timeoutAttempt } from './tasks.js';
+import { planVersion, setVersion } from './versions.js';
+import { deleteTask, purgeTasks } from './purge.js';
+import { updateTask } from './update-task.js';
+import {
+  type Reader,
+  checkTask,
+  checkSchedule,
+  checkService,
+  checkServiceUpsert,
+  checkQueue,
+  checkCertificate,
+  checkCluster,
+} from './permissions.js';
+import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
+import { ANONYMOUS_ACTOR } from '../../model/event.js';
+import { WORKER_OF_NODE } from '../codec/event-writer.js';
+
+/** All that the managers need to know about one type of command. */
+export interface CommandRule<C extends Command = Command> {
+  apply(context: ApplyContext, command: C): Outcome;
+  /** Named by errors, and by the event of a caller's command that has changed nothing else. */
+  subject(command: C): Subject;
+  /**
+   * Checks a command with a `scope` or `handlersOnly` (permissions.ts). Default: the command
+   * concerns the whole cluster, so every scope is too narrow.
+   */
+  permit?(reader: Reader, command: C, subject: Subject): Rejection | null;
+  /** The actor of its events, if the command names none. Default: null, for the managers. */
+  actor?(command: C): string;
+  /** It needs more disk space, so it is rejected while most disks are nearly full. */
+  readonly grows?: true;
+  /** No event has its type as the action. */
+  readonly silent?: true;
+}
+
+const task = ({ taskId }: { readonly taskId: string }): Subject => ({ kind: 'task', id: taskId });
+const node = ({ nodeId }: { readonly nodeId: string }): Subject => ({ kind: 'node', id: nodeId });
+const queue = (id: string | null): Subject =>
+  id === null ? { kind: 'cluster', id: '' } : { kind: 'queue', id };
+const byId =
+  (kind: string) =>
+  ({ id }: { readonly id: string }): Subject => ({ kind, id });
+const only = (kind: string) => (): Subject => ({ kind, id: '' });
+const [schedule, service, token] = [byId('schedule'), byId('service'), byId('token')];
+const cluster = only('cluster');
+
+const ok = ({ index }: ApplyContext): Outcome => ({ code: 'ok', revision: index });
+
+/** One row for each type of command. A build rejects a log entry with a type that has no row. */
+const COMMANDS: {
+  readonly [Type in Command['type']]: CommandRule<CommandOf<Type>> &
+    (Type extends EventAction ? { readonly silent?: never } : { readonly silent: true });
+} = {
+  submit: {
+    apply: (context, command) => submit(context, command.task),
+    subject: (command) => task({ taskId: command.task.id }),
+    actor: (command) => command.task.submittedBy || ANONYMOUS_ACTOR,
+    grows: true,
+  },
+  cancel: {
+    apply: (context, { taskId, reason, force }) => cancel(context, taskId, reason, force),
+    subject: task,
+    permit: checkTask,
+  },
+  retry: {
+    apply: (context, { taskId }) => retryTask(context, taskId),
+    subject: task,
+    permit: checkTask,
+    grows: true,
+  },
+  updateTask: { apply: updateTask, subject: task, permit: checkTask },
+  deleteTask: {
+    apply: (context, { taskId, retryWindowMs }) => deleteTask(context, taskId, retryWindowMs),
+    subject: task,
+    permit: checkTask,
+  },
+  // The API has selected the slots within the caller's scope, and a slot never passes to another task.
+  purge: { apply: purgeTasks, subject: cluster, permit: () => null },
+  assign: { apply: (context, { pairs }) => assign(context, pairs), subject: cluster },
+  timeoutAttempt: {
+    apply: (context, command) => timeoutAttempt(context, command.taskId, command.epoch),
+    subject: task,
+  },
+  expireLease: {
+    apply: (context, command) => expireLease(context, command.taskId, command.epoch),
+    subject: task,
+  },
+  expireOldLeases: { apply: expireOldLeases, subject: cluster, silent: true },
+
+  pause: {
+    apply: (context, command) => pause(context, command.queue, true),
+    subject: (command) => queue(command.queue),
+    permit: checkQueue,
+  },
+  resume: {
+    apply: (context, command) => pause(context, command.queue, false),
+    subject: (command) => queue(command.queue),
+    permit: checkQueue,
+  },
+  upsertQueue: { apply: upsertQueue, subject: ({ name }) => queue(name), permit: checkQueue },
+  resetQueue: {
+    apply: (context, { name }) => resetQueue(context, name),
+    subject: ({ name }) => queue(name),
+    permit: checkQueue,
+  },
+
+  registerNode: { apply: registerNode, subject: node, actor: () => WORKER_OF_NODE },
+  report: {
+    apply: (context, command) => report(context, command.nodeId, command.session, command.items),
+    subject: node,
+    actor: () => WORKER_OF_NODE,
+  },
+  setDraining: {
+    apply: (context, { nodeId, draining, deadlineMs }) =>
+      setDraining(context, nodeId, draining, deadlineMs),
+    subject: node,
+  },
+  loseNode: {
+    apply: (context, command) => loseNode(context, command.nodeId, command.session, command.reason),
+    subject: node,
+  },
+  removeNode: {
+    apply: (context, command) => removeNode(context, command.nodeId, command.session ?? null),
+    subject: node,
+  },
+
+  upsertSchedule: {
+    apply: upsertSchedule,
+    subject: (command) => schedule(command.schedule),
+    permit: checkSchedule,
+  },
+  removeSchedule: { apply: removeSchedule, subject: schedule, permit: checkSchedule },
+  pauseSchedule: {
+    apply: (context, { id }) => setSchedulePaused(context, id, true),
+    subject: schedule,
+    permit: checkSchedule,
+  },
+  resumeSchedule: {
+    apply: (context, { id }) => setSchedulePaused(context, id, false),
+    subject: schedule,
+    permit: checkSchedule,
+  },
+  triggerSchedule: {
+    apply: triggerSchedule,
+    subject: schedule,
+    permit: checkSchedule,
+    grows: true,
+  },
+  catchUpSchedule: { apply: catchUpSchedule, subject: schedule },
+  runSchedule: { apply: runSchedule, subject: schedule },
+
+  upsertService: {
+    apply: upsertService,
+    subject: ({ settings }) => service(settings),
+    permit: checkServiceUpsert,
+  },
+  scaleService: { apply: changeService, subject: service, permit: checkService },
+  restartService: { apply: changeService, subject: service, permit: checkService },
+  rollbackService: { apply: changeService, subject: service, permit: checkService },
+  removeService: { apply: changeService, subject: service, permit: checkService },
+  reconcileService: { apply: reconcileService, subject: service },
+
+  putToken: {
+    apply: (context, command) => putToken(context, command.token),
+    subject: (command) => token({ id: command.token.name }),
+    grows: true,
+  },
+  removeToken: { apply: (context, { id }) => removeToken(context, id), subject: token },
+  login: {
+    apply: (context, { tokenId, login }) => addLogin(context, tokenId, login),
+    subject: ({ tokenId }) => token({ id: tokenId }),
+  },
+  logout: {
+    apply: (context, { tokenId, hash }) => removeLogin(context, tokenId, hash),
+    subject: ({ tokenId }) => token({ id: tokenId }),
+  },
+  issueCertificate: {
+    apply: issueCertificate,
+    subject: byId('certificate'),
+    permit: checkCertificate,
+  },
+  addCa: { apply: (context, { ca, after }) => addCa(context, ca, after), subject: only('ca') },
+  pruneCa: { apply: pruneCa, subject: only('ca') },
+  setRecoveryKey: {
+    apply: (context, { publicKey }) => setRecoveryKey(context, publicKey),
+    subject: only('recoveryKey'),
+  },
+
+  beginTimeline: { apply: beginTimeline, subject: only('timeline') },
+  setClock: {
+    apply: (context, { downtimeMs, aheadMs }) => setClock(context, downtimeMs, aheadMs),
+    subject: cluster,
+    silent: true,
+  },
+  planVersion: {
+    apply: (context, { next }) => planVersion(context, next),
+    subject: only('version'),
+    silent: true,
+  },
+  setVersion: {
+    apply: (context, { number, release }) => setVersion(context, number, release),
+    subject: only('version'),
+  },
+  updateSettings: { apply: updateSettings, subject: only('settings') },
+  note: { apply: note, subject: ({ kind, id }) => ({ kind, id }), silent: true },
+  verify: { apply: ok, subject: cluster },
+  tick: { apply: ok, subject: cluster, silent: true },
+};
+
+export const getRule = ({ type }: Command): CommandRule => COMMANDS[type];
+
+export const isCommandType = (type: unknown): type is Command['type'] =>
+  typeof type === 'string' && Object.hasOwn(COMMANDS, type);
+
+/** Every action that an event can have. */
+export const EVENT_ACTIONS: readonly string[] = [
+  ...Object.entries(COMMANDS).flatMap(([type, { silent }]) => (silent ? [] : [type])),
+  ...MANAGER_ACTIONS,
+  ...OTHER_ACTIONS,
+];
+
+/**
+ * Rejects a command whose target is beyond its `scope` or `handlersOnly`, else returns null. The API
+ * cannot decide this, because an earlier command in the log may still create or replace the target.
+ */
+export function checkPermission(reader: Reader, command: Command): Rejection | null {
+  if (command.scope === undefined && command.handlersOnly === undefined) return null;
+  const { permit = checkCluster, subject } = getRule(command);
+  return permit(reader, command, subject(command));
+}
+
+function expireOldLeases(context: ApplyContext): Outcome {
+  context.state.hasOldLeases = false;
+  return ok(context);
+}
+
+function updateSettings(context: ApplyContext, { settings }: CommandOf<'updateSettings'>): Outcome {
+  context.state.settings = { ...context.state.settings, ...settings };
+  return ok(context);
+}
+
+function note(context: ApplyContext, { kind, id }: CommandOf<'note'>): Outcome {
+  context.state.recorder.record(kind, id, null, null);
+  return ok(context);
+}
+
+/** Skips all epochs and sessions that may have been used after the state was saved. */
+const TIMELINE_STEP = 2 ** 40;
+
+function beginTimeline({ state, index }: ApplyContext): Outcome {
+  state.epoch = epoch(state.epoch + TIMELINE_STEP);
+  state.session = session(state.session + TIMELINE_STEP);
+  state.hasOldLeases = true;
+  state.recorder.timelineStart = index;
+  return { code: 'ok', revision: index };
+}

@@ -1,0 +1,173 @@
+import { getRule } from '../../../cluster/commands/table.js';
+import type { Command, Rejection } from '../../../model/command.js';
+import { MAX_QUEUES } from '../../../model/queue.js';
+import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
+import type { Replica } from '../../replica/replica.js';
+import { formatMiB } from '../../shared/heap-capacity.js';
+import { ownershipError } from '../access/node-owners.js';
+import { type Caller, outOfScope } from '../access/roles.js';
+import {
+  nodeNotFound,
+  scheduleNotFound,
+  serviceNotFound,
+  superseded,
+  taskNotFound,
+} from './errors.js';
+
+/** A command, and who has proposed it where. */
+export interface Proposal {
+  readonly replica: Replica;
+  readonly command: Command;
+  readonly caller: Caller | null | undefined;
+}
+
+/** What a caller is told. PERF: not an Error, because a request can have 10,000 rejected tasks. */
+interface Reason {
+  readonly code: ErrorCode;
+  readonly message: string;
+  readonly retryAfterMs?: number | null;
+}
+
+export const STATE_FULL_RETRY_MS = 5000;
+const QUEUE_FULL_RETRY_MS = 1000;
+
+/** One row for each way in which `apply` can reject a command. */
+const REJECTIONS: {
+  readonly [Code in Rejection['code']]: (
+    rejection: Extract<Rejection, { readonly code: Code }>,
+    proposal: Proposal,
+  ) => Reason;
+} = {
+  taskNotFound: ({ taskId }) => taskNotFound(taskId),
+  taskConflict: ({ code, taskId, isDeleted }) => ({
+    code,
+    message: isDeleted
+      ? `task ${taskId} was just deleted, and its id is remembered for the retry window, or while other tasks need it: use another id, or try again later`
+      : `task ${taskId} exists already with a different specification: submit this one under another id`,
+  }),
+  taskFinished: ({ code, taskId, state }, { command }) => ({
+    code,
+    message:
+      command.type === 'cancel'
+        ? `task ${taskId} is ${state} already: there is nothing to cancel`
+        : `task ${taskId} has succeeded: to run it again, submit it under another id`,
+  }),
+  taskNotFinished: ({ code, taskId, state }, { command }) => ({
+    code,
+    message:
+      command.type === 'retry'
+        ? `task ${taskId} is still being cancelled: wait for its end, then retry it`
+        : `task ${taskId} is ${state}, and only a finished task can be deleted: cancel it first`,
+  }),
+  taskNotPending: ({ code, taskId, state }) => ({
+    code,
+    message: `task ${taskId} is ${state}, and only a pending task can be changed`,
+  }),
+  retryRejected: ({ code, taskId, reason }) => ({
+    code,
+    message: `task ${taskId} cannot be retried: ${reason}`,
+  }),
+  uniqueConflict: ({ code, taskId, key, holder }) => ({
+    code,
+    message: `task ${taskId} was not accepted: task ${holder} has the unique key ${JSON.stringify(key)}`,
+  }),
+  deadlineExceeded: ({ code, taskId, deadline }) => ({
+    code,
+    message: `task ${taskId} cannot ${deadline === 'startDeadline' ? 'start' : 'end'} before its deadline (${deadline}): submit it with a later one`,
+  }),
+  dependencyNotFound: ({ code, taskId, dependency }) => ({
+    code,
+    message: `task ${taskId} depends on ${dependency}, and there is no such task: it was never submitted, or was deleted. Submit it first, or both in one workflow`,
+  }),
+
+  queueFull: ({ code, queue, maxPending }, { command }) => ({
+    code,
+    message: `${nameSubject(command)} was rejected: queue ${queue} has reached its maxPending of ${maxPending}. Try again later, or raise it with quorate queues set`,
+    retryAfterMs: QUEUE_FULL_RETRY_MS,
+  }),
+  tooManyQueues: ({ code, queue }, { command }) => ({
+    code,
+    message: `${command.type === 'upsertQueue' ? 'the settings' : nameSubject(command)} would create queue ${queue}, but ${MAX_QUEUES} queues have settings or unfinished tasks. Use groups for tenants, or quorate queues reset for unused queues`,
+  }),
+  tooManyPauses: ({ code }, { command }) => ({
+    code,
+    message: `${nameSubject(command)}: too many queues are paused already; pause everything, or resume some`,
+  }),
+  orderConflict: ({ code, queue, waiting }) => ({
+    code,
+    message: `queue ${queue} cannot become ordered now: ${waiting} of its tasks with a group wait for other tasks, and could block their groups for ever. Nothing was changed: wait until they have started, or cancel them`,
+  }),
+  stateFull({ code, of, usedBytes, neededBytes, limitBytes }, { command }) {
+    const users = {
+      nodes: 'nodes',
+      tasks: 'unfinished tasks, schedules and unique keys',
+      payloads: 'the large inputs of unfinished tasks',
+    }[of];
+    const advice =
+      of === 'nodes' ? 'Remove lost nodes' : 'Try again when tasks have finished, cancel some';
+    const flag = of === 'payloads' ? ' --max-payload-storage' : '';
+    return {
+      code,
+      message: `${nameSubject(command)} was rejected: it needs ${neededBytes} bytes, and ${users} take ${formatMiB(usedBytes)} of the ${formatMiB(limitBytes)} allowed. ${advice}, or raise the limit: see quorate settings${flag}`,
+      retryAfterMs: STATE_FULL_RETRY_MS,
+    };
+  },
+
+  nodeNotFound: ({ nodeId }) => nodeNotFound(nodeId),
+  nodeOwned: (rejection, { replica }) => ownershipError(replica, rejection),
+  credentialRevoked: (rejection, { replica }) => ownershipError(replica, rejection),
+  sessionSuperseded: ({ nodeId }, { replica, command }) =>
+    superseded(
+      nodeId,
+      ('session' in command && command.session) || 0,
+      replica.state.nodes.get(nodeId),
+    ),
+
+  scheduleNotFound: ({ id }) => scheduleNotFound(id),
+  serviceNotFound: ({ id }) => serviceNotFound(id),
+  serviceConflict: ({ code, id, reason }) => ({ code, message: `service ${id}: ${reason}` }),
+
+  outOfScope: ({ subject }, { caller }) => outOfScope(caller as Caller, subject),
+  permissionDenied: ({ code, kind, id }, { caller }) => ({
+    code,
+    message: `${kind} ${id} runs a program or a container, and token ${caller?.name} has the role submit: use a token with the role execute`,
+  }),
+  tokenNotFound: ({ code, id }) => ({
+    code,
+    message: `there is no token ${id}; quorate tokens lists them`,
+  }),
+  lastAdmin: ({ code, name }) => ({
+    code,
+    message: `${name} is the last admin token that is valid for another day, and without it nobody could create tokens. Create another one first: quorate tokens create NAME --role admin`,
+  }),
+  tokenNameConflict: ({ name }) => ({
+    code: 'nameConflict',
+    message: `there is already a token ${name}: revoke it, or choose another name`,
+  }),
+  tooManyTokens: () => ({
+    code: 'overloaded',
+    message: 'the cluster has too many tokens: revoke some',
+  }),
+
+  stale: ({ reason }, { command }) =>
+    command.type === 'addCa'
+      ? {
+          code: 'membershipChangeInProgress',
+          message: 'another caller has just rotated the CA: check it, and try again if needed',
+        }
+      : { code: 'internal', message: `${command.type} came too late (${reason}): try again` },
+};
+
+export const describeRejection = (rejection: Rejection, proposal: Proposal): Reason =>
+  REJECTIONS[rejection.code](rejection as never, proposal);
+
+export function toError(rejection: Rejection, proposal: Proposal): QuorateError {
+  const { code, message, retryAfterMs } = describeRejection(rejection, proposal);
+  return new QuorateError(code, message, retryAfterMs);
+}
+
+/** Such as `task a`. */
+function nameSubject(command: Command): string {
+  const { kind, id } = getRule(command).subject(command);
+  return `${kind} ${id}`;
+}

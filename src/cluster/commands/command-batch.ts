@@ -94,17 +94,24 @@ function attachRecords(commands: Command[], bytes: Buffer, from: number): number
   return bytes.length - end;
 }
 
-/** Writes submit, report and assign as compact arrays; rare commands stay objects. */
+/** The frequent commands are compact arrays that begin with these tags. The others stay objects. */
+const PACKED_TAGS = { submit: 's', report: 'r', assign: 'a' } as const;
+
 function packCommand(command: Command): unknown {
   switch (command.type) {
     case 'submit':
-      return ['s', command.task.id, packRun(command.task.run), packOptions(command.task)];
+      return [
+        PACKED_TAGS.submit,
+        command.task.id,
+        packRun(command.task.run),
+        packOptions(command.task),
+      ];
     case 'report':
-      return ['r', command.nodeId, command.session, command.items.map(packItem)];
+      return [PACKED_TAGS.report, command.nodeId, command.session, command.items.map(packItem)];
     case 'assign': {
       const ids: string[] = [];
       for (const { taskId, nodeId } of command.pairs) ids.push(taskId, nodeId);
-      return ['a', ids];
+      return [PACKED_TAGS.assign, ids];
     }
     default:
       assertJson(command, command.type);
@@ -115,20 +122,21 @@ function packCommand(command: Command): unknown {
 function unpackCommand(packed: unknown, readInput: () => string): Command {
   if (Array.isArray(packed)) {
     switch (packed[0]) {
-      case 's':
+      case PACKED_TAGS.submit:
         return { type: 'submit', task: unpackSpec(packed, 1, readInput) };
-      case 'r':
+      case PACKED_TAGS.report:
         return {
           type: 'report',
           nodeId: packed[1],
           session: packed[2],
           items: packed[3].map(unpackItem),
         };
-      case 'a':
+      case PACKED_TAGS.assign:
         return { type: 'assign', pairs: unpackPairs(packed[1]) };
     }
-  } else if (isCommandType((packed as Command | null)?.type)) {
-    return packed as Command;
+  } else {
+    const type = (packed as Command | null)?.type;
+    if (isCommandType(type) && !(type in PACKED_TAGS)) return packed as Command;
   }
   throw new CodecError(
     'unknownCommand',

@@ -6,15 +6,15 @@ import { freePort } from '../src/cli/lib/local/children.js';
 import { sleep, systemClock as clock } from '../src/clock.js';
 import { specFromRequest } from '../src/cluster/commands/spec.js';
 import { silentLogger } from '../src/logger.js';
-import { openManager } from '../src/manager/open.js';
 import type { Command } from '../src/model/command.js';
 import { taskId } from '../src/model/ids.js';
+import { startManager } from '../test/unit/manager/in-process.js';
 
 const TASKS = Number(process.argv[2] ?? 1_000_000);
 const BATCH = 1000;
 const dataDir = mkdtempSync(join(tmpdir(), 'quorate-verify-'));
 const ports = new Set<number>();
-const manager = await openManager(
+const manager = await startManager(
   {
     name: 'm1',
     dataDir,
@@ -22,9 +22,7 @@ const manager = await openManager(
     listenPeer: `127.0.0.1:${await freePort(ports, null)}`,
     maxReserveBytes: '0',
   },
-  { logger: () => silentLogger, stop: new Promise(() => {}) },
 );
-if (manager === null) throw new Error('the manager did not start');
 const { replica } = manager;
 while (replica.leadership === null) await sleep(clock, 10);
 

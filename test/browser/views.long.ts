@@ -13,7 +13,7 @@ import { createHttpTransport } from '../../src/client/http-call.js';
 import { readConsoleKey } from '../../src/manager/keys/console.js';
 import { TestCluster, waitFor } from '../e2e/cluster.js';
 import { packageRoot } from '../package-root.js';
-import { EMPTY_INPUT, Trio } from '../unit/manager/trio.js';
+import { EMPTY_INPUT, InProcessCluster } from '../unit/manager/in-process.js';
 import { openBrowser, openPage } from './browser.js';
 
 t.setTimeout(600_000);
@@ -104,8 +104,7 @@ t.test(
 t.test('a read-only token is offered no forbidden action', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
-  const trio = await Trio.make(1, { tokens: true });
-  t.teardown(() => trio.close());
+  const trio = await InProcessCluster.open(t, 1, { tokens: true });
   const key = readConsoleKey(trio.directoryOf(1));
   if (key === null) throw new Error('the manager left no key');
   const call = createHttpTransport({ token: key.token });

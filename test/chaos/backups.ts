@@ -9,7 +9,7 @@ import { sleep, systemClock } from '../../src/clock.js';
 import { silentLogger } from '../../src/logger.js';
 import { openBackup, saveBackup } from '../../src/manager/backup/file.js';
 import { restore } from '../../src/manager/bootstrap/restore.js';
-import { openManager } from '../../src/manager/open.js';
+import { startManager } from '../unit/manager/in-process.js';
 import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 import { fraction, systemRandom } from '../../src/random.js';
 import { waitFor } from '../e2e/cluster.js';
@@ -160,11 +160,7 @@ async function compare(
     listen: `127.0.0.1:${api}`,
     listenPeer: `127.0.0.1:${peer}`,
   };
-  const manager = await openManager(flags, {
-    logger: () => silentLogger,
-    stop: new Promise(() => {}),
-  });
-  if (manager === null) throw new Error('nobody stopped it');
+  const manager = await startManager(flags);
   const client = new QuorateClient({ managers: [manager.apiAddress], requestTimeout: WAIT_MS });
   try {
     const faults: string[] = [];

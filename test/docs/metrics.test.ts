@@ -1,6 +1,6 @@
 import { Registry } from 'prom-client';
 import t from '../exact-tap.js';
-import { Trio } from '../unit/manager/trio.js';
+import { InProcessCluster } from '../unit/manager/in-process.js';
 import { setUp } from '../unit/worker/helpers.js';
 import { checkPage, formatTable } from './generated.js';
 
@@ -30,7 +30,7 @@ async function describeMetrics(address: string): Promise<string> {
 }
 
 t.test('docs/metric-reference.md has the metrics of a running manager and worker', async (t) => {
-  const trio = await Trio.make(1);
+  const trio = await InProcessCluster.open(t, 1);
   const managerTable = await describeMetrics(trio.at(1).apiAddress).finally(() => trio.close());
   const { worker, clock } = await setUp(t, { listenMetrics: { host: '127.0.0.1', port: 0 } });
   worker.start().catch(() => {});

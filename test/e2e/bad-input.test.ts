@@ -7,7 +7,7 @@ import { request as httpRequest } from 'node:http';
 import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
+import t, { type Test } from '../exact-tap.js';
 import { type Clock, systemClock } from '../../src/clock.js';
 import { silentLogger } from '../../src/logger.js';
 import type { RunningManager } from '../../src/manager/manager.js';
@@ -22,6 +22,7 @@ import type {
   RegisterResponse,
   ReportsResponse,
 } from '../../src/protocol/schemas/workers.js';
+import { InProcessCluster, startManager } from '../unit/manager/in-process.js';
 import { freePort, until } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
@@ -78,32 +79,11 @@ interface World {
   readonly directory: string;
 }
 
-async function world(t: { teardown(undo: () => Promise<void>): void }): Promise<World> {
-  const directory = await mkdtemp(join(tmpdir(), 'quorate-bad-input-'));
-  t.teardown(() => rm(directory, { recursive: true, force: true }));
-  const [api, peer] = [await freePort(), await freePort()];
-  return {
-    api,
-    peer,
-    directory,
-    options: {
-      name: 'one',
-      dataDir: join(directory, 'one'),
-      initialCluster: [`one=127.0.0.1:${api}`],
-      listenPeer: `127.0.0.1:${peer}`,
-    },
-  };
+async function world(t: Test): Promise<World> {
+  const cluster = await InProcessCluster.create(t);
+  return { ...cluster.portsOf(1), directory: cluster.root, options: cluster.flagsOf(1) };
 }
 
-const start = async (
-  options: ManagerOptions,
-  clock: Clock = systemClock,
-): Promise<RunningManager> =>
-  (await openManager(options, {
-    logger: () => silentLogger,
-    clock,
-    stop: new Promise(() => {}),
-  })) as RunningManager;
 const TASK = { run: { type: 'handler', name: 'noop' } };
 const CAPACITY = { cpuMillis: 4000, memoryMiB: 1024, slots: 10 };
 const RESULT = {
@@ -134,7 +114,7 @@ async function leads(manager: RunningManager): Promise<void> {
 
 t.test('invalid requests', async (t) => {
   const { options, directory } = await world(t);
-  const manager = await start({ ...options, maxBodyBytes: String(4 << 20) });
+  const manager = await startManager({ ...options, maxBodyBytes: String(4 << 20) });
   t.teardown(() => manager.stop());
   await leads(manager);
   const base = manager.apiAddress;
@@ -379,7 +359,7 @@ t.test('invalid requests', async (t) => {
   );
 
   await manager.stop();
-  const again = await start(options);
+  const again = await startManager(options);
   t.teardown(() => again.stop());
   await leads(again);
   for (const id of ['before', 'after'])
@@ -407,7 +387,7 @@ function listen(
 
 t.test('a worker that reports attempts it was never assigned', async (t) => {
   const { options } = await world(t);
-  const manager = await start(options);
+  const manager = await startManager(options);
   t.teardown(() => manager.stop());
   await leads(manager);
   const base = manager.apiAddress;
@@ -477,7 +457,7 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
 
 t.test('unknown callers on the peer port', async (t) => {
   const { options, peer } = await world(t);
-  const manager = await start(options);
+  const manager = await startManager(options);
   t.teardown(() => manager.stop());
   await leads(manager);
   await submitted(manager.apiAddress, 'before');
@@ -548,19 +528,19 @@ t.test('unknown callers on the peer port', async (t) => {
 
 t.test('a failed start explains why, and does not disturb a running manager', async (t) => {
   const one = await world(t);
-  const manager = await start(one.options);
+  const manager = await startManager(one.options);
   t.teardown(() => manager.stop());
   await leads(manager);
   await submitted(manager.apiAddress, 'before');
 
   const two = await world(t);
   await t.rejects(
-    start(one.options),
-    { code: 'storageLocked', message: new RegExp(join(one.directory, 'one')) },
+    startManager(one.options),
+    { code: 'storageLocked', message: new RegExp(join(one.directory, 'm1')) },
     'a directory in use',
   );
   await t.rejects(
-    start({ ...two.options, listenPeer: `127.0.0.1:${one.peer}` }),
+    startManager({ ...two.options, listenPeer: `127.0.0.1:${one.peer}` }),
     {
       code: 'addressInUse',
       message: new RegExp(
@@ -570,7 +550,7 @@ t.test('a failed start explains why, and does not disturb a running manager', as
     'the peer port',
   );
   await t.rejects(
-    start({ ...two.options, initialCluster: [`one=127.0.0.1:${one.api}`] }),
+    startManager({ ...two.options, initialCluster: [`m1=127.0.0.1:${one.api}`] }),
     {
       code: 'addressInUse',
       message: new RegExp(
@@ -579,18 +559,18 @@ t.test('a failed start explains why, and does not disturb a running manager', as
     },
     'the API port',
   );
-  const free = await start(two.options);
+  const free = await startManager(two.options);
   await free.stop();
   t.pass('after both refusals nothing was left open: the same directory starts');
 
   await manager.stop();
   await t.rejects(
-    start({ ...one.options, listen: '192.0.2.1:80', insecure: true }),
+    startManager({ ...one.options, listen: '192.0.2.1:80', insecure: true }),
     { code: 'addressUnavailable', message: /the API cannot listen on 192\.0\.2\.1:80/ },
     'an address that is not ours',
   );
 
-  const again = await start(one.options);
+  const again = await startManager(one.options);
   t.teardown(() => again.stop());
   await leads(again);
   t.match(
@@ -605,7 +585,7 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   let offsetMs = 0;
   const clock: Clock = { ...systemClock, wallMs: () => Date.now() + offsetMs };
   // Longer than any pause that this machine could cause between two heartbeats.
-  const manager = await start({ ...options, lease: '2m' }, clock);
+  const manager = await startManager({ ...options, lease: '2m' }, { clock });
   t.teardown(() => manager.stop());
   await leads(manager);
   const base = manager.apiAddress;
@@ -654,7 +634,7 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   // Silence is measured by the monotonic clock, so a silent node is lost regardless of the wall
   // clock.
   await manager.stop();
-  const again = await start({ ...options, lease: '1500ms', workerHeartbeat: '300ms' }, clock);
+  const again = await startManager({ ...options, lease: '1500ms', workerHeartbeat: '300ms' }, { clock });
   t.teardown(() => again.stop());
   await leads(again);
   await until(
@@ -665,7 +645,7 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
 
 t.test('a stop ends streams with their last line, and the port is free again', async (t) => {
   const { options } = await world(t);
-  const manager = await start(options);
+  const manager = await startManager(options);
   await leads(manager);
   const { session } = (
     await ask(manager.apiAddress, 'POST', '/v1/nodes', {

@@ -23,7 +23,7 @@ import { type RouteName, routes } from '../../src/protocol/routes.js';
 import { systemRandom } from '../../src/random.js';
 import { ALLOWED_ROLES, WORK } from '../unit/manager/route-roles.js';
 import { until } from '../unit/manager/process-helpers.js';
-import { startTlsCluster } from '../unit/manager/tls-cluster.js';
+import { startTlsCluster } from '../unit/manager/in-process.js';
 
 t.setTimeout(400_000);
 
@@ -377,7 +377,7 @@ interface State {
   readonly rejected: Partial<Record<Kind, ErrorCode>>;
 }
 
-const m4 = await joinManager('m4');
+const m4 = await joinManager();
 await until(
   () => managers.every(({ replica }) => replica.members.managers.length === 4),
   'all managers to know m4',

@@ -11,6 +11,7 @@ import { silentLogger } from '../../src/logger.js';
 import type { RunningManager } from '../../src/manager/manager.js';
 import { openManager } from '../../src/manager/open.js';
 import { packageRoot } from '../package-root.js';
+import { InProcessCluster } from '../unit/manager/in-process.js';
 import { freePort } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
@@ -86,12 +87,12 @@ function run(args: readonly string[]): {
 t.test(
   'the TypeScript in the documentation compiles; the programs of docs/from-bullmq.md and README.md run',
   async (t) => {
-    const [api, peer] = [await freePort(), await freePort()];
-    const data = mkdtempSync(join(tmpdir(), 'quorate-guides-'));
+    const cluster = await InProcessCluster.create(t);
+    const { api } = cluster.portsOf(1);
     // Inside the package, so that `quorate` is this one.
     const folder = join(packageRoot(), '.out', `guides-${process.pid}`);
     t.teardown(() => {
-      for (const each of [data, folder, join(tmpdir(), `quorate-guides-${process.pid}`)])
+      for (const each of [folder, join(tmpdir(), `quorate-guides-${process.pid}`)])
         rmSync(each, { recursive: true, force: true });
     });
     const sources: string[] = [];
@@ -138,20 +139,11 @@ t.test(
     ]).ended;
     t.equal(compiled.said, '');
 
-    const manager = (await openManager(
-      {
-        name: 'one',
-        dataDir: join(data, 'one'),
-        initialCluster: [`one=127.0.0.1:${api}`],
-        listenPeer: `127.0.0.1:${peer}`,
-      },
-      { logger: () => silentLogger, stop: new Promise(() => {}) },
-    )) as RunningManager;
+    await cluster.start(1);
     const worker = run([join(folder, 'bullmq', 'worker.js')]);
     t.teardown(async () => {
       worker.child.kill('SIGTERM');
       await worker.ended;
-      await manager.stop();
     });
     const app = await run([join(folder, 'bullmq', 'app.js')]).ended;
     t.equal(

@@ -23,6 +23,7 @@ import { z } from 'zod';
 import { silentLogger } from '../../src/logger.js';
 import type { RunningManager } from '../../src/manager/manager.js';
 import { openManager } from '../../src/manager/open.js';
+import { InProcessCluster } from '../unit/manager/in-process.js';
 import { freePort } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
@@ -79,19 +80,8 @@ const jobs = defineHandlers({
 });
 
 t.test('typed handlers, over a real manager', async (t) => {
-  const directory = await mkdtemp(join(tmpdir(), 'quorate-jobs-'));
-  const [api, peer] = [await freePort(), await freePort()];
-  const options = {
-    name: 'one',
-    dataDir: join(directory, 'one'),
-    initialCluster: [`one=127.0.0.1:${api}`],
-    listenPeer: `127.0.0.1:${peer}`,
-  };
-  const manager = (await openManager(options, {
-    logger: () => silentLogger,
-    stop: new Promise(() => {}),
-  })) as RunningManager;
-  const managers = [`http://127.0.0.1:${api}`];
+  const cluster = await InProcessCluster.open(t);
+  const managers = [cluster.addressOf(1)];
   const worker = new Worker({ nodeId: 'w', managers, handlers: jobs, logger: silentLogger });
   await worker.start();
   const client = new QuorateClient<typeof jobs>({ managers });
@@ -99,8 +89,6 @@ t.test('typed handlers, over a real manager', async (t) => {
   t.teardown(async () => {
     await Promise.all([client.close(), careful.close()]);
     await worker.close();
-    await manager.stop();
-    await rm(directory, { recursive: true, force: true });
   });
 
   await t.test('results come back as values, from every library', async (t) => {

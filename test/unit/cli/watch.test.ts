@@ -9,15 +9,14 @@ import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import type { Overview } from '../../../src/protocol/schemas/overview.js';
 import { sendRequest, isProblem, serve } from '../manager/http-helpers.js';
 import { until } from '../manager/process-helpers.js';
-import { EMPTY_INPUT, Trio } from '../manager/trio.js';
+import { EMPTY_INPUT, InProcessCluster } from '../manager/in-process.js';
 
 t.setTimeout(300_000);
 
 t.test(
   'the dashboard proxy admits only the browser that opened its link, and survives the loss of managers',
   async (t) => {
-    const trio = await Trio.make(3, { tokens: true });
-    t.teardown(() => trio.close());
+    const trio = await InProcessCluster.open(t, 3, { tokens: true });
     const key = readConsoleKey(trio.directoryOf(1));
     if (key === null) throw new Error('the manager left no key');
     const call = createHttpTransport({ token: key.token });

@@ -17,7 +17,7 @@ import type { Replica } from '../../../src/manager/replica/replica.js';
 import { ChunkReader } from '../../../storage/snapshots.js';
 import { ManualClock } from '../../manual-clock.js';
 import { memoryLogger, until } from './process-helpers.js';
-import { tasks, Trio } from './trio.js';
+import { tasks, InProcessCluster } from './in-process.js';
 
 const HEAD: BackupHeader = {
   format: BACKUP_FORMAT,
@@ -164,8 +164,7 @@ t.test(
 );
 
 t.test('a backup from any manager contains everything acknowledged before it', async (t) => {
-  const trio = await Trio.make(3);
-  t.teardown(() => trio.close());
+  const trio = await InProcessCluster.open(t, 3);
   const directory = await folder(t);
   await trio.submit(await trio.leads(), tasks('t', 300, 'x'.repeat(1000)));
   for (const id of [trio.leader as number, trio.follower]) {

@@ -7,7 +7,7 @@ import { createHttpTransport } from '../../../src/client/http-call.js';
 import { MAX_LOGINS_PER_TOKEN } from '../../../src/model/access.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import { sendRequest, isProblem, serve } from './http-helpers.js';
-import { Trio } from './trio.js';
+import { InProcessCluster } from './in-process.js';
 
 t.setTimeout(300_000);
 
@@ -81,8 +81,7 @@ async function compressed(base: string, path: string, text: string): Promise<num
 }
 
 t.test('a browser logs in with a token, and other sites cannot use its session', async (t) => {
-  const trio = await Trio.make(1, { tokens: true });
-  t.teardown(() => trio.close());
+  const trio = await InProcessCluster.open(t, 1, { tokens: true });
   const key = readConsoleKey(trio.directoryOf(1));
   if (key === null) throw new Error('the manager left no key');
   const call = createHttpTransport({ token: key.token });

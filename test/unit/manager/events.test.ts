@@ -8,7 +8,7 @@ import type { Problem } from '../../../src/protocol/errors.js';
 import { ManualClock } from '../../manual-clock.js';
 import { sendRequest, serve } from './http-helpers.js';
 import { until } from './process-helpers.js';
-import { tasks, Trio } from './trio.js';
+import { tasks, InProcessCluster } from './in-process.js';
 
 t.setTimeout(300_000);
 
@@ -21,8 +21,7 @@ const getLines = (text: string): EventLine[] =>
 t.test(
   'events are streamed as lines or as server-sent events, from a cursor, and filtered',
   async (t) => {
-    const trio = await Trio.make(1);
-    t.teardown(() => trio.close());
+    const trio = await InProcessCluster.open(t, 1);
     const base = trio.at(1).apiAddress;
     await trio.submit(1, tasks('a', 3));
     const client = new QuorateClient({ managers: [base] });

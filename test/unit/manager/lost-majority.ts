@@ -11,7 +11,7 @@ import type { RunningManager } from '../../../src/manager/manager.js';
 import { silentLogger } from '../../../src/logger.js';
 import { systemRandom } from '../../../src/random.js';
 import { until } from './process-helpers.js';
-import { EMPTY_INPUT, tasks, Trio } from './trio.js';
+import { EMPTY_INPUT, tasks, InProcessCluster, startManager } from './in-process.js';
 
 const COMMANDS = [
   [1, 2, 3],
@@ -27,7 +27,7 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
     const survivor = (round % 3) + 1;
     const order = COMMANDS[Math.floor(round / 3) % COMMANDS.length] as readonly number[];
     const what = `round ${round}: m${survivor} survives, started in the order ${order.join(', ')}`;
-    const trio = await Trio.make(3);
+    const trio = await InProcessCluster.open(t, 3);
     await trio.submit(await trio.leads(), tasks('kept', 20));
     await until(
       () => trio.at(survivor).replica.state.tasks.size === 20,
@@ -83,12 +83,9 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
     const [old] = lost;
     const directory = `${trio.directoryOf(old as number)}.old`;
     await trio.stop(old as number);
-    const back = await openManager(
-      { ...trio.flagsOf(old as number), dataDir: directory },
-      { logger: () => silentLogger, stop: new Promise(() => {}) },
-    );
+    const back = await startManager({ ...trio.flagsOf(old as number), dataDir: directory });
     t.match(
-      await back?.failed,
+      await back.failed,
       { code: 'staleTimeline' },
       `${what}: an old disk is told that its timeline is over, and stops`,
     );

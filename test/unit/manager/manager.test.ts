@@ -11,14 +11,14 @@ import { WorkerKeys } from '../../../src/worker/connection/keys.js';
 import { createDialer } from '../../../src/worker/connection/websocket.js';
 import { StorageError } from '../../../storage/storage.js';
 import { freePort, memoryLogger, until } from './process-helpers.js';
-import { CALL_MS, EMPTY_INPUT, tasks, Trio } from './trio.js';
+import { CALL_MS, EMPTY_INPUT, tasks, InProcessCluster } from './in-process.js';
 
 t.setTimeout(300_000);
 
 t.test(
   'three managers: any address serves requests, one that was down gets a snapshot, and a leader that stops is replaced',
   async (t) => {
-    const trio = await Trio.make(3, { logRetentionBytes: '10000' });
+    const trio = await InProcessCluster.open(t, 3, { logRetentionBytes: '10000' });
     const { follower } = trio;
     const results = await trio.submit(follower, tasks('forwarded', 3));
     t.ok(
@@ -160,7 +160,7 @@ t.test(
 t.test(
   'an empty disk takes over the name of a silent manager; the old disk learns that it was removed, and keeps its data',
   async (t) => {
-    const trio = await Trio.make(3, { replaceAfter: '300ms' });
+    const trio = await InProcessCluster.open(t, 3, { replaceAfter: '300ms' });
     const { follower } = trio;
     const old = `${trio.directoryOf(follower)}.old`;
     await trio.submit(await trio.leads(), tasks('a', 3));
@@ -179,7 +179,7 @@ t.test(
 
     const logger = memoryLogger();
     await trio.stop(follower);
-    const back = await trio.start(follower, { dataDir: old }, logger);
+    const back = await trio.start(follower, { dataDir: old }, { logger: () => logger });
     t.match(await back.failed, {
       code: 'managerRemoved',
       message: new RegExp(`manager m${follower} is no longer a member .* belongs to another disk`),
@@ -195,7 +195,7 @@ t.test(
 t.test(
   'a running manager that is removed learns of it and stops, and the others continue',
   async (t) => {
-    const trio = await Trio.make(3);
+    const trio = await InProcessCluster.open(t, 3);
     const { follower } = trio;
     const removed = trio.at(follower);
     await trio.ask(
@@ -213,7 +213,7 @@ t.test(
 );
 
 t.test('managers find each other after one, or all three, have changed address', async () => {
-  const trio = await Trio.make(3);
+  const trio = await InProcessCluster.open(t, 3);
   const { follower } = trio;
   await trio.stop(follower);
   const api = await freePort();
@@ -255,7 +255,7 @@ t.test('managers find each other after one, or all three, have changed address',
 t.test(
   'when its disk fails, a manager stops, reports why, and acknowledges nothing more',
   async (t) => {
-    const trio = await Trio.make(1);
+    const trio = await InProcessCluster.open(t, 1);
     const manager = trio.at(1);
     await trio.submit(1, tasks('safe', 1));
     const broken = new StorageError('storageWriteFailed', 'the disk is gone');
@@ -289,7 +289,7 @@ t.test('a manager that was stopped leaves nothing behind', async (t) => {
       .filter((what) => /TCP|Timeout|FS|Histogram/.test(what))
       .sort();
   const before = count();
-  const trio = await Trio.make(3);
+  const trio = await InProcessCluster.open(t, 3);
   await trio.submit(trio.follower, tasks('a', 5));
   await trio.close();
   await until(

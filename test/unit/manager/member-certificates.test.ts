@@ -25,7 +25,7 @@ import { systemClock } from '../../../src/clock.js';
 import { WorkerKeys } from '../../../src/worker/connection/keys.js';
 import { Worker } from '../../../src/worker/index.js';
 import { until } from './process-helpers.js';
-import { startTlsCluster } from './tls-cluster.js';
+import { startTlsCluster } from './in-process.js';
 
 t.setTimeout(300_000);
 
@@ -186,7 +186,7 @@ t.test(
 );
 
 t.test('only current members forward and renew', async (t) => {
-  const m4 = await joinManager('m4');
+  const m4 = await joinManager();
   await until(
     () => managers.every(({ replica }) => replica.members.managers.length === 4),
     'everybody to know m4',

@@ -5,14 +5,14 @@ import t from '../../exact-tap.js';
 import { MetricsPage } from '../../../src/metrics/page.js';
 import { packageRoot } from '../../package-root.js';
 import { DEPLOY, faultsOf, missingIn, promtool, RULES } from '../metrics/rules.js';
-import { tasks, Trio } from './trio.js';
+import { tasks, InProcessCluster } from './in-process.js';
 
 t.setTimeout(300_000);
 
 t.test(
   '/metrics is valid for Prometheus: unique families, base units and bounded labels',
   async (t) => {
-    const trio = await Trio.make(1);
+    const trio = await InProcessCluster.open(t, 1);
     await trio.submit(1, tasks('a', 2));
     await trio.ask(
       1,

@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { freePort, until } from './process-helpers.js';
-import { Trio } from './trio.js';
+import { InProcessCluster } from './in-process.js';
 
 t.setTimeout(300_000);
 
@@ -20,7 +20,7 @@ const PATH = '/v1/prometheus/targets';
 t.test(
   'the targets are all managers and the workers with metrics, with valid labels; without a leader the request fails instead of listing none',
   async (t) => {
-    const trio = await Trio.make(3, { label: ['zone=a', 'rack.no=7'] });
+    const trio = await InProcessCluster.open(t, 3, { label: ['zone=a', 'rack.no=7'] });
     const requested = async (id: number): Promise<{ status: number; list: Target[] }> => {
       const response = await fetch(trio.addressOf(id) + PATH);
       return { status: response.status, list: (await response.json()) as Target[] };
@@ -92,7 +92,7 @@ t.test(
  * Uses a real Prometheus, if installed. Configured with two managers, it scrapes all three and the
  * worker, once each.
  */
-async function discovered(t: Tap.Test, trio: Trio): Promise<void> {
+async function discovered(t: Tap.Test, trio: InProcessCluster): Promise<void> {
   if (spawnSync('prometheus', ['--version']).error !== undefined) {
     t.pass('Prometheus finds them', {
       skip: "NOT CHECKED: Debian's package prometheus is not installed",

@@ -26,6 +26,7 @@ import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import { systemRandom } from '../../../src/random.js';
 import { Worker } from '../../../src/worker/worker.js';
+import { InProcessCluster } from './in-process.js';
 import { freePort, until } from './process-helpers.js';
 
 t.setTimeout(300_000);
@@ -60,48 +61,24 @@ interface Fixture {
 }
 
 async function open(t: Test): Promise<Fixture> {
-  const folder = mkdtempSync(join(tmpdir(), 'quorate-restore-'));
-  const directory = join(folder, 'first');
-  const intent = createInitIntent(systemRandom);
-  const clusterId = intent.newClusterId as string;
-  await prepareDirectory(directory, intent);
-  const token = createInitialToken(
-    systemRandom,
-    directory,
-    { clusterId, caFingerprint: createInitialCa(systemRandom, directory, clusterId, wallMs) },
-    wallMs,
-  );
+  const cluster = await InProcessCluster.create(t, 1, { tls: true });
+  const { adminToken: token } = await cluster.init();
   const recovery = createRecoveryKey();
-  saveInitialRecoveryKey(directory, recovery.publicKey);
-  const [api, peer] = [await freePort(), await freePort()];
-  const address = `https://127.0.0.1:${api}`;
-  const call = createHttpTransport({ token });
-  const client = new Client({ managers: [address], transport: call, requestTimeout: 60_000 });
-  t.teardown(async () => {
-    await client.close();
-    await call.close();
-    rmSync(folder, { recursive: true, force: true });
-  });
+  saveInitialRecoveryKey(cluster.directoryOf(1), recovery.publicKey);
+  const address = cluster.addressOf(1);
+  const transport = cluster.closing(createHttpTransport({ token }));
+  const client = cluster.closing(
+    new Client({ managers: [address], transport, requestTimeout: 60_000 }),
+  );
   return {
-    folder,
+    folder: cluster.root,
     recoveryKey: recovery.text,
     client,
     address,
     token,
-    start: async (data) => {
-      const flags = {
-        dataDir: data,
-        name: 'm1',
-        tls: true,
-        listen: `127.0.0.1:${api}`,
-        listenPeer: `127.0.0.1:${peer}`,
-      };
-      const manager = (await openManager(flags, {
-        logger: () => silentLogger,
-        stop: new Promise(() => {}),
-      })) as RunningManager;
-      t.teardown(() => manager.stop());
-      await until(() => manager.replica.leadership !== null, 'it leads');
+    start: async (dataDir) => {
+      const manager = await cluster.start(1, { dataDir });
+      await cluster.leads();
       return manager;
     },
   };
@@ -120,7 +97,7 @@ t.test(
   async (t) => {
     const fixture = await open(t);
     const { folder, client, recoveryKey } = fixture;
-    const old = await fixture.start(join(folder, 'first'));
+    const old = await fixture.start(join(folder, 'm1'));
     await until(
       () =>
         old.replica.state.access.recoveryKey !== null && old.replica.state.access.cas.length === 1,
@@ -174,7 +151,7 @@ t.test(
       code: 'recoveryKeyWrong',
     });
     const cas = decryptCas(backup.header, recoveryKey);
-    t.same(cas, readKeyring(join(folder, 'first'))?.cas);
+    t.same(cas, readKeyring(join(folder, 'm1'))?.cas);
     const data = join(folder, 'second');
     const { timeline } = await restore(backup, {
       directory: data,
@@ -232,7 +209,7 @@ t.test(
   async (t) => {
     const fixture = await open(t);
     const { folder } = fixture;
-    const old = await fixture.start(join(folder, 'first'));
+    const old = await fixture.start(join(folder, 'm1'));
     await until(() => old.replica.state.access.cas.length === 1, 'the authority');
     await fixture.client.submit({ id: 'a', run: { type: 'handler', name: 'x' } });
     const backup = await createTestBackup(fixture);
@@ -264,7 +241,7 @@ t.test(
     await until(() => next.replica.state.access.cas.length === 1, 'the new authority');
     t.not(
       next.replica.state.access.cas[0]?.certificate,
-      readKeyring(join(folder, 'first'))?.cas[0]?.certificate,
+      readKeyring(join(folder, 'm1'))?.cas[0]?.certificate,
     );
     t.ok(next.replica.state.tasks.has('a' as never));
   },

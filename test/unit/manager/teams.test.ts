@@ -14,7 +14,7 @@ import { Worker } from '../../../src/worker/index.js';
 import { fetchWith } from '../../e2e/http.js';
 import { until } from './process-helpers.js';
 import { ALLOWED_ROLES } from './route-roles.js';
-import { startTlsCluster } from './tls-cluster.js';
+import { startTlsCluster } from './in-process.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
 import { systemClock } from '../../../src/clock.js';
 

@@ -38,7 +38,7 @@ import { systemRandom } from '../../../src/random.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
 import { sendRequest } from './http-helpers.js';
 import { freePort, memoryLogger, until } from './process-helpers.js';
-import { EMPTY_INPUT } from './trio.js';
+import { EMPTY_INPUT, InProcessCluster, startManager } from './in-process.js';
 
 t.setTimeout(300_000);
 
@@ -50,6 +50,7 @@ const pair = generateKeyPairSync('ec', {
 });
 
 interface Fixture {
+  readonly cluster: InProcessCluster;
   readonly manager: RunningManager;
   readonly authority: CertificateAuthority;
   readonly clusterId: string;
@@ -76,45 +77,20 @@ async function open(
   more: ManagerOptions = {},
   how: Partial<OpenOptions> = {},
 ): Promise<Fixture> {
-  const directory = mkdtempSync(join(tmpdir(), 'quorate-tls-'));
-  t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  const intent = createInitIntent(systemRandom);
-  const clusterId = intent.newClusterId as string;
-  await prepareDirectory(directory, intent);
-  const admin = createInitialToken(
-    systemRandom,
-    directory,
-    { clusterId, caFingerprint: createInitialCa(systemRandom, directory, clusterId, Date.now()) },
-    Date.now(),
-  );
-  const flags = {
-    dataDir: directory,
-    name: 'm1',
-    tls: true,
-    listen: `127.0.0.1:${await freePort()}`,
-    listenPeer: `127.0.0.1:${await freePort()}`,
-    ...more,
-  };
-  const manager = (await openManager(flags, {
-    logger: () => silentLogger,
-    stop: new Promise(() => {}),
-    ...how,
-  })) as RunningManager;
-  t.teardown(() => manager.stop());
+  const cluster = await InProcessCluster.create(t, 1, { tls: true });
+  const { clusterId, adminToken: admin } = await cluster.init();
+  const manager = await cluster.start(1, more, how);
   await until(
     () =>
       manager.replica.state.access.tokens.size === 1 &&
       manager.replica.state.access.cas.length === 1,
     'the first token and the authority',
   );
-  const ca = readKeyring(directory)?.cas.at(-1) as CertificateAuthority;
-  const closed = (call: UnaryTransport): UnaryTransport => {
-    t.teardown(() => call.close());
-    return call;
-  };
-  const withToken = (token: string): UnaryTransport => closed(createHttpTransport({ token }));
+  const ca = readKeyring(cluster.directoryOf(1))?.cas.at(-1) as CertificateAuthority;
+  const withToken = (token: string): UnaryTransport => cluster.closing(createHttpTransport({ token }));
   const leader = withToken(admin);
   return {
+    cluster,
     manager,
     authority: ca,
     clusterId,
@@ -162,7 +138,7 @@ async function open(
         [{ type: 'issueCertificate', id: 'test', worker }],
         256,
       );
-      return closed(createHttpTransport({ trust: () => claimed.then(() => tls) }));
+      return cluster.closing(createHttpTransport({ trust: () => claimed.then(() => tls) }));
     },
     async make(role, name = `a-${role}`) {
       const created = await leader.call(
@@ -199,22 +175,13 @@ const forNode = (
 });
 
 t.test('a manager that has its certificate restarts without its join token', async (t) => {
-  const { manager } = await open(t);
-  const { directory, name, listen } = manager.config;
-  await manager.stop();
-  const [api, peer] = [listen.api, listen.peer].map(({ host, port }) => `${host}:${port}`) as [
-    string,
-    string,
-  ];
+  const { cluster, manager } = await open(t);
+  await cluster.stop(1);
   const token = (): never => {
     throw new Error('the file is gone');
   };
-  const again = await openManager(
-    { dataDir: directory, name, tls: true, listen: api, listenPeer: peer },
-    { logger: () => silentLogger, stop: new Promise(() => {}), token },
-  );
-  t.teardown(() => again?.stop());
-  t.equal(again?.config.serverId, manager.config.serverId);
+  const again = await cluster.start(1, {}, { token });
+  t.equal(again.config.serverId, manager.config.serverId);
 });
 
 t.test(
@@ -437,9 +404,9 @@ t.test(
 );
 
 t.test('a manager that was off for a year renews its own certificate', async (t) => {
-  const { manager, authority: ca, clusterId } = await open(t);
-  const { directory, name, listen } = manager.config;
-  await manager.stop();
+  const { cluster, authority: ca, clusterId } = await open(t);
+  const directory = cluster.directoryOf(1);
+  await cluster.stop(1);
   const holder = { clusterId, kind: 'manager', name: '1', token: '' } as const;
   const certificate = issueCertificate(systemRandom, ca, {
     holder,
@@ -451,18 +418,7 @@ t.test('a manager that was off for a year renews its own certificate', async (t)
     cas: readKeyring(directory)?.cas ?? [],
     own: { key: pair.privateKey, certificate, chain: [] },
   });
-  const flags = {
-    dataDir: directory,
-    name,
-    tls: true,
-    listen: `127.0.0.1:${listen.api.port}`,
-    listenPeer: `127.0.0.1:${listen.peer.port}`,
-  };
-  const again = (await openManager(flags, {
-    logger: () => silentLogger,
-    stop: new Promise(() => {}),
-  })) as RunningManager;
-  t.teardown(() => again.stop());
+  const again = await cluster.start(1);
   const client = createHttpTransport({
     trust: async () => ({
       ca: [ca.certificate],
@@ -487,12 +443,11 @@ t.test('omitting a flag does not turn off TLS in a cluster that uses it', async 
     listen: `127.0.0.1:${listen.api.port}`,
     listenPeer: `127.0.0.1:${listen.peer.port}`,
   };
-  const how = { logger: () => silentLogger, stop: new Promise(() => {}) };
-  await t.rejects(openManager(flags, how), {
+  await t.rejects(startManager(flags), {
     name: 'ConfigError',
     message: /requires TLS and tokens/,
   });
-  const opened = (await openManager({ ...flags, insecure: true }, how)) as RunningManager;
+  const opened = await startManager({ ...flags, insecure: true });
   t.equal(opened.apiAddress, `http://127.0.0.1:${listen.api.port}`);
   await opened.stop();
 });
@@ -506,7 +461,7 @@ t.test(
     const expect = ['m1', 'm2', 'm3'].map((name, at) => `${name}=127.0.0.1:${7001 + at}`);
     const flags = { dataDir: directory, name: 'm1', tls: true, initialCluster: expect };
     await t.rejects(
-      openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) }),
+      startManager(flags),
       { name: 'ConfigError', message: /quorate init/ },
     );
   },

@@ -26,7 +26,7 @@ import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import { ALLOWED_ROLES, SCOPED_ROUTES } from './route-roles.js';
 import { sendRequest } from './http-helpers.js';
 import { freePort, until } from './process-helpers.js';
-import { CALL_MS, EMPTY_INPUT, Trio } from './trio.js';
+import { CALL_MS, EMPTY_INPUT, InProcessCluster } from './in-process.js';
 
 t.setTimeout(300_000);
 
@@ -56,7 +56,7 @@ async function tryConnect(
 }
 
 interface Fixture {
-  readonly trio: Trio;
+  readonly trio: InProcessCluster;
   readonly leader: string;
   readonly admin: string;
   make(
@@ -67,8 +67,7 @@ interface Fixture {
 }
 
 async function open(t: Test, count = 1): Promise<Fixture> {
-  const trio = await Trio.make(count, { tokens: true });
-  t.teardown(() => trio.close());
+  const trio = await InProcessCluster.open(t, count, { tokens: true });
   const id = await trio.leads();
   const key = readConsoleKey(trio.directoryOf(id));
   if (key === null) throw new Error('the manager left no key');
@@ -166,29 +165,9 @@ t.test(
 t.test(
   'while the cluster is being bootstrapped, the holder of the first token is told to wait, not rejected',
   async (t) => {
-    const directory = mkdtempSync(join(tmpdir(), 'quorate-first-'));
-    t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-    const intent = createInitIntent(systemRandom);
-    await prepareDirectory(directory, intent);
-    const first = createInitialToken(
-      systemRandom,
-      directory,
-      { clusterId: intent.newClusterId as string, caFingerprint: null },
-      Date.now(),
-    );
-    const [api, peer] = [await freePort(), await freePort()];
-    const flags = {
-      dataDir: directory,
-      name: 'm1',
-      tokens: true,
-      listen: `127.0.0.1:${api}`,
-      listenPeer: `127.0.0.1:${peer}`,
-    };
-    const manager = (await openManager(flags, {
-      logger: () => silentLogger,
-      stop: new Promise(() => {}),
-    })) as RunningManager;
-    t.teardown(() => manager.stop());
+    const cluster = await InProcessCluster.create(t, 1, { tokens: true });
+    const { adminToken: first } = await cluster.init();
+    const manager = await cluster.start(1);
     const call = createHttpTransport({ token: first });
     t.teardown(() => call.close());
     const rejections = new Set<string>();

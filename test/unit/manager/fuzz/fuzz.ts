@@ -13,7 +13,7 @@ import { WORKER_ROUTES, type WorkerRoute } from '../../../../src/protocol/worker
 import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
 import { seededRandom } from '../../../seeded-random.js';
 import { until } from '../process-helpers.js';
-import { startTlsCluster } from '../tls-cluster.js';
+import { startTlsCluster } from '../in-process.js';
 import { HttpPort, type Input, type Port, type Reply, WebSocketPort } from './ports.js';
 import { addUnknownFields, HOSTILE, nested, type Schema, UNKNOWN_FIELD, Values } from './values.js';
 
@@ -40,7 +40,7 @@ const NEVER_VALID: readonly RouteName[] = ['rotateCa', 'pruneCa'];
 
 /** `rounds` is the number of random calls of each route, by each way in. */
 export async function fuzz(t: Test, seed: number, rounds: number): Promise<void> {
-  const { admin, adminToken, closing, m1, managers, startManager } = await startTlsCluster(t, {
+  const { admin, adminToken, closing, cluster, m1, managers } = await startTlsCluster(t, {
     // The node sends no heartbeats.
     lease: '10m',
   });
@@ -216,7 +216,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
 
   await t.test('the managers start again, and have the same state', NO_TIMEOUT, async (t) => {
     await Promise.all(managers.map((manager) => manager.stop()));
-    const restarted = await Promise.all(managers.map(({ config }) => startManager(config.name)));
+    const restarted = await Promise.all(managers.map((_, at) => cluster.start(at + 1)));
     await admin.createToken({ name: 'after-restart', role: 'read' });
     const [first, second] = restarted as [RunningManager, RunningManager];
     let records: object[] = [];

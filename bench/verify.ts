@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import { freePort } from '../src/cli/lib/local/children.js';
 import { sleep, systemClock as clock } from '../src/clock.js';
 import { specFromRequest } from '../src/cluster/commands/spec.js';
-import { silentLogger } from '../src/logger.js';
 import type { Command } from '../src/model/command.js';
 import { taskId } from '../src/model/ids.js';
 import { startManager } from '../test/unit/manager/in-process.js';
@@ -14,15 +13,13 @@ const TASKS = Number(process.argv[2] ?? 1_000_000);
 const BATCH = 1000;
 const dataDir = mkdtempSync(join(tmpdir(), 'quorate-verify-'));
 const ports = new Set<number>();
-const manager = await startManager(
-  {
-    name: 'm1',
-    dataDir,
-    initialCluster: [`m1=127.0.0.1:${await freePort(ports, null)}`],
-    listenPeer: `127.0.0.1:${await freePort(ports, null)}`,
-    maxReserveBytes: '0',
-  },
-);
+const manager = await startManager({
+  name: 'm1',
+  dataDir,
+  initialCluster: [`m1=127.0.0.1:${await freePort(ports, null)}`],
+  listenPeer: `127.0.0.1:${await freePort(ports, null)}`,
+  maxReserveBytes: '0',
+});
 const { replica } = manager;
 while (replica.leadership === null) await sleep(clock, 10);
 

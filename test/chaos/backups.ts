@@ -6,7 +6,6 @@ import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { download } from '../../src/client/http-call.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
-import { silentLogger } from '../../src/logger.js';
 import { openBackup, saveBackup } from '../../src/manager/backup/file.js';
 import { restore } from '../../src/manager/bootstrap/restore.js';
 import { startManager } from '../unit/manager/in-process.js';

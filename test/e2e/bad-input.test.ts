@@ -1,17 +1,9 @@
-/**
- * Any bad input gets a clear error with a stable code. The manager keeps serving, and no
- * acknowledged data is lost.
- */
-import { mkdtemp, rm } from 'node:fs/promises';
 import { request as httpRequest } from 'node:http';
 import { connect, createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import { type Clock, systemClock } from '../../src/clock.js';
-import { silentLogger } from '../../src/logger.js';
 import type { RunningManager } from '../../src/manager/manager.js';
-import { openManager } from '../../src/manager/open.js';
 import type { ManagerOptions } from '../../src/manager/options.js';
 import { getNewestVersion, VERSIONS } from '../../src/model/versions.js';
 import type { ClusterView } from '../../src/protocol/schemas/cluster.js';
@@ -23,7 +15,7 @@ import type {
   ReportsResponse,
 } from '../../src/protocol/schemas/workers.js';
 import { InProcessCluster, startManager } from '../unit/manager/in-process.js';
-import { freePort, until } from '../unit/manager/process-helpers.js';
+import { until } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -634,7 +626,10 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   // Silence is measured by the monotonic clock, so a silent node is lost regardless of the wall
   // clock.
   await manager.stop();
-  const again = await startManager({ ...options, lease: '1500ms', workerHeartbeat: '300ms' }, { clock });
+  const again = await startManager(
+    { ...options, lease: '1500ms', workerHeartbeat: '300ms' },
+    { clock },
+  );
   t.teardown(() => again.stop());
   await leads(again);
   await until(

@@ -3,16 +3,12 @@
  * name their files are programs, which run.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { silentLogger } from '../../src/logger.js';
-import type { RunningManager } from '../../src/manager/manager.js';
-import { openManager } from '../../src/manager/open.js';
 import { packageRoot } from '../package-root.js';
 import { InProcessCluster } from '../unit/manager/in-process.js';
-import { freePort } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
 

@@ -1,10 +1,3 @@
-/**
- * Typed handlers as an application uses them: the `quorate` import, a real manager and common
- * schema libraries.
- */
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { type } from 'arktype';
 import {
   defineHandlers,
@@ -21,10 +14,7 @@ import { Value } from 'typebox/value';
 import * as v from 'valibot';
 import { z } from 'zod';
 import { silentLogger } from '../../src/logger.js';
-import type { RunningManager } from '../../src/manager/manager.js';
-import { openManager } from '../../src/manager/open.js';
 import { InProcessCluster } from '../unit/manager/in-process.js';
-import { freePort } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
 

@@ -10,8 +10,7 @@ import { StateRestorer } from '../../../src/cluster/state/restore.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import { type Event, getEventType } from '../../../src/model/event.js';
 import type { Command } from '../../../src/model/command.js';
-import { nodeId, revision, taskId } from '../../../src/model/ids.js';
-import { applyBatch } from '../../../src/cluster/commands/apply.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
 import { EventTail } from '../../../src/cluster/queries/events.js';
 import { changesIn, Cluster, handler, Replica, submit } from './helpers.js';
 
@@ -162,7 +161,7 @@ t.test('the record contains no inputs, outputs or env values', async (t) => {
 /** Produces about 200 bytes of changes per call. PERF: it does not scan the unfinished tasks. */
 const busy = (replica: Replica, index: number, atMs: number): void => {
   const commands: Command[] = Array.from({ length: 8 }, (_, at) => submit(`task-${index}-${at}`));
-  applyBatch(replica.state, { at: atMs, commands }, revision(index), replica.finished);
+  replica.applyUnchecked({ at: atMs, commands }, index);
 };
 
 t.test(

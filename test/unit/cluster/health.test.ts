@@ -1,11 +1,10 @@
 /** Broken nodes and rejections, over the real `apply` and a leader's scheduler. */
 import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
-import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { describeTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
 import type { Command } from '../../../src/model/command.js';
-import { nodeId, revision } from '../../../src/model/ids.js';
+import { nodeId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
@@ -37,8 +36,7 @@ class Fleet {
   }
 
   apply(...commands: Command[]) {
-    const index = revision(this.state.revision + 1);
-    return applyBatch(this.state, { at: this.at, commands }, index, this.replica.finished);
+    return this.replica.applyUnchecked({ at: this.at, commands });
   }
 
   submit(count: number, options: Partial<SpecRequest> = {}): this {

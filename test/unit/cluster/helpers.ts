@@ -59,9 +59,15 @@ export class Replica {
   readonly readInput: InputReader = (input) => readInput(this.state, input, this.finished);
 
   apply(batch: CommandBatch, index: number): ApplyResult {
+    const applied = this.applyUnchecked(batch, index);
+    checkInvariants(this.state);
+    return applied;
+  }
+
+  /** Skips the invariants, whose check scans the whole state. */
+  applyUnchecked(batch: CommandBatch, index = this.state.revision + 1): ApplyResult {
     const applied = applyBatch(this.state, batch, revision(index), this.finished);
     this.state.tasks.compact();
-    checkInvariants(this.state);
     return applied;
   }
 
@@ -139,31 +145,13 @@ export function changesIn(
   return changes;
 }
 
-/** A single state, with records that only the caller fills. */
+/** One unchecked replica, for large states. The time of a batch in `apply` is its log index. */
 export const bare = (hotTasks?: number) => {
-  const state = createState(hotTasks);
-  let index = 0;
-  const records = new Map<string, Uint8Array>();
-  const apply = (...commands: Command[]): ApplyResult => {
-    const applied = applyBatch(state, { at: ++index, commands }, revision(index), (key) =>
-      records.get(key),
-    );
-    state.tasks.compact();
-    return applied;
-  };
-  return { state, records, apply };
-};
-
-/** A single state, for which the caller gives the time of each batch. */
-export const bareAt = () => {
-  const state = createState();
-  let index = 0;
-  const apply = (at: number, ...commands: Command[]): ApplyResult => {
-    const applied = applyBatch(state, { at, commands }, revision(++index), () => undefined);
-    state.tasks.compact();
-    return applied;
-  };
-  return { state, apply };
+  const replica = new Replica(hotTasks);
+  const { state, records } = replica;
+  const applyAt = (at: number, ...commands: Command[]) => replica.applyUnchecked({ at, commands });
+  const apply = (...commands: Command[]) => applyAt(state.revision + 1, ...commands);
+  return { state, records, apply, applyAt };
 };
 
 /**

@@ -6,9 +6,7 @@
 import { rename } from 'node:fs/promises';
 import type { Test } from '../../exact-tap.js';
 import { Recovery } from '../../../src/manager/bootstrap/recover.js';
-import { openManager } from '../../../src/manager/open.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
-import { silentLogger } from '../../../src/logger.js';
 import { systemRandom } from '../../../src/random.js';
 import { until } from './process-helpers.js';
 import { EMPTY_INPUT, tasks, InProcessCluster, startManager } from './in-process.js';

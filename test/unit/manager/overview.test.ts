@@ -14,7 +14,7 @@ import {
 import { computeAlerts } from '../../../src/manager/api/handlers/overview/alerts.js';
 import type { Overview } from '../../../src/protocol/schemas/overview.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { bareAt, Cluster, register, submit } from '../cluster/helpers.js';
+import { bare, Cluster, register, submit } from '../cluster/helpers.js';
 
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 
@@ -194,7 +194,7 @@ t.test('problems that need attention are listed worst first', async (t) => {
 });
 
 t.test('tasks that fit no node, even an empty one, are reported as stuck', async (t) => {
-  const { state, apply } = bareAt();
+  const { state, applyAt: apply } = bare();
   apply(
     1,
     register('n', {

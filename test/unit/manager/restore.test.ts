@@ -2,9 +2,8 @@
  * A cluster with TLS is lost and restored from a backup. It starts paused, and its worker
  * reconnects unchanged.
  */
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { readdir } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import t, { type Test } from '../../exact-tap.js';
@@ -13,21 +12,15 @@ import { createHttpTransport, download } from '../../../src/client/http-call.js'
 import { Client } from '../../../src/client/client.js';
 import { silentLogger } from '../../../src/logger.js';
 import { type Backup, openBackup, saveBackup } from '../../../src/manager/backup/file.js';
-import {
-  saveInitialRecoveryKey,
-  createInitialToken,
-} from '../../../src/manager/bootstrap/initial-access.js';
-import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
-import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
+import { saveInitialRecoveryKey } from '../../../src/manager/bootstrap/initial-access.js';
 import { decryptCas, restore } from '../../../src/manager/bootstrap/restore.js';
 import { createRecoveryKey, encryptFor, decrypt } from '../../../src/manager/keys/recovery-key.js';
 import { readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
-import { openManager } from '../../../src/manager/open.js';
 import { systemRandom } from '../../../src/random.js';
 import { Worker } from '../../../src/worker/worker.js';
 import { InProcessCluster } from './in-process.js';
-import { freePort, until } from './process-helpers.js';
+import { until } from './process-helpers.js';
 
 t.setTimeout(300_000);
 

@@ -13,9 +13,6 @@ import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
 import { type Clock, systemClock } from '../../../src/clock.js';
 import type { CertificateAuthority } from '../../../src/model/access.js';
 import { nodeId } from '../../../src/model/ids.js';
-import { silentLogger } from '../../../src/logger.js';
-import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
-import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
 import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import {
   issueCertificate,
@@ -25,7 +22,7 @@ import {
 } from '../../../src/manager/keys/certificates.js';
 import { writeKeyring, readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
-import { type OpenOptions, openManager } from '../../../src/manager/open.js';
+import type { OpenOptions } from '../../../src/manager/open.js';
 import type {
   UnaryTransport,
   RequestResult,
@@ -37,7 +34,7 @@ import type { RouteName } from '../../../src/protocol/routes.js';
 import { systemRandom } from '../../../src/random.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
 import { sendRequest } from './http-helpers.js';
-import { freePort, memoryLogger, until } from './process-helpers.js';
+import { memoryLogger, until } from './process-helpers.js';
 import { EMPTY_INPUT, InProcessCluster, startManager } from './in-process.js';
 
 t.setTimeout(300_000);
@@ -87,7 +84,8 @@ async function open(
     'the first token and the authority',
   );
   const ca = readKeyring(cluster.directoryOf(1))?.cas.at(-1) as CertificateAuthority;
-  const withToken = (token: string): UnaryTransport => cluster.closing(createHttpTransport({ token }));
+  const withToken = (token: string): UnaryTransport =>
+    cluster.closing(createHttpTransport({ token }));
   const leader = withToken(admin);
   return {
     cluster,
@@ -460,10 +458,7 @@ t.test(
     await prepareDirectory(directory, { ...createInitIntent(systemRandom), newClusterId: null });
     const expect = ['m1', 'm2', 'm3'].map((name, at) => `${name}=127.0.0.1:${7001 + at}`);
     const flags = { dataDir: directory, name: 'm1', tls: true, initialCluster: expect };
-    await t.rejects(
-      startManager(flags),
-      { name: 'ConfigError', message: /quorate init/ },
-    );
+    await t.rejects(startManager(flags), { name: 'ConfigError', message: /quorate init/ });
   },
 );
 

@@ -1,10 +1,3 @@
-/**
- * Authorization, on real managers that require tokens. e2e/credentials.test.ts has the full matrix
- * with TLS.
- */
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import fastify from 'fastify';
 import { containing } from '../../pattern.js';
 import t, { type Test } from '../../exact-tap.js';
@@ -13,19 +6,13 @@ import { createHttpTransport } from '../../../src/client/http-call.js';
 import type { Authorizer } from '../../../src/manager/api/access/authorizer.js';
 import { ANONYMOUS } from '../../../src/manager/api/access/roles.js';
 import { admitRequests } from '../../../src/manager/api/http/admission.js';
-import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
-import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
-import { silentLogger } from '../../../src/logger.js';
-import type { RunningManager } from '../../../src/manager/manager.js';
-import { openManager } from '../../../src/manager/open.js';
-import { systemRandom } from '../../../src/random.js';
 import type { Problem } from '../../../src/protocol/errors.js';
 import type { RequiredRole, Route } from '../../../src/protocol/routes/route.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import { ALLOWED_ROLES, SCOPED_ROUTES } from './route-roles.js';
 import { sendRequest } from './http-helpers.js';
-import { freePort, until } from './process-helpers.js';
+import { until } from './process-helpers.js';
 import { CALL_MS, EMPTY_INPUT, InProcessCluster } from './in-process.js';
 
 t.setTimeout(300_000);

@@ -2,27 +2,21 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from '../../exact-tap.js';
-import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command, Outcome } from '../../../src/model/command.js';
-import { nodeId, revision, session } from '../../../src/model/ids.js';
-import { checkInvariants } from '../../invariants.js';
-import {
-  type ClusterState,
-  createState,
-  type NodeEntry,
-  type TaskEntry,
-} from '../../../src/cluster/state/state.js';
+import { nodeId, session } from '../../../src/model/ids.js';
+import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { item, register, submit } from '../cluster/helpers.js';
+import { item, register, Replica, submit } from '../cluster/helpers.js';
 
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;
 
 /** A leader's state, and the batches that it has proposed but not yet applied. */
 class Leader {
-  readonly state: ClusterState = createState();
+  readonly replica = new Replica();
+  readonly state = this.replica.state;
   readonly ahead = new InFlight();
   readonly scheduler = new Scheduler(this.state, { inFlight: this.ahead }).attach();
   readonly flight: Command[][] = [];
@@ -31,14 +25,7 @@ class Leader {
   /** Applies commands directly, bypassing the log. */
   apply(...commands: Command[]): Outcome[] {
     this.index++;
-    const { outcomes } = applyBatch(
-      this.state,
-      { at: this.index, commands },
-      revision(this.index),
-      () => undefined,
-    );
-    checkInvariants(this.state);
-    return outcomes;
+    return this.replica.apply({ at: this.index, commands }, this.index).outcomes;
   }
 
   /**

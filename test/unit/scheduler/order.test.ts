@@ -11,7 +11,7 @@ import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { drawQueueSettings } from '../../sim/queue-settings.js';
 import { SimRandom } from '../../sim/random.js';
-import { bareAt, item, register, Replica, submit } from '../cluster/helpers.js';
+import { bare, item, register, Replica, submit } from '../cluster/helpers.js';
 
 const NODE = nodeId('n');
 const SLOTS = 6;
@@ -146,7 +146,7 @@ t.test('a plan equals the naive order, whatever is batched, purged or restarted'
 t.test('a report in flight passes its place under a limit to the next task', async (t) => {
   for (const settings of [{ concurrency: 1 }, { perGroup: { concurrency: 1 } }, { ordered: true }])
     for (const outcome of ['succeeded', 'failed'] as const) {
-      const { state, apply } = bareAt();
+      const { state, applyAt: apply } = bare();
       apply(
         1,
         register('n', {}),
@@ -168,7 +168,7 @@ t.test('a report in flight passes its place under a limit to the next task', asy
 
 t.test('under a limit, a new task does not overtake one whose submit is in flight', async (t) => {
   for (const earlier of [[], [submit('b')]]) {
-    const { state, apply } = bareAt();
+    const { state, applyAt: apply } = bare();
     apply(
       1,
       register('n', {}),

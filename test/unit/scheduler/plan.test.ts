@@ -7,7 +7,6 @@ import fc from 'fast-check';
 import t from '../../exact-tap.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command } from '../../../src/model/command.js';
-import { checkInvariants } from '../../invariants.js';
 import type { Requirements } from '../../../src/cluster/state/entries.js';
 import { satisfies, satisfiesAll, canPlace, addUsage } from '../../../src/cluster/state/fit.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
@@ -29,7 +28,7 @@ import { hasPlaceable, type Placement, plan } from '../../../src/scheduler/plan.
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { Cluster, register, submit } from '../cluster/helpers.js';
+import { bare, Replica, Cluster, register, submit } from '../cluster/helpers.js';
 
 const into = (c: Cluster, pairsMax = 1000) =>
   plan(c.state, pairsMax).map((pair) => `${pair.taskId}:${pair.nodeId}`);
@@ -102,12 +101,10 @@ t.test('a task that fits nowhere does not block others', async (t) => {
 t.test(
   'the oldest task still goes first after hundreds are requeued from many nodes and some are removed',
   async (t) => {
-    const state = createState();
-    let index = 0;
-    const apply = (...commands: Command[]) => {
-      applyBatch(state, { at: ++index, commands }, revision(index), () => undefined);
-      checkInvariants(state);
-    };
+    const replica = new Replica();
+    const { state } = replica;
+    const apply = (...commands: Command[]) =>
+      replica.apply({ at: state.revision + 1, commands }, state.revision + 1);
     const ids = Array.from({ length: 400 }, (_, i) => `t${i}`);
     const nodes = Array.from({ length: 20 }, (_, i) => `n${i}`);
     apply(
@@ -298,10 +295,7 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
       fc.infiniteStream(fc.nat(3)),
       (kinds, picks, nodes, pairsMax, chance) => {
         const tasks = picks.map((pick) => kinds[pick % kinds.length] as (typeof kinds)[number]);
-        const state = createState();
-        let index = 0;
-        const apply = (...commands: Command[]) =>
-          applyBatch(state, { at: ++index, commands }, revision(index), () => undefined);
+        const { state, apply } = bare();
         const zoneOf = (zone: string): Constraint[] => {
           if (zone === '') return [];
           return zone.startsWith('!')
@@ -625,22 +619,14 @@ t.test(
 );
 
 t.test('explain lists at most 100 nodes, closest fit first, and gives the total', async (t) => {
-  const state = createState();
+  const { state, apply } = bare();
   const nodes = Array.from({ length: 150 }, (_, i) =>
     register(`n${i}`, {
       labels: i === 149 ? { zone: 'a' } : {},
       capacity: { slots: i === 149 ? 1 : 0 },
     }),
   );
-  applyBatch(
-    state,
-    {
-      at: 1,
-      commands: [...nodes, submit('a', { constraints: [{ label: 'zone', operator: 'exists' }] })],
-    },
-    revision(1),
-    () => undefined,
-  );
+  apply(...nodes, submit('a', { constraints: [{ label: 'zone', operator: 'exists' }] }));
   const text = explain(state, state.tasks.getForUpdate(taskId('a')) as TaskEntry);
   t.equal(text.nodes.length, 100);
   t.match(text.nodes[0], { nodeId: 'n149', fits: true });

@@ -14,7 +14,6 @@ import type { LongPass } from './support/long-passes.js';
 import { waitFor } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { number, printTable, progress, series, spread, writeResult } from './support/report.js';
-import { SecureQuorate } from './support/secure-quorate.js';
 
 const { values } = parseArgs({
   options: {
@@ -258,7 +257,8 @@ const parts: { readonly [name: string]: () => Promise<void> } = {
   tasks: manyTasks,
   tls: () =>
     leadersDie(
-      async () => createFleet(await SecureQuorate.start(WATCHED)),
+      async () =>
+        createFleet(await QuorateProcesses.start({ managers: 3, tls: true, nodeFlags: WATCHED })),
       `${workers} workers with TLS`,
       1,
     ),

@@ -110,9 +110,7 @@ const workers = Array.from(
       dataDir: null,
     }),
 );
-const databases = Array.from({ length: MANAGERS }, (_, at) =>
-  join(quorate.directory, `m${at + 1}`, DATABASE),
-);
+const databases = quorate.local.places.map(({ directory }) => join(directory, DATABASE));
 let largest = databases.map(() => 0);
 const looking = setInterval(() => {
   largest = databases.map((database, at) => Math.max(largest[at] as number, getSize(database)));

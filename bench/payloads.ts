@@ -14,7 +14,6 @@ import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { startRedis } from './support/redis.js';
 import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
-import { SecureQuorate } from './support/secure-quorate.js';
 import type { BenchCluster } from './support/sides.js';
 import { atRest } from './support/stolen.js';
 
@@ -74,7 +73,8 @@ async function startSystems(): Promise<System[]> {
   const nodeFlags =
     values.profile === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${values.profile}`];
   const systems = [toSystem('Quorate', await QuorateProcesses.start({ managers: 3, nodeFlags }))];
-  if (!values['no-tls']) systems.push(toSystem('TLS', await SecureQuorate.start()));
+  if (!values['no-tls'])
+    systems.push(toSystem('TLS', await QuorateProcesses.start({ managers: 3, tls: true })));
   const redis = peersInstalled() ? await startRedis() : null;
   if (redis === null) {
     process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');

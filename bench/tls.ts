@@ -7,7 +7,6 @@ import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/package-root.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { writeResult } from './support/report.js';
-import { SecureQuorate } from './support/secure-quorate.js';
 import { compare } from './support/sides.js';
 
 const { values } = parseArgs({
@@ -26,7 +25,11 @@ const rounds = {
 const root = packageRoot();
 const ratios: Record<string, number> = {};
 for (const load of values.loads.split(',')) {
-  const secure = { name: 'with TLS', root, start: () => SecureQuorate.start() };
+  const secure = {
+    name: 'with TLS',
+    root,
+    start: () => QuorateProcesses.start({ managers: 3, tls: true }),
+  };
   const plain = { name: 'without', root, start: () => QuorateProcesses.start({ managers: 3 }) };
   Object.assign(ratios, await compare([secure, plain], { load, ...rounds }));
 }

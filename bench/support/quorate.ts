@@ -1,14 +1,11 @@
-/**
- * Three (one, five) managers as real processes through the CLI, on free loopback ports and a temp
- * directory.
- */
-import { join } from 'node:path';
+/** The managers of a benchmark: a `LocalCluster` with the settings of production. */
 import { request } from 'undici';
-import type { LeaderResponse } from '../../src/protocol/schemas/cluster.js';
-import { packageRoot } from '../../test/package-root.js';
-import { end, freePorts, remove, type Started, start, temporary, waitFor } from './processes.js';
-
-const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
+import type { Child } from '../../src/cli/lib/local/children.js';
+import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import { createHttpTransport } from '../../src/client/http-call.js';
+import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
+import type { Transport } from '../../src/protocol/transport.js';
+import { remove, temporary, waitFor } from './processes.js';
 
 export async function getJson(url: string): Promise<unknown> {
   const response = await request(url, { headersTimeout: 2000, bodyTimeout: 2000 });
@@ -17,129 +14,100 @@ export async function getJson(url: string): Promise<unknown> {
 }
 
 /** Benches of submits leave millions of tasks pending, which is beyond the default limit. */
-export const LARGE_STATE = { maxStateBytes: 12 * 2 ** 30 };
-export const LARGE_HEAP = '--max-old-space-size=32768';
+const LARGE_STATE = { maxStateBytes: 12 * 2 ** 30 };
+const LARGE_HEAP = '--max-old-space-size=32768';
+/** Restores the defaults that a `LocalCluster` turns down. */
+const PRODUCTION_FLAGS = [
+  '--log-level',
+  'info',
+  '--max-reserve-bytes',
+  String(DEFAULT_LIMITS.maxReserveBytes),
+];
 
+/** Benchmarks also load this class from other builds, so its methods must stay compatible. */
 export class QuorateProcesses {
+  readonly local: LocalCluster;
   readonly addresses: readonly string[];
-  readonly directory: string;
-  readonly #peerPorts: readonly number[];
-  readonly #flags: readonly string[];
-  readonly #nodeFlags: readonly string[];
-  readonly #processes = new Map<number, Started>();
+  /** The admin token. Absent without TLS. */
+  readonly token?: string;
+  readonly #directory: string;
+  readonly #transport: Transport;
 
-  private constructor(
-    directory: string,
-    ports: readonly number[],
-    flags: readonly string[],
-    nodeFlags: readonly string[],
-  ) {
-    this.directory = directory;
-    const count = ports.length / 2;
-    this.addresses = Array.from({ length: count }, (_, at) => `http://127.0.0.1:${ports[at]}`);
-    this.#peerPorts = ports.slice(count);
-    this.#flags = flags;
-    this.#nodeFlags = nodeFlags;
+  private constructor(local: LocalCluster, directory: string) {
+    this.local = local;
+    this.addresses = local.addresses;
+    if (local.credentials.token !== undefined) this.token = local.credentials.token;
+    this.#directory = directory;
+    this.#transport = createHttpTransport(local.credentials);
+    // This runs before the directories are removed.
+    process.prependListener('exit', this.#killAll);
   }
 
   static async start(options: {
     readonly managers: number;
+    /** With TLS and tokens. */
+    readonly tls?: boolean;
     readonly flags?: readonly string[];
     readonly nodeFlags?: readonly string[];
     /** Without LARGE_HEAP and LARGE_STATE. */
     readonly hasDefaultLimits?: boolean;
   }): Promise<QuorateProcesses> {
+    const { managers, tls = false, flags = [], nodeFlags = [], hasDefaultLimits = false } = options;
     const directory = temporary('bench');
-    const cluster = new QuorateProcesses(
+    const local = await LocalCluster.start({
+      managers,
+      workers: [],
       directory,
-      await freePorts(options.managers * 2),
-      options.flags ?? [],
-      [...(options.hasDefaultLimits === true ? [] : [LARGE_HEAP]), ...(options.nodeFlags ?? [])],
-    );
-    for (let id = 1; id <= options.managers; id += 1) cluster.startManager(id);
-    const { address } = await cluster.leader();
-    // During bootstrap, the cluster has a leader but does not accept work yet.
-    await waitFor(
-      'the cluster to take work',
-      async () => ((await fetch(`${address}/readyz`)).ok ? true : null),
-      120_000,
-    );
-    if (options.hasDefaultLimits === true) return cluster;
-    // An older build has no limit, and responds with 404.
-    await fetch(`${address}/v1/settings`, {
-      method: 'POST',
-      headers: { 'content-type': 'application/json' },
-      body: JSON.stringify(LARGE_STATE),
+      ...(tls ? {} : { plainText: 'the systems that it is compared with have no TLS' }),
+      managerArgs: [...PRODUCTION_FLAGS, ...flags],
+      nodeArgs: [...(hasDefaultLimits ? [] : [LARGE_HEAP]), ...nodeFlags],
     });
-    return cluster;
+    if (!hasDefaultLimits) await local.client.updateSettings(LARGE_STATE);
+    return new QuorateProcesses(local, directory);
   }
 
   startManager(id: number): void {
-    const place = this.#named(id);
-    this.#processes.set(
-      id,
-      start(process.execPath, [
-        ...this.#nodeFlags,
-        MAIN,
-        'manager',
-        '--data-dir',
-        join(this.directory, `m${id}`),
-        ...place,
-        ...this.#flags,
-      ]),
-    );
+    this.local.startManager(id);
   }
 
-  #named(id: number): string[] {
-    const expect = this.addresses
-      .map((address, at) => `m${at + 1}=${address.replace('http://', '')}`)
-      .join(',');
-    return [
-      '--name',
-      `m${id}`,
-      '--initial-cluster',
-      expect,
-      '--listen-peer',
-      `127.0.0.1:${this.#peerPorts[id - 1]}`,
-    ];
-  }
-
-  /** The leader that a majority names, as (id, address). */
-  async leader(timeoutMs = 120_000): Promise<{ readonly id: number; readonly address: string }> {
-    return waitFor(
-      'a leader',
-      async () => {
-        const votes = new Map<number, number>();
-        for (const address of this.addresses) {
-          const response = (await getJson(`${address}/v1/leader`).catch(
-            () => null,
-          )) as LeaderResponse | null;
-          const id = response?.leader?.serverId;
-          if (id !== undefined) votes.set(id, (votes.get(id) ?? 0) + 1);
-        }
-        for (const [id, count] of votes)
-          if (count > this.addresses.length / 2)
-            return { id, address: this.addresses[id - 1] as string };
-        return null;
-      },
-      timeoutMs,
-      () =>
-        [...this.#processes].map(([id, started]) => `manager ${id}: ${started.said()}`).join('\n'),
-    );
+  /** The leader that a majority names. Unlike `local.leader`, this does not wait for a paused one. */
+  leader(timeoutMs = 120_000): Promise<{ readonly id: number; readonly address: string }> {
+    const input = { params: {}, query: {}, body: null };
+    const findLeader = async () => {
+      const votes = new Map<number, number>();
+      for (const address of this.addresses) {
+        const result = await this.#transport.call(address, 'getLeader', input, { timeoutMs: 2000 });
+        const id = result.kind === 'ok' ? result.response.leader?.serverId : undefined;
+        if (id !== undefined) votes.set(id, (votes.get(id) ?? 0) + 1);
+      }
+      for (const [id, count] of votes)
+        if (count > this.addresses.length / 2) return { id, address: this.local.addressOf(id) };
+      return null;
+    };
+    return waitFor('a leader', findLeader, timeoutMs, () => this.local.lastLines());
   }
 
   pid(id: number): number {
-    return this.#processes.get(id)?.child.pid as number;
+    return this.#manager(id).pid;
   }
 
-  async kill(id: number, signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
-    const started = this.#processes.get(id);
-    if (started !== undefined) await end(started, signal, 20_000);
-    this.#processes.delete(id);
+  async kill(id: number, signal: 'SIGKILL' | 'SIGTERM' = 'SIGKILL'): Promise<void> {
+    if (signal === 'SIGKILL') await this.local.kill(this.#manager(id));
+    else await this.local.stopOne(this.#manager(id));
   }
 
   async stop(): Promise<void> {
-    await Promise.all([...this.#processes.values()].map((started) => end(started)));
-    remove(this.directory);
+    await this.#transport.close();
+    await this.local.close();
+    process.off('exit', this.#killAll);
+    remove(this.#directory);
   }
+
+  #manager(id: number): Child {
+    return this.local.managers.get(id) as Child;
+  }
+
+  readonly #killAll = (): void => {
+    for (const manager of this.local.managers.values()) manager.signal('SIGKILL');
+  };
 }

@@ -42,10 +42,12 @@ export class Child {
       readonly onLog?: (line: string) => void;
       /** The command line of another build. */
       readonly main?: string | undefined;
+      readonly nodeArgs?: readonly string[];
     } = {},
   ) {
     this.name = name;
-    this.#process = spawn(process.execPath, [options.main ?? MAIN, ...args], {
+    const { nodeArgs = [], main = MAIN } = options;
+    this.#process = spawn(process.execPath, [...nodeArgs, main, ...args], {
       stdio: ['pipe', 'pipe', 'pipe'],
       detached: true,
       // The programs of a local cluster work on the files of the user who started it.

@@ -29,6 +29,8 @@ export interface LocalClusterOptions {
   /** More flags for each manager. */
   readonly managerArgs?: readonly string[];
   readonly workerArgs?: readonly string[];
+  /** Flags of Node.js for each process. */
+  readonly nodeArgs?: readonly string[];
   /** The CLI script of the build that runs `manager 1` or `worker NODE`. Default: this build. */
   readonly mainOf?: (name: string) => string;
   readonly env?: Record<string, string>;
@@ -47,7 +49,7 @@ export interface LocalClusterOptions {
 const READY_MS = 60_000;
 
 /**
- * A cluster of real processes on this machine, for the demo and the end-to-end tests. A program can
+ * A cluster of real processes on this machine, for the demo, tests and benchmarks. A program can
  * kill and start each process. All of them end with that program.
  */
 export class LocalCluster {
@@ -198,9 +200,10 @@ export class LocalCluster {
     return child;
   }
 
-  #start(name: string, args: readonly string[], main?: string): Child {
-    const { env, onLog, mainOf } = this.#options;
-    const child = new Child(name, asChild([...args, '--log-level', 'warn']), {
+  #start(name: string, [command = '', ...args]: readonly string[], main?: string): Child {
+    const { env, onLog, mainOf, nodeArgs = [] } = this.#options;
+    const child = new Child(name, asChild([command, '--log-level', 'warn', ...args]), {
+      nodeArgs,
       main: main ?? mainOf?.(name),
       ...(env === undefined ? {} : { env }),
       ...(onLog === undefined ? {} : { onLog: (line: string) => onLog(name, line) }),

@@ -33,8 +33,8 @@ const { values } = parseArgs({
     tasks: { type: 'string', default: '10000000' },
     kept: { type: 'string', default: '100000' },
     stops: { type: 'string', default: '5' },
-    'changes-kept': { type: 'string', default: '1GiB' },
-    'log-bytes-kept': { type: 'string', default: String(64 << 20) },
+    'event-retention': { type: 'string', default: '1GiB' },
+    'log-retention-bytes': { type: 'string', default: String(64 << 20) },
   },
 });
 const tasks = Number(values.tasks);
@@ -90,9 +90,9 @@ const quorate = await QuorateProcesses.start({
     '--max-finished-tasks',
     values.kept,
     '--event-retention',
-    values['changes-kept'],
+    values['event-retention'],
     '--log-retention-bytes',
-    values['log-bytes-kept'],
+    values['log-retention-bytes'],
   ],
 });
 const managers = [...quorate.addresses];

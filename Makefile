@@ -125,9 +125,7 @@ screenshots: build ## take the screenshots in docs/images from the demo, after i
 chaos: build ## kill, partition and pause real managers, and check linearizability (SECONDS_OF_CHAOS=60)
 	node dist/test/chaos/history.js --seconds $(SECONDS_OF_CHAOS) $(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(HISTORY),--history $(HISTORY))
 
-# Release 0.1.0, the last with cluster version 1.
-upgrade-test: BASE = 40ca8724
-upgrade-test: build ## upgrade a cluster from release 0.1.0, or BASE=revision, to this build and back, under load
+upgrade-test: build ## upgrade a cluster from BASE=revision (default HEAD) to this build and back, under load
 	$(BUILD_BASE)
 	node dist/test/chaos/upgrade.js --base .out/base $(if $(CHAOS_SEED),--seed $(CHAOS_SEED))
 	rm -rf .out/base

@@ -20,7 +20,6 @@ export {
 } from './codec.js';
 export { InvariantError } from './invariant.js';
 export {
-  completeConfiguration,
   validateConfiguration,
   isVoter,
   isWitness,

@@ -21,23 +21,6 @@ export const plainConfiguration = (voters: readonly ServerId[]): Configuration =
 /** The initial configuration of a server that waits to be added. It never campaigns. */
 export const UNKNOWN_CLUSTER: Configuration = Object.freeze(plainConfiguration([]));
 
-/** Adds fields that an older version did not write as JSON. The keys are in a fixed order. */
-export const completeConfiguration = ({
-  voters,
-  outgoing,
-  learners,
-  witnesses,
-  next,
-  book,
-}: Partial<Configuration>): Configuration => ({
-  voters: voters ?? [],
-  outgoing: outgoing ?? null,
-  learners: learners ?? [],
-  witnesses: witnesses ?? [],
-  next: next == null ? null : { voters: next.voters, learners: next.learners },
-  book: book ?? '',
-});
-
 export const isVoter = (configuration: Configuration, server: ServerId): boolean =>
   configuration.voters.includes(server) || (configuration.outgoing?.includes(server) ?? false);
 

@@ -1,7 +1,6 @@
 import { crc32 } from 'node:zlib';
 import type { HardState, RepairMark, SnapshotMeta } from '../raft/entry.js';
 import { type LogIndex, logIndex, type Term, term } from '../raft/ids.js';
-import { completeConfiguration } from '../raft/membership.js';
 import { HEAD_KEY } from './keys.js';
 import { readChecksum, damaged, encodeRecord, decodeRecord, writeUint53 } from './record.js';
 
@@ -73,20 +72,13 @@ function serializeMeta(meta: SnapshotMeta): string {
 export function decodeHead(value: Uint8Array): Head {
   const body = decodeRecord(HEAD_KEY, value);
   try {
-    const head = JSON.parse(
+    return JSON.parse(
       Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString(),
     ) as Head;
-    return { ...head, base: completeMeta(head.base), applied: completeMeta(head.applied) };
   } catch (error) {
     throw damaged('The head record cannot be read, although its checksum is valid', error);
   }
 }
-
-/** Adds configuration fields that older versions did not write. */
-const completeMeta = (meta: SnapshotMeta): SnapshotMeta => ({
-  ...meta,
-  configuration: completeConfiguration(meta.configuration),
-});
 
 export const headHash = readChecksum;
 

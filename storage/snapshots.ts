@@ -1,6 +1,6 @@
 import { crc32 } from 'node:zlib';
+import { isDeepStrictEqual } from 'node:util';
 import type { SnapshotMeta } from '../raft/entry.js';
-import { completeConfiguration } from '../raft/membership.js';
 import type { DeviceRecord } from './device.js';
 import { parseStateKey } from './keys.js';
 import { decodeRecord } from './record.js';
@@ -235,7 +235,7 @@ export class ChunkReader {
       throw invalidSnapshot(
         `The snapshot belongs to cluster ${first.clusterId}, this manager to ${this.#clusterId}`,
       );
-    if (JSON.stringify(canonical(first.meta)) !== JSON.stringify(canonical(this.#meta))) {
+    if (!isDeepStrictEqual(first.meta, this.#meta)) {
       throw invalidSnapshot(
         `The snapshot is of index ${first.meta.index} and term ${first.meta.term}, but index ${this.#meta.index} and term ${this.#meta.term} were announced`,
       );
@@ -279,10 +279,3 @@ function parseRecords(
     offset = end;
   }
 }
-
-/** The same value with its keys in a fixed order, for comparison as text. */
-const canonical = ({ index, term, configuration }: SnapshotMeta): SnapshotMeta => ({
-  index,
-  term,
-  configuration: completeConfiguration(configuration),
-});

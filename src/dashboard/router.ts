@@ -20,9 +20,6 @@ function decode(part: string): string {
 }
 
 function read(): PageLocation {
-  // Release 0.1.0 had its addresses after `#/`.
-  if (location.pathname === '/' && /^#\/[a-z]/.test(location.hash))
-    history.replaceState(null, '', location.hash.slice(1));
   return {
     path: location.pathname
       .split('/')

@@ -132,7 +132,6 @@ type CommandBody =
       readonly missedRuns: number;
       readonly nextDueAt: number | null;
     }
-  /** The commands of services need SERVICES_VERSION (service.ts). */
   | {
       readonly type: 'upsertService';
       readonly settings: ServiceSettings;

@@ -13,8 +13,8 @@ export interface ErrorGroup {
   fingerprint: string;
   /** The handler, or the name of the program or image. */
   what: string;
-  /** What the newest task ran, or `instance` if it belongs to a service. Null from release 0.1.0. */
-  kind: 'handler' | 'exec' | 'container' | 'instance' | null;
+  /** What the newest task ran, or `instance` if it belongs to a service. */
+  kind: 'handler' | 'exec' | 'container' | 'instance';
   /** The newest error on one line. */
   sample: string;
   /** The newest error with its causes and their stacks, like `result.error` of its task. */
@@ -38,12 +38,6 @@ export interface ErrorGroup {
   ids: string[];
 }
 
-/** What managers of release 0.1.0 send too. */
-type BasicGroup = Pick<
-  ErrorGroup,
-  'what' | 'sample' | 'count' | 'firstSeenAt' | 'lastSeenAt' | 'ids'
-> & { readonly error?: string };
-
 interface Total {
   readonly group: Omit<ErrorGroup, 'queues' | 'nodes'>;
   readonly queues: Map<string, number>;
@@ -61,10 +55,13 @@ export class ErrorGroupTotals {
     this.#maxIds = maxIds;
   }
 
-  add({ error, queues = [], nodes = [], ...part }: BasicGroup & Partial<ErrorGroup>): void {
-    const key = part.fingerprint ?? `${part.what}\n${error}`;
-    const total = this.#totals.get(key) ?? createTotal(part);
-    this.#totals.set(key, total);
+  add({ queues, nodes, error: _, ...part }: ErrorGroup & { readonly error?: string }): void {
+    const total: Total = this.#totals.get(part.fingerprint) ?? {
+      group: { ...part, count: 0, ids: [] },
+      queues: new Map(),
+      nodes: new Map(),
+    };
+    this.#totals.set(part.fingerprint, total);
     const { group } = total;
     this.count += part.count;
     group.count += part.count;
@@ -85,22 +82,6 @@ export class ErrorGroupTotals {
       }))
       .sort((a, b) => b.count - a.count);
   }
-}
-
-function createTotal(part: BasicGroup & Partial<ErrorGroup>): Total {
-  const unknown = {
-    fingerprint: '',
-    kind: null,
-    output: '',
-    code: null,
-    status: null,
-    frame: null,
-  };
-  return {
-    group: { ...unknown, stack: part.sample, ...part, count: 0, ids: [] },
-    queues: new Map(),
-    nodes: new Map(),
-  };
 }
 
 function addCounts(totals: Map<string, number>, counts: readonly FailureCount[]): void {

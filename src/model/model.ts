@@ -356,8 +356,6 @@ export interface Capabilities {
   readonly programs: boolean;
   /** Containers, if its engine responds. Absent means false. */
   readonly containers?: boolean;
-  /** Instances of services: it has ports and health checks. Absent means false. */
-  readonly services?: boolean;
   /** Names of handlers, sorted. */
   readonly handlers: string[];
   /** The most attempts at once, for the handlers that have a limit. */

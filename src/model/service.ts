@@ -3,8 +3,6 @@ import type { Constraint, Mount, TaskSpec, TaskTemplate } from './model.js';
 import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
 
-/** The cluster version that brought services. */
-export const SERVICES_VERSION = 2;
 export const MAX_SERVICES = 1000;
 export const MAX_REPLICAS = 10_000;
 /** Valid as a DNS label, and as a name in Traefik. */
@@ -14,9 +12,8 @@ export const PORT_NAME_PATTERN = '^[a-z][a-z0-9-]{0,31}$';
 
 /** Above that of any task, so that no backlog starves a service. */
 export const INSTANCE_PRIORITY = 1001;
-/** Labels that every node has without declaring them: its id, and whether it can run instances. */
+/** The label that every node has without declaring it: its id. */
 export const NODE_ID_LABEL = '@node';
-export const SERVICES_LABEL = '@services';
 
 /** The worker picks a free port of its machine. */
 export interface Port {
@@ -266,10 +263,7 @@ export function toInstanceSpec(
   id = '' as TaskId,
 ): TaskSpec {
   const spec = fromTemplate(template.task);
-  const constraints: Constraint[] = [
-    ...spec.constraints,
-    { label: SERVICES_LABEL, operator: 'exists', values: [] },
-  ];
+  const constraints: Constraint[] = [...spec.constraints];
   if (nodeId !== null) constraints.push({ label: NODE_ID_LABEL, operator: 'in', values: [nodeId] });
   else if (zone && spreadBy !== null)
     constraints.push({ label: spreadBy, operator: 'in', values: [zone] });

@@ -17,7 +17,7 @@ export interface Versions {
 }
 
 export const VERSIONS: Versions = {
-  releases: ['0.1.0', '0.2.0'],
+  releases: ['0.2.0'],
   options: {},
   nodeSpecs: {},
   results: {},

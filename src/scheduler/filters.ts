@@ -1,4 +1,4 @@
-import { NODE_ID_LABEL, SERVICES_LABEL } from '../model/service.js';
+import { NODE_ID_LABEL } from '../model/service.js';
 import type { Requirements } from '../cluster/state/entries.js';
 import {
   findQuarantinedTask,
@@ -61,11 +61,9 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
       .map((constraint) => ({
         code: 'labelMismatch',
         detail:
-          constraint.label === SERVICES_LABEL
-            ? 'its worker cannot run services: upgrade it'
-            : constraint.label === NODE_ID_LABEL
-              ? `the instance belongs on node ${constraint.values[0]}`
-              : `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
+          constraint.label === NODE_ID_LABEL
+            ? `the instance belongs on node ${constraint.values[0]}`
+            : `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
       })),
   secretMissing: (node, { secrets }) =>
     secrets

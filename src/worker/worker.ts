@@ -210,7 +210,6 @@ export class Worker {
         return {
           programs: executors.exec !== undefined,
           containers: worker.runsContainers,
-          ...((executors.exec !== undefined || worker.runsContainers) && { services: true }),
           ...worker.#handlerCapabilities,
         };
       },

@@ -8,7 +8,7 @@ import { packageRoot } from '../package-root.js';
  */
 const CHANGES: readonly (readonly [file: string, text: string, changed: string])[] = [
   ['dist/src/model/versions.js', "'0.2.0']", "'0.2.0', '0.3.0']"],
-  ['dist/src/model/versions.js', 'options: {}', 'options: { trial: 3 }'],
+  ['dist/src/model/versions.js', 'options: {}', 'options: { trial: 2 }'],
   ['dist/src/model/model.js', '    priority: 0,\n', "    priority: 0,\n    trial: '',\n"],
   [
     'dist/src/protocol/schemas.js',

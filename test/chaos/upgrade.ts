@@ -4,9 +4,6 @@ import { devNull } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
-import { SERVICES_VERSION } from '../../src/model/service.js';
-import { VERSIONS } from '../../src/model/versions.js';
-import { routes } from '../../src/protocol/routes.js';
 import { packageRoot } from '../package-root.js';
 import { waitFor } from '../e2e/cluster.js';
 import { fetchWith } from '../e2e/http.js';
@@ -187,33 +184,12 @@ interface Feature {
   readonly name: string;
   readonly path: string;
   readonly body: object;
-  /** Checks that it works, once it was accepted. */
-  readonly check?: (client: QuorateClient) => Promise<void>;
 }
 
 const NEW_FIELD: Feature = {
   name: 'the new field',
   path: '/v1/tasks',
   body: { id: 'trial', trial: 'new', run: { type: 'exec', argv: ['true'] } },
-};
-
-const SERVICE: Feature = {
-  name: 'a service',
-  path: routes.apply.path,
-  body: {
-    services: { api: { command: ['sleep', '3600'], replicas: 2, update: { minHealthyTime: 0 } } },
-  },
-  async check(client) {
-    await waitFor('the service to be ready', async () => {
-      const { state, counts } = await client.getService('api');
-      return state === 'ready' && counts.healthy === 2;
-    });
-    // The older worker has as much room, but cannot run instances.
-    const nodes = (await client.listEndpoints('api')).map(({ nodeId }) => nodeId);
-    expect('the nodes of the instances', nodes.join(), 'after,after');
-    await client.removeService('api');
-    await waitFor('its removal', async () => (await client.listServices()).length === 0);
-  },
 };
 
 /** The feature is accepted only once the upgrade is finished, and the older build only before. */
@@ -242,12 +218,6 @@ const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void)
     expect('quorate upgrade finish', finished.code, 0, finished.stderr);
     await waitFor(`${feature.name} to be accepted`, async () => (await submit()) === 'taken');
     await fleet.everybodyWorks(stage);
-    const client = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials });
-    try {
-      await feature.check?.(client);
-    } finally {
-      await client.close();
-    }
     tell(`${feature.name}: rejected before the upgrade was finished, and accepted after it`);
 
     const child = cluster.managers.get(3);
@@ -311,11 +281,8 @@ async function main(): Promise<number> {
   const seed = Number(values.seed);
   const next = makeNextBuild();
   const base = values.base === undefined ? null : buildIn('base', resolve(values.base));
-  const lacksServices = VERSIONS.releases
-    .slice(0, SERVICES_VERSION - 1)
-    .includes(base?.release ?? '');
   const pairs: readonly (readonly [Build, Build, Feature | null])[] = [
-    ...(base === null ? [] : [[base, own, lacksServices ? SERVICE : null] as const]),
+    ...(base === null ? [] : [[base, own, null] as const]),
     [own, buildIn('the next build', next), NEW_FIELD],
   ];
   let wrong = 0;

@@ -336,7 +336,6 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
           labels: { zone: draw.one('east', 'west') },
           capabilities: {
             programs: true,
-            services: true,
             handlers: HANDLERS,
             ...draw.some({ concurrency: () => ({ a: 1 }) }),
           },

@@ -144,9 +144,7 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
       ['tasks', formatTaskCounts(best.tasks)],
       ['nodes', formatNodeCounts(best.nodes)],
       ['version', formatReleases(best, statuses)],
-      ...(best.clusterVersion === undefined
-        ? []
-        : ([['upgrade', formatClusterVersion(best.clusterVersion)]] as const)),
+      ['upgrade', formatClusterVersion(best.clusterVersion)],
     ]),
     formatTable(
       [

@@ -126,7 +126,7 @@ export function formatTop(
     '',
     Object.entries({
       running: tasks.running + tasks.assigned,
-      ...(queues?.pending ?? { pending: tasks.pending }),
+      ...queues.pending,
     })
       .map(([name, count]) => `${name} ${bold(formatCount(count))}`)
       .join('   '),
@@ -154,7 +154,7 @@ export function formatTop(
     '',
   ].flatMap((line) => line.split('\n'));
   // Queues get at most half of the rows that are left.
-  const listed = queues?.listed.slice(0, Math.max(0, (rows - lines.length - 4) >> 1)) ?? [];
+  const listed = queues.listed.slice(0, Math.max(0, (rows - lines.length - 4) >> 1));
   if (listed.length > 0) lines.push(...formatQueuesBriefly(listed, columns).split('\n'), '');
   const fullest = nodes.ids.map((id, index) => ({
     id,

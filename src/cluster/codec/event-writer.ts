@@ -16,7 +16,7 @@ import type { TaskState } from '../../model/model.js';
  *   a position 0xc0 revision and time since the last position, index
  *   who does what          0xc1                          actor, action
  *   another entity changed  0xc2                          kind, id, queue, before, after
- *   the same, on a node    0xc3 (cluster version 2)      the same, node
+ *   the same, on a node    0xc3                          the same, node
  */
 export const EVENTS_VERSION = 2;
 export const SUBMITTED = 0;

@@ -23,14 +23,14 @@ import {
   type TaskState,
   type FinishedState,
 } from '../../model/model.js';
-import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
+import type { ClusterVersion } from '../../model/versions.js';
 import { decodeTask, encodeTask } from './task-record.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 import type { WorkflowRecord } from '../../model/workflow.js';
 
 /**
- * Frozen with release 0.1.0: additions come with a cluster version (model/versions.ts). A directory
- * of another version is rejected. Never 9, 10 or 13, which separate the parts of a record.
+ * Once released, the format changes only with a cluster version (model/versions.ts). A record of
+ * another version is rejected. Never 9, 10 or 13, which separate the parts of a record.
  */
 export const RECORD_VERSION = 14;
 
@@ -257,8 +257,7 @@ export interface Meta {
   readonly finishedSeq: number;
   readonly payloadSeq: number;
   readonly counts: { readonly [State in TaskState]: number };
-  /** Absent for the first version, because builds of that time do not know the field. */
-  readonly version?: ClusterVersion;
+  readonly version: ClusterVersion;
   /** Absent while all settings have their defaults. */
   readonly settings?: ClusterSettings;
   /** Absent if false. */
@@ -276,11 +275,10 @@ export function encodeMeta(meta: Meta): Uint8Array {
     finishedSeq,
     payloadSeq,
     counts,
-    version = FIRST_VERSION,
+    version,
     settings = DEFAULT_SETTINGS,
   } = meta;
   const changed = sameFields(DEFAULT_SETTINGS, settings, DEFAULT_SETTINGS) ? null : { settings };
-  const later = version.number > FIRST_VERSION.number || version.next !== null ? { version } : null;
   return encodeRecord({
     revision,
     nowMs,
@@ -291,7 +289,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
     finishedSeq,
     payloadSeq,
     counts,
-    ...later,
+    version,
     ...changed,
     ...(meta.hasOldLeases === true && { hasOldLeases: true }),
   } satisfies Meta);
@@ -368,13 +366,8 @@ export interface AccessRecord {
 export const encodeAccess = ({ tokens, cas, recoveryKey }: AccessRecord): Uint8Array =>
   encodeRecord({ tokens, cas, recoveryKey } satisfies AccessRecord);
 
-export const decodeAccess = (value: Uint8Array): AccessRecord => ({
-  recoveryKey: null,
-  ...(parseVersioned(value, RECORD_VERSION, 'record of tokens') as Omit<
-    AccessRecord,
-    'recoveryKey'
-  >),
-});
+export const decodeAccess = (value: Uint8Array): AccessRecord =>
+  parseVersioned(value, RECORD_VERSION, 'record of tokens') as AccessRecord;
 
 /** The value of `h`. */
 export interface EventLogRecord {

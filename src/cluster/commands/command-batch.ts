@@ -18,7 +18,7 @@ import {
 } from '../codec/packing.js';
 import { isCommandType } from './table.js';
 
-/** Frozen, like RECORD_VERSION. An entry of another version is rejected. */
+/** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;
 /** No text contains this byte. After it come the records of payloads, each behind its length. */
 const END_OF_TEXT = 0;

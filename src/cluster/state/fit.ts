@@ -1,4 +1,4 @@
-import { NODE_ID_LABEL, SERVICES_LABEL } from '../../model/service.js';
+import { NODE_ID_LABEL } from '../../model/service.js';
 import type { RunKind, Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
 import { findStreak, isDegraded } from './health.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -11,15 +11,11 @@ import {
 } from '../../model/model.js';
 import { findOutOfScope } from '../../model/scope.js';
 
-type Labelled = Pick<NodeEntry, 'id' | 'labels' | 'capabilities'>;
+type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
 
 /** The value of a node's label, including those that it need not declare. */
-export function getLabel(
-  { id, labels, capabilities }: Labelled,
-  label: string,
-): string | undefined {
+export function getLabel({ id, labels }: Labelled, label: string): string | undefined {
   if (label === NODE_ID_LABEL) return id;
-  if (label === SERVICES_LABEL) return capabilities?.services === true ? 'true' : undefined;
   // A label may be called `constructor`.
   return Object.hasOwn(labels, label) ? labels[label] : undefined;
 }

@@ -66,7 +66,7 @@ function Worker({ node }: { readonly node: NodeView }) {
   const { labels, capabilities, devices, secrets, queues, joinToken, metrics } = node;
   const handlers = capabilities?.handlers ?? [];
   const more = handlers.length - MAX_HANDLERS;
-  const kinds = (['programs', 'containers', 'services'] as const).filter(
+  const kinds = (['programs', 'containers'] as const).filter(
     (kind) => capabilities?.[kind] === true,
   );
   const facts = {

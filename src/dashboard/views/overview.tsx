@@ -87,19 +87,16 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
   );
 
 function Figures({ overview: { at, cluster, finished, queues } }: { readonly overview: Overview }) {
-  const { running, assigned, pending } = cluster.tasks;
+  const { running, assigned } = cluster.tasks;
   const tasksIn = (state: string): string => linkTo(['tasks'], { state });
   const waitingFor = (pendingReason: string): string =>
     linkTo(['tasks'], { state: 'pending', pendingReason });
-  const waiting: FigureRow[] =
-    queues === undefined
-      ? [['Pending', 'not started', pending, tasksIn('pending')]]
-      : [
-          ['Backlog', 'due, not started', queues.pending.backlog, linkTo(['queues'])],
-          ['Paused', 'due, but paused', queues.pending.paused, waitingFor('paused')],
-          ['Delayed', 'due later', queues.pending.delayed, waitingFor('scheduled')],
-          ['Blocked', 'by other tasks', queues.pending.blocked, waitingFor('dependency')],
-        ];
+  const waiting: FigureRow[] = [
+    ['Backlog', 'due, not started', queues.pending.backlog, linkTo(['queues'])],
+    ['Paused', 'due, but paused', queues.pending.paused, waitingFor('paused')],
+    ['Delayed', 'due later', queues.pending.delayed, waitingFor('scheduled')],
+    ['Blocked', 'by other tasks', queues.pending.blocked, waitingFor('dependency')],
+  ];
   // After a start or a failover, the manager needs several requests to count the past.
   const hour =
     finished.completeSince > at - HOUR_MS

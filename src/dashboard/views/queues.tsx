@@ -49,7 +49,7 @@ export function Queues(props: ViewProps) {
       {response !== null && (
         <Section
           title={scope === undefined ? 'All queues' : 'Your queues'}
-          aside={overview.queues && count(overview.queues.total)}
+          aside={count(overview.queues.total)}
         >
           {response.queues.length === 0 ? (
             <NoQueues />

@@ -6,7 +6,6 @@ import {
   decodeMeta,
   encodeAccess,
   META_KEY,
-  type Meta,
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
 import { createState } from '../../cluster/state/state.js';
@@ -84,8 +83,7 @@ function createHeader(
   const { meta } = snapshot;
   const counters = snapshot.get(META_KEY);
   const record = snapshot.get(ACCESS_KEY);
-  const { counts, version }: Pick<Meta, 'counts' | 'version'> =
-    counters === undefined ? { counts: createState().counts } : decodeMeta(counters);
+  const { counts, version } = counters === undefined ? createState() : decodeMeta(counters);
   const { cas, recoveryKey } = record === undefined ? createState().access : decodeAccess(record);
   return {
     format: BACKUP_FORMAT,
@@ -94,7 +92,7 @@ function createHeader(
     timeline: formatTimeline(parseAddressBook(meta.configuration).timeline),
     meta,
     tasks: counts,
-    ...(version === undefined ? {} : { clusterVersion: version.number }),
+    clusterVersion: version.number,
     tls: cas.length > 0,
     cas:
       cas.length === 0 || recoveryKey === null

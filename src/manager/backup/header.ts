@@ -4,7 +4,7 @@ import type { TaskState } from '../../model/model.js';
 import type { EncryptedBox } from '../keys/recovery-key.js';
 
 /** Must be raised with every change of the format. */
-export const BACKUP_FORMAT = 2;
+export const BACKUP_FORMAT = 3;
 
 /** The first line of a backup. */
 export interface BackupHeader {
@@ -19,8 +19,7 @@ export interface BackupHeader {
   readonly version: string;
   /** The version of the records in the state. A manager reads only its own. */
   readonly recordVersion: number;
-  /** The version of the cluster. Absent for version 1. */
-  readonly clusterVersion?: number;
+  readonly clusterVersion: number;
   /** `meta.index` is the revision of the state. */
   readonly meta: SnapshotMeta;
   readonly tasks: { readonly [State in TaskState]: number };

@@ -72,7 +72,7 @@ export async function restore(
   { directory: path, name, takeOver, random, wallMs }: RestoreOptions,
 ): Promise<{ directory: string; clusterId: string; timeline: string }> {
   const { clusterId: originId, meta, tls } = backup.header;
-  const { version, recordVersion, clusterVersion = 1 } = backup.header;
+  const { version, recordVersion, clusterVersion } = backup.header;
   if (recordVersion !== RECORD_VERSION || clusterVersion > getNewestVersion(VERSIONS))
     throw new BackupError(
       'backupFormat',

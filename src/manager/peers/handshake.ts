@@ -134,8 +134,7 @@ function parseHandshake(raw: Raw | null): Handshake | null {
   const server = asServer(raw?.serverId);
   const name = asName(raw?.name);
   const start = asBoot(raw?.start, asName);
-  // Builds without cluster versions omit it.
-  const maxVersion = raw?.maxVersion === undefined ? 1 : asCount(raw.maxVersion);
+  const maxVersion = asCount(raw?.maxVersion);
   const addresses = asObject(raw?.addresses);
   const peer = asShortString(addresses?.peer);
   const api = asShortString(addresses?.api);

@@ -61,7 +61,7 @@ export async function computeDigest(
   signal: AbortSignal,
 ): Promise<StateDigest> {
   const meta = snapshot.get(META_KEY);
-  const { version = FIRST_VERSION } = meta === undefined ? {} : decodeMeta(meta);
+  const version = meta === undefined ? FIRST_VERSION : decodeMeta(meta).version;
   const builder = new DigestBuilder(version.number);
   let busyMs = 0;
   for (const range of COMPARED_RANGES) {

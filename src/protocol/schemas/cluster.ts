@@ -88,8 +88,7 @@ export const ClusterViewSchema = Type.Object({
   /** Problems for a person, such as tasks that fit on no node. */
   warnings: Type.Array(Type.String()),
   version: Type.String(),
-  /** Omitted by builds without cluster versions. */
-  clusterVersion: Type.Optional(ClusterVersionSchema),
+  clusterVersion: ClusterVersionSchema,
 });
 export type ClusterView = Static<typeof ClusterViewSchema>;
 

@@ -6,7 +6,6 @@ import { AttemptOutcomeSchema } from './tasks.js';
 export const CapabilitiesSchema = Type.Object({
   programs: Type.Boolean(),
   containers: Type.Optional(Type.Boolean()),
-  services: Type.Optional(Type.Boolean()),
   handlers: Type.Array(Id, { maxItems: 10_000 }),
   concurrency: Type.Optional(
     Type.Record(Id, Type.Integer({ minimum: 1, maximum: 100_000 }), {

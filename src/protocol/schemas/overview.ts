@@ -81,8 +81,7 @@ export const OverviewSchema = Type.Object({
     { description: 'Columns, in the order of the ids' },
   ),
   finished: ThroughputSchema,
-  /** Release 0.1.0 omits it. */
-  queues: Type.Optional(QueueSummarySchema),
+  queues: QueueSummarySchema,
 });
 export type Overview = Static<typeof OverviewSchema>;
 
@@ -90,35 +89,29 @@ const FailureCounts = Type.Array(Type.Object({ name: Type.String(), count: Type.
   description: 'Most failures first',
 });
 
-/** Failed tasks with the same error, from one page. Release 0.1.0 omits the optional fields. */
+/** Failed tasks with the same error, from one page. */
 export const ErrorGroupViewSchema = Type.Object({
-  fingerprint: Type.Optional(Type.String({ description: 'Identifies the group, in every page' })),
+  fingerprint: Type.String({ description: 'Identifies the group, in every page' }),
   what: Type.String({ description: 'The handler, or the name of the program or image' }),
-  kind: Type.Optional(
-    Type.Union([Type.Enum(['handler', 'exec', 'container', 'instance']), Type.Null()], {
-      description: 'What the newest task ran, or `instance` if it belongs to a service',
-    }),
-  ),
+  kind: Type.Enum(['handler', 'exec', 'container', 'instance'], {
+    description: 'What the newest task ran, or `instance` if it belongs to a service',
+  }),
   error: Type.String({ description: '`sample`, with … for numbers, ids and quoted values' }),
   sample: Type.String({ description: 'The newest error on one line' }),
-  stack: Type.Optional(Type.String({ description: 'The newest error with its causes and stacks' })),
-  output: Type.Optional(Type.String({ description: 'The last lines of the newest program' })),
-  code: Type.Optional(
-    Type.Union([Type.String(), Type.Number(), Type.Null()], {
-      description: 'The first code of the error or its causes, or a signal or exit code',
-    }),
-  ),
-  status: Type.Optional(
-    Type.Union([Type.Integer(), Type.Null()], { description: 'An HTTP or SMTP status' }),
-  ),
-  frame: Type.Optional(
-    Type.Union([Type.String(), Type.Null()], { description: "The first frame in the user's code" }),
-  ),
+  stack: Type.String({ description: 'The newest error with its causes and stacks' }),
+  output: Type.String({ description: 'The last lines of the newest program' }),
+  code: Type.Union([Type.String(), Type.Number(), Type.Null()], {
+    description: 'The first code of the error or its causes, or a signal or exit code',
+  }),
+  status: Type.Union([Type.Integer(), Type.Null()], { description: 'An HTTP or SMTP status' }),
+  frame: Type.Union([Type.String(), Type.Null()], {
+    description: "The first frame in the user's code",
+  }),
   count: Type.Integer(),
   firstSeenAt: Type.Number(),
   lastSeenAt: Type.Number(),
-  queues: Type.Optional(FailureCounts),
-  nodes: Type.Optional(FailureCounts),
+  queues: FailureCounts,
+  nodes: FailureCounts,
   ids: Type.Array(Type.String(), { description: 'All of them, newest first' }),
 });
 export type ErrorGroupView = Static<typeof ErrorGroupViewSchema>;

@@ -132,8 +132,8 @@ export const QueueViewSchema = Type.Object({
     description: 'The longest wait in the backlog, up to a second too high; 0 without a backlog',
   }),
   groups: Type.Integer({ description: 'Groups with unfinished tasks or a partly used rate limit' }),
-  /** Release 0.1.0 has neither. */
   bottleneck: Type.Optional(Nullable(BottleneckSchema)),
+  /** Only the leader counts it. */
   recent: Type.Optional(QueueActivitySchema),
 });
 export type QueueView = Static<typeof QueueViewSchema>;

@@ -1,19 +1,17 @@
 import t from '../../exact-tap.js';
-import { encodeMeta } from '../../../src/cluster/codec/records.js';
 import {
   resetGatedFields,
   type VersionReport,
   findGatedOption,
   nextVersionCommand,
 } from '../../../src/cluster/commands/versions.js';
-import { createState } from '../../../src/cluster/state/state.js';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
 import { packageVersion } from '../../../src/package.js';
 import { Cluster } from './helpers.js';
 
 const NEXT: Versions = {
-  releases: ['0.1.0', '0.2.0'],
+  releases: ['0.2.0', '0.3.0'],
   options: { logRetention: 2 },
   nodeSpecs: { metrics: 2 },
   results: {},
@@ -55,8 +53,8 @@ t.test(
       { type: 'planVersion', next: null },
       'one manager was downgraded',
     );
-    t.same(due(planned, DAY + 5, 2, 2, 2), { type: 'setVersion', number: 2, release: '0.2.0' });
-    t.equal(due({ number: 2, release: '0.2.0', next: null }, 9 * DAY, 2, 2, 2), null);
+    t.same(due(planned, DAY + 5, 2, 2, 2), { type: 'setVersion', number: 2, release: '0.3.0' });
+    t.equal(due({ number: 2, release: '0.3.0', next: null }, 9 * DAY, 2, 2, 2), null);
   },
 );
 
@@ -80,19 +78,11 @@ t.test(
     const c = new Cluster();
     c.one({ type: 'planVersion', next: { number: 2, at: 7 } }, 'ok');
     t.same(c.state.version, { ...FIRST_VERSION, next: { number: 2, at: 7 } });
-    c.one({ type: 'setVersion', number: 2, release: '0.2.0' }, 'ok');
-    c.one({ type: 'setVersion', number: 1, release: '0.1.0' }, 'ok');
+    c.one({ type: 'setVersion', number: 2, release: '0.3.0' }, 'ok');
+    c.one({ type: 'setVersion', number: 1, release: '0.2.0' }, 'ok');
     c.one({ type: 'planVersion', next: { number: 2, at: 9 } }, 'ok');
     for (const { state } of [c.leader, c.follower, c.restarted])
-      t.same(state.version, { number: 2, release: '0.2.0', next: null });
-  },
-);
-
-t.test(
-  'records of the first version are the same as those of builds without versions',
-  async (t) => {
-    const state = createState();
-    t.notMatch(Buffer.from(encodeMeta(state)).toString(), /version/);
+      t.same(state.version, { number: 2, release: '0.3.0', next: null });
   },
 );
 

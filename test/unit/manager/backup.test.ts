@@ -21,6 +21,7 @@ import { tasks, InProcessCluster } from './in-process.js';
 
 const HEAD: BackupHeader = {
   format: BACKUP_FORMAT,
+  clusterVersion: 1,
   clusterId: 'c',
   timeline: '1.a',
   createdAt: 5,

@@ -412,7 +412,7 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3, raft: { maxUncommittedCount: 2 } });
     const { leader } = sim;
-    await sim.until(() => leader.replica.state.version.number > 1, 'its first entry is applied');
+    await sim.wait(leader.replica.read());
     for (const manager of sim.followers) sim.network.cutBoth(`m${leader.id}`, `m${manager.id}`);
     const codes: string[] = [];
     for (let at = 0; at < 6; at += 1) {

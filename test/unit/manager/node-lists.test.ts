@@ -82,7 +82,7 @@ t.test('in every order, the pages of a list have each node once', async (t) => {
       order,
     );
   }
-  t.match(select('id', 'n:n:5'), { total: 7, rows: [{ id: 'n:6' }] }, 'a cursor of release 0.1.0');
+  t.match(select('id', 'n0:n:5'), { total: 7, rows: [{ id: 'n:6' }] });
   t.throws(() => select('id', 'nx:a'), { code: 'invalidRequest' });
 });
 

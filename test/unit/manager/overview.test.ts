@@ -75,6 +75,7 @@ t.test('problems that need attention are listed worst first', async (t) => {
     cluster: {
       nodes: { ready: 2 },
       warnings: [],
+      paused: [],
       disk: { freeBytes: 5e9, sizeBytes: 1e10 },
     } as unknown as Overview['cluster'],
     managers: [{ name: 'm1', role: 'leader', silentMs: 0 }] as unknown as Overview['managers'],
@@ -86,6 +87,12 @@ t.test('problems that need attention are listed worst first', async (t) => {
       succeeded: none,
       failed: none,
       cancelled: none,
+    },
+    queues: {
+      total: 0,
+      late: 0,
+      pending: { backlog: 0, paused: 0, delayed: 0, blocked: 0 },
+      listed: [],
     },
   };
   t.same(computeAlerts(well), []);
@@ -143,6 +150,7 @@ t.test('problems that need attention are listed worst first', async (t) => {
       cluster: {
         nodes: { ready: 1 },
         warnings: ['Manager m2 does not respond to the leader.', 'Tasks of x are paused.'],
+        paused: [],
         disk: { freeBytes: 1e6, sizeBytes: 1e10 },
       } as never,
       managers: [{ name: 'm2', role: 'voter', silentMs: 4200 }] as never,

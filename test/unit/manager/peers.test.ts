@@ -65,6 +65,7 @@ const startOf = (number: number, nonce: string) => ({
   earlier: Object.fromEntries(HISTORY.slice(0, number - 1).map((each, at) => [at + 1, each])),
 });
 const HANDSHAKE = {
+  maxVersion: 1,
   clusterId: 'c',
   serverId: 2,
   name: 'm2',
@@ -149,6 +150,8 @@ t.test(
     const cases: [string, Uint8Array][] = [
       ['badMagic', Buffer.from('GET /v1/tasks HTTP/1.1\r\nhost: x\r\n\r\n')],
       ['version', Buffer.concat([PREAMBLE.subarray(0, 7), Uint8Array.of(200)])],
+      // The unpublished builds 0.1.0 and 0.2.0.
+      ['version', Buffer.concat([Buffer.from('QUORATE\x02'), frame('hello', json(HELLO))])],
       [
         'wrongCluster',
         Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, clusterId: 'other' }))]),

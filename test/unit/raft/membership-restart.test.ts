@@ -1,6 +1,5 @@
 import t from '../../exact-tap.js';
 import {
-  completeConfiguration,
   type Configuration,
   decodeConfiguration,
   type Entry,
@@ -221,17 +220,6 @@ t.test('configurations written by an older version are read correctly', (t) => {
     next: { voters: ids(1, 4, 5), learners: ids(2) },
   };
   t.same(decodeConfiguration(encodeConfiguration(full)), full);
-  // Snapshots and the head of a directory carry it as JSON.
-  t.same(completeConfiguration(JSON.parse('{"voters":[1,2],"outgoing":null,"learners":[9]}')), {
-    ...of(1, 2),
-    learners: [9],
-  });
-  t.same(completeConfiguration(JSON.parse(JSON.stringify(full))), full);
-  t.equal(
-    JSON.stringify(completeConfiguration({ learners: ids(4), voters: ids(1) })),
-    JSON.stringify({ ...of(1), learners: [4] }),
-    'its keys have a fixed order',
-  );
   t.throws(() => decodeConfiguration(Uint8Array.from([16, 0, 0, 0, 0])), { code: 'range' });
   t.throws(() => decodeConfiguration(Uint8Array.from([2, 0, 0, 0, 0, 0, 0])), { code: 'range' });
   t.end();

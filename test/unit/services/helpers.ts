@@ -43,7 +43,6 @@ export class ServiceCluster {
   /** Starts a worker in each of `zones`, named w1, w2, ... */
   static async open(zones: readonly string[], slots = 10): Promise<ServiceCluster> {
     const cluster = new ServiceCluster(await VirtualCluster.open());
-    await cluster.sim.until(() => cluster.state.version.number > 1, 'the cluster has services');
     for (const [index, zone] of zones.entries()) await cluster.join(`w${index + 1}`, zone, slots);
     return cluster;
   }
@@ -69,7 +68,7 @@ export class ServiceCluster {
       body: {
         id,
         labels: { zone },
-        capabilities: { programs: true, containers: true, services: true, handlers: ['work'] },
+        capabilities: { programs: true, containers: true, handlers: ['work'] },
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
         incarnation: 'i1',
         held: [],

@@ -151,7 +151,7 @@ t.test('an unknown format version is refused before LevelDB is opened', async (t
   const directory = join(folder(t), 'd');
   await filled(directory);
   const file = readFileSync(join(directory, 'position'));
-  const at = file.indexOf('"formatVersion":3');
+  const at = file.indexOf('"formatVersion":4');
   file.write('"formatVersion":9', at);
   const length = file.readUInt32BE(8);
   file.writeUInt32BE(crc32(file.subarray(0, 12 + length)), 12 + length);
@@ -159,7 +159,7 @@ t.test('an unknown format version is refused before LevelDB is opened', async (t
   rmSync(join(directory, 'db', 'CURRENT'));
   await t.rejects(open(directory), {
     code: 'formatVersion',
-    message: /format version 9; this version of Quorate reads 3/,
+    message: /format version 9; this version of Quorate reads 4/,
   });
   // In that format the position file had no note.
   writeFileSync(join(directory, 'position'), file.subarray(0, 3 * 4096));

@@ -13,7 +13,6 @@ export function BusiestQueues({
   role,
   refreshOverview,
 }: ViewProps & { readonly title: string }) {
-  if (queues === undefined) return null;
   const { listed, total } = queues;
   const aside = total > listed.length && (
     <>

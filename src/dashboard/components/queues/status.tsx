@@ -39,8 +39,6 @@ function describe(queue: QueueView): readonly [kind: string, text: string] {
   const { bottleneck, recent, counts } = queue;
   if (bottleneck != null)
     return [bottleneck.code === 'noSuchNode' ? 'failed' : 'warn', bottleneck.detail];
-  // A leader of release 0.1.0 names no bottleneck.
-  if (queue.paused || queue.backlog > 0) return ['warn', queue.paused ? 'paused' : 'tasks wait'];
   if (countRunning(queue) > 0 || (recent?.started ?? 0) > 0) return ['good', 'no backlog'];
   return ['', counts.pending > 0 ? 'nothing is due' : 'idle'];
 }

@@ -102,7 +102,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
         );
       }
       const { number } = replica.state.version;
-      // Without a newer version, only audit the request: an older release may lack setVersion.
+      // Without a newer version, only audit the request.
       const note: Command = {
         type: 'note',
         action: 'setVersion',
@@ -168,7 +168,7 @@ async function witnessView(
     paused,
     revision,
     warnings: [...new Set([...own.warnings, ...warnings])],
-    ...(clusterVersion === undefined ? {} : { clusterVersion }),
+    clusterVersion,
   };
 }
 

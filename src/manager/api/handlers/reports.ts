@@ -18,7 +18,6 @@ export function splitReport(
   items: readonly Reported[],
   maxValueBytes: number,
   allowed: (result: AttemptResult) => AttemptResult,
-  allowsServices = true,
 ): { items: ReportItem[]; bytes: number }[] {
   const batches: { items: ReportItem[]; bytes: number }[] = [];
   let batch: { items: ReportItem[]; bytes: number } = { items: [], bytes: 0 };
@@ -32,7 +31,7 @@ export function splitReport(
       const stuck = allowed(normalizeResult({ ...item.stuck, value: null }, 0, maxValueBytes));
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, stuck };
       bytes += measureJson(stuck, MAX_JSON_DEPTH);
-    } else if (item.state === 'running' && item.instance !== undefined && allowsServices) {
+    } else if (item.state === 'running' && item.instance !== undefined) {
       const { health, message, host, ports } = item.instance;
       const instance = { health, message, host, ports };
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, instance };

@@ -1,4 +1,3 @@
-import { SERVICES_VERSION } from '../../../model/service.js';
 import { formatWorkerActor } from '../../../model/event.js';
 import type { Command, HeldAttempt, Outcome, ReportDecision } from '../../../model/command.js';
 import {
@@ -129,17 +128,14 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       leadership.recordHeartbeat(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
       const outcomes = await Promise.all(
-        splitReport(
-          body.items,
-          config.limits.maxTaskBytes,
-          allowedResult,
-          replica.state.version.number >= SERVICES_VERSION,
-        ).map(async ({ items, bytes }) => {
-          const session = toSession(body.session);
-          const command: Command = { type: 'report', nodeId: node.id, session, items };
-          const [outcome] = await replica.propose([command], bytes, 'worker');
-          return requireSuccess(outcome, { replica, command, caller });
-        }),
+        splitReport(body.items, config.limits.maxTaskBytes, allowedResult).map(
+          async ({ items, bytes }) => {
+            const session = toSession(body.session);
+            const command: Command = { type: 'report', nodeId: node.id, session, items };
+            const [outcome] = await replica.propose([command], bytes, 'worker');
+            return requireSuccess(outcome, { replica, command, caller });
+          },
+        ),
       );
       const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
       const decisions: ReportDecision[] = [];

@@ -58,11 +58,10 @@ function hasWords(node: NodeEntry, words: readonly string[]): boolean {
   return words.every((word) => text.includes(word));
 }
 
-/** A value of 0 is left out, which gives the cursors of release 0.1.0. */
-export const formatNodePosition = ({ value, id }: Position): string => `n${value || ''}:${id}`;
+export const formatNodePosition = ({ value, id }: Position): string => `n${value}:${id}`;
 
 function parseNodePosition(position: string): Position {
-  const [, value, id = ''] = /^n(\d{0,15}):(.*)$/.exec(position) ?? [];
+  const [, value, id = ''] = /^n(\d{1,15}):(.*)$/.exec(position) ?? [];
   if (!isId(id)) throw invalidCursor(position);
   return { value: Number(value), id };
 }

@@ -74,11 +74,11 @@ export function computeAlerts(
     }
   }
   alerts.push(...ofServices.filter(({ level }) => level !== 'bad'));
-  if (queues !== undefined) alerts.push(...computeQueueAlerts(queues, cluster.paused));
+  alerts.push(...computeQueueAlerts(queues, cluster.paused));
   alerts.push(...ofState.filter(({ level }) => level !== 'bad'));
   // These warnings have their own entries.
   const listed = new Set([
-    ...(queues === undefined ? [] : cluster.paused.map(describePause)),
+    ...cluster.paused.map(describePause),
     ...ofState.map(({ text }) => text),
   ]);
   for (const text of cluster.warnings.filter((each) => !listed.has(each)))

@@ -84,7 +84,7 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
 
 /** A caller that has paused or configured a queue sees that at once. */
 const hasQueueChanged = (overview: Overview, { queues, paused }: ClusterState): boolean =>
-  (overview.queues?.listed ?? []).some(
+  overview.queues.listed.some(
     (queue) =>
       queue.paused !== isPaused(paused, queue.name) ||
       queue.settings !== getQueueSettings(queues, queue.name),

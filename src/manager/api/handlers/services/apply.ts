@@ -37,7 +37,7 @@ import { requireLeadership } from '../reads.js';
 import { parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService, toDefinition } from './definition.js';
 import { diff } from './diff.js';
-import { describeNodeShortage, requireServices } from './errors.js';
+import { describeNodeShortage } from './errors.js';
 import { describeRejection } from '../rejections.js';
 
 type Change = ApplyResult['changes'][number];
@@ -190,7 +190,6 @@ function planService(
 ): Item {
   if (caller !== null && !allows(caller.role, 'execute')) throw permissionDenied(caller, 'execute');
   const { state } = replica;
-  requireServices(state);
   const parsed = parseService(replica, id, definition, caller);
   const command = { type: 'upsertService', ...parsed, tokenId: caller?.token ?? '' } as const;
   const existing = state.services.byId.get(id);

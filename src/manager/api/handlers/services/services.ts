@@ -39,7 +39,6 @@ export function serviceHandlers(options: HandlersOptions): ServiceHandlers {
     [...replica.state.services.byId.values()]
       .filter(({ queue }) => inScope(caller?.queues, queue))
       .sort((a, b) => (a.id < b.id ? -1 : 1));
-  /** No such command may reach the log before its cluster version, and no service exists before. */
   const change = async (command: Command & { readonly id: string }, caller: Caller | null) => {
     await replica.read();
     requireService(command.id, caller);

@@ -18,7 +18,7 @@ import * as workflow from './schemas/workflows.js';
 import { problem } from './errors.js';
 import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.js';
 import type { Route } from './routes/route.js';
-import { type RouteName, routes } from './routes.js';
+import { type RouteName, routes, RESOURCES } from './routes.js';
 
 /** Each export of these modules that ends in `Schema` becomes a named schema. */
 const EXPORTS = {
@@ -39,18 +39,6 @@ const EXPORTS = {
   ...worker,
   ...workflow,
 };
-
-/** The first tag whose pattern matches the path. */
-const TAGS: readonly [name: string, path: RegExp, description: string][] = [
-  ['tasks', /^tasks|^failures/, 'Submit, inspect and change tasks'],
-  ['workflows', /^workflows/, 'Graphs and arrays of tasks'],
-  ['queues', /^queues|^pause|^resume/, 'Limits, settings and pauses of queues'],
-  ['schedules', /^schedules|^calendar/, 'Tasks that run at certain times'],
-  ['nodes', /^nodes|^heartbeats/, 'Nodes, and the protocol of their workers (docs/http-api.md)'],
-  ['events', /^events|^audit/, 'What happened, and who did it'],
-  ['access', /^tokens|^login|^whoami|^ca|^certificates|^recovery/, 'Tokens and certificates'],
-  ['cluster', /^/, 'Managers, settings and backups'],
-];
 
 const run = { type: 'handler', name: 'resize', input: { path: 'a.jpg' } } as const;
 const EXAMPLES: { [Name in RouteName]?: { body: BodyOf<Name>; response?: ResponseOf<Name> } } = {
@@ -133,7 +121,7 @@ export function createOpenApi(version: string) {
       license: { name: 'MIT', identifier: 'MIT' },
     },
     servers: [{ url: '/', description: 'Any manager' }],
-    tags: TAGS.map(([name, , description]) => ({ name, description })),
+    tags: Object.entries(RESOURCES).map(([name, { description }]) => ({ name, description })),
     paths,
     components: {
       securitySchemes: {
@@ -156,7 +144,7 @@ export function createOpenApi(version: string) {
 }
 
 function toOperation(name: RouteName, components: Components) {
-  const { path, role, summary }: Route = routes[name];
+  const { role, summary }: Route = routes[name];
   const contract: Contract = contracts[name];
   const content = (part: 'body' | 'response') => {
     const [json, line] = [contract[part], LINES[name]?.[part]];
@@ -185,7 +173,7 @@ function toOperation(name: RouteName, components: Components) {
   const { body } = contract;
   return {
     operationId: name,
-    tags: [TAGS.find(([, pattern]) => pattern.test(path.slice('/v1/'.length)))?.[0]],
+    tags: Object.entries(RESOURCES).flatMap(([tag, { routes }]) => (name in routes ? [tag] : [])),
     summary,
     security:
       role === 'anybody'

@@ -7,6 +7,23 @@ import { scheduleRoutes } from './routes/schedules.js';
 import { serviceRoutes } from './routes/services.js';
 import { taskRoutes } from './routes/tasks.js';
 import { workflowRoutes } from './routes/workflows.js';
+import type { Route } from './routes/route.js';
+
+/** The routes of each resource, which is also their tag in OpenAPI. */
+export const RESOURCES = {
+  tasks: { routes: taskRoutes, description: 'Submit, inspect and change tasks' },
+  workflows: { routes: workflowRoutes, description: 'Graphs and arrays of tasks' },
+  queues: { routes: queueRoutes, description: 'Limits, settings and pauses of queues' },
+  schedules: { routes: scheduleRoutes, description: 'Tasks that run at certain times' },
+  services: { routes: serviceRoutes, description: 'Programs and containers that are kept running' },
+  nodes: {
+    routes: nodeRoutes,
+    description: 'Nodes, and the protocol of their workers (docs/http-api.md)',
+  },
+  cluster: { routes: clusterRoutes, description: 'Managers, settings and backups' },
+  access: { routes: accessRoutes, description: 'Tokens and certificates' },
+  events: { routes: eventRoutes, description: 'What happened, and who did it' },
+};
 
 /** All routes of the API, by name. */
 export const routes = {
@@ -22,8 +39,15 @@ export const routes = {
 } as const;
 
 export type RouteName = keyof typeof routes;
+/** The routes whose row has this flag. */
+export type RouteWith<Flag extends keyof Route> = {
+  [Name in RouteName]: Flag extends keyof (typeof routes)[Name] ? Name : never;
+}[RouteName];
 /** The routes that respond with a JSON value, not with a stream. */
-export type JsonRoute = Exclude<RouteName, 'watchAssignments' | 'watchEvents' | 'getBackup'>;
+export type JsonRoute = Exclude<RouteName, RouteWith<'stream'>>;
+
+export const listRoutesWith = <Flag extends keyof Route>(flag: Flag): RouteWith<Flag>[] =>
+  (Object.keys(routes) as RouteWith<Flag>[]).filter((name) => flag in routes[name]);
 
 /** Set to 1 by a follower that forwards a request, so that it is not forwarded twice. */
 export const FORWARDED_HEADER = 'x-quorate-forwarded';

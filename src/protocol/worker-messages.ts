@@ -3,6 +3,7 @@ import type { Problem } from './errors.js';
 import type { RequestInput } from './http.js';
 import type { LogResponse, LogRequest } from './schemas/logs.js';
 import type { AssignmentUpdate } from './schemas/workers.js';
+import { listRoutesWith, type RouteWith } from './routes.js';
 
 /**
  * The protocol between a worker and a manager, over a WebSocket that stays open
@@ -11,16 +12,8 @@ import type { AssignmentUpdate } from './schemas/workers.js';
  */
 export const WORKER_CONNECT_PATH = '/v1/workers/connect';
 /** The routes that can be called over a connection. */
-export const WORKER_ROUTES = [
-  'registerNode',
-  'reportNode',
-  'renewLeases',
-  'listResults',
-  'getRegistration',
-  'leaveNode',
-  'watchAssignments',
-] as const;
-export type WorkerRoute = (typeof WORKER_ROUTES)[number];
+export const WORKER_ROUTES = listRoutesWith('onWorkerConnection');
+export type WorkerRoute = RouteWith<'onWorkerConnection'>;
 
 export type FromWorker =
   /** Requests a `leader` message; also a keepalive. The other fields are from the registration. */

@@ -36,3 +36,8 @@ export type ApiHandlers = {
     context: CallContext,
   ) => Promise<AsyncIterable<Uint8Array>>;
 };
+
+/** Gives the handlers of some routes their types. handlers/handlers.ts needs one for every route. */
+export const implement = <Name extends keyof ApiHandlers>(
+  handlers: Pick<ApiHandlers, Name>,
+): Pick<ApiHandlers, Name> => handlers;

@@ -7,6 +7,7 @@ export const clusterRoutes = {
     where: 'local',
     role: 'anybody',
     scoped: 'allow',
+    admission: 'immediate',
     summary: 'The leader, as this manager knows it',
   },
   getManager: {
@@ -164,6 +165,7 @@ export const clusterRoutes = {
     where: 'local',
     role: 'admin',
     scoped: 'deny',
+    stream: true,
     summary:
       'A backup of the cluster as one compressed file with checksums. Any manager but a witness has it',
   },

@@ -16,6 +16,7 @@ export const eventRoutes = {
     where: 'any',
     role: 'read',
     scoped: 'filter',
+    stream: true,
     summary:
       'The stream of events, as NDJSON, or as server-sent events for `accept: text/event-stream`. Every manager can continue after a cursor',
   },

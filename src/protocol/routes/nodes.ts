@@ -23,6 +23,7 @@ export const nodeRoutes = {
     where: 'leader',
     role: 'worker',
     scoped: 'filter',
+    onWorkerConnection: true,
     summary: 'A worker registers its node',
   },
   getRegistration: {
@@ -31,6 +32,7 @@ export const nodeRoutes = {
     where: 'leader',
     role: 'worker',
     scoped: 'filter',
+    onWorkerConnection: true,
     summary: 'A worker asks who has registered its node last',
   },
   drainNode: {
@@ -64,6 +66,7 @@ export const nodeRoutes = {
     where: 'leader',
     role: 'worker',
     scoped: 'filter',
+    onWorkerConnection: true,
     summary: 'A worker reports its attempts. Also counts as a heartbeat',
   },
   renewLeases: {
@@ -72,6 +75,7 @@ export const nodeRoutes = {
     where: 'leader',
     role: 'worker',
     scoped: 'filter',
+    onWorkerConnection: true,
     summary: 'A worker gets or renews the leases of its exclusive attempts',
   },
   listResults: {
@@ -80,6 +84,7 @@ export const nodeRoutes = {
     where: 'leader',
     role: 'worker',
     scoped: 'filter',
+    onWorkerConnection: true,
     summary:
       'A worker reads the results of the dependencies of one of its attempts, a page at a time',
   },
@@ -89,6 +94,7 @@ export const nodeRoutes = {
     where: 'leader',
     role: 'worker',
     scoped: 'filter',
+    onWorkerConnection: true,
     summary:
       'A worker that stops removes its node from the registry. A draining node stays listed as lost, and is still draining when it comes back',
   },
@@ -98,6 +104,8 @@ export const nodeRoutes = {
     where: 'leader',
     role: 'worker',
     scoped: 'filter',
+    stream: true,
+    onWorkerConnection: true,
     summary: 'NDJSON stream of assignments, on the leader only',
   },
 } as const satisfies Record<string, Route>;

@@ -26,6 +26,16 @@ export interface Route {
    * changes only what belongs to the caller. allow: the route has no data of any queue.
    */
   readonly scoped: ScopePolicy;
+  /**
+   * Its turn in an overloaded manager. submit: after all other requests. immediate: it never waits,
+   * because its silence would be taken for a failure. By default the routes for workers and
+   * managers come first, and then the others.
+   */
+  readonly admission?: 'submit' | 'immediate';
+  /** It responds with a stream, not with a JSON value. A follower never forwards it. */
+  readonly stream?: true;
+  /** A worker can also call it over its WebSocket (../worker-messages.ts). */
+  readonly onWorkerConnection?: true;
   readonly summary: string;
 }
 

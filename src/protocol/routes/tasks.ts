@@ -7,6 +7,7 @@ export const taskRoutes = {
     where: 'leader',
     role: 'submit',
     scoped: 'filter',
+    admission: 'submit',
     summary:
       'Submit one task, an array, or NDJSON; responds after the commit, or with `wait` after the end',
   },

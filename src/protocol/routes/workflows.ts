@@ -7,6 +7,7 @@ export const workflowRoutes = {
     where: 'leader',
     role: 'submit',
     scoped: 'filter',
+    admission: 'submit',
     summary:
       'Submit a graph of tasks, whole or not at all. The routes of tasks cancel, retry, explain and delete it by its id',
   },

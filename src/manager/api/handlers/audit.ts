@@ -15,7 +15,7 @@ import type { QueryOf } from '../../../protocol/http.js';
 import { nearest } from '../../../protocol/nearest.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
@@ -26,8 +26,8 @@ import { EVENT_ACTIONS } from '../../../cluster/commands/table.js';
 const MAX_PAGE_COST = 64;
 
 /** The event log, newest first. */
-export function auditHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, 'listAuditEvents'> {
-  return {
+export function auditHandlers({ replica }: HandlersOptions) {
+  return implement({
     listAuditEvents: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const offset = parseCursor(replica, query.cursor);
@@ -43,7 +43,7 @@ export function auditHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, '
         revision: replica.state.revision,
       };
     },
-  };
+  });
 }
 
 const END: EventPosition = { revision: Number.MAX_SAFE_INTEGER, index: 0 };

@@ -2,7 +2,7 @@ import { toWallTime } from '../../../model/dates.js';
 import type { Schedule } from '../../../model/schedule.js';
 import { countRunsByHour, HOUR_MS } from '../../cron/calendar.js';
 import { TriggerError } from '../../cron/next-run.js';
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent } from './reads.js';
 import { canSee } from '../../../model/scope.js';
@@ -13,11 +13,8 @@ const TIME_SLICE_MS = 5;
 const MAX_COUNT_MS = 500;
 
 /** Counts the due times of all schedules by hour, so that people see busy and free hours. */
-export function calendarHandlers({
-  replica,
-  clock,
-}: HandlersOptions): Pick<ApiHandlers, 'getCalendar'> {
-  return {
+export function calendarHandlers({ replica, clock }: HandlersOptions) {
+  return implement({
     getCalendar: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const { clockSegments } = replica.state;
@@ -59,5 +56,5 @@ export function calendarHandlers({
       }
       return { startAt, stepMs: HOUR_MS, occurrences, counted, schedules: schedules.length };
     },
-  };
+  });
 }

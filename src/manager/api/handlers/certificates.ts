@@ -18,17 +18,12 @@ import { deriveJoinKey } from '../../keys/token.js';
 import { parseAddressBook } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { OnePerPass } from '../../shared/one-per-pass.js';
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { type Caller, permissionDenied } from '../access/roles.js';
 import { ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
-
-type CertificateHandlers = Pick<
-  ApiHandlers,
-  'getCa' | 'issueCertificate' | 'recordCertificate' | 'rotateCa' | 'pruneCa' | 'setRecoveryKey'
->;
 
 /** Signing takes milliseconds, so callers in a longer queue would time out. */
 const MAX_WAITING = 100;
@@ -39,7 +34,7 @@ export function certificateHandlers({
   clock,
   random,
   ring: keyring,
-}: HandlersOptions): CertificateHandlers {
+}: HandlersOptions) {
   const signing = new OnePerPass(clock);
   const cas = (): readonly CertificateAuthority[] => replica.state.access.cas;
   const toResponse = (all: readonly CertificateAuthority[]): { certificates: string[] } => ({
@@ -54,7 +49,7 @@ export function certificateHandlers({
       );
     return ca;
   };
-  return {
+  return implement({
     getCa: async () => toResponse(getTrustedCas(replica, keyring)),
 
     issueCertificate: async ({ body }, { caller = null }) => {
@@ -137,7 +132,7 @@ export function certificateHandlers({
       const outcome = await proposeOrThrow(replica, { type: 'setRecoveryKey', publicKey }, caller);
       return { revision: outcome.revision };
     },
-  };
+  });
 }
 
 /** A join token obtains certificates only for its role, and only the owner can renew one. */

@@ -15,7 +15,7 @@ import type {
 } from '../../../protocol/schemas/cluster.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
-import type { CallContext, ApiHandlers } from '../api.js';
+import { type CallContext, implement } from '../api.js';
 import { forward } from './forward.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
@@ -29,20 +29,9 @@ import { inScope, type Scope } from '../../../model/scope.js';
 /** How long a witness waits for the leader. Short: `quorate status` asks every manager. */
 const VIEW_TIMEOUT_MS = 2000;
 
-type ClusterHandlers = Pick<
-  ApiHandlers,
-  | 'startVerification'
-  | 'getVerification'
-  | 'getLeader'
-  | 'getCluster'
-  | 'finishUpgrade'
-  | 'getSettings'
-  | 'updateSettings'
->;
-
-export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
+export function clusterHandlers(options: HandlersOptions) {
   const { replica } = options;
-  return {
+  return implement({
     getLeader: async () => {
       const { leader } = replica;
       return {
@@ -116,7 +105,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       );
       return versionView(replica.state);
     },
-  };
+  });
 }
 
 function requireVerification({ verifier }: Replica, id: string): Verification {

@@ -6,7 +6,7 @@ import { CompactedError, QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import { toEventView, toEventFilter, mayRead, formatPosition, parsePosition } from './audit.js';
 import { formatCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
@@ -17,10 +17,7 @@ const BATCH_SIZE = 500;
 const HEARTBEAT_MS = 5000;
 
 /** Streams the event log. Each reader has its own pace, as unread events stay in the log. */
-export function eventHandlers({
-  replica,
-  clock,
-}: HandlersOptions): Pick<ApiHandlers, 'watchEvents'> {
+export function eventHandlers({ replica, clock }: HandlersOptions) {
   const cursor = (position: EventPosition): string =>
     formatCursor(replica, formatPosition(position)) as string;
   /** PERF: readers at the end of the log get the same events, so the lines are shared. */
@@ -83,7 +80,7 @@ export function eventHandlers({
     }
   }
 
-  return {
+  return implement({
     watchEvents: async ({ query }, { caller = null, signal }) => {
       if (replica.isWitness)
         throw new QuorateError(
@@ -94,7 +91,7 @@ export function eventHandlers({
       await replica.read();
       return lines(findStart(replica, query, cursor), toEventFilter(query), query, caller, signal);
     },
-  };
+  });
 }
 
 function findStart(

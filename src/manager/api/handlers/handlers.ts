@@ -55,18 +55,11 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...certificateHandlers(options),
     getBackup: () => createBackup(options),
   };
-  const { watchAssignments, watchEvents, getBackup, ...unary } = local;
-  const routed = Object.keys(unary).map((name) => [
-    name,
-    handleOrForward(options, name as keyof typeof unary, local),
-  ]);
-  // Streams are not forwarded: their readers choose another manager themselves.
-  return {
-    ...(Object.fromEntries(routed) as typeof unary),
-    watchAssignments,
-    watchEvents,
-    getBackup,
-  };
+  // The reader of a stream chooses another manager itself.
+  const routed = Object.entries<Route>(routes)
+    .filter(([, { stream }]) => stream !== true)
+    .map(([name]) => [name, handleOrForward(options, name as JsonRoute, local)]);
+  return { ...local, ...Object.fromEntries(routed) };
 }
 
 /** Handles the call or forwards it to the leader, as the table of routes defines. */

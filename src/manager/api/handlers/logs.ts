@@ -6,7 +6,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { LogResponse, LogPage, LogOffset } from '../../../protocol/schemas/logs.js';
 import { hasJoined } from '../../members/address-book.js';
 import { stoppingError } from '../../replica/errors.js';
-import type { CallContext, ApiHandlers } from '../api.js';
+import { type CallContext, implement } from '../api.js';
 import type { NoResponse } from '../workers/requests.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, requireTask } from './reads.js';
@@ -34,7 +34,7 @@ interface Chunk {
  * manager asks the worker for the rest, over the connection between them. So a reader can continue
  * without a leader.
  */
-export function logHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getLog'> {
+export function logHandlers(options: HandlersOptions) {
   const { replica, clock } = options;
   let readers = 0;
 
@@ -108,7 +108,7 @@ export function logHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getLog
     }
   };
 
-  return {
+  return implement({
     getLog: async ({ params: { id }, query }, context) => {
       if (readers >= MAX_READERS)
         throw new QuorateError(
@@ -127,7 +127,7 @@ export function logHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getLog
         readers -= 1;
       }
     },
-  };
+  });
 }
 
 const toPage = (

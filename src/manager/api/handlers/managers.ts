@@ -21,25 +21,12 @@ import {
 } from '../../members/requests.js';
 import { probeVoters } from '../../replica/readiness.js';
 import type { Replica } from '../../replica/replica.js';
-import type { CallContext, ApiHandlers } from '../api.js';
+import { type CallContext, implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 
-export type ManagerHandlers = Pick<
-  ApiHandlers,
-  | 'getManager'
-  | 'listManagers'
-  | 'joinCluster'
-  | 'removeManager'
-  | 'promoteManager'
-  | 'demoteManager'
-  | 'moveManager'
-  | 'transferLeadership'
-  | 'okToStopManager'
->;
-
 /** The routes for managers. The leader handles them. */
-export function managerHandlers({ replica, version, clock }: HandlersOptions): ManagerHandlers {
+export function managerHandlers({ replica, version, clock }: HandlersOptions) {
   const { config, members, membership } = replica;
   const book = (): AddressBook => parseAddressBook(replica.status().configuration);
   /** Membership is not part of the state, so the request is audited before it is carried out. */
@@ -81,7 +68,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
     );
   };
 
-  return {
+  return implement({
     getManager: async () => ({
       name: config.name,
       clusterId: config.clusterId,
@@ -164,7 +151,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
         ? { ok: true, code: null, reason: null }
         : { ok: false, code: rejection.reason, reason: rejection.text };
     },
-  };
+  });
 }
 
 function toView(

@@ -2,7 +2,7 @@ import { toWallTime } from '../../../model/dates.js';
 import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { PausesResponse } from '../../../protocol/schemas/cluster.js';
-import type { CallContext, ApiHandlers } from '../api.js';
+import { type CallContext, implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { inScope, type Scope } from '../../../model/scope.js';
@@ -24,7 +24,7 @@ export const describePause = ({ queue }: { readonly queue: string | null }): str
     ? 'Everything is paused: no task is started before quorate resume.'
     : `Tasks of ${queue} are paused: quorate resume --queue ${queue}.`;
 
-export function pauseHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, 'pause' | 'resume'> {
+export function pauseHandlers({ replica }: HandlersOptions) {
   const change =
     (type: 'pause' | 'resume') =>
     async (
@@ -34,5 +34,5 @@ export function pauseHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, '
       await proposeOrThrow(replica, { type, queue: queue ?? null }, caller);
       return { paused: listPauses(replica.state, caller?.queues) };
     };
-  return { pause: change('pause'), resume: change('resume') };
+  return implement({ pause: change('pause'), resume: change('resume') });
 }

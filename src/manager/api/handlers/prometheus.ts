@@ -1,17 +1,14 @@
 import type { ResponseOf } from '../../../protocol/http.js';
 import { hasJoined, type ManagerEntry } from '../../members/address-book.js';
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, requireLeadership } from './reads.js';
 
 type Target = ResponseOf<'listTargets'>[number];
 
 /** Only the leader responds, because Prometheus drops all targets after an empty list. */
-export function prometheusHandlers({
-  replica,
-  config,
-}: HandlersOptions): Pick<ApiHandlers, 'listTargets'> {
-  return {
+export function prometheusHandlers({ replica, config }: HandlersOptions) {
+  return implement({
     listTargets: async () => {
       requireLeadership(replica);
       await untilConsistent(replica, 'linearizable');
@@ -34,7 +31,7 @@ export function prometheusHandlers({
         ),
       ];
     },
-  };
+  });
 }
 
 /** Sanitizes `userLabels`, because Prometheus rejects the whole response for one invalid name. */

@@ -1,4 +1,4 @@
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { requireDuration } from './task-options.js';
@@ -16,13 +16,9 @@ import { deleteMembers } from './workflows/cascades.js';
 /** The longest call. The caller repeats it for the rest. */
 const MAX_CALL_MS = 1000;
 
-export function purgeHandlers({
-  replica,
-  clock,
-  config,
-}: HandlersOptions): Pick<ApiHandlers, 'purgeTasks' | 'deleteTask'> {
+export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
   const { retryWindowMs } = config.limits;
-  return {
+  return implement({
     purgeTasks: async ({ body }, { caller }) => {
       const minAgeMs = requireDuration('olderThan', body.olderThan);
       if (body.queue !== undefined) requireQueueInScope(caller, body.queue);
@@ -80,5 +76,5 @@ export function purgeHandlers({
       if (task !== null) await deleteMembers(replica, task, retryWindowMs, caller);
       return { revision: outcome.revision };
     },
-  };
+  });
 }

@@ -7,7 +7,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { QueueOptions } from '../../../protocol/schemas/queues.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
-import type { ApiHandlers, CallContext } from '../api.js';
+import { type ApiHandlers, type CallContext, implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
@@ -17,15 +17,10 @@ import { validateTaskOptions } from './task-options.js';
 import { inScope } from '../../../model/scope.js';
 import { requireQueueInScope } from '../access/roles.js';
 
-type QueueHandlers = Pick<
-  ApiHandlers,
-  'listQueues' | 'getQueue' | 'upsertQueue' | 'updateQueue' | 'resetQueue'
->;
-
 const CURSOR_PREFIX = 'q:';
 const COMMAND_BYTES = 1024;
 
-export function queueHandlers({ replica }: HandlersOptions): QueueHandlers {
+export function queueHandlers({ replica }: HandlersOptions) {
   const getView = (name: string) => requireLeadership(replica).describeQueue(name);
   const change = async (command: Command & { readonly name: string }, { caller }: CallContext) => {
     // Taken first, so that a committed change never fails for a lost leadership.
@@ -37,7 +32,7 @@ export function queueHandlers({ replica }: HandlersOptions): QueueHandlers {
     (merge: boolean): ApiHandlers['upsertQueue'] =>
     async ({ params: { id: name }, body }, context) =>
       change({ type: 'upsertQueue', name, settings: toPatch(replica, body), merge }, context);
-  return {
+  return implement({
     listQueues: async ({ query }, { caller }) => {
       await replica.read();
       const position = parseCursor(replica, query.cursor) ?? CURSOR_PREFIX;
@@ -62,7 +57,7 @@ export function queueHandlers({ replica }: HandlersOptions): QueueHandlers {
     upsertQueue: upsert(false),
     updateQueue: upsert(true),
     resetQueue: ({ params }, context) => change({ type: 'resetQueue', name: params.id }, context),
-  };
+  });
 }
 
 /** Converts durations, and checks what the schema cannot. Throws QuorateError invalidRequest. */

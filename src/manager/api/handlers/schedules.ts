@@ -19,7 +19,7 @@ import { TriggerError } from '../../cron/next-run.js';
 import { nextOccurrence, upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
 import { type Caller, redactFor } from '../access/roles.js';
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { parseUnique, requireDuration, TIME_TEXT, timeMs } from './task-options.js';
@@ -33,24 +33,13 @@ import { type TaskSpec, TIME_OPTION_NAMES } from '../../../model/model.js';
 import { workflowOf } from '../../../model/workflow.js';
 import { toWorkflowSpec } from './workflows/workflow-spec.js';
 
-type ScheduleHandlers = Pick<
-  ApiHandlers,
-  | 'listSchedules'
-  | 'getSchedule'
-  | 'upsertSchedule'
-  | 'removeSchedule'
-  | 'pauseSchedule'
-  | 'resumeSchedule'
-  | 'triggerSchedule'
->;
-
 /** How many due times are shown for a single schedule. */
 const UPCOMING_COUNT = 5;
 const MIN_INTERVAL_MS = 1000;
 /** An upsert is repeated if the schedule was removed meanwhile. */
 const MAX_TRIES = 5;
 
-export function scheduleHandlers(options: HandlersOptions): ScheduleHandlers {
+export function scheduleHandlers(options: HandlersOptions) {
   const { replica, random } = options;
   const requireSchedule = (id: string, caller: Caller | null | undefined): Schedule => {
     const schedule = replica.state.schedules.get(scheduleId(id));
@@ -63,7 +52,7 @@ export function scheduleHandlers(options: HandlersOptions): ScheduleHandlers {
     toView(replica, requireSchedule(id, caller), UPCOMING_COUNT, caller);
   const COMMAND_BYTES = 256;
 
-  return {
+  return implement({
     listSchedules: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const limit = query.limit ?? DEFAULT_PAGE_SIZE;
@@ -132,7 +121,7 @@ export function scheduleHandlers(options: HandlersOptions): ScheduleHandlers {
       );
       return { taskId: outcome.code === 'existing' ? outcome.taskId : taskId };
     },
-  };
+  });
 }
 
 /** Validates a request, and returns its schedule and its size. Throws QuorateError. */

@@ -9,7 +9,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
 import { explain } from '../../../scheduler/explain.js';
 import { type Caller, redactFor } from '../access/roles.js';
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
 import { formatCursor, parseCursor } from './cursors.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
@@ -27,22 +27,11 @@ import { getCause, workflowOf } from '../../../model/workflow.js';
 import { visitDependents } from './workflows/cascades.js';
 import type { Command } from '../../../model/command.js';
 
-type TaskHandlers = Pick<
-  ApiHandlers,
-  | 'submitTasks'
-  | 'listTasks'
-  | 'getTask'
-  | 'cancelTask'
-  | 'retryTask'
-  | 'updateTask'
-  | 'explainTask'
->;
-
 /** `2026-12-24 17:00:00` */
 const formatTime = (at: WallTime): string =>
   new Date(at).toISOString().slice(0, 19).replace('T', ' ');
 
-export function taskHandlers({ replica, config, clock, random }: HandlersOptions): TaskHandlers {
+export function taskHandlers({ replica, config, clock, random }: HandlersOptions) {
   const submitDeps = {
     replica,
     ids: new TaskIds(clock, random),
@@ -64,7 +53,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
   };
   const getView = (caller: Caller | null | undefined, id: string): TaskView =>
     toView(caller, taskView(requireTask(replica, id, caller), replica.readInput));
-  return {
+  return implement({
     submitTasks: async ({ query, body }, context) => {
       const { caller = null } = context;
       const waitMs = requireDuration('wait', query.wait);
@@ -214,5 +203,5 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         time: (at) => `${formatTime(date(at))} UTC`,
       });
     },
-  };
+  });
 }

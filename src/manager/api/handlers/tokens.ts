@@ -5,7 +5,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
 import { allows } from '../access/roles.js';
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
@@ -13,15 +13,8 @@ import { proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
 
-type TokenHandlers = Pick<ApiHandlers, 'whoAmI' | 'listTokens' | 'createToken' | 'revokeToken'>;
-
-export function tokenHandlers({
-  replica,
-  config,
-  random,
-  ring: keyring,
-}: HandlersOptions): TokenHandlers {
-  return {
+export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions) {
+  return implement({
     whoAmI: async (_input, { caller }) => ({
       name: caller?.name ?? 'anybody',
       role: caller?.role ?? null,
@@ -94,7 +87,7 @@ export function tokenHandlers({
         .map(({ id }) => id);
       return { revision, schedules: schedules.sort() };
     },
-  };
+  });
 }
 
 const toView = ({
@@ -121,11 +114,8 @@ const LOGIN_TTL_MS = 86_400_000;
 const COMMAND_BYTES = 256;
 
 /** Login events have no actor, so that a read-only caller cannot fill the long-lived audit log. */
-export function loginHandlers({
-  replica,
-  random,
-}: HandlersOptions): Pick<ApiHandlers, 'createLogin' | 'deleteLogin'> {
-  return {
+export function loginHandlers({ replica, random }: HandlersOptions) {
+  return implement({
     createLogin: async (_input, { caller = null }) => {
       // A login that could create another one would outlive its logout.
       if (caller === null || parseLogin(caller.authorization ?? '') !== null) throw tokenRequired();
@@ -149,7 +139,7 @@ export function loginHandlers({
       await replica.propose([{ type: 'logout', ...login }], COMMAND_BYTES);
       return {};
     },
-  };
+  });
 }
 
 const tokenRequired = (): QuorateError =>

@@ -19,7 +19,7 @@ import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
 import { type Caller, requireOwnNode } from '../access/roles.js';
-import type { ApiHandlers } from '../api.js';
+import { implement } from '../api.js';
 import { signTimeline } from '../../keys/timeline-proof.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { checkWorkerCluster } from './check-cluster.js';
@@ -30,23 +30,13 @@ import { getClusterRef, requireLeadership, requireNode } from './reads.js';
 import { superseded } from './errors.js';
 import { splitReport } from './reports.js';
 
-type WorkerHandlers = Pick<
-  ApiHandlers,
-  | 'registerNode'
-  | 'getRegistration'
-  | 'reportNode'
-  | 'renewLeases'
-  | 'leaveNode'
-  | 'watchAssignments'
->;
-
 /** The routes for workers. The leader handles them. */
-export function workerHandlers(options: HandlersOptions): WorkerHandlers {
+export function workerHandlers(options: HandlersOptions) {
   const { replica, config } = options;
   const versions = replica.members.versions.own;
   const allowedResult = (result: AttemptResult): AttemptResult =>
     resetGatedFields(NO_RESULT, result, versions.results, replica.state.version.number);
-  return {
+  return implement({
     registerNode: async ({ body }, { caller }) => {
       requireOwnNode(caller, body.id);
       checkWorkerCluster(options, body.cluster);
@@ -202,7 +192,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       else context.signal.addEventListener('abort', () => watch.close(), { once: true });
       return watch;
     },
-  };
+  });
 }
 
 /** Continues the worker's session without a write. Null if the registration changes something. */

@@ -51,10 +51,8 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue): void {
 
 /** Null for cheap requests that never wait, because their silence would be taken for a failure. */
 function classify(request: FastifyRequest): WorkClass | null {
-  const name = getRouteName(request);
-  if (name === 'submitTasks' || name === 'submitWorkflow') return 'submit';
-  if (name === 'getLeader') return null;
-  const route: Route | undefined = routes[name as RouteName];
+  const route: Route | undefined = routes[getRouteName(request) as RouteName];
+  if (route?.admission !== undefined) return route.admission === 'submit' ? 'submit' : null;
   if (route?.role === 'worker' || route?.role === 'manager') return 'worker';
   const { url } = request.routeOptions;
   return url === '/healthz' || url === '/readyz' ? null : 'request';

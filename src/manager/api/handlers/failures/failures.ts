@@ -3,7 +3,7 @@ import { toWallTime } from '../../../../model/dates.js';
 import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/error-groups.js';
 import { serviceOf } from '../../../../model/service.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
-import type { ApiHandlers } from '../../api.js';
+import { implement } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
 import { createListSource, readTaskPage, TIME_SLICE_MS } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
@@ -15,13 +15,10 @@ import { normalizeMessage } from './message.js';
 /** The most tasks in one page. */
 const LIMIT = 1000;
 
-export function failureHandlers({
-  replica,
-  clock,
-}: HandlersOptions): Pick<ApiHandlers, 'listFailures'> {
+export function failureHandlers({ replica, clock }: HandlersOptions) {
   const source = createListSource(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
-  return {
+  return implement({
     listFailures: async ({ query }, { caller }) => {
       const { cursor, consistency, fingerprint, ...rest } = query;
       await untilConsistent(replica, consistency);
@@ -53,7 +50,7 @@ export function failureHandlers({
         lastScannedAt: lastScannedAt === null ? null : date(lastScannedAt),
       };
     },
-  };
+  });
 }
 
 /** The group of one task. */

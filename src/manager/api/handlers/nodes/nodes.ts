@@ -8,7 +8,7 @@ import { nodeView } from '../../../../cluster/queries/views.js';
 import type { NodeView } from '../../../../protocol/schemas/nodes.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
-import type { ApiHandlers } from '../../api.js';
+import { implement } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
 import { formatNodePosition, selectNodes } from './list-nodes.js';
 import type { HandlersOptions } from '../options.js';
@@ -17,12 +17,7 @@ import { takePage } from '../../../shared/page-size.js';
 import { untilConsistent, requireLeadership, requireNode, DEFAULT_PAGE_SIZE } from '../reads.js';
 import type { Command } from '../../../../model/command.js';
 
-type NodeHandlers = Pick<
-  ApiHandlers,
-  'listNodes' | 'getNode' | 'drainNode' | 'undrainNode' | 'removeNode'
->;
-
-export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers {
+export function nodeHandlers({ replica, clock }: HandlersOptions) {
   const countFailures = ({ id }: NodeEntry): number | undefined =>
     replica.leadership?.nodeFailures.count(id, replica.leadership.time.nowMs());
 
@@ -61,7 +56,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
     return toView(requireNode(replica, id));
   };
 
-  return {
+  return implement({
     listNodes: async ({ query }) => {
       await untilConsistent(replica, query.consistency);
       const { state } = replica;
@@ -101,7 +96,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
       const outcome = (await replica.propose([...releases, command], 256)).at(-1);
       return { revision: requireSuccess(outcome, { replica, command, caller }).revision };
     },
-  };
+  });
 }
 
 function listStreaks(

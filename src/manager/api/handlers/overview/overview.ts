@@ -5,7 +5,7 @@ import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.j
 import { firstWaiting } from '../../../../cluster/state/walk.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import type { Overview } from '../../../../protocol/schemas/overview.js';
-import type { ApiHandlers } from '../../api.js';
+import { type ApiHandlers, implement } from '../../api.js';
 import { clusterView } from '../cluster.js';
 import { explain } from '../../../../scheduler/explain.js';
 import { FinishedCounts } from './finished-counts.js';
@@ -23,7 +23,7 @@ import { inScope, isWithin, type Scope } from '../../../../model/scope.js';
 const CACHE_TTL_MS = 500;
 const MAX_CACHED_SCOPES = 100;
 
-export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getOverview'> {
+export function overviewHandlers(options: HandlersOptions) {
   const { replica, clock } = options;
   const { listManagers } = managerHandlers(options);
   /** By scope, so that no caller gets the overview of another. */
@@ -62,7 +62,7 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
     };
   };
 
-  return {
+  return implement({
     getOverview: async ({ query }, context) => {
       await untilConsistent(replica, query.consistency);
       const nowMs = clock.nowMs();
@@ -79,7 +79,7 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
       caches.set(key, { finished, createdAt: nowMs, overview });
       return overview;
     },
-  };
+  });
 }
 
 /** A caller that has paused or configured a queue sees that at once. */

@@ -1,5 +1,5 @@
 import type { ThroughputRange } from '../../../../protocol/schemas/overview.js';
-import type { ApiHandlers } from '../../api.js';
+import { implement } from '../../api.js';
 import { requireQueueInScope } from '../../access/roles.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
@@ -14,12 +14,10 @@ const RANGES: { readonly [Range in ThroughputRange]: Steps } = {
 /** Beyond this, the one that was read longest ago is dropped. */
 const MAX_COUNTERS = 200;
 
-export function throughputHandlers({
-  replica,
-}: HandlersOptions): Pick<ApiHandlers, 'getThroughput'> {
+export function throughputHandlers({ replica }: HandlersOptions) {
   /** By range and scope, in the order of their last use. */
   const counters = new Map<string, FinishedCounts>();
-  return {
+  return implement({
     getThroughput: async ({ query: { queue, range = '1h', consistency } }, { caller }) => {
       if (queue !== undefined) requireQueueInScope(caller, queue);
       await untilConsistent(replica, consistency);
@@ -31,5 +29,5 @@ export function throughputHandlers({
       if (counters.size > MAX_COUNTERS) counters.delete(counters.keys().next().value as string);
       return counter.read(replica.state, replica.finished, replica.dateMs());
     },
-  };
+  });
 }

@@ -4,7 +4,7 @@ import { getVersion, type Service, toRule } from '../../../../model/service.js';
 import { formatEndpoint } from '../../../shared/config.js';
 import { randomString } from '../../../../random.js';
 import type { Caller } from '../../access/roles.js';
-import type { ApiHandlers } from '../../api.js';
+import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
@@ -12,23 +12,9 @@ import { applyManifest } from './apply.js';
 import { listEndpoints, toSummary, toView } from './views.js';
 import { serviceNotFound } from '../errors.js';
 
-type ServiceHandlers = Pick<
-  ApiHandlers,
-  | 'apply'
-  | 'listServices'
-  | 'getService'
-  | 'scaleService'
-  | 'restartService'
-  | 'rollbackService'
-  | 'removeService'
-  | 'listEndpoints'
-  | 'listServiceTargets'
-  | 'getTraefikConfig'
->;
-
 const REQUEST_ID_LENGTH = 16;
 
-export function serviceHandlers(options: HandlersOptions): ServiceHandlers {
+export function serviceHandlers(options: HandlersOptions) {
   const { replica, random, config } = options;
   const requireService = (id: string, caller: Caller | null): Service => {
     const service = replica.state.services.byId.get(id);
@@ -50,7 +36,7 @@ export function serviceHandlers(options: HandlersOptions): ServiceHandlers {
   };
   const toRequestId = (given?: string): string => given ?? randomString(random, REQUEST_ID_LENGTH);
 
-  return {
+  return implement({
     apply: ({ body, query }, { caller = null }) =>
       applyManifest(options, body, query.dryRun === 'true', caller),
 
@@ -137,5 +123,5 @@ export function serviceHandlers(options: HandlersOptions): ServiceHandlers {
       if (Object.keys(services).length === 0) return {};
       return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };
     },
-  };
+  });
 }

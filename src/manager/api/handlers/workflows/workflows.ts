@@ -18,7 +18,7 @@ import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { ownershipError, toWorkerCredential } from '../../access/node-owners.js';
 import { allows, type Caller, requireOwnNode } from '../../access/roles.js';
-import type { ApiHandlers } from '../../api.js';
+import { implement } from '../../api.js';
 import { formatCursor, invalidCursor, parseCursor } from '../cursors.js';
 import { createListSource, readTaskPage } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
@@ -30,22 +30,12 @@ import { requireDuration } from '../task-options.js';
 import { WorkflowGraphs } from './graphs.js';
 import { toWorkflowSpec } from './workflow-spec.js';
 
-type WorkflowHandlers = Pick<
-  ApiHandlers,
-  | 'submitWorkflow'
-  | 'listWorkflows'
-  | 'getWorkflow'
-  | 'getWorkflowGraph'
-  | 'listWorkflowTasks'
-  | 'listResults'
->;
-
 const MAX_RESULTS = 1000;
 const MAX_PAGE_BYTES = 1 << 20;
 /** Each task of a page may be in another record on disk. */
 const MAX_PAGE_MS = 20;
 
-export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
+export function workflowHandlers(options: HandlersOptions) {
   const { replica, config, clock, random } = options;
   const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
   const listSource = createListSource(replica, clock);
@@ -109,7 +99,7 @@ export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
     return { views, next: null };
   }
 
-  return {
+  return implement({
     submitWorkflow: async ({ body }, { caller = null }) => {
       ids ??= new TaskIds(clock, random);
       const id = body.id === undefined ? ids.next() : taskId(body.id);
@@ -208,7 +198,7 @@ export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
       );
       return { results: views, cursor: next?.position.join('.') ?? null };
     },
-  };
+  });
 }
 
 /** Predicts the check of cluster/commands/permissions.ts, which decides. */

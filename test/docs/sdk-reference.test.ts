@@ -3,5 +3,7 @@ import { checkPage } from './generated.js';
 import { renderSdkReference } from './sdk-reference.js';
 
 t.test('the SDK reference follows the declarations', async (t) => {
-  checkPage(t, 'docs/sdk-reference.md', renderSdkReference(t.testdir()));
+  const { page, undocumented } = renderSdkReference(t.testdir());
+  checkPage(t, 'docs/sdk-reference.md', page);
+  t.strictSame(undocumented, [], 'every export, and every member of one, has a docstring');
 });

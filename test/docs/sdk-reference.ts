@@ -1,6 +1,6 @@
 /** Renders docs/sdk-reference.md from the declaration files that applications compile against. */
 import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, relative } from 'node:path';
 import type { Node } from 'typescript/unstable/ast';
 import {
   API,
@@ -21,8 +21,8 @@ const INTRODUCTION = [
   "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](openapi.json). `WithDates` allows a `Date` for each point in time. [tasks.md](tasks.md) explains the options of a task, [queues.md](queues.md) those of a queue, and [schedules.md](schedules.md) those of a schedule.",
 ];
 
-/** `directory` is for a temporary file. */
-export function renderSdkReference(directory: string): string {
+/** `directory` is for a temporary file. `undocumented` has what lacks a docstring, as FILE: CODE. */
+export function renderSdkReference(directory: string): { page: string; undocumented: string[] } {
   const { exports } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
   const files = ENTRIES.map((entry) => join(ROOT, exports[`./${entry}`].import.types));
   const config = join(directory, 'tsconfig.json');
@@ -33,6 +33,12 @@ export function renderSdkReference(directory: string): string {
       .updateSnapshot({ openProjects: [config] })
       .getProject(config) as Project;
     const seen = new Set<TsSymbol>();
+    const undocumented = new Set<string>();
+    const describe = (node: Node): string => {
+      const comment = commentOf(node);
+      if (comment === '') undocumented.add(`${relative(ROOT, node.getSourceFile().fileName)}: ${toCode(node.getText()).slice(0, 80)}`);
+      return comment;
+    };
     const sections = files.flatMap((file, index) => {
       const module = checker.getSymbolAtLocation(program.getSourceFile(file) as Node) as TsSymbol;
       const all = checker
@@ -44,10 +50,10 @@ export function renderSdkReference(directory: string): string {
       return [
         `## quorate/${ENTRIES[index]}`,
         all.map(({ name }) => `[${name}](#${name.toLowerCase()})`).join(', '),
-        ...own.flatMap((symbol) => renderExport(checker, symbol)),
+        ...own.flatMap((symbol) => renderExport(checker, symbol, describe)),
       ];
     });
-    return [...INTRODUCTION, ...sections].join('\n\n');
+    return { page: [...INTRODUCTION, ...sections].join('\n\n'), undocumented: [...undocumented] };
   } finally {
     api.close();
   }
@@ -59,10 +65,10 @@ const declarationsOf = (symbol: TsSymbol): Node[] =>
 /** Leaves out what an error inherits from the standard library. */
 const isOurs = (node: Node): boolean => !node.getSourceFile().fileName.includes('/lib/lib.');
 
-function renderExport(checker: Checker, symbol: TsSymbol): string[] {
+function renderExport(checker: Checker, symbol: TsSymbol, describe: (node: Node) => string): string[] {
   const [declaration] = declarationsOf(symbol) as [Node];
   const text = declaration.getText();
-  const head = [`### ${symbol.name}`, commentOf(declaration)].filter(Boolean);
+  const head = [`### ${symbol.name}`, describe(declaration)].filter(Boolean);
   if (symbol.flags & (SymbolFlags.Function | SymbolFlags.Variable)) return [...head, toCode(text)];
   const type = checker.getDeclaredTypeOfSymbol(symbol);
   const hasFields = type.isObjectType() || type.isIntersectionType();
@@ -83,7 +89,7 @@ function renderExport(checker: Checker, symbol: TsSymbol): string[] {
   const nodes = new Set([...own, ...members.flatMap(declarationsOf).filter(isOurs)]);
   const items = [...nodes]
     .filter((node) => !/^(#private|private |protected )/.test(node.getText()))
-    .map((node) => `- ${[toCode(node.getText()), commentOf(node)].filter(Boolean).join('<br>')}`);
+    .map((node) => `- ${[toCode(node.getText()), describe(node)].filter(Boolean).join('<br>')}`);
   return [...head, toCode(text.slice(0, text.search(/ \{\n/))), items.join('\n')];
 }
 

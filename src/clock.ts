@@ -2,6 +2,7 @@ import type { MonotonicTime, WallTime } from './model/time.js';
 
 /** The port for time. `nowMs` is monotonic with an arbitrary start, `wallMs` is the date. */
 export interface Clock {
+  /** Milliseconds since an arbitrary start. It never decreases. */
   nowMs(): MonotonicTime;
   /** Milliseconds since 1970 (UTC). It can jump, so it must not decide about safety or leases. */
   wallMs(): WallTime;
@@ -11,7 +12,9 @@ export interface Clock {
   soon(call: () => void): void;
 }
 
+/** A call that `Clock.after` has planned. */
 export interface Timer {
+  /** Prevents the call. Does nothing if it has happened. */
   cancel(): void;
 }
 

@@ -3,8 +3,11 @@ import { pino } from 'pino';
 
 /** Logs go to stderr only through this file. Each record is a line of JSON. */
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
+/** Receives log records: a message for people, and fields for programs. */
 export interface Logger {
+  /** Writes one record. Must not throw. */
   log(level: LogLevel, message: string, fields?: Record<string, unknown>): void;
+  /** Returns a logger that adds these fields to each record. */
   child(fields: Record<string, unknown>): Logger;
 }
 

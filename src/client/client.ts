@@ -30,7 +30,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> e
     return follow(this.context, toQuery(options), this.timeoutMs);
   }
 
-  /** Iterates over the event log, newest first. */
+  /**
+   * Iterates over the event log, newest first. `since` is in milliseconds since 1970. Only admins
+   * see changes of tokens and CAs.
+   *
+   * @throws QuorateError invalidRequest for an unknown `type` or `action`.
+   */
   async *audit(
     filter: Omit<ByHandler<QueryOf<'listAuditEvents'>, Name>, 'cursor'> = {},
   ): AsyncIterable<AuditEvent> {

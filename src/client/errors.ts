@@ -10,6 +10,7 @@ export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>
 export class TasksRejectedError extends QuorateError {
   /** One result for each task, in the same order. `error` is null for an accepted task. */
   readonly results: readonly SubmitResult[];
+  /** The client creates it. At least one of `results` must have an `error`. */
   constructor(results: readonly SubmitResult[]) {
     const rejected = results.filter(({ error }) => error !== null);
     const { id, error } = rejected[0] as SubmitResult;
@@ -30,9 +31,11 @@ export class TasksRejectedError extends QuorateError {
 export class TaskFailedError extends Error {
   /** The code of the handler's error, or else `failed`, `timedOut`, `lost` or `cancelled`. */
   readonly code: string | number;
+  /** The id of the task. */
   readonly taskId: string;
   readonly #task: TaskView;
 
+  /** The client creates it from the finished task. */
   constructor(task: TaskView) {
     const [first, ...causes] = task.result?.errors ?? [];
     const text = task.result?.error ?? `task ${task.id} ${task.state}`;

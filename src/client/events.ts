@@ -12,6 +12,7 @@ export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'fol
   readonly types?: readonly (EventType | EventKind)[];
   /** With false, the iteration ends after the newest event. Default: true. */
   readonly follow?: boolean;
+  /** When it aborts, the iteration throws its reason. */
   readonly signal?: AbortSignal;
 }
 

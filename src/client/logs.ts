@@ -5,6 +5,7 @@ import { splitByStream } from './output.js';
 
 export type { LogOffset };
 
+/** The options of `logs`. */
 export interface LogOptions {
   /** Continue over all attempts until the task is finished. Default: false. */
   readonly follow?: boolean;
@@ -15,16 +16,21 @@ export interface LogOptions {
   readonly after?: LogOffset;
   /** Without `after`: begin this many bytes before the end of the current output, 65536 at most. */
   readonly last?: number;
+  /** When it aborts, the iteration throws its reason. */
   readonly signal?: AbortSignal;
 }
 
 /** Some bytes that an attempt wrote to one stream, or the notice of a gap. */
 export interface LogChunk {
+  /** The stream to which the bytes were written. */
   readonly stream: 'stdout' | 'stderr';
   /** Empty if the chunk only has a notice in `missing`. */
   readonly bytes: Buffer;
+  /** The number of the attempt, from 1. */
   readonly attempt: number;
+  /** The fencing token of the attempt. Unlike its number, it never repeats. */
   readonly epoch: number;
+  /** The node of the attempt, or null if the task has had none. */
   readonly nodeId: string | null;
   /** How many bytes before these are lost, because this reader was too slow or started too late. */
   readonly skipped: number;

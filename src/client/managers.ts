@@ -48,6 +48,7 @@ interface Waiter {
 
 /** An address of a manager is not valid. */
 export class AddressError extends TypeError {
+  /** A stable code, as a QuorateError has. */
   readonly code = 'invalidConfig';
 }
 

@@ -43,6 +43,7 @@ export type ClientMiddleware = (
   next: (task: TaskWithId) => Promise<SubmitResult>,
 ) => Promise<SubmitResult>;
 
+/** The options of `new QuorateClient()`. Only `managers` is required. */
 export interface QuorateClientOptions<HandlerMap extends Handlers = Handlers>
   extends Omit<ClientOptions, 'transport'> {
   /** The workers' handlers (`defineHandlers`), to validate inputs before they are sent. */
@@ -79,6 +80,10 @@ export type ScheduleOptions = WithDates<Omit<ScheduleBody, 'id' | 'task' | 'work
  * `QuorateClient<typeof handlers>` knows the handlers of the workers: an unknown name or a wrong
  * input does not compile, and results have their types. `Run` follows from `HandlerMap`. It is a
  * parameter so that a typed client can be passed as a plain `QuorateClient`.
+ *
+ * Methods name their own errors. Each call can also reject with a QuorateError `invalidRequest`,
+ * `permissionDenied`, `tokenMissing` or `tokenInvalid`; after `requestTimeout` with `noLeader` or
+ * `overloaded`, or for a write with `outcomeUnknown`; and after `close()` with `shuttingDown`.
  */
 export class QuorateClient<
   HandlerMap extends Handlers = Handlers,
@@ -92,6 +97,12 @@ export class QuorateClient<
   #lastIdAt = 0;
   #idSeq = 0;
 
+  /**
+   * Opens no connection before the first call.
+   *
+   * @throws AddressError if a manager is not a base URL; QuorateError invalidRequest for an unknown
+   * option or an invalid duration.
+   */
   constructor(options: QuorateClientOptions<HandlerMap>) {
     checkOptions('QuorateClient', options, OPTION_NAMES);
     const { middleware = [] } = options;

@@ -3,11 +3,13 @@ import { QuorateError } from '../protocol/errors.js';
 import type { ServiceView } from '../protocol/schemas/services.js';
 import { parseDurationOption } from './duration.js';
 
+/** The options of `waitForService`. */
 export interface RolloutOptions {
   /** The version to wait for, as `apply` returned it. Default: that of the latest rollout. */
   readonly version?: number | undefined;
   /** How long to wait (`'10m'`, or milliseconds). Default: no limit. */
   readonly timeout?: number | string | undefined;
+  /** When it aborts, the wait rejects with its reason. The rollout continues. */
   readonly signal?: AbortSignal | undefined;
   /** Called with each state that was read. */
   readonly onProgress?: ((service: ServiceView) => void) | undefined;
@@ -20,6 +22,7 @@ export class RolloutError extends QuorateError {
   /** The instance whose failure has ended the wait, or null. */
   readonly instanceId: string | null;
 
+  /** The client creates it. The message is `text`, after the id of the service. */
   constructor(
     code: 'rolloutFailed' | 'rolloutIncomplete',
     service: ServiceView,

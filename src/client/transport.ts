@@ -22,6 +22,7 @@ import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
 import { type EncodedRequest, encodeRequest } from './request.js';
 import { type NumberParser, parseDocument, toBigInt } from '../model/json-numbers.js';
 
+/** The options of `createHttpTransport`. */
 export interface HttpTransportOptions {
   /** The most connections to each manager for short calls (default 128). Further calls wait. */
   readonly maxConnections?: number;
@@ -29,8 +30,11 @@ export interface HttpTransportOptions {
   readonly maxPollConnections?: number;
   /** `'2s'` (the default), or milliseconds. */
   readonly connectTimeout?: number | string;
+  /** A call with a larger response fails. Default: 256 MiB. */
   readonly maxResponseBytes?: number;
+  /** A stream ends at a longer line. Default: 64 MiB. */
   readonly maxLineBytes?: number;
+  /** The source of timers, for tests. Default: the system's. */
   readonly clock?: Clock;
   /** The token, if the managers require one: `quorate tokens create`. */
   readonly token?: string;

@@ -3,6 +3,7 @@ import { QuorateError } from '../protocol/errors.js';
 import type { Verification } from '../protocol/schemas/managers.js';
 import { parseDurationOption } from './duration.js';
 
+/** The options of `verify`. */
 export interface VerifyOptions {
   /** How long to wait for the digests: `'10m'` (the default), or milliseconds. */
   readonly wait?: number | string;

@@ -8,7 +8,9 @@ import type { TaskView } from '../protocol/schemas/tasks.js';
 import { parseDurationOption } from './duration.js';
 import type { RetryLimits } from './retry.js';
 
+/** The options of `waitFor`. */
 export interface WaitOptions {
+  /** When it aborts, the wait rejects with its reason. */
   readonly signal?: AbortSignal | undefined;
   /** `'30s'`, or milliseconds. Default: no limit. */
   readonly timeout?: number | string;
@@ -18,9 +20,11 @@ export interface WaitOptions {
 
 /** The task did not finish within the caller's timeout. The task itself continues. */
 export class WaitTimeoutError extends Error {
+  /** A stable code, as a QuorateError has. */
   readonly code = 'waitTimeout';
   /** The last known state of the task, or null. */
   readonly task: TaskView | null;
+  /** The client creates it after it has waited for `timeoutMs`. */
   constructor(id: string, timeoutMs: number, task: TaskView | null) {
     super(
       `task ${id} is ${task === null ? 'not finished' : task.state} after ${timeoutMs} ms of waiting: wait longer, or ask explain('${id}') why`,

@@ -9,6 +9,10 @@ import type { WaitOptions } from './wait.js';
 
 /** A task of the same or an earlier workflow, or the id of any earlier task, workflow or array. */
 type Target = TaskHandle<unknown> | Pick<Workflow, 'id' | 'get'> | string;
+/**
+ * What must end first: a handle, a workflow or an id. `on` is how it must end (default
+ * `succeeded`). With `results: false` its result is not passed on.
+ */
 export type WorkflowDependency =
   | Target
   | { readonly task: Target; readonly on?: Condition; readonly results?: boolean };
@@ -18,9 +22,11 @@ export type WorkflowTaskOptions = Omit<RequestOf<never>, 'run' | 'dependsOn'> & 
   readonly dependsOn?: readonly WorkflowDependency[];
 };
 
+/** The options of `client.workflow()`. */
 export interface WorkflowOptions {
   /** No task of the workflow starts before these have ended. */
   readonly dependsOn?: readonly WorkflowDependency[];
+  /** The labels of the workflow itself, by which lists can find it. */
   readonly labels?: { readonly [name: string]: string };
 }
 
@@ -37,10 +43,12 @@ export interface WorkflowClient {
 export class TaskHandle<Result = unknown> {
   /** Its name within the workflow. */
   readonly name: string;
+  /** The id of its workflow. */
   readonly workflowId: string;
   readonly #client: WorkflowClient;
   readonly #attached: ReadonlyMap<string, string>;
 
+  /** Use `Workflow.add`, which returns a handle. */
   constructor(
     client: WorkflowClient,
     workflowId: string,
@@ -76,6 +84,7 @@ export class Workflow<
   HandlerMap extends Handlers = Handlers,
   Run extends AnyRun = RunOf<HandlerMap>,
 > {
+  /** Its id. Its tasks have the ids `ID:NAME`. */
   readonly id: string;
   readonly #client: WorkflowClient;
   readonly #options: WorkflowOptions;
@@ -83,19 +92,26 @@ export class Workflow<
   readonly #attached = new Map<string, string>();
   #isSubmitted = false;
 
+  /** Use `client.workflow()`. */
   constructor(client: WorkflowClient, id: string, options: WorkflowOptions) {
     this.#client = client;
     this.id = id;
     this.#options = options;
   }
 
-  /** Adds a task for a handler, or any task: `{ run: { type: 'exec', argv }, dependsOn }`. */
+  /**
+   * Adds any task, such as `{ run: { type: 'exec', argv }, dependsOn }`. Nothing is sent yet.
+   *
+   * @throws QuorateError invalidRequest after `submit()`.
+   */
   add(task: WorkflowTaskOptions & { readonly run: Run }): TaskHandle<unknown>;
+  /** The same for an array, which runs a handler once for each index of `array`. */
   add<Name extends NameOf<HandlerMap>>(
     name: Name,
     input: InputOf<HandlerMap, Name>,
     options: WorkflowTaskOptions & { readonly array: NonNullable<TaskRequest['array']> },
   ): TaskHandle<unknown>;
+  /** The same for a handler: `add('resize', { path }, { dependsOn: [download] })`. */
   add<Name extends NameOf<HandlerMap>>(
     name: Name,
     ...args: HandlerArgs<InputOf<HandlerMap, Name>, WorkflowTaskOptions>

@@ -3,7 +3,9 @@ export const isFingerprint = (text: string): boolean => new RegExp(FINGERPRINT_P
 
 /** How many failures of a group were in one queue, or on one node. */
 export interface FailureCount {
+  /** The name of the queue, or the id of the node. */
   name: string;
+  /** The number of failed tasks there. */
   count: number;
 }
 
@@ -27,8 +29,11 @@ export interface ErrorGroup {
   status: number | null;
   /** The first stack frame in your own code, of the newest error. */
   frame: string | null;
+  /** The number of failed tasks. */
   count: number;
+  /** When the oldest of them failed. */
   firstSeenAt: number;
+  /** When the newest of them failed. */
   lastSeenAt: number;
   /** Most failures first. */
   queues: FailureCount[];

@@ -24,7 +24,9 @@ const STATES = {
   settings: ['changed'],
 } as const;
 
+/** The kind of entity that an event is about, such as `task` or `node`. */
 export type EventKind = keyof typeof STATES;
+/** `KIND.STATE`, such as `task.succeeded` or `node.lost`. */
 export type EventType = {
   [Kind in EventKind]: `${Kind}.${(typeof STATES)[Kind][number]}`;
 }[EventKind];

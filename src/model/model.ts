@@ -229,6 +229,10 @@ export const NO_RESULT = {
   /** The task must not be retried, because it would fail again. */
   nonRetryable: false,
 };
+/**
+ * What an attempt has left: its exit code or signal, the last 64 KiB of its output, and its value
+ * or error.
+ */
 export type AttemptResult = Readonly<typeof NO_RESULT>;
 
 /** The fields of an attempt that are points in time. */

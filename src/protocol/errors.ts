@@ -62,6 +62,7 @@ export const ERROR_STATUS = {
   internal: 500,
 } as const;
 
+/** The stable code of a QuorateError. docs/errors.md explains each. */
 export type ErrorCode = keyof typeof ERROR_STATUS;
 
 /** How to pass a token, for error messages. Programs and people at a terminal both see them. */
@@ -176,8 +177,11 @@ const TITLE: Record<ErrorCode, string> = {
 
 /** An error with a stable code. API handlers throw it, and the client rethrows it. */
 export class QuorateError extends Error {
+  /** What happened, for programs. Unlike the message, it does not change between releases. */
   readonly code: ErrorCode;
+  /** After how many milliseconds the same call may succeed, or null if the manager did not say. */
   readonly retryAfterMs: number | null;
+  /** `detail` becomes the message: what happened to which thing, and what to do. */
   constructor(
     code: ErrorCode,
     detail: string,
@@ -193,7 +197,9 @@ export class QuorateError extends Error {
 
 /** The requested events were deleted. `cursor` is the oldest position that can still be read. */
 export class CompactedError extends QuorateError {
+  /** Pass it as `after` to continue with the oldest event that is left. */
   readonly cursor: string;
+  /** The client creates it from the manager's response. */
   constructor(detail: string, cursor: string) {
     super('compacted', detail);
     this.cursor = cursor;

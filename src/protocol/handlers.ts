@@ -4,19 +4,23 @@ import type { TaskState } from '../model/model.js';
 
 /** How a dependency has ended. */
 export interface DependencyResult<Value = unknown> {
+  /** The id of the task. */
   readonly id: string;
   /** Unfinished if it is being retried. null for an element that was purged before the submit. */
   readonly state: TaskState | null;
   /** What its handler returned; null unless it succeeded. */
   readonly value: Value;
+  /** The exit code of its program or container, or null if there is none. */
   readonly exitCode: number | null;
   /** The last 64 KiB of its output. */
   readonly output: string;
+  /** Why it failed or was cancelled, or null. */
   readonly error: string | null;
 }
 
 /** The second argument of a handler: a read-only object, which can be spread. */
 export interface HandlerContext {
+  /** The id of the task. It is the same in all attempts, so it can serve as an idempotency key. */
   readonly taskId: string;
   /** The name of the handler. */
   readonly handler: string;
@@ -29,6 +33,7 @@ export interface HandlerContext {
   readonly epoch: number;
   /** 1 for the first try. */
   readonly attempt: number;
+  /** How many attempts may fail or time out before the task has failed. */
   readonly maxAttempts: number;
   /**
    * Aborted when the attempt must stop. The reason is a StoppedError. The task keeps its slots and
@@ -61,6 +66,7 @@ export interface HandlerContext {
 
 /** A schema of any library that implements https://standardschema.dev, such as zod or valibot. */
 export interface StandardSchema<Input = unknown, Output = Input> {
+  /** The property that the standard defines. Quorate calls its `validate`. */
   readonly '~standard': {
     readonly version: 1;
     readonly vendor: string;
@@ -90,11 +96,14 @@ export type OutputOf<Schema> = Schema extends AnySchema
 export type Handler = (input: any, context: HandlerContext) => unknown;
 /** A handler with options: a schema with which the worker checks its input, or a limit. */
 export interface CheckedHandler<Schema extends AnySchema = AnySchema> {
+  /** Checks and parses the input before `run`. A rejected one gives an InvalidInputError. */
   readonly input?: Schema;
   /** The most attempts of this handler that one worker runs at once. Default: its slots. */
   readonly concurrency?: number;
+  /** The handler. It gets the parsed input; what it returns is stored as JSON, at most 1 MiB. */
   readonly run: (input: OutputOf<Schema>, context: HandlerContext) => unknown;
 }
+/** The handlers of a worker, by the name that tasks give in `run.name`. */
 export type Handlers = { readonly [name: string]: Handler | CheckedHandler };
 
 export type NameOf<HandlerMap extends Handlers> = Extract<keyof HandlerMap, string>;
@@ -165,8 +174,11 @@ export type AsJson<Value> = 0 extends 1 & Value
 
 /** A handler's schema rejected an input. The task fails unless another worker accepts it. */
 export class InvalidInputError extends Error {
+  /** A stable code, which is also the `code` of the TaskFailedError. */
   readonly code = 'invalidInput';
+  /** The same input would be rejected again, so the attempt is not repeated. */
   readonly nonRetryable = true;
+  /** `message` names the handler, and the fields that are not valid. */
   constructor(message: string) {
     super(message);
     this.name = 'InvalidInputError';
@@ -214,6 +226,7 @@ function unwrapResult(
   throw error;
 }
 
+/** The traces of the tasks that a task depends on. */
 export interface DependencyTraces {
   /** The number of dependencies. A workflow or array counts as one. */
   readonly count: number;

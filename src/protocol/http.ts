@@ -566,6 +566,7 @@ export const contracts = {
         ...EventFilterFields,
         /** The cursor of the last known event. Without it and `since`, the stream begins now. */
         after: Cursor,
+        /** Without `after`: begin at this time, in milliseconds since 1970. */
         since: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
         /** With `no` the stream ends after the newest event. */
         follow: Type.Optional(Type.Enum(['yes', 'no'])),

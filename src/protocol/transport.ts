@@ -45,6 +45,10 @@ export interface WatchOptions {
  * such as http://127.0.0.1:7101. The methods never reject.
  */
 export interface Transport {
+  /**
+   * Makes one call, without retries. Resolves with the response, the problem, or `unreachable`
+   * after at most `timeoutMs`.
+   */
   call<Name extends RouteName>(
     address: string,
     route: Name,
@@ -66,6 +70,7 @@ export interface Transport {
     input: RequestInput<'watchEvents'>,
     options: WatchOptions,
   ): Promise<StreamResult<EventLine>>;
+  /** Closes all connections. */
   close(): Promise<void>;
 }
 

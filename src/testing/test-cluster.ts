@@ -15,6 +15,7 @@ import { connectInMemory, type MemoryConnection } from './memory-connection.js';
 import { ADDRESS, type MemoryManager, startMemoryManager } from './memory-manager.js';
 import { VirtualClock } from './virtual-clock.js';
 
+/** The options of `createTestCluster`. */
 export interface TestClusterOptions<HandlerMap extends Handlers = Handlers> {
   /** Starts a worker with these handlers, and gives `client` their types. */
   readonly handlers?: HandlerMap;
@@ -81,6 +82,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   #lastChange = { revision: 0, at: 0 };
   #closing: Promise<void> | null = null;
 
+  /** Use `createTestCluster`. */
   constructor(manager: MemoryManager, clock: VirtualClock, logger: Logger, handlerWaitMs: number) {
     this.#manager = manager;
     this.#clock = clock;

@@ -7,25 +7,33 @@ import { resultToError } from './executors/errors.js';
 import type { OnDecided } from './task/reports.js';
 
 interface AttemptEvent {
+  /** The id of the task. */
   readonly taskId: string;
+  /** The fencing token of the attempt. */
   readonly epoch: number;
   /** 1 for the first attempt. */
   readonly attempt: number;
+  /** How many attempts may fail or time out before the task has failed. */
   readonly maxAttempts: number;
   /** The name of the handler, or null for a program or container. */
   readonly handler: string | null;
   /** The input of the handler, or null for a program or container. */
   readonly input: unknown;
 }
+/** The argument of the event `succeeded`. */
 export interface SucceededEvent extends AttemptEvent {
   /** What the handler returned, or null for a program or container. */
   readonly value: Json;
 }
+/** The argument of the events `failed` and `retrying`. */
 export interface FailedEvent extends AttemptEvent {
+  /** How the attempt ended. */
   readonly state: 'failed' | 'timedOut';
   /** What the handler threw. It is a copy if that was in a thread, or if secrets are masked. */
   readonly error: Error;
+  /** The exit code of a program or container, or null if there is none. */
   readonly exitCode: number | null;
+  /** The signal that ended a program, such as `SIGKILL`, or null. */
   readonly signal: string | null;
 }
 
@@ -38,6 +46,7 @@ export interface WorkerEvents {
   /** An attempt failed, and the task runs again, here or elsewhere. */
   retrying: FailedEvent;
 }
+/** A function that `worker.on` calls with each event of this name. */
 export type WorkerListener<Name extends keyof WorkerEvents> = (event: WorkerEvents[Name]) => void;
 
 export class WorkerEmitter {

@@ -13,6 +13,7 @@ import type { WorkerIdentity } from './identity.js';
 import type { ConnectionPort } from './connection/port.js';
 import type { Resources } from '../model/model.js';
 
+/** The options of a worker. */
 export interface WorkerOptions {
   /** The node to serve. Default: the host name. If it is taken, the worker picks a similar one. */
   readonly nodeId?: string | undefined;
@@ -20,6 +21,7 @@ export interface WorkerOptions {
   readonly managers: readonly string[];
   /** The token, if the managers require one: `quorate tokens create NAME --role worker`. */
   readonly token?: string | undefined;
+  /** The labels of its node, which the `constraints` of tasks can select. */
   readonly labels?: { readonly [label: string]: string };
   /**
    * Default: the cores and memory of the machine (less a reserve if it limits programs), and 10
@@ -72,7 +74,9 @@ export interface WorkerOptions {
   readonly advertise?: string;
   /** For tests: replaces the WebSockets, which run in a thread. */
   readonly connection?: ConnectionPort;
+  /** The source of time and timers, for tests. Default: the system's. */
   readonly clock?: Clock;
+  /** The source of ids and of the jitter of retries, for tests. Default: the system's. */
   readonly random?: Random;
   /** `console`, pino or a similar logger. Default: warnings and errors go to stderr. */
   readonly logger?: Logger | ExternalLogger;

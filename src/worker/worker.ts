@@ -48,6 +48,10 @@ import { findOwnAddress, PortPool } from './services/ports.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
 
+/**
+ * Counts since the worker started: its attempts by outcome, its registrations and its reports.
+ * `running` is the number of attempts now.
+ */
 export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly running: number }>;
 
 /** How long a stopping worker waits for each of these. */
@@ -100,6 +104,12 @@ export class Worker {
   #metrics: MetricsServer | null = null;
   #stopping: Promise<void> | null = null;
 
+  /**
+   * Checks the options. It takes no task before `start()`.
+   *
+   * @throws AddressError if a manager is not a base URL; QuorateError invalidRequest for an unknown
+   * option.
+   */
   constructor(options: WorkerOptions) {
     checkWorkerOptions(options);
     const { nodeId = getDefaultNodeId() } = options;
@@ -241,6 +251,7 @@ export class Worker {
     return this;
   }
 
+  /** Removes a listener that `on` has added. */
   off<Name extends keyof WorkerEvents>(event: Name, listener: WorkerListener<Name>): this {
     this.#events.off(event, listener);
     return this;
@@ -421,6 +432,7 @@ export class Worker {
     return this.#stopping;
   }
 
+  /** A copy of its current counts. */
   get stats(): WorkerStats {
     return { ...this.#attempts.stats, ...this.#session.stats, running: this.#attempts.size };
   }

@@ -36,7 +36,10 @@ export function renderSdkReference(directory: string): { page: string; undocumen
     const undocumented = new Set<string>();
     const describe = (node: Node): string => {
       const comment = commentOf(node);
-      if (comment === '') undocumented.add(`${relative(ROOT, node.getSourceFile().fileName)}: ${toCode(node.getText()).slice(0, 80)}`);
+      if (comment === '')
+        undocumented.add(
+          `${relative(ROOT, node.getSourceFile().fileName)}: ${toCode(node.getText()).slice(0, 80)}`,
+        );
       return comment;
     };
     const sections = files.flatMap((file, index) => {
@@ -65,7 +68,11 @@ const declarationsOf = (symbol: TsSymbol): Node[] =>
 /** Leaves out what an error inherits from the standard library. */
 const isOurs = (node: Node): boolean => !node.getSourceFile().fileName.includes('/lib/lib.');
 
-function renderExport(checker: Checker, symbol: TsSymbol, describe: (node: Node) => string): string[] {
+function renderExport(
+  checker: Checker,
+  symbol: TsSymbol,
+  describe: (node: Node) => string,
+): string[] {
   const [declaration] = declarationsOf(symbol) as [Node];
   const text = declaration.getText();
   const head = [`### ${symbol.name}`, describe(declaration)].filter(Boolean);

@@ -7,19 +7,25 @@ import { ClusterClient } from './cluster.js';
 
 /** The methods of `Client` for tokens and certificates. */
 export abstract class AccessClient extends ClusterClient {
-  /** The name and role of this client's token. */
+  /**
+   * The name, role and queues of this client's token. `role` is null if the managers require no
+   * tokens.
+   */
   whoAmI(): Promise<ResponseOf<'whoAmI'>> {
     return this.request('whoAmI', {});
   }
 
-  /** The tokens of the cluster, without their secrets. */
+  /** The tokens of the cluster, without their secrets. Needs the role admin. */
   listTokens(): Promise<ResponseOf<'listTokens'>> {
     return this.request('listTokens', {});
   }
 
   /**
-   * Creates a token. Only the response has its text. Retries return the same token; to repeat the
-   * call after `outcomeUnknown`, pass a random `secret` of your own.
+   * Creates a token. Only the response has its text, in `token`. Retries return the same token; to
+   * repeat the call after `outcomeUnknown`, pass a random `secret` of your own. Needs the role
+   * admin.
+   *
+   * @throws QuorateError invalidRequest, nameConflict.
    */
   createToken(request: CreateTokenBody): Promise<CreatedToken> {
     // Not the client's own source of randomness, which may be seeded.
@@ -43,22 +49,35 @@ export abstract class AccessClient extends ClusterClient {
     throw toError(result.problem);
   }
 
-  /** The certificates of the cluster's CAs, newest last. */
+  /** The certificates of the cluster's CAs as PEM, newest last. Needs no token. */
   getCa(): Promise<ResponseOf<'getCa'>> {
     return this.request('getCa', {});
   }
 
-  /** Creates a new CA that signs from now on. A retry can create an extra one, harmlessly. */
+  /**
+   * Creates a new CA that signs from now on, and returns the certificates of all. A retry can
+   * create an extra one, harmlessly. Needs the role admin.
+   *
+   * @throws QuorateError membershipChangeInProgress if another caller has just rotated it.
+   */
   rotateCa(): Promise<ResponseOf<'rotateCa'>> {
     return this.request('rotateCa', {});
   }
 
-  /** Removes all CAs but the newest. */
+  /**
+   * Removes all CAs but the newest, and returns its certificate. Certificates that the others
+   * signed are not trusted any more. Needs the role admin.
+   */
   pruneCa(): Promise<ResponseOf<'pruneCa'>> {
     return this.request('pruneCa', {});
   }
 
-  /** From now on backups contain the CA, encrypted for the recovery key with this public key. */
+  /**
+   * From now on backups contain the CA, encrypted for the recovery key with this public key. Needs
+   * the role admin.
+   *
+   * @throws QuorateError invalidRequest if it is not the public half of a recovery key.
+   */
   setRecoveryKey(publicKey: string): Promise<ResponseOf<'setRecoveryKey'>> {
     return this.request('setRecoveryKey', { body: { publicKey } });
   }

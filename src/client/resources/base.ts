@@ -17,7 +17,9 @@ export interface ClientOptions {
   readonly attemptTimeout?: number | string;
   /** The transport. close() does not close it. */
   readonly transport: UnaryTransport;
+  /** The source of time and timers, for tests. Default: the system's. */
   readonly clock?: Clock;
+  /** The source of ids and of the jitter of retries, for tests. Default: the system's. */
   readonly random?: Random;
 }
 
@@ -32,7 +34,7 @@ type CallInput<Name extends RouteName, Input = RequestInput<Name>> = Partial<Req
 
 /** What the methods of all resources share: the known managers, time limits and retries. */
 export abstract class BaseClient {
-  /** The limit for one operation with all its retries. */
+  /** The limit for one operation with all its retries, in milliseconds. */
   readonly timeoutMs: number;
   readonly #attemptMs: number;
   readonly #context: RetryContext;
@@ -53,6 +55,7 @@ export abstract class BaseClient {
     return this.context.managers.searching ? this.context.managers.summary() : null;
   }
 
+  /** Stops looking for managers. Later calls reject with `shuttingDown`. */
   async close(): Promise<void> {
     this.context.managers.close();
   }

@@ -12,7 +12,10 @@ import { BaseClient, toError } from './base.js';
 
 /** The methods of `Client` for the cluster and its managers. */
 export abstract class ClusterClient extends BaseClient {
-  /** The cluster as its leader sees it. Without a leader, as any manager sees it. */
+  /**
+   * The managers, the counts of tasks and nodes, the pauses and the warnings, as the leader sees
+   * them. Without a leader, as any manager sees them.
+   */
   async cluster(): Promise<ClusterView> {
     const managers = this.context.managers;
     if (managers.target === null) await managers.find(Math.min(1000, this.timeoutMs));
@@ -26,7 +29,11 @@ export abstract class ClusterClient extends BaseClient {
       : this.request('getCluster', {});
   }
 
-  /** The cluster as the manager at `address` sees it. Does not retry. */
+  /**
+   * Like `cluster`, as the manager at the base URL `address` sees it. Does not retry.
+   *
+   * @throws QuorateError noLeader if that manager cannot be reached.
+   */
   async clusterAt(address: string): Promise<ClusterView> {
     this.#checkOpen();
     const result = await this.context.transport.call(
@@ -44,7 +51,12 @@ export abstract class ClusterClient extends BaseClient {
     );
   }
 
-  /** The leader, from the response with the highest term. */
+  /**
+   * Asks all known managers, and returns the response with the highest term. Its `leader` is null
+   * during an election.
+   *
+   * @throws QuorateError noLeader if no manager responds.
+   */
   async leader(): Promise<LeaderResponse> {
     this.#checkOpen();
     const queried = this.context.managers.addresses.map((address) =>
@@ -70,7 +82,10 @@ export abstract class ClusterClient extends BaseClient {
     return best;
   }
 
-  /** The state of the cluster as the dashboard's first page shows it. */
+  /**
+   * The first page of the dashboard: managers, nodes, queues, alerts, and how many tasks ended in
+   * the last hours. Up to a second old.
+   */
   overview(): Promise<Overview> {
     return this.request('getOverview', {});
   }
@@ -117,34 +132,70 @@ export abstract class ClusterClient extends BaseClient {
     );
   }
 
-  /** Activates the newest cluster version that all managers know. There is no downgrade then. */
+  /**
+   * Activates the newest cluster version that all managers know, and returns it. There is no
+   * downgrade then. Needs the role admin.
+   *
+   * @throws QuorateError upgradeUnfinished if a manager is older or cannot be reached.
+   */
   finishUpgrade(): Promise<ResponseOf<'finishUpgrade'>> {
     return this.request('finishUpgrade', {});
   }
 
-  /** The managers of the cluster, as its leader knows them. */
+  /**
+   * The managers as the leader knows them: each with its role, its addresses, its `lag` in log
+   * entries, and `silentMs`.
+   */
   listManagers(): Promise<ManagersResponse> {
     return this.request('listManagers', {});
   }
 
-  /** Resolves when the removal is committed. The manager itself may run for a moment longer. */
+  /**
+   * Removes a manager for good, and resolves when that is committed. Its process may run for a
+   * moment longer. Needs the role admin.
+   *
+   * @throws QuorateError managerNotFound, quorumAtRisk, membershipChangeInProgress.
+   */
   removeManager(name: string): Promise<void> {
     return this.remove('removeManager', name, 'managerNotFound');
   }
 
+  /**
+   * Makes a learner a voter, and returns it. Needs the role admin.
+   *
+   * @throws QuorateError managerNotFound, quorumAtRisk, membershipChangeInProgress; invalidRequest
+   * if there would be too many voters.
+   */
   promoteManager(name: string): Promise<ManagerView> {
     return this.request('promoteManager', { params: { id: name } });
   }
 
+  /**
+   * Makes a voter a learner until it is promoted, and returns it. Needs the role admin.
+   *
+   * @throws QuorateError managerNotFound, quorumAtRisk, membershipChangeInProgress.
+   */
   demoteManager(name: string): Promise<ManagerView> {
     return this.request('demoteManager', { params: { id: name } });
   }
 
+  /**
+   * Hands leadership to this manager, and returns it. Needs the role operate.
+   *
+   * @throws QuorateError managerNotFound; membershipChangeInProgress if it is not a voter, cannot
+   * be reached, or has not caught up.
+   */
   transferLeadership(name: string): Promise<ManagerView> {
     return this.request('transferLeadership', { params: { id: name } });
   }
 
-  /** Changes a manager's addresses: `peer` is HOST:PORT for managers, `api` a base URL. */
+  /**
+   * Changes a manager's addresses: `peer` is HOST:PORT for managers, `api` a base URL. Needs the
+   * role admin.
+   *
+   * @throws QuorateError managerNotFound, addressConflict; invalidRequest if it is still connected
+   * at its old address.
+   */
   moveManager(
     name: string,
     to: { readonly peer: string; readonly api: string },
@@ -152,7 +203,12 @@ export abstract class ClusterClient extends BaseClient {
     return this.request('moveManager', { params: { id: name }, body: to });
   }
 
-  /** Whether the cluster keeps its quorum if this manager stops now. */
+  /**
+   * Whether the cluster keeps its quorum if this manager stops now. If `ok` is false, `code` and
+   * `reason` say why.
+   *
+   * @throws QuorateError managerNotFound.
+   */
   okToStop(name: string): Promise<ResponseOf<'okToStopManager'>> {
     return this.request('okToStopManager', { params: { id: name } });
   }

@@ -5,6 +5,7 @@ import { type DrainOptions, waitUntilDrained } from '../drain.js';
 import type { AnyRun } from '../handler-types.js';
 import { WorkflowClient } from './workflows.js';
 
+/** One page of nodes. `cursor` is null on the last one. */
 export type NodeList = ResponseOf<'listNodes'>;
 
 /** The methods of `Client` for nodes. */
@@ -23,13 +24,20 @@ export abstract class NodeClient<Name extends string, Run extends AnyRun> extend
     return nodes;
   }
 
+  /**
+   * A node with its state, labels, capacity, the resources in use, and its last ten failures.
+   *
+   * @throws QuorateError nodeNotFound; permissionDenied for a token that is limited to queues.
+   */
   getNode(id: string): Promise<NodeView> {
     return this.request('getNode', { params: { id } });
   }
 
   /**
-   * Assigns no new tasks to the node. With `wait`, rejects with `drainIncomplete` if only stuck
-   * tasks are left after any deadline, or if the node is undrained.
+   * Assigns no new tasks to the node, and returns it. Needs the role operate.
+   *
+   * @throws QuorateError nodeNotFound; with `wait`, drainIncomplete if only stuck tasks are left
+   * after any deadline, or if the node is undrained.
    */
   async drain(id: string, options: DrainOptions = {}): Promise<NodeView> {
     checkOptions('drain', options, { deadline: true, wait: true, onProgress: true });
@@ -39,11 +47,21 @@ export abstract class NodeClient<Name extends string, Run extends AnyRun> extend
     return wait === true ? waitUntilDrained(this, this.context.clock, node, options) : node;
   }
 
+  /**
+   * Assigns tasks to the node again, and returns it. Needs the role operate.
+   *
+   * @throws QuorateError nodeNotFound.
+   */
   undrain(id: string): Promise<NodeView> {
     return this.request('undrainNode', { params: { id } });
   }
 
-  /** Removes the node, revokes its certificate and frees its name, even if its worker is down. */
+  /**
+   * Removes the node, revokes its certificate and frees its name, even if its worker is down. Its
+   * attempts are lost at once. Needs the role operate.
+   *
+   * @throws QuorateError nodeNotFound.
+   */
   removeNode(id: string): Promise<void> {
     return this.remove('removeNode', id, 'nodeNotFound');
   }

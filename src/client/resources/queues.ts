@@ -12,7 +12,11 @@ export abstract class QueueClient extends ServiceClient {
     return queues;
   }
 
-  /** The settings and counts of a queue. An unused one has default settings and counts of 0. */
+  /**
+   * The settings and counts of a queue. An unused one has default settings and counts of 0.
+   *
+   * @throws QuorateError permissionDenied if the token is limited to other queues.
+   */
   getQueue(name: string): Promise<QueueView> {
     return this.request('getQueue', { params: { id: name } });
   }
@@ -32,17 +36,28 @@ export abstract class QueueClient extends ServiceClient {
     return this.request('updateQueue', { params: { id: name }, body: checkFinite(changes) });
   }
 
-  /** Removes the settings of a queue. Its tasks and its pause stay. */
+  /**
+   * Removes the settings of a queue, and returns it. Its tasks and its pause stay. Needs the role
+   * operate.
+   */
   resetQueue(name: string): Promise<QueueView> {
     return this.request('resetQueue', { params: { id: name } });
   }
 
-  /** Stops starting this queue's tasks, or all. Running ones continue. Returns all pauses. */
+  /**
+   * Stops starting this queue's tasks, or all. Running ones continue. Returns all pauses. Needs the
+   * role operate.
+   *
+   * @throws QuorateError tooManyPauses.
+   */
   pause(queue?: string): Promise<PausesResponse> {
     return this.request('pause', { body: queue === undefined ? {} : { queue } });
   }
 
-  /** Starts tasks again. A queue that was paused by name must be resumed by name. */
+  /**
+   * Starts tasks again, and returns the remaining pauses. A queue that was paused by name must be
+   * resumed by name. Needs the role operate.
+   */
   resume(queue?: string): Promise<PausesResponse> {
     return this.request('resume', { body: queue === undefined ? {} : { queue } });
   }

@@ -19,6 +19,11 @@ export abstract class ScheduleClient<Run extends AnyRun> extends QueueClient {
     return schedules;
   }
 
+  /**
+   * A schedule with its next five due times, and the outcomes of its last ten runs.
+   *
+   * @throws QuorateError scheduleNotFound.
+   */
   getSchedule(id: string): Promise<ScheduleView> {
     return this.request('getSchedule', { params: { id } });
   }
@@ -28,25 +33,39 @@ export abstract class ScheduleClient<Run extends AnyRun> extends QueueClient {
     return this.request('upsertSchedule', { body: schedule as ScheduleBody });
   }
 
-  /** Removes the schedule. Its tasks continue. */
+  /**
+   * Removes the schedule. Its tasks continue.
+   *
+   * @throws QuorateError scheduleNotFound.
+   */
   removeSchedule(id: string): Promise<void> {
     return this.remove('removeSchedule', id, 'scheduleNotFound');
   }
 
+  /**
+   * Submits no more tasks at the due times, and returns the schedule. Its tasks continue.
+   *
+   * @throws QuorateError scheduleNotFound.
+   */
   pauseSchedule(id: string): Promise<ScheduleView> {
     return this.request('pauseSchedule', { params: { id } });
   }
 
-  /** The schedule continues with its next due time. */
+  /**
+   * The schedule continues with its next due time. Returns it.
+   *
+   * @throws QuorateError scheduleNotFound.
+   */
   resumeSchedule(id: string): Promise<ScheduleView> {
     return this.request('resumeSchedule', { params: { id } });
   }
 
   /**
-   * Submits a task of the schedule now, even if it is paused. Calls with the same `runId` submit one
-   * task.
+   * Submits a task of the schedule now, even if it is paused. Calls with the same `runId` submit
+   * one task.
    *
-   * @throws QuorateError uniqueConflict: its overlap is `skip`, and a run is unfinished.
+   * @throws QuorateError uniqueConflict: its overlap is `skip`, and a run is unfinished. Also
+   * scheduleNotFound, and what `submit` throws.
    */
   runSchedule(
     id: string,

@@ -29,7 +29,10 @@ export abstract class ServiceClient extends AccessClient {
     return this.request('apply', { query, body: checkFinite(manifest) });
   }
 
-  /** Like `apply`, for one service. Needs the role execute. */
+  /**
+   * Like `apply`, for one service, which it returns. Needs the role execute, and throws as `apply`
+   * does.
+   */
   async upsertService(id: string, definition: ServiceDefinition): Promise<ServiceView> {
     await this.apply({ services: { [id]: definition } });
     return this.getService(id);
@@ -45,30 +48,52 @@ export abstract class ServiceClient extends AccessClient {
     return this.request('getService', { params: { id }, query });
   }
 
-  /** The addresses of a service's healthy instances. */
+  /**
+   * The host and the named ports of each healthy instance.
+   *
+   * @throws QuorateError serviceNotFound.
+   */
   async listEndpoints(id: string): Promise<ServiceEndpoint[]> {
     return (await this.request('listEndpoints', { params: { id } })).endpoints;
   }
 
-  /** Sets the number of replicas. Throws QuorateError serviceConflict for a global service. */
+  /**
+   * Sets the number of replicas, without waiting for them. Needs the role execute.
+   *
+   * @throws QuorateError serviceNotFound; serviceConflict for a global service.
+   */
   scaleService(id: string, replicas: number): Promise<ServiceView> {
     return this.request('scaleService', { params: { id }, body: { replicas } });
   }
 
-  /** Replaces all instances by a rollout of the same definition. */
+  /**
+   * Begins to replace all instances by a rollout of the same definition. Needs the role execute.
+   *
+   * @throws QuorateError serviceNotFound, serviceConflict.
+   */
   restartService(id: string): Promise<ServiceView> {
     const body = { requestId: randomString(this.context.random, 16) };
     return this.request('restartService', { params: { id }, body });
   }
 
-  /** Rolls out an earlier version, by default the last that completed. Throws serviceConflict. */
+  /**
+   * Begins to roll out an earlier version, by default the last that completed. Needs the role
+   * execute.
+   *
+   * @throws QuorateError serviceNotFound; serviceConflict if there is no such version.
+   */
   rollbackService(id: string, version?: number): Promise<ServiceView> {
     const requestId = randomString(this.context.random, 16);
     const body = version === undefined ? { requestId } : { version, requestId };
     return this.request('rollbackService', { params: { id }, body });
   }
 
-  /** Begins to stop its instances. The service is deleted when they have ended. */
+  /**
+   * Begins to stop its instances. The service is deleted when they have ended. Needs the role
+   * execute.
+   *
+   * @throws QuorateError serviceNotFound.
+   */
   removeService(id: string): Promise<void> {
     return this.remove('removeService', id, 'serviceNotFound');
   }

@@ -21,17 +21,26 @@ import { TaskWaiter, type WaitOptions } from '../wait.js';
 import { toError } from './base.js';
 import { ScheduleClient } from './schedules.js';
 
+/** The options of `getTask` and `getWorkflow`. */
 export interface GetTaskOptions {
   /** How long to wait for the task to finish: `'10s'`, or milliseconds. At most a minute. */
   readonly wait?: number | string;
+  /**
+   * `linearizable` (the default) sees every committed change. `stale` also works without a leader,
+   * and may be behind.
+   */
   readonly consistency?: 'linearizable' | 'stale';
 }
+/** Selects tasks, which must match all given fields. `limit` is the size of a page: 1 to 1000. */
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
+/** One page of tasks. Pass `cursor` in the filter for the next; it is null on the last one. */
 export type TaskList = ResponseOf<'listTasks'>;
+/** Selects failed tasks, which must match all given fields. */
 export type FailureFilter<Name extends string = string> = ByHandler<
   Omit<QueryOf<'listFailures'>, 'cursor'>,
   Name
 >;
+/** The result of `listErrorGroups`. */
 export interface ErrorGroupList {
   /** The largest first. */
   readonly groups: ErrorGroup[];
@@ -40,9 +49,11 @@ export interface ErrorGroupList {
   /** False if the search ended at `maxTasks`: older failures are not counted. */
   readonly isComplete: boolean;
 }
+/** The progress or result of `retryErrorGroup`. */
 export interface ErrorGroupRetry {
   /** The number of tasks that were found. */
   readonly total: number;
+  /** How many of them were retried so far. */
   readonly retried: number;
   /** The tasks that the cluster refused to retry, such as those of a full queue. */
   readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
@@ -113,6 +124,13 @@ export abstract class TaskClient<
     });
   }
 
+  /**
+   * A task with its options, attempts and result. With `wait` it resolves when the task has
+   * finished or the time is over, so check `state`.
+   *
+   * @throws QuorateError taskNotFound, also after its retention, or in a queue that the token
+   * cannot see.
+   */
   async getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
     return this.request(
       'getTask',
@@ -203,6 +221,13 @@ export abstract class TaskClient<
     return readLog(fetchPage, options, this.context.clock);
   }
 
+  /**
+   * Why a task does not run: a `summary`, what would `unblock` it, its `position` in its queue, and
+   * for each node whether it fits or why not. Also works for a workflow, and for a task that runs
+   * or has finished.
+   *
+   * @throws QuorateError taskNotFound.
+   */
   explain(id: string): Promise<Explanation> {
     return this.request('explainTask', { params: { id } });
   }
@@ -210,6 +235,9 @@ export abstract class TaskClient<
   /**
    * Cancels a task; a string is the reason. A running task ends when its code has stopped. With
    * `force` it ends at once, and releases its slots, key and limits even if the code still runs.
+   *
+   * @throws QuorateError taskNotFound; taskFinished if it has succeeded or failed. To cancel a task
+   * twice is no error.
    */
   async cancel(
     id: string,
@@ -229,8 +257,11 @@ export abstract class TaskClient<
 
   /**
    * Reruns a failed or cancelled task with all its attempts, or ends a pending task's backoff. Of a
-   * workflow or array it reruns what did not succeed. The response names the tasks that ended because
-   * of it, and `dependents: true` reruns those too.
+   * workflow or array it reruns what did not succeed. The response names the tasks that ended
+   * because of it, and `dependents: true` reruns those too.
+   *
+   * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
+   * is being cancelled; retryRejected, and what `submit` throws.
    */
   async retry(id: string, options: { readonly dependents?: boolean } = {}): Promise<RetriedTask> {
     checkOptions('retry', options, { dependents: true });
@@ -332,7 +363,11 @@ export abstract class TaskClient<
     return this.remove('deleteTask', id, 'taskNotFound');
   }
 
-  /** Deletes tasks that finished more than `olderThan` ago, with results. Repeat while `more`. */
+  /**
+   * Deletes tasks that finished more than `olderThan` ago (`'7d'`, or milliseconds), with their
+   * results. `purged` is their number; repeat the call while `more` is true. Needs the role
+   * operate.
+   */
   purgeTasks(
     olderThan: number | string,
     filter: PurgeFilter = {},

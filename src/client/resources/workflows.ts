@@ -45,7 +45,11 @@ export abstract class WorkflowClient<Name extends string, Run extends AnyRun> ex
     return this.request('getWorkflowGraph', { params: { id } });
   }
 
-  /** Iterates over the tasks of a workflow or array, each after its dependencies. */
+  /**
+   * Iterates over the tasks of a workflow or array, each after its dependencies.
+   *
+   * @throws QuorateError workflowNotFound.
+   */
   async *workflowTasks(
     id: string,
     filter: Pick<QueryOf<'listWorkflowTasks'>, 'state' | 'step'> = {},

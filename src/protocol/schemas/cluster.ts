@@ -13,6 +13,7 @@ export const LeaderResponseSchema = Type.Object({
   term: Type.Integer(),
   cluster: ClusterRefSchema,
 });
+/** The leader of a Raft term with its base URL, or null if none is known. */
 export type LeaderResponse = Static<typeof LeaderResponseSchema>;
 
 /** Without `queue` it applies to all tasks. */
@@ -90,6 +91,10 @@ export const ClusterViewSchema = Type.Object({
   version: Type.String(),
   clusterVersion: ClusterVersionSchema,
 });
+/**
+ * The cluster as one manager sees it: the managers, the counts of tasks and nodes, pauses and
+ * warnings.
+ */
 export type ClusterView = Static<typeof ClusterViewSchema>;
 
 const SettingsSchema = Type.Object({

@@ -12,6 +12,7 @@ export const MAX_OUTPUT_TAIL_BYTES = 65_536;
 
 /** A log position: `from` bytes into the attempt with this epoch, or the first one after it. */
 const LogOffsetSchema = Type.Object({ epoch: Offset, from: Offset }, closed);
+/** A position in the output of a task: `from` bytes into the attempt with this `epoch`. */
 export type LogOffset = Static<typeof LogOffsetSchema>;
 
 /** A chunk of one attempt's output. A task's log is the output of all its attempts in order. */

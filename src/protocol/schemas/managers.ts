@@ -115,4 +115,7 @@ export const VerificationSchema = Type.Object({
     }),
   ),
 });
+/**
+ * The digests of the managers' state at one revision. `outcome` can change until `done` is true.
+ */
 export type Verification = Static<typeof VerificationSchema>;

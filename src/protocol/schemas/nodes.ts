@@ -87,4 +87,7 @@ export const NodeViewSchema = Type.Object({
   updatedAt: Type.Number(),
   revision: Type.Integer(),
 });
+/**
+ * A node. Times are milliseconds since 1970. Resources are in thousandths of a core, MiB and slots.
+ */
 export type NodeView = Static<typeof NodeViewSchema>;

@@ -6,6 +6,9 @@ import { ClusterViewSchema } from './cluster.js';
 const Counts = Type.Array(Type.Integer());
 
 export const THROUGHPUT_RANGES = ['15m', '1h', '6h', '24h'] as const;
+/**
+ * How many tasks finished in each step of `stepMs`, from `startAt` (milliseconds since 1970) on.
+ */
 export type ThroughputRange = (typeof THROUGHPUT_RANGES)[number];
 
 export const ThroughputSchema = Type.Object(

@@ -136,6 +136,10 @@ export const QueueViewSchema = Type.Object({
   /** Only the leader counts it. */
   recent: Type.Optional(QueueActivitySchema),
 });
+/**
+ * The settings, counts and recent activity of a queue. Durations are milliseconds, and times are
+ * milliseconds since 1970.
+ */
 export type QueueView = Static<typeof QueueViewSchema>;
 
 export const QueuesResponseSchema = Type.Object({

@@ -55,6 +55,7 @@ export const ScheduleBodySchema = Type.Object(
   },
   closed,
 );
+/** A schedule to save: its id, one of `cron`, `every` and `at`, and a `task` or a `workflow`. */
 export type ScheduleBody = Static<typeof ScheduleBodySchema>;
 
 export const TriggerScheduleBodySchema = Type.Object(
@@ -134,6 +135,10 @@ export const ScheduleViewSchema = Type.Object({
     }))(TaskViewFields),
   ),
 });
+/**
+ * A schedule and its recent runs. Durations are milliseconds, and times are milliseconds since
+ * 1970.
+ */
 export type ScheduleView = Static<typeof ScheduleViewSchema>;
 
 export const CalendarSchema = Type.Object({

@@ -50,6 +50,10 @@ export const TaskRequestSchema = Type.Object(
   },
   closed,
 );
+/**
+ * A task to submit. All but `run` is optional. A duration is milliseconds, or a string like
+ * `'1h30m'`.
+ */
 export type TaskRequest = Static<typeof TaskRequestSchema>;
 
 export const TaskUpdateSchema = Type.Object(
@@ -59,6 +63,7 @@ export const TaskUpdateSchema = Type.Object(
   },
   closed,
 );
+/** The changes of a pending task: its `priority`, its `runAt`, or both. */
 export type TaskUpdate = Static<typeof TaskUpdateSchema>;
 
 export const SubmitBodySchema = Type.Union([
@@ -134,6 +139,10 @@ export const SubmitResultSchema = Type.Object({
   /** Only with `wait`, if the task has finished and the response is not too large yet. */
   result: Type.Optional(AttemptResultSchema),
 });
+/**
+ * The outcome of one submitted task. `existing` means that it was submitted before, or that `id` is
+ * the task with its unique key. `error` is null unless it was rejected.
+ */
 export type SubmitResult = Static<typeof SubmitResultSchema>;
 export const SubmitResponseSchema = Type.Union([
   SubmitResultSchema,
@@ -208,13 +217,21 @@ const TaskLinksSchema = Type.Partial(
     causedBy: Type.String({ description: 'The root cause, if it ended because of another task' }),
   }),
 );
-/** Spelled out, because TypeBox's own type for this many fields is too deep for the compiler. */
+/**
+ * A task with all its options, its last attempts and its result. Durations are milliseconds, and
+ * times are milliseconds since 1970.
+ */
 export type TaskView = {
+  // Spelled out, because TypeBox's own type for this many fields is too deep for the compiler.
   [Name in keyof typeof TaskViewFields]: Static<(typeof TaskViewFields)[Name]>;
 } & Static<typeof TaskLinksSchema>;
 const ALL_VIEW_FIELDS: Type.TProperties = { ...TaskViewFields, ...TaskLinksSchema.properties };
 export const TaskViewSchema = Type.Unsafe<TaskView>(Type.Object(ALL_VIEW_FIELDS));
 
+/**
+ * A task after its retry. `dependents` has the ids of up to 1000 tasks that had ended because of
+ * it.
+ */
 export type RetriedTask = TaskView & { dependents?: string[] };
 export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
   Type.Object({
@@ -234,6 +251,7 @@ export const PurgeBodySchema = Type.Object(
   },
   closed,
 );
+/** Limits a purge to one queue, or to tasks that ended in one state. */
 export type PurgeFilter = Omit<Static<typeof PurgeBodySchema>, 'olderThan'>;
 export const PurgeResponseSchema = Type.Object({ purged: Type.Integer(), more: Type.Boolean() });
 
@@ -292,4 +310,5 @@ export const ExplanationSchema = Type.Object({
     }),
   ),
 });
+/** Why a task does or does not run, as sentences for people and as fields for programs. */
 export type Explanation = Static<typeof ExplanationSchema>;

@@ -87,12 +87,16 @@ export const WorkflowViewSchema = Type.Object({
   submittedAt: Type.Number(),
   finishedAt: TimeOrNull,
 });
+/**
+ * The state of a workflow or array, and the counts of its tasks. Times are milliseconds since 1970.
+ */
 export type WorkflowView = Static<typeof WorkflowViewSchema>;
 
 export const SubmittedWorkflowSchema = Type.Object({
   ...WorkflowViewSchema.properties,
   existing: Type.Boolean({ description: 'It was submitted before' }),
 });
+/** A workflow after its submit. `existing` means that it was submitted before. */
 export type SubmittedWorkflow = Static<typeof SubmittedWorkflowSchema>;
 
 /** A task of a workflow with its edges, without input and result. */
@@ -110,6 +114,9 @@ export const WorkflowTaskSchema = Type.Object({
   startedAt: Nullable(Type.Number({ description: 'Of its last attempt' })),
   finishedAt: TimeOrNull,
 });
+/**
+ * A task of a workflow with its edges, without input and result. Times are milliseconds since 1970.
+ */
 export type WorkflowTask = Static<typeof WorkflowTaskSchema>;
 
 const WorkflowStepSchema = Type.Object({

@@ -12,7 +12,9 @@ import { type ExecutionOutcome, createOutcome, MAX_ERROR_CHARS, safeString } fro
  * attempts left. Any error with `nonRetryable: true` has the same effect.
  */
 export class NonRetryableError extends Error {
+  /** Marks the error for the worker. */
   readonly nonRetryable = true;
+  /** Takes the arguments of `Error`. */
   constructor(message: string, options?: ErrorOptions) {
     super(message, options);
     this.name = 'NonRetryableError';
@@ -28,6 +30,11 @@ const POSTPONE = Symbol.for('quorate.postpone');
  * constructor throws `invalidRequest` if `delay` is not a duration.
  */
 export class PostponeError extends Error {
+  /**
+   * `delay` is a string like `'30s'`, or milliseconds.
+   *
+   * @throws QuorateError invalidRequest if it is not a duration.
+   */
   constructor(delay: number | string, options: ErrorOptions & { readonly queue?: boolean } = {}) {
     checkOptions('PostponeError', options, { cause: true, queue: true });
     const requestedMs = parseDurationOption(

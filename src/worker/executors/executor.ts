@@ -15,11 +15,15 @@ export type StopReason = 'cancelled' | 'superseded' | 'timeout' | 'deadline' | '
 
 /** How an attempt finished. `bytes` is the approximate length of the result as JSON. */
 export interface ExecutionOutcome extends RetryHints {
+  /** released: the worker gave the attempt up, and the task runs again without using one. */
   readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
+  /** What is stored with the task. */
   readonly result: AttemptResult;
+  /** The approximate length of `result` as JSON, by which reports are split. */
   readonly bytes: number;
 }
 
+/** An attempt that an executor has started. */
 export interface RunningAttempt {
   /** Forced after `graceMs`. The first reason counts; later calls can only shorten the wait. */
   stop(reason: StopReason, graceMs: number): void;
@@ -41,9 +45,11 @@ export type CommandRunner = (
   signal: AbortSignal,
 ) => Promise<{ readonly error: string | null; readonly output: string }>;
 
+/** How an executor reports to the worker while an attempt runs. */
 export interface ExecutorHooks {
   /** Called once when a container runs, or when a program is launched, which may still fail. */
   onStarted?(runInContainer?: CommandRunner): void;
+  /** Reports the progress: `fraction` from 0 to 1, and a short message. Each may be null. */
   progress(fraction: number | null, message: string | null): void;
   /** Receives what the attempt writes. */
   readonly output: AttemptOutput;
@@ -53,6 +59,7 @@ export interface ExecutorHooks {
 
 /** Runs attempts of one task type. `start` must not throw: it returns a failed attempt instead. */
 export interface Executor {
+  /** Starts one attempt, and returns at once. `resources` has its devices and secrets. */
   start(assignment: Assignment, hooks: ExecutorHooks, resources?: AttemptResources): RunningAttempt;
 }
 

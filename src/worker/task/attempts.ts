@@ -35,9 +35,13 @@ import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import type { Outbox } from './reports.js';
 import { fetchResults, type ResultSource } from './results.js';
 
+/** The executor for each type of `run`. */
 export interface Executors {
+  /** Runs programs. */
   readonly exec?: Executor;
+  /** Runs containers. */
   readonly container?: Executor;
+  /** Runs handlers. */
   readonly handler?: Executor;
 }
 

@@ -86,4 +86,5 @@ export interface ProcessLauncher {
  * - `group`: each attempt has a process group. A process that leaves it (setsid) is not found.
  */
 export type Isolation = 'namespace' | 'tree' | 'group';
+/** The values of `Isolation`, the strongest first. */
 export const ISOLATION_MODES: readonly Isolation[] = ['namespace', 'tree', 'group'];

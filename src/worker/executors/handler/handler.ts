@@ -96,7 +96,9 @@ function formatHint(error: unknown, module: URL): string {
 
 /** The reason of a handler's aborted signal. */
 export class StoppedError extends Error {
+  /** Why the attempt must stop. */
   readonly reason: StopReason;
+  /** The worker creates it. `text` becomes the message. */
   constructor(reason: StopReason, text: string) {
     super(text);
     this.name = 'StoppedError';

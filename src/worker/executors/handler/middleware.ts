@@ -10,6 +10,7 @@ import { checkHandlers } from './describe.js';
 
 /** The handler's result. To the compiler, it also says what a middleware added to the context. */
 export interface MiddlewareResult<Added> {
+  /** Exists only for the compiler. */
   readonly '~added'?: Added;
 }
 

@@ -41,6 +41,7 @@ import {
 } from '../src/cluster/state/sizes.js';
 import { sumOutcomes } from '../src/cluster/state/finished.js';
 import { checkGraph } from './graph-invariants.js';
+import { checkKinds } from './kind-invariants.js';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
@@ -48,6 +49,7 @@ export function checkInvariants(state: ClusterState): void {
   checkNodes(state);
   checkQueues(state);
   checkNamedQueues(state);
+  checkKinds(state);
   checkPacks(state);
   checkDeadlines(state);
   checkUniques(state);
@@ -210,7 +212,7 @@ function checkTasks(state: ClusterState): void {
       id,
       task.state,
     );
-    alive[task.state]++;
+    if (task.spec.kind === 'job') alive[task.state]++;
     invariant(
       task.queuedSeq >= 1 && task.queuedSeq <= state.queuedSeq && !indexes.has(task.queuedSeq),
       'every task has a place of its own in the order',
@@ -256,19 +258,25 @@ function checkTasks(state: ClusterState): void {
     );
   }
   for (const pack of dehydratedPacks(state)) {
-    for (const { queuedSeq } of decodePack(dehydratedOf(pack).record)) {
+    for (const { spec, queuedSeq } of decodePack(dehydratedOf(pack).record)) {
       invariant(
         queuedSeq >= 1 && queuedSeq <= state.queuedSeq && !indexes.has(queuedSeq),
         'every task has a place of its own in the order',
         queuedSeq,
       );
       indexes.add(queuedSeq);
-      alive.pending++;
+      if (spec.kind === 'job') alive.pending++;
     }
   }
   const { counts } = state;
   for (const name of ['pending', 'assigned', 'running'] as const)
-    invariant(counts[name] === alive[name], 'counts are exact', name, counts[name], alive[name]);
+    invariant(
+      counts[name] === alive[name],
+      'the counts have exactly the jobs',
+      name,
+      counts[name],
+      alive[name],
+    );
   checkFinished(state);
 }
 
@@ -509,12 +517,8 @@ function checkQueues(state: ClusterState): void {
       'an active scheduling class is a known one',
       schedulingClass.key,
     );
-  invariant(
-    queued === state.counts.pending,
-    'every pending task is queued once',
-    queued,
-    state.counts.pending,
-  );
+  const pending = [...state.tasks.values()].filter((task) => task.state === 'pending').length;
+  invariant(queued === pending, 'every pending task is queued once', queued, pending);
   delayed.items.forEach((task, i) => {
     const parent = delayed.items[(i - 1) >> 1];
     invariant(

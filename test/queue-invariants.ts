@@ -7,23 +7,23 @@ import { findHold } from '../src/cluster/state/queues/holds.js';
 import { queueView } from '../src/cluster/queries/queues.js';
 import { invariant } from '../src/model/invariant.js';
 import type { Task } from '../src/model/model.js';
-import { QUEUE_SETTINGS, queueOf } from '../src/model/queue.js';
+import { QUEUE_SETTINGS, schedulingQueueOf } from '../src/model/queue.js';
 
 /** Compares the counts and indexes of queues and groups with a scan of all tasks. */
 export function checkNamedQueues(state: ClusterState): void {
-  const { byName, touched, touchedGroups } = state.queues;
+  const { byName, internal, touched, touchedGroups } = state.queues;
   same('no queue or group is unsettled', touched.size + touchedGroups.length, 0);
-  const tasks = new Map([...byName.keys()].map((name) => [name, [] as Task[]]));
+  const tasks = new Map([...byName.keys(), ...internal.keys()].map((name) => [name, [] as Task[]]));
   for (const task of state.tasks.values())
     invariant(
-      tasks.get(queueOf(task.spec))?.push(task) !== undefined,
+      tasks.get(schedulingQueueOf(task.spec))?.push(task) !== undefined,
       'every task has its queue',
       task.spec.id,
     );
   let bytes = 0;
-  for (const queue of byName.values()) {
+  for (const queue of [...byName.values(), ...internal.values()]) {
     checkQueue(state, queue, tasks.get(queue.name) as Task[]);
-    checkReasons(state, queue, tasks.get(queue.name) as Task[]);
+    if (queue.kind === 'job') checkReasons(state, queue, tasks.get(queue.name) as Task[]);
     bytes += QUEUE_BYTES;
     for (const { name, lanes } of queue.groups.values())
       bytes += groupBytes(name) + lanes.size * LANE_BYTES;

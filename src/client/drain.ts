@@ -14,7 +14,11 @@ export interface DrainOptions {
 
 interface DrainSource {
   getNode(id: string): Promise<NodeView>;
-  listTasks(filter: { nodeId: string; state: 'assigned' | 'running' }): AsyncIterable<TaskView>;
+  listTasks(filter: {
+    kind: 'all';
+    nodeId: string;
+    state: 'assigned' | 'running';
+  }): AsyncIterable<TaskView>;
 }
 
 const POLL_MS = 250;
@@ -42,7 +46,7 @@ export async function waitUntilDrained(
 async function rejectStuck(source: DrainSource, { id: nodeId }: NodeView): Promise<void> {
   const ids: string[] = [];
   for (const state of ['assigned', 'running'] as const)
-    for await (const { id } of source.listTasks({ nodeId, state })) ids.push(id);
+    for await (const { id } of source.listTasks({ kind: 'all', nodeId, state })) ids.push(id);
   if (ids.length > 0)
     throw new QuorateError(
       'drainIncomplete',

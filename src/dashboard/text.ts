@@ -79,6 +79,7 @@ export const hasRole = (role: Role | null, need: Role): boolean =>
 
 const EVENT_TEXT: { readonly [type: string]: string } = {
   'task.failed': 'failed',
+  'workflow.failed': 'failed',
   'node.ready': 'is ready',
   'node.draining': 'is draining: it gets no new tasks',
   'node.lost': 'is lost',

@@ -67,7 +67,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   const lacksState = (): boolean => !replica.hasValidState;
   gauge(
     'tasks',
-    'Tasks by state; finished ones as long as they are kept; none on a witness',
+    'Jobs by state; finished ones as long as they are kept; none on a witness',
     ['state'],
     () =>
       lacksState()

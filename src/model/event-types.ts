@@ -4,16 +4,22 @@ import { TASK_STATE_CODES } from './event.js';
 import type { Command } from './command.js';
 import type { TaskState } from './model.js';
 
+const TASK_STATES = [
+  ...(Object.keys(TASK_STATE_CODES) as TaskState[]),
+  'changed',
+  'removed',
+] as const;
+
 /** The states that events can report, by kind of entity. `changed`: the state stayed the same. */
 const STATES = {
-  task: [...(Object.keys(TASK_STATE_CODES) as TaskState[]), 'changed', 'removed'],
-  workflow: ['pending', 'succeeded', 'failed', 'cancelled'],
+  task: TASK_STATES,
+  workflow: ['pending', 'succeeded', 'failed', 'cancelled', 'changed', 'removed'],
   node: ['ready', 'draining', 'lost', 'changed', 'removed'],
   queue: ['active', 'paused', 'changed'],
   cluster: ['active', 'paused', 'changed'],
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
   service: [...ROLLOUT_STATES, 'changed', 'removed'],
-  instance: ['starting', 'healthy', 'unhealthy', 'stopping'],
+  instance: [...TASK_STATES, 'starting', 'healthy', 'unhealthy', 'stopping'],
   token: [...ROLES, 'changed', 'removed'],
   manager: ['changed'],
   certificate: ['issued'],

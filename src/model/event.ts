@@ -13,7 +13,7 @@ export interface Event {
   readonly actor: string | null;
   /** The type of the command that caused it, or `deadline`. */
   readonly action: string;
-  /** task, node, token, manager, ... */
+  /** task (a job), workflow, instance, node, token, manager, ... */
   readonly kind: string;
   readonly id: string;
   /** The node where the task runs or last ran; null if there is none. */

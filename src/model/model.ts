@@ -3,6 +3,7 @@ import { defaultsOf, having, type Values } from './options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
 import { TASK_ROWS, WORKER_ROWS } from './options/task.js';
 import type { ClusterTime } from './time.js';
+import type { TaskKind } from './kind.js';
 
 export type Json =
   | null
@@ -34,11 +35,15 @@ export interface Payload {
 export type StoredInput = string | Payload;
 export type InputReader = (input: StoredInput) => string;
 /** A Run as the cluster stores it. The input stays JSON text, because no manager reads it. */
-export type StoredRun =
+export type JobRun =
   | ExecRun
   | ContainerRun
   | { readonly type: 'handler'; readonly name: string; readonly inputText: StoredInput };
-/** The name of the handler, or null for a program or container. */
+/** A workflow runs nothing itself. */
+export const WORKFLOW_RUN = { type: 'workflow' } as const;
+export type WorkflowRun = typeof WORKFLOW_RUN;
+export type StoredRun = JobRun | WorkflowRun;
+/** The name of the handler, or null for any other run. */
 export const handlerOf = (run: { readonly type: string; readonly name?: string }): string | null =>
   run.name ?? null;
 
@@ -119,6 +124,7 @@ export interface ArrayRange {
 /** A spec without its default options. An id that begins with `:` is relative to the workflow. */
 export interface TaskTemplate extends Partial<TaskSpecOptions> {
   readonly id: TaskId;
+  readonly kind?: TaskKind;
   readonly run: StoredRun;
   readonly links?: TaskLinks | null;
 }
@@ -147,7 +153,7 @@ export interface TaskLinks {
   /** The workflow or array of which it is a member. */
   readonly parent?: TaskId;
   readonly isElement?: true;
-  /** Set if the task stands for a workflow or array. */
+  /** Only a task of the kind `workflow` has it. */
   readonly workflow?: WorkflowSpec;
   /** Only in a submit or schedule: the queues in which its dependencies must be. */
   readonly scope?: readonly string[];
@@ -160,6 +166,11 @@ export interface TaskLinks {
 /** The stored options of a task. The masks have a bit for each of DEFAULTABLE_OPTIONS (queue.ts). */
 export const STORED_OPTIONS = {
   ...TASK_OPTIONS,
+  kind: 'job' as TaskKind,
+  /** The service of an instance; null for other kinds. */
+  serviceId: null as string | null,
+  /** The only node on which an instance may run; null for any node, and for other kinds. */
+  pinnedNodeId: null as NodeId | null,
   /** Options that the caller set to their built-in default, which a queue must not replace. */
   explicitMask: 0,
   /** Options that the task got from its queue. */
@@ -171,15 +182,33 @@ export const STORED_OPTIONS = {
 };
 export type StoredOptions = Readonly<typeof STORED_OPTIONS>;
 
-/** A submit with all defaults filled in. */
-export interface TaskSpec extends StoredOptions {
+/** A submit with all defaults filled in. kind.ts describes the kinds. */
+export type TaskSpec = JobSpec | WorkflowTaskSpec | InstanceSpec;
+
+export interface JobSpec extends StoredOptions {
   readonly id: TaskId;
-  readonly run: StoredRun;
+  readonly kind: 'job';
+  readonly run: JobRun;
 }
-export const BLANK_SPEC: TaskSpec = {
+
+export interface WorkflowTaskSpec extends StoredOptions {
+  readonly id: TaskId;
+  readonly kind: 'workflow';
+  readonly run: WorkflowRun;
+}
+
+export interface InstanceSpec extends StoredOptions {
+  readonly id: TaskId;
+  readonly kind: 'instance';
+  readonly run: ExecRun | ContainerRun;
+  readonly serviceId: string;
+}
+
+export const BLANK_SPEC: JobSpec = {
   id: '' as TaskId,
   run: { type: 'handler', name: '', inputText: 'null' },
   ...STORED_OPTIONS,
+  kind: 'job',
 };
 
 export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'failed' | 'cancelled';
@@ -340,6 +369,7 @@ export const BLANK_TASK: Task = {
 export interface RetainedKey {
   /** With the prefix of its key space. */
   readonly key: string;
+  readonly kind: TaskKind;
   readonly handler: string | null;
   readonly expiresAt: ClusterTime;
   readonly taskId: TaskId;

@@ -1,5 +1,6 @@
 import type { TaskSpecOptions } from './model.js';
 import type { ClusterTime } from './time.js';
+import type { TaskKind } from './kind.js';
 
 /** The queue of programs and containers that name none. */
 export const DEFAULT_QUEUE = 'default';
@@ -11,6 +12,18 @@ export const queueOf = (spec: {
   readonly queue?: string | undefined;
   readonly run: { readonly type: string; readonly name?: string };
 }): string => spec.queue || (spec.run.name ?? DEFAULT_QUEUE);
+
+/**
+ * The queue in which a task waits for a node, and whose settings and counts apply to it. For a job
+ * that is its queue. The other kinds have internal queues, which have no settings and are not shown.
+ * Their names contain a space, so no caller can name one.
+ */
+export const schedulingQueueOf = (
+  spec: Parameters<typeof queueOf>[0] & { readonly kind: TaskKind },
+): string => toSchedulingQueue(spec.kind, queueOf(spec));
+
+export const toSchedulingQueue = (kind: TaskKind, queue: string): string =>
+  kind === 'job' ? queue : `${kind} ${queue}`;
 
 /** A token bucket: any interval of t milliseconds has at most burst + t x max / per starts. */
 export interface RateLimit {

@@ -1,5 +1,5 @@
 import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
-import type { Constraint, Mount, TaskSpec, TaskTemplate } from './model.js';
+import type { Constraint, Mount, TaskTemplate, InstanceSpec } from './model.js';
 import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
 
@@ -9,11 +9,6 @@ export const MAX_REPLICAS = 10_000;
 export const SERVICE_ID_PATTERN = '^[A-Za-z0-9][A-Za-z0-9-]{0,62}$';
 /** No `_`: the name becomes part of an environment variable's name, where `_` replaces `-`. */
 export const PORT_NAME_PATTERN = '^[a-z][a-z0-9-]{0,31}$';
-
-/** Above that of any task, so that no backlog starves a service. */
-export const INSTANCE_PRIORITY = 1001;
-/** The label that every node has without declaring it: its id. */
-export const NODE_ID_LABEL = '@node';
 
 /** The worker picks a free port of its machine. */
 export interface Port {
@@ -119,7 +114,7 @@ export const toRule = ({ rule, host, pathPrefix }: ServiceRoute): string =>
 /** The settings of a service that apply to all its versions. */
 export interface ServiceSettings {
   readonly id: string;
-  /** The queue of its instances. Never changes. */
+  /** Decides which tokens may see, change and run it, and nothing else. Never changes. */
   readonly queue: string;
   /** null for one instance on each matching node. */
   readonly replicas: number | null;
@@ -246,38 +241,31 @@ export const getVersion = (service: Service, number = service.version): ServiceV
 export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
   state === 'progressing' || state === 'rollingBack';
 
-/** The name of a token has no space, so no caller can submit a task with this. */
-const SUBMITTER_PREFIX = 'service ';
-
-/** The service of which the task is or was an instance, or null. */
-export const serviceOf = ({ submittedBy }: Pick<TaskSpec, 'submittedBy'>): string | null =>
-  submittedBy.startsWith(SUBMITTER_PREFIX) ? submittedBy.slice(SUBMITTER_PREFIX.length) : null;
-
 const ANYWHERE: InstancePlacement = { nodeId: null, zone: null, restarts: 0 };
 
 /** The task of an instance. It has one attempt, because the controller replaces it. */
 export function toInstanceSpec(
-  { id: service, queue, spreadBy }: ServiceSettings,
+  { id: serviceId, queue, spreadBy }: ServiceSettings,
   { template, tokenId }: Pick<ServiceVersion, 'template' | 'tokenId'>,
   { nodeId, zone }: InstancePlacement = ANYWHERE,
   id = '' as TaskId,
-): TaskSpec {
+): InstanceSpec {
   const spec = fromTemplate(template.task);
   const constraints: Constraint[] = [...spec.constraints];
-  if (nodeId !== null) constraints.push({ label: NODE_ID_LABEL, operator: 'in', values: [nodeId] });
-  else if (zone && spreadBy !== null)
+  if (nodeId === null && zone && spreadBy !== null)
     constraints.push({ label: spreadBy, operator: 'in', values: [zone] });
   return {
     ...spec,
     id,
+    kind: 'instance',
+    run: spec.run as InstanceSpec['run'],
+    serviceId,
+    pinnedNodeId: nodeId,
     queue: queue === 'default' ? '' : queue,
     constraints,
-    priority: INSTANCE_PRIORITY,
     placement: 'spread',
     maxAttempts: 1,
     stopTimeout: spec.stopTimeout + template.shutdownDelay,
-    labels: { ...spec.labels, service },
-    submittedBy: SUBMITTER_PREFIX + service,
     tokenId,
   };
 }

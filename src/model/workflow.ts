@@ -20,9 +20,6 @@ import type { ClusterTime } from './time.js';
  * (docs/decisions/0058).
  */
 
-/** The handler of a task that stands for a workflow. No worker can have this name. */
-export const WORKFLOW_HANDLER = '@workflow';
-
 export const MAX_WORKFLOW_TASKS = 20_000;
 export const MAX_WORKFLOW_EDGES = 100_000;
 export const MAX_WORKFLOW_BYTES = 8 << 20;
@@ -137,7 +134,9 @@ export interface WorkflowRecord extends Tally {
   lastFinishedAt: ClusterTime;
 }
 
-export const workflowOf = (spec: TaskSpec): WorkflowSpec | undefined => spec.links?.workflow;
+/** What a workflow consists of; undefined for other kinds. */
+export const workflowOf = (spec: TaskSpec): WorkflowSpec | undefined =>
+  spec.kind === 'workflow' ? spec.links?.workflow : undefined;
 
 export const arraySize = ({ from, to }: Pick<ArrayRange, 'from' | 'to'>): number => to - from + 1;
 
@@ -152,7 +151,8 @@ export const memberId = (id: string, { array, names }: WorkflowSpec, index: numb
 export const getArrayIndex = ({ id, links }: TaskSpec): number | null =>
   links?.isElement === true ? Number(id.slice(id.lastIndexOf(':') + 1)) : null;
 
-export const fromTemplate = (template: TaskTemplate): TaskSpec => ({ ...BLANK_SPEC, ...template });
+export const fromTemplate = (template: TaskTemplate): TaskSpec =>
+  ({ ...BLANK_SPEC, ...template }) as TaskSpec;
 
 /** How many tasks a spec creates, before it is submitted. */
 export function countTasks({ links }: TaskTemplate): number {

@@ -22,6 +22,7 @@ import {
   TaskStateSchema,
   TaskViewSchema,
   TaskUpdateSchema,
+  KindFilterSchema,
 } from './schemas/tasks.js';
 import { NodeViewSchema } from './schemas/nodes.js';
 import {
@@ -126,6 +127,13 @@ const When = Type.Optional(
 );
 const TaskQuerySchema = Type.Object(
   {
+    kind: KindFilterSchema,
+    serviceId: Type.Optional(
+      Type.String({
+        maxLength: 63,
+        description: 'Only instances of this service. Implies the kind instance',
+      }),
+    ),
     state: Type.Optional(TaskStateSchema),
     pendingReason: Type.Optional(
       Type.Enum([...PENDING_FILTERS], {
@@ -520,6 +528,7 @@ export const contracts = {
     params: none,
     query: Type.Object(
       {
+        kind: KindFilterSchema,
         queue: Type.Optional(Id),
         nodeId: Type.Optional(Id),
         handler: Type.Optional(Id),

@@ -1,7 +1,7 @@
 import type { Requirements, SchedulingClass, TurnRank } from '../cluster/state/entries.js';
 import { ranksFirst } from '../cluster/state/queues/groups.js';
 import { Heap } from '../cluster/state/heap.js';
-import { queueOf } from '../model/queue.js';
+import { schedulingQueueOf } from '../model/queue.js';
 import { type Bucket, type ClassBranch, park, parkedAt } from './class-index.js';
 import { type NodeIndex, withResources } from './node-index.js';
 import type { TaskOrder } from './order.js';
@@ -112,7 +112,7 @@ export class ClassFeed {
   #mayKeepStart(queue: string): boolean {
     return (
       this.#order.isLimited(queue) &&
-      this.#reservations.all.some(({ spec }) => queueOf(spec) === queue)
+      this.#reservations.all.some(({ spec }) => schedulingQueueOf(spec) === queue)
     );
   }
 

@@ -1,5 +1,5 @@
 import type { SchedulingClass, TurnRank } from '../cluster/state/entries.js';
-import { narrowestSelector } from '../cluster/state/labels.js';
+import { narrowestSelector, selectNode } from '../cluster/state/labels.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import { StickyMap } from '../cluster/state/sticky-map.js';
 import { firstUngrouped } from '../cluster/state/walk.js';
@@ -185,14 +185,18 @@ export class ClassIndex {
   }
 
   #insert(schedulingClass: SchedulingClass, scope: Scope, isGrouped: boolean): ClassBranch {
-    const { queue, constraints, run, resources } = schedulingClass;
+    const { queueEntry, constraints, run, resources, pinnedNodeId } = schedulingClass;
     const key = isGrouped ? ` ${scope.key}` : scope.key;
     let bucket = this.#buckets.get(key);
     if (bucket === undefined) {
-      const selector = narrowestSelector(this.#state.labels, constraints, run);
+      const { labels } = this.#state;
+      const selector =
+        pinnedNodeId === null
+          ? narrowestSelector(labels, constraints, run)
+          : selectNode(labels, pinnedNodeId);
       bucket = {
         key,
-        queue,
+        queue: queueEntry.name,
         isGrouped,
         scope,
         tree: new MaxTree(isBeforeInZOrder),

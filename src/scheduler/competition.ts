@@ -8,12 +8,13 @@ import type { ClusterTime } from '../model/time.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
 import type { Scope } from './node-index.js';
 import type { Scheduler } from './scheduler.js';
+import { isJob } from '../model/kind.js';
 
 type Competitor = Explanation['competing'][number];
 const MAX_LISTED_QUEUES = 10;
 
 /**
- * The other work on `nodes`, which are those that could run the due task.
+ * The other jobs on `nodes`, which are those that could run the due job.
  * PERF: reads every class with due tasks, and the tasks ahead in steps of 16.
  */
 export function findCompetition(
@@ -31,12 +32,14 @@ export function findCompetition(
     return rows.get(queue) as Competitor;
   };
   for (const { assigned } of nodes)
-    for (const { schedulingClass } of assigned.values()) rowOf(schedulingClass.queue).running++;
+    for (const { schedulingClass } of assigned.values())
+      if (isJob(schedulingClass)) rowOf(schedulingClass.queue).running++;
   const competes = createOverlapTest(scheduler, nodes);
   const lanes = own.queueEntry.groups.get(group)?.lanes;
   const goesFirst = own.queueEntry.settings.ordered ? olderFirst : urgentFirst;
   let position = 1;
   for (const other of state.queues.active) {
+    if (!isJob(other)) continue;
     const isSameQueue = other.queue === own.queue;
     if (!isSameQueue && findQueueHold(state, other.queueEntry, nowMs) !== null) continue;
     if (other !== own && !competes(other)) continue;

@@ -13,7 +13,7 @@ import { ALL_TASKS } from '../cluster/state/queues/paused.js';
 import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { NO_DEVICES, type Task } from '../model/model.js';
-import { queueOf } from '../model/queue.js';
+import { queueOf, schedulingQueueOf } from '../model/queue.js';
 import type { Requirements } from '../cluster/state/entries.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import {
@@ -29,6 +29,7 @@ import {
 import { formatDuration } from '../protocol/durations.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
+import { isJob } from '../model/kind.js';
 
 const MAX_LISTED_NODES = 100;
 const MAX_PRIORITY = 1000;
@@ -83,10 +84,11 @@ export function explain(
   // Nodes with the fewest obstacles first.
   verdicts.sort((a, b) => a.reasons.length - b.reasons.length || (a.node.id < b.node.id ? -1 : 1));
   const usable = [...state.nodes.values()].filter((node) => canEverFit(node, schedulingClass));
-  if (scheduler !== null && usable.length > 0 && queued !== 'delayed' && queued !== 'blocked')
+  const isDueJob = isJob(task.spec) && queued !== 'delayed' && queued !== 'blocked';
+  if (scheduler !== null && usable.length > 0 && isDueJob)
     Object.assign(result, findCompetition(scheduler, task, schedulingClass, usable, context));
   result.reservation = reservations.find(({ taskId }) => taskId === id) ?? reservations[0] ?? null;
-  result.recentWaits = context.waits?.summarize(schedulingClass.queue) ?? null;
+  result.recentWaits = context.waits?.summarize(schedulingClass.queueEntry.name) ?? null;
   return {
     ...result,
     summary: pendingSummary(state, task, position, verdicts, context),
@@ -139,12 +141,15 @@ function findReservations(
     .map(({ spec, indexed }) => ({
       nodeId: indexed.node.id,
       taskId: canSee(queueOf(spec)) ? spec.id : null,
+      kind: spec.kind,
       priority: spec.priority,
     }));
 }
 
-const formatHolder = ({ taskId, priority }: ReservationView): string =>
-  `${taskId === null ? 'another task' : `task ${taskId}`} (priority ${priority})`;
+const formatHolder = ({ taskId, kind, priority }: ReservationView): string =>
+  kind === 'instance'
+    ? `instance ${taskId ?? 'of another team'}`
+    : `${taskId === null ? 'another task' : `task ${taskId}`} (priority ${priority})`;
 
 const NOT_CONNECTED: Reason = {
   code: 'nodeNotConnected',
@@ -248,7 +253,7 @@ function pendingSummary(
     sentences.push(
       `It waits until task ${state.uniqueKeys.getBlocker(task)} has ended, which has its unique key.`,
     );
-  const since = state.paused.get(ALL_TASKS) ?? state.paused.get(queueOf(task.spec));
+  const since = state.paused.get(ALL_TASKS) ?? state.paused.get(schedulingQueueOf(task.spec));
   if (since !== undefined)
     sentences.push(
       `${state.paused.has(ALL_TASKS) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}: nothing is started.`,
@@ -345,6 +350,8 @@ function priorityAdvice(
   verdicts: readonly Verdict[],
 ): string[] {
   if (pendingReason !== 'capacity' || verdicts.some(fitting)) return [];
+  // An instance has no priority to change, and no priority puts a job before it.
+  if (!isJob(spec) || (reservation !== null && !isJob(reservation))) return [];
   const isHolder = reservation?.taskId === spec.id;
   const rivals = competing.flatMap(({ queue, maxPriority }) => {
     const winsTie = isHolder || (queue === queueOf(spec) && position === 1 && spec.group === '');
@@ -370,7 +377,7 @@ function advice(
   if (position.queued === 'delayed') help.push(`Wait until ${time(dueAt(task))}.`);
   const { run } = task.spec;
   if (paused.has(ALL_TASKS)) help.push('Let tasks start again: quorate resume.');
-  const queue = queueOf(task.spec);
+  const queue = schedulingQueueOf(task.spec);
   if (paused.has(queue))
     help.push(`Let tasks of ${queue} start again: quorate resume --queue ${queue}.`);
   const hold = findHold(state, task, nowMs);

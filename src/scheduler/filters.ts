@@ -1,4 +1,3 @@
-import { NODE_ID_LABEL } from '../model/service.js';
 import type { Requirements } from '../cluster/state/entries.js';
 import {
   findQuarantinedTask,
@@ -13,6 +12,7 @@ import type { Constraint, DeviceCounts, Resources, Task } from '../model/model.j
 import type { NodeEntry } from '../cluster/state/state.js';
 import type { QuarantinePlan } from './quarantine.js';
 import { findOutOfScope } from '../model/scope.js';
+import { invariant } from '../model/invariant.js';
 
 /** `Busy` reasons end with other tasks; the rest last until the node or task changes. */
 export type ReasonCode =
@@ -28,6 +28,7 @@ export type ReasonCode =
   | 'handlerMissing'
   | 'programsNotAllowed'
   | 'noContainers'
+  | 'otherNode'
   | 'secretMissing'
   | 'devicesInsufficient'
   | 'cpuInsufficient'
@@ -55,15 +56,16 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     detail: `its join token does not cover ${findOutOfScope(queues, needed)}`,
   }),
   capabilityMissing: (_, { run }) => missingCapability(run),
+  otherNode: (_, { pinnedNodeId }) => ({
+    code: 'otherNode',
+    detail: `the instance belongs on node ${pinnedNodeId}`,
+  }),
   labelMismatch: (node, { constraints }) =>
     constraints
       .filter((constraint) => !satisfies(node, constraint))
       .map((constraint) => ({
         code: 'labelMismatch',
-        detail:
-          constraint.label === NODE_ID_LABEL
-            ? `the instance belongs on node ${constraint.values[0]}`
-            : `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
+        detail: `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
       })),
   secretMissing: (node, { secrets }) =>
     secrets
@@ -95,6 +97,7 @@ export const findObstacles = (node: NodeEntry, requirements: Requirements): Reas
 ];
 
 function missingCapability(run: Requirements['run']): Reason {
+  invariant(run.type !== 'workflow', 'no node is sought for a workflow');
   switch (run.type) {
     case 'exec':
       return {

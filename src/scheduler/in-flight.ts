@@ -8,7 +8,7 @@ import type {
 import { addUsage, createLoad, isIdle } from '../cluster/state/fit.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
 import { QueueChanges } from './queue-changes.js';
-import { queueOf } from '../model/queue.js';
+import { schedulingQueueOf } from '../model/queue.js';
 import type { TaskSpec } from '../model/model.js';
 import type { TaskId } from '../model/ids.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -83,7 +83,7 @@ export class InFlight {
       const submits = commands.filter((command) => command.type === 'submit');
       return (
         submits.length > queues.starts - tasks.length &&
-        submits.some(({ task }) => queueOf(task) === queue)
+        submits.some(({ task }) => schedulingQueueOf(task) === queue)
       );
     });
   }
@@ -167,7 +167,7 @@ export class InFlight {
       this.#use(node, task.schedulingClass, -1);
       effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
       effect.queues.end(task, end === 'succeeded');
-      this.observer?.queueOpened(task.schedulingClass.queue);
+      this.observer?.queueOpened(task.schedulingClass.queueEntry.name);
       effect.endsGroupedTask ||= task.lane !== null;
       freesCapacity = true;
     }

@@ -1,4 +1,3 @@
-import { NODE_ID_LABEL } from '../model/service.js';
 import { pickFields } from '../cluster/codec/fields.js';
 import type { NodeEntry, NodeLoad, Requirements } from '../cluster/state/entries.js';
 import {
@@ -11,7 +10,7 @@ import {
   hasReleased,
   isSuitable,
 } from '../cluster/state/fit.js';
-import { findNodes, indexedPairs, narrowestSelector } from '../cluster/state/labels.js';
+import { findNodes, indexedPairs, narrowestSelector, selectNode } from '../cluster/state/labels.js';
 import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
@@ -272,13 +271,16 @@ export class NodeIndex {
   #resolve(scope: Scope): Scope {
     if (scope.version === this.version) return scope;
     const { requirements } = scope;
-    const { constraints, devices } = requirements;
+    const { constraints, devices, pinnedNodeId } = requirements;
     const { labels } = this.#state;
     for (const { label } of constraints) if (labels.has(label)) this.#groupBy(label);
     const isExact = ({ label, operator }: Constraint): boolean =>
       this.#labels.get(label) !== 'presence' || operator === 'exists' || operator === 'notExists';
     const inexact = constraints.filter((constraint) => !isExact(constraint));
-    const selector = narrowestSelector(labels, inexact, null);
+    const selector =
+      pinnedNodeId === null
+        ? narrowestSelector(labels, inexact, null)
+        : selectNode(labels, pinnedNodeId);
     scope.version = this.version;
     scope.groups = [];
     scope.pinned = [];
@@ -299,11 +301,6 @@ export class NodeIndex {
 
   /** PERF: forms all groups again, but at most twice for each label. */
   #groupBy(label: string): void {
-    // Every node has it, so the groups stay as they are.
-    if (label === NODE_ID_LABEL) {
-      this.#labels.set(label, 'presence');
-      return;
-    }
     const values = this.#state.labels.get(label)?.size ?? 0;
     const by = values > MAX_GROUPING_VALUES ? 'presence' : 'value';
     const current = this.#labels.get(label);
@@ -364,11 +361,13 @@ const rootOf = (group: NodeGroup, fullestFirst: boolean): NodeBranch | null =>
 
 /** A copy that keeps no task or input alive. */
 export const withResources = (
-  { run, queue, constraints, devices, secrets, placement }: Requirements,
+  { kind, run, queue, pinnedNodeId, constraints, devices, secrets, placement }: Requirements,
   resources: Requirements['resources'],
 ): Requirements => ({
   run: run.type === 'handler' ? { type: run.type, name: run.name } : { type: run.type },
+  kind,
   queue,
+  pinnedNodeId,
   resources,
   constraints,
   devices,

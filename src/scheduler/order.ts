@@ -10,13 +10,18 @@ import type {
 import { newcomerTurn, ranksFirst, urgentFirst } from '../cluster/state/queues/groups.js';
 import { Heap, setHeapIndex } from '../cluster/state/heap.js';
 import { isPaused } from '../cluster/state/queues/paused.js';
-import { fairSlots } from '../cluster/state/queues/queue-table.js';
+import { fairSlots, findQueue } from '../cluster/state/queues/queue-table.js';
 import { countAllowed } from '../model/rate.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import { ungroupedTasks } from '../cluster/state/walk.js';
 import type { TaskId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
-import { NO_LIMITS, QUEUE_SETTINGS, queueOf, type QueueSettings } from '../model/queue.js';
+import {
+  NO_LIMITS,
+  QUEUE_SETTINGS,
+  type QueueSettings,
+  schedulingQueueOf,
+} from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import type { InFlight } from './in-flight.js';
 import { groupByRequirements, inOrder, type WaitingTask } from './new-tasks.js';
@@ -58,6 +63,7 @@ interface PassGroup extends Contender {
 interface PassQueue extends Contender {
   readonly name: string;
   readonly entry: QueueEntry | undefined;
+  readonly hasInstances: boolean;
   readonly settings: QueueSettings;
   slots: number;
   defersNew: boolean | null;
@@ -76,13 +82,15 @@ const streamFirst = (a: Stream, b: Stream): boolean => urgentFirst(a.task, b.tas
 const cursorFirst = (a: LaneCursor, b: LaneCursor): boolean => ranksFirst(a.lane, b.lane);
 
 function queueFirst(a: PassQueue, b: PassQueue): boolean {
+  if (a.hasInstances !== b.hasInstances) return a.hasInstances;
   const lead = b.priority - a.priority || a.slots * b.settings.weight - b.slots * a.settings.weight;
   return lead === 0 ? ranksFirst(a, b) : lead < 0;
 }
 
 /**
- * The order of tasks in one pass of the scheduler: the highest priority; then the queue with the
- * fewest slots per weight, ties in turn; then the groups of that queue in turn; then the oldest.
+ * The order of tasks in one pass of the scheduler: instances before jobs, so that no backlog starves
+ * a service; then the highest priority; then the queue with the fewest slots per weight, ties in
+ * turn; then the groups of that queue in turn; then the oldest.
  * Tasks that a pause or a limit holds back never appear. The state must not change meanwhile.
  * PERF: O(classes added + tasks in flight + log n for each task), whatever is held back.
  */
@@ -115,7 +123,7 @@ export class TaskOrder {
 
   /** Adds the due tasks of a class, once and at any time. Returns false if it offers none. */
   add(schedulingClass: SchedulingClass): boolean {
-    const queue = this.#getQueue(schedulingClass.queue);
+    const queue = this.#getQueue(schedulingClass.queueEntry.name);
     if (queue.allowed <= 0 || this.#skipped.has(schedulingClass)) return false;
     this.#skipped.set(schedulingClass, false);
     const { priorityQueues, openLanes } = schedulingClass;
@@ -148,7 +156,7 @@ export class TaskOrder {
   /** Adds tasks that the next batch submits. They are younger than all pending ones. Call once. */
   addNew(specs: readonly TaskSpec[]): void {
     for (const { requirements, tasks } of groupByRequirements(this.#state, specs)) {
-      const queue = this.#getQueue(queueOf(requirements));
+      const queue = this.#getQueue(schedulingQueueOf(requirements));
       if (queue.allowed <= 0) continue;
       // Under a limit, they must not overtake tasks that the state does not have yet.
       queue.defersNew ??= hasLimits(queue.settings) && this.#inFlight.leavesPending(queue.name);
@@ -185,7 +193,7 @@ export class TaskOrder {
 
   /** Whether the limits allow such a task another start in this pass. */
   allows(spec: TaskSpec): boolean {
-    const queue = this.#getQueue(queueOf(spec));
+    const queue = this.#getQueue(schedulingQueueOf(spec));
     return queue.allowed > 0 && this.#getGroup(queue, spec.group).allowed > 0;
   }
 
@@ -196,7 +204,7 @@ export class TaskOrder {
 
   /** Keeps one start under the limits for a task that waits for its reserved node. */
   keepStart(spec: TaskSpec): void {
-    const queue = this.#getQueue(queueOf(spec));
+    const queue = this.#getQueue(schedulingQueueOf(spec));
     const group = this.#getGroup(queue, spec.group);
     const { entry } = queue;
     queue.allowed--;
@@ -297,7 +305,7 @@ export class TaskOrder {
   #getQueue(name: string): PassQueue {
     let queue = this.#queues.get(name);
     if (queue !== undefined) return queue;
-    const entry = this.#state.queues.byName.get(name);
+    const entry = findQueue(this.#state.queues, name);
     const settings = entry?.settings ?? QUEUE_SETTINGS;
     const change = sumChanges(this.#changes, name, null);
     const isHeld = isPaused(this.#state.paused, name) || (entry?.heldUntil ?? 0) > this.#nowMs;
@@ -309,6 +317,7 @@ export class TaskOrder {
       heapIndex: -1,
       name,
       entry,
+      hasInstances: entry?.kind === 'instance',
       settings,
       slots: (entry?.slots ?? 0) + change.slots,
       defersNew: null,

@@ -16,7 +16,7 @@ import { findQueueHold } from '../cluster/state/queues/holds.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import type { Task, TaskSpec } from '../model/model.js';
-import { queueOf } from '../model/queue.js';
+import { schedulingQueueOf } from '../model/queue.js';
 import { ClassFeed } from './class-feed.js';
 import { type Bucket, type ClassIndex, parkedAt } from './class-index.js';
 import type { WaitingTask } from './new-tasks.js';
@@ -25,6 +25,7 @@ import type { NodeIndex, NodeQuery } from './node-index.js';
 import type { NextTask, TaskOrder } from './order.js';
 import { takesOneSlot } from './packing.js';
 import type { Reservation, Reservations } from './reservations.js';
+import { findQueue } from '../cluster/state/queues/queue-table.js';
 
 export interface Placement {
   readonly taskId: TaskId;
@@ -87,18 +88,19 @@ export class Pass {
     for (const [queue, buckets] of classes.awake) {
       if (order.isOpen(queue)) this.#include(queue, buckets);
       // Otherwise only a batch in flight closes it, which may yet be rejected.
-      else if (findQueueHold(state, state.queues.byName.get(queue) as QueueEntry, state.nowMs))
+      else if (findQueueHold(state, findQueue(state.queues, queue) as QueueEntry, state.nowMs))
         classes.hold(queue);
     }
     const mayContinue = (): boolean => !this.#isOutdated && !this.#feed.isOverBudget;
     let next = order.peek();
     for (; next !== null && this.#pairs.length < maxPairs && mayContinue(); next = order.peek()) {
       if (!this.#keepStart(next)) this.#decide(next);
-      this.#feed.fill(queueOf(next.requirements));
+      this.#feed.fill(schedulingQueueOf(next.requirements));
     }
     const isComplete = next === null && mayContinue();
     if (isComplete)
-      for (const each of this.#waiting) if (order.isOpen(queueOf(each))) this.#blocked.add(each);
+      for (const each of this.#waiting)
+        if (order.isOpen(schedulingQueueOf(each))) this.#blocked.add(each);
     for (const bucket of this.#feed.exhausted(this.#blocked)) classes.sleep(bucket);
     return isComplete && !this.#feed.hasLeftOut;
   }
@@ -113,7 +115,7 @@ export class Pass {
     // The feed would not know that a holder may use its own node.
     for (const { classKey } of reservations.all) {
       const holder = state.queues.classes.get(classKey);
-      if (holder?.queue === queue) this.#order.add(holder);
+      if (holder?.queueEntry.name === queue) this.#order.add(holder);
     }
     this.#feed.fill(queue);
     return true;
@@ -132,7 +134,8 @@ export class Pass {
    */
   #keepStart({ task: { spec }, requirements }: NextTask): boolean {
     const { reservations } = this.#context;
-    if (reservations.all.length === 0 || !this.#order.isLimited(queueOf(spec))) return false;
+    if (reservations.all.length === 0 || !this.#order.isLimited(schedulingQueueOf(spec)))
+      return false;
     if (reservations.findOwn(spec, requirements) !== undefined) return false;
     for (const each of reservations.findAhead(spec)) {
       if (this.#kept.has(each)) continue;

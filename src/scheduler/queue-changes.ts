@@ -2,7 +2,7 @@ import { fairSlots } from '../cluster/state/queues/queue-table.js';
 import type { TaskId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
 import type { GroupEntry, TaskEntry } from '../cluster/state/entries.js';
-import { queueOf } from '../model/queue.js';
+import { schedulingQueueOf } from '../model/queue.js';
 
 /** The attempts of a queue or group that batches in flight start and end. */
 export interface UsageChange {
@@ -50,7 +50,7 @@ export class QueueChanges {
   }
 
   #changesOf(spec: TaskSpec): readonly UsageChange[] {
-    const name = queueOf(spec);
+    const name = schedulingQueueOf(spec);
     let queue = this.byQueue.get(name);
     if (queue === undefined) {
       queue = { total: noChange(), groups: new Map() };

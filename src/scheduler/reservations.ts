@@ -7,7 +7,7 @@ import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
-import { queueOf } from '../model/queue.js';
+import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import {
   computeClaim,
@@ -47,6 +47,11 @@ export interface Reservation {
   /** Computed when needed, and dropped when the node changes. */
   terms: { readonly claim: readonly number[]; readonly fitsAt: ClusterTime } | null;
 }
+
+/** Which of two tasks may have a node first: any instance, and else the higher priority. */
+const rankOf = ({ kind }: Requirements, priority: number): number =>
+  kind === 'instance' ? Number.POSITIVE_INFINITY : priority;
+const holderRank = ({ spec }: Reservation): number => rankOf(spec, spec.priority);
 
 /** A node that has gained capacity. */
 export interface Opening {
@@ -116,7 +121,7 @@ export class Reservations {
       ({ spec: holder }) =>
         holder.priority >= spec.priority &&
         holder.id !== spec.id &&
-        queueOf(holder) === queueOf(spec),
+        schedulingQueueOf(holder) === schedulingQueueOf(spec),
     );
   }
 
@@ -152,7 +157,7 @@ export class Reservations {
    */
   choose(query: NodeQuery, priority: number, ahead: readonly Requirements[]): IndexedNode | null {
     const { requirements } = query;
-    const holders = this.all.filter(({ spec }) => spec.priority >= priority);
+    const holders = this.all.filter((each) => holderRank(each) >= rankOf(requirements, priority));
     if (holders.length >= MAX_RESERVATIONS) return null;
     const rivals = [...holders.map((each) => each.requirements), ...ahead];
     // The emptiest nodes may be those whose instances never leave enough room.
@@ -178,7 +183,7 @@ export class Reservations {
       (each) => each.indexed === indexed || this.#waitsFor(each.requirements, indexed),
     );
     if (displaced.length === 0 && this.all.length >= MAX_RESERVATIONS)
-      displaced.push(this.all.reduce((a, b) => (a.spec.priority < b.spec.priority ? a : b)));
+      displaced.push(this.all.reduce((a, b) => (holderRank(a) < holderRank(b) ? a : b)));
     for (const each of displaced) this.release(each);
     this.all = this.all.concat({
       spec,
@@ -215,9 +220,9 @@ export class Reservations {
   }
 
   #admitsAny(reservation: Reservation, other: Requirements, priority: number): boolean {
-    const { spec, indexed, requirements } = reservation;
+    const { indexed, requirements } = reservation;
     return (
-      priority > spec.priority ||
+      rankOf(other, priority) > holderRank(reservation) ||
       leavesClaim(indexed, requirements, this.termsOf(reservation).claim, other)
     );
   }
@@ -274,7 +279,7 @@ export class Reservations {
   #guessDrainMs(indexed: IndexedNode, holder: Requirements): number {
     const nowMs = this.#nowMs;
     const fitsAt = computeFitTime(indexed, holder, (task) => {
-      if (this.#state.services.instances.has(task.spec.id)) return Number.POSITIVE_INFINITY;
+      if (task.spec.kind === 'instance') return Number.POSITIVE_INFINITY;
       const endsAt = latestEnd(task.spec, startOf(task));
       const guess = 2 * nowMs - startOf(task);
       return endsAt > nowMs ? Math.min(endsAt, guess) : guess;

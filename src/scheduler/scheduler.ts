@@ -3,7 +3,7 @@ import { findQuarantinedTask } from '../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
-import { queueOf } from '../model/queue.js';
+import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { ClassIndex } from './class-index.js';
 import { InFlight } from './in-flight.js';
@@ -107,7 +107,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   /** The reservation whose holder keeps the last start that the limits would allow the task. */
   findKeeper(spec: TaskSpec, nowMs: ClusterTime): Reservation | undefined {
     const order = new TaskOrder(this.state, this.inFlight, nowMs);
-    if (!order.isLimited(queueOf(spec)) || !order.allows(spec)) return undefined;
+    if (!order.isLimited(schedulingQueueOf(spec)) || !order.allows(spec)) return undefined;
     for (const each of this.reservations.findAhead(spec)) {
       order.keepStart(each.spec);
       if (!order.allows(spec)) return each;

@@ -102,7 +102,7 @@ function createPage({ attempts, logs, session, slots }: WorkerMetricsOptions): M
   gauge('worker_running', 'Attempts that run here', () => attempts.size);
   counter(
     'worker_attempts_total',
-    'Attempts that finished here, by outcome and handler',
+    'Attempts of jobs that finished here, by outcome and handler',
     ['handler', 'outcome'],
     () =>
       [...attempts.ends.byHandler].flatMap(([handler, ends]) =>
@@ -111,7 +111,7 @@ function createPage({ attempts, logs, session, slots }: WorkerMetricsOptions): M
   );
   attempts.runSeconds = createHistogram(
     'worker_run_duration_seconds',
-    'How long attempts ran here',
+    'How long attempts of jobs ran here',
     TASK_BUCKETS,
   );
   page.register(attempts.runSeconds);

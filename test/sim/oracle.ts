@@ -32,6 +32,7 @@ import { SimFailure } from './failure.js';
 import { RecordDigest, type Share, getShare } from './record-digest.js';
 import { getSlot } from '../../src/cluster/state/pack-header.js';
 import { isWorkflowId, withoutWorkflows, WorkflowChecker } from './checkers/workflows.js';
+import { isTaskEvent } from '../../src/model/kind.js';
 
 const DIGESTS_KEPT = 4000;
 
@@ -123,7 +124,7 @@ export class Oracle {
           this.events.committed(change);
           this.queues.event(change);
           this.workflows.event(change);
-          if (change.kind === 'task' && (isWorkflowId(change.id) || isInstanceId(change.id)))
+          if (isTaskEvent(change) && (isWorkflowId(change.id) || isInstanceId(change.id)))
             touched.add(change.id);
         }
       }
@@ -210,7 +211,7 @@ export class Oracle {
   /** The checkers see every input as text, however it is stored. */
   #withText(spec: TaskSpec): TaskSpec {
     const { run } = spec;
-    return run.type === 'handler' && typeof run.inputText !== 'string'
+    return spec.kind === 'job' && run.type === 'handler' && typeof run.inputText !== 'string'
       ? { ...spec, run: { ...run, inputText: this.#readInput(run.inputText) } }
       : spec;
   }

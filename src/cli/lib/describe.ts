@@ -30,6 +30,7 @@ interface RunView {
 /** What a task runs, on one line: `sha256sum 'a file'`, `resize {"width":10}`. */
 export function formatRun(run: unknown): string {
   const view = run as RunView;
+  if (view.type === 'workflow') return '(workflow)';
   if (view.type === 'exec') return sanitize((view.argv ?? []).map(shellQuote).join(' '));
   if (view.type === 'container')
     return sanitize(
@@ -108,6 +109,7 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   const rows: [string, string][] = [
     ['id', task.id],
     ['state', colorizeState(task.state) + formatStopNote(task)],
+    ['kind', task.kind],
     ['run', formatRun(task.run)],
     ['node', task.nodeId ?? '-'],
     ['attempt', `${task.attempt} of ${attemptLimit(task)}`],
@@ -120,6 +122,7 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     ['takes', formatResources(task.resources)],
   ];
   if (task.pendingReason) rows.splice(2, 0, ['reason', task.pendingReason]);
+  if (task.serviceId !== undefined) rows.push(['service', task.serviceId]);
   if (task.workflowId !== undefined) rows.push(['workflow', task.workflowId]);
   if (task.dependsOn !== undefined) rows.push(['depends on', formatDependencies(task.dependsOn)]);
   if (task.causedBy !== undefined) rows.push(['caused by', task.causedBy]);

@@ -9,9 +9,12 @@ import type { WallTime } from '../../model/time.js';
 import { formatTime } from './output.js';
 import { parseDurationFlag, parseId } from './parse.js';
 import { ProgressBar } from './progress.js';
+import { KIND_FILTERS, type KindFilter } from '../../model/kind.js';
 
 /** The flags that select tasks, for `tasks`, `retry` and `cancel`. */
 export interface FilterFlags {
+  kind?: KindFilter;
+  service?: string;
   state?: TaskView['state'];
   pendingReason?: PendingFilter;
   node?: string;
@@ -26,6 +29,11 @@ export interface FilterFlags {
   fingerprint?: string;
 }
 
+export const createKindOption = (): Option =>
+  new Option('--kind <kind>', 'only tasks of this kind; without it, only jobs').choices(
+    KIND_FILTERS,
+  );
+
 export function addFilterOptions(command: Command, states: readonly TaskView['state'][]): Command {
   command.addOption(new Option('--state <state>', 'only tasks in this state').choices(states));
   if (states.includes('pending'))
@@ -36,6 +44,8 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
       ).choices(PENDING_FILTERS),
     );
   return command
+    .addOption(createKindOption())
+    .option('--service <id>', 'only instances of this service')
     .option('--node <id>', 'only tasks on this node')
     .option('--handler <name>', 'only tasks of this handler')
     .option('--queue <name>', 'only tasks of this queue')
@@ -60,7 +70,7 @@ export function parseFilter(
 ): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
   const { state, pendingReason, node, handler, queue, group, key, label, since, until, text } =
     flags;
-  const { fingerprint } = flags;
+  const { kind, service, fingerprint } = flags;
   if (fingerprint !== undefined && !isFingerprint(fingerprint))
     throw new UsageError(
       `${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`,
@@ -68,6 +78,8 @@ export function parseFilter(
   if (label !== undefined && label.indexOf('=') < 1)
     throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
   return {
+    ...(kind === undefined ? {} : { kind }),
+    ...(service === undefined ? {} : { serviceId: parseId(service, '--service') }),
     ...(state === undefined ? {} : { state }),
     ...(pendingReason === undefined ? {} : { pendingReason }),
     ...(node === undefined ? {} : { nodeId: parseId(node, '--node') }),

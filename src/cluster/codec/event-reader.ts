@@ -31,6 +31,7 @@ const STATES: readonly (string | null)[] = Object.entries(TASK_STATE_CODES).redu
 );
 
 interface SubmittedTask {
+  readonly kind: string;
   readonly id: string;
   readonly handler: string | null;
   readonly queue: string | null;
@@ -62,11 +63,7 @@ export class EventReader {
     const opcode = this.#bytes[this.#offset++] as number;
     switch (opcode & 0xc0) {
       case SUBMITTED: {
-        const task = {
-          id: this.#text(),
-          handler: this.#internedString(),
-          queue: this.#internedString(),
-        };
+        const task = this.#subject();
         this.#submitted.push(task);
         this.#task(task, null, opcode);
         return;
@@ -78,11 +75,7 @@ export class EventReader {
         return;
       }
       case TASK_BY_ID: {
-        const task = {
-          id: this.#text(),
-          handler: this.#internedString(),
-          queue: this.#internedString(),
-        };
+        const task = this.#subject();
         this.#task(task, this.#internedString(), opcode);
         return;
       }
@@ -108,9 +101,18 @@ export class EventReader {
     } else throw damaged(this.#bytes);
   }
 
-  #task({ id, handler, queue }: SubmittedTask, node: string | null, opcode: number): void {
+  #subject(): SubmittedTask {
+    return {
+      kind: this.#internedString() ?? '',
+      id: this.#text(),
+      handler: this.#internedString(),
+      queue: this.#internedString(),
+    };
+  }
+
+  #task({ kind, id, handler, queue }: SubmittedTask, node: string | null, opcode: number): void {
     this.#add({
-      kind: 'task',
+      kind,
       id,
       node,
       handler,

@@ -10,9 +10,9 @@ import type { TaskState } from '../../model/model.js';
  * Its queue is null if it has the name of the handler. For a workflow, the queue is a list of names.
  *
  *   operation              lead byte                     then
- *   a task was queued      0 | before << 3 | after       id, handler, queue
+ *   a task was queued      0 | before << 3 | after       kind, id, handler, queue
  *   a task changed         0x40 | before << 3 | after    its ordinal, node
- *   the same, by its id    0x80 | before << 3 | after    id, handler, queue, node
+ *   the same, by its id    0x80 | before << 3 | after    kind, id, handler, queue, node
  *   a position 0xc0 revision and time since the last position, index
  *   who does what          0xc1                          actor, action
  *   another entity changed  0xc2                          kind, id, queue, before, after
@@ -114,6 +114,7 @@ export class EventWriter {
 
   /** `node` is where the task runs or last ran. */
   task(
+    kind: string,
     id: string,
     queuedSeq: number,
     handler: string | null,
@@ -128,6 +129,7 @@ export class EventWriter {
     if (node === null && queuedSeq === this.#next) {
       this.#next++;
       this.#bytes[this.#offset++] = SUBMITTED | states;
+      this.#internedString(kind);
       this.#text(id);
       this.#internedString(handler);
       this.#internedString(queue === handler ? null : queue);
@@ -137,6 +139,7 @@ export class EventWriter {
       this.#internedString(node);
     } else {
       this.#bytes[this.#offset++] = TASK_BY_ID | states;
+      this.#internedString(kind);
       this.#text(id);
       this.#internedString(handler);
       this.#internedString(queue === handler ? null : queue);

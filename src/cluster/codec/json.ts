@@ -38,7 +38,7 @@ const LARGE_RUN_CHARS = 2048;
 /** Whether a run exceeds about 2,048 characters. Must never change: record keys depend on it. */
 export function isLargeRun(run: StoredRun): boolean {
   // A large input is not part of its task's record.
-  if (run.type === 'handler') return false;
+  if (run.type === 'handler' || run.type === 'workflow') return false;
   let remaining = LARGE_RUN_CHARS - (run.cwd?.length ?? 0);
   if (run.type === 'container') {
     for (const argument of run.entrypoint ?? []) remaining -= argument.length + 3;

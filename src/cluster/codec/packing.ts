@@ -16,6 +16,8 @@ import {
   type StoredOptions,
   type TaskSpec,
   type TaskState,
+  WORKFLOW_RUN,
+  type JobSpec,
 } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { formatInput, parseInput } from './payload.js';
@@ -116,7 +118,7 @@ export function* readSimilarSpecs(
   texts: TabbedTexts,
 ): Generator<TaskSpec, void, undefined> {
   const handler = (name as readonly [string])[0];
-  const common = createSpec('' as TaskId, BLANK_SPEC.run, rest as PackedFields);
+  const common = createSpec('' as TaskId, BLANK_SPEC.run, rest as PackedFields) as JobSpec;
   for (let remaining = count; remaining > 0; remaining--) {
     const id = texts.nextId();
     yield {
@@ -133,6 +135,7 @@ export const packOptions = (spec: TaskSpec): PackedFields =>
 /** Without a handler's input, which follows the JSON. */
 export function packRun(run: StoredRun): PackedRun {
   if (run.type === 'handler') return [run.name];
+  if (run.type === 'workflow') return [];
   if (run.type === 'container')
     return [0, run.image, packFields<Partial<ContainerOptions>>(CONTAINER_OPTIONS, run)];
   return [
@@ -156,15 +159,15 @@ export function unpackSpec(
   );
 }
 
-const createSpec = (id: TaskId, run: StoredRun, rest: PackedFields): TaskSpec => ({
-  ...BLANK_SPEC,
-  ...(rest === 0 ? null : rest),
-  id,
-  run,
-});
+const createSpec = (id: TaskId, run: StoredRun, rest: PackedFields): TaskSpec =>
+  ({ ...BLANK_SPEC, ...(rest === 0 ? null : rest), id, run }) as TaskSpec;
 
-/** A handler: its name. A container: 0, image, options. A program: argv, env or 0, cwd, options. */
+/**
+ * A workflow: nothing. A handler: its name. A container: 0, image, options. A program: argv, env or
+ * 0, cwd, options.
+ */
 type PackedRun =
+  | readonly []
   | readonly [string]
   | readonly [0, string, PackedFields]
   | readonly [
@@ -175,6 +178,7 @@ type PackedRun =
     ];
 
 function unpackRun(packed: PackedRun, readInput: () => string): StoredRun {
+  if (packed.length === 0) return WORKFLOW_RUN;
   if (typeof packed[0] === 'string')
     return { type: 'handler', name: packed[0], inputText: parseInput(readInput()) };
   if (packed[0] === 0)
@@ -185,7 +189,7 @@ function unpackRun(packed: PackedRun, readInput: () => string): StoredRun {
     };
   const [argv, env, cwd, options] = packed as Exclude<
     PackedRun,
-    readonly [string] | readonly [0, ...unknown[]]
+    readonly [] | readonly [string] | readonly [0, ...unknown[]]
   >;
   return {
     type: 'exec',

@@ -25,6 +25,7 @@ export function payloadBytes({ run }: TaskSpec): number {
  * version of the library.
  */
 export function withCompressedInput(spec: TaskSpec): TaskSpec {
+  if (spec.kind !== 'job') return spec;
   const { run } = spec;
   if (run.type !== 'handler' || typeof run.inputText !== 'string' || !isLargeInput(run.inputText))
     return spec;

@@ -27,6 +27,7 @@ import type { ClusterVersion } from '../../model/versions.js';
 import { decodeTask, encodeTask } from './task-record.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 import type { WorkflowRecord } from '../../model/workflow.js';
+import type { TaskKind } from '../../model/kind.js';
 
 /**
  * Once released, the format changes only with a cluster version (model/versions.ts). A record of
@@ -110,7 +111,7 @@ export function encodeUnfinishedPack(tasks: readonly Task[]): Uint8Array {
 
 /** The value of `f/`. `lines` has one line for each slot. */
 export function encodeFinishedPack(
-  { first, ids, states, queues, finishedAt, heldUntil, hashes }: FinishedHeader,
+  { first, ids, states, kinds, queues, finishedAt, heldUntil, hashes }: FinishedHeader,
   lines: Uint8Array,
 ): Uint8Array {
   const since = finishedAt[0] ?? 0;
@@ -123,6 +124,7 @@ export function encodeFinishedPack(
     hashes,
     queues.map((queue, offset) => (offset > 0 && queue === queues[offset - 1] ? 0 : queue)),
     heldUntil.some((time) => time !== 0) ? heldUntil : 0,
+    kinds.some((kind) => kind !== 'job') ? kinds : 0,
   ];
   return Buffer.concat([encodeRecord(header), Uint8Array.of(LINE_FEED), lines]);
 }
@@ -157,6 +159,7 @@ export interface FinishedHeader {
   readonly first: number;
   readonly ids: TaskId[];
   readonly states: SlotState[];
+  readonly kinds: TaskKind[];
   readonly queues: string[];
   readonly finishedAt: ClusterTime[];
   /** The slot does not expire before this time; usually 0. */
@@ -165,7 +168,7 @@ export interface FinishedHeader {
   readonly hashes: number[];
 }
 
-/** A queue of 0 repeats the one before it. */
+/** A queue of 0 repeats the one before it. `kinds` is 0 if all are jobs. */
 type PackedHeader = [
   first: number,
   ids: TaskId[],
@@ -175,10 +178,11 @@ type PackedHeader = [
   hashes: number[],
   queues: (string | 0)[],
   heldUntil: number[] | 0,
+  kinds: TaskKind[] | 0,
 ];
 
 export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
-  const [first, ids, letters, since, offsets, hashes, queues, heldUntil] = parseVersioned(
+  const [first, ids, letters, since, offsets, hashes, queues, heldUntil, kinds] = parseVersioned(
     headerBytes(value),
     RECORD_VERSION,
     'pack of finished tasks',
@@ -189,6 +193,7 @@ export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
     first,
     ids,
     states: Array.from(letters, (letter) => SLOT_STATES[letter] as SlotState),
+    kinds: kinds === 0 ? ids.map(() => 'job') : kinds,
     queues: queues as string[],
     finishedAt: offsets.map((timeMs) => timeMs + since),
     heldUntil: heldUntil === 0 ? ids.map(() => 0) : heldUntil,
@@ -307,6 +312,7 @@ export const decodePaused = (value: Uint8Array): [string, number][] =>
 /** The value of `u/`. */
 export const encodeRetainedKey = ({
   key,
+  kind,
   handler,
   expiresAt,
   taskId,
@@ -316,6 +322,7 @@ export const encodeRetainedKey = ({
 }: RetainedKey): Uint8Array =>
   encodeRecord({
     key,
+    kind,
     handler,
     expiresAt,
     taskId,

@@ -78,7 +78,7 @@ function attachRecords(commands: Command[], bytes: Buffer, from: number): number
   let end = from;
   for (let index = 0; index < commands.length; index++) {
     const command = commands[index] as Command;
-    if (command.type !== 'submit') continue;
+    if (command.type !== 'submit' || command.task.kind !== 'job') continue;
     const { run } = command.task;
     if (run.type !== 'handler' || typeof run.inputText === 'string') continue;
     const start = end + LENGTH_BYTES;

@@ -14,6 +14,7 @@ import {
 import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
 import { STREAK_BYTES } from '../state/sizes.js';
 import { checkNodeSpace } from '../state/usage.js';
+import { isJob } from '../../model/kind.js';
 
 /*
  * Finds nodes that fail what other nodes complete (docs/decisions/0042). Bad tasks give no
@@ -46,6 +47,7 @@ export function recordSuccess(context: ApplyContext, task: TaskEntry, node: Node
 
 /** Called before a failed attempt ends. Returns whether the node is to blame, not the task. */
 export function recordFailure(context: ApplyContext, task: TaskEntry, node: NodeEntry): boolean {
+  if (!isJob(task.spec)) return false;
   const { nowMs } = context.state;
   if (!isSuspect(findStreak(node, task.spec))) weakenEvidence(context, task, node);
   const streak = ensureStreak(context, task, node);

@@ -35,12 +35,11 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
     recorder.record('instance', instance.id, last?.health ?? null, health, queue, task.nodeId);
 }
 
-/** Called for every task that finishes. */
+/** Called when the task of an instance finishes. */
 export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const { services, nowMs } = context.state;
-  const instance = services.instances.size > 0 ? services.instances.get(task.spec.id) : undefined;
-  // Another task may have taken the id of a failed one.
-  if (instance === undefined || instance.failedAt > 0) return;
+  const instance = services.instances.get(task.spec.id);
+  if (instance === undefined) return;
   services.removeInstance(instance);
   if (instance.failure === null && (task.cancelRequested || task.state === 'cancelled')) return;
   const service = services.byId.get(instance.serviceId) as Service;

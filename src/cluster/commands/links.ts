@@ -20,6 +20,7 @@ import { elementBytes, expandedPayloadBytes, specBytes } from '../state/sizes.js
 import type { ApplyContext } from '../state/state.js';
 import { checkTaskSpace } from '../state/usage.js';
 import { withQueueDefaults } from './queue-defaults.js';
+import { isJob } from '../../model/kind.js';
 
 export const toTemplate = (spec: TaskSpec): TaskTemplate => ({
   id: spec.id,
@@ -132,7 +133,8 @@ function checkRoom({ state }: ApplyContext, specs: readonly TaskSpec[]): Outcome
     const elements = workflow?.array === undefined ? 0 : workflowSize(workflow);
     bytes += specBytes(spec) + elements * elementBytes(spec);
     payloadBytes += expandedPayloadBytes(spec);
-    counts.set(queueOf(spec), (counts.get(queueOf(spec)) ?? 0) + 1 + elements);
+    const jobs = isJob(spec) ? 1 : elements;
+    if (jobs > 0) counts.set(queueOf(spec), (counts.get(queueOf(spec)) ?? 0) + jobs);
   }
   let newQueues = 0;
   for (const [queue, count] of counts) {

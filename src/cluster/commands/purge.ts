@@ -25,7 +25,7 @@ import { getSlot } from '../state/pack-header.js';
 import { deleteInput } from '../state/payloads.js';
 import { getEventQueues } from '../state/event-recorder.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
-import { workflowOf } from '../../model/workflow.js';
+import { EVENT_KINDS, isJob } from '../../model/kind.js';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
 /** A list that takes no longer than this still finds a task that was retried meanwhile. */
@@ -59,7 +59,7 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
   const slot = findSlot(state.finished, id, lookup);
   if (slot === null || slot.isDeleted) return { code: 'taskNotFound', taskId: id };
   const { state: outcome, spec } = slot.pack.getTask(slot.offset);
-  state.recorder.record('task', id, outcome, null, getEventQueues(spec));
+  state.recorder.record(EVENT_KINDS[spec.kind], id, outcome, null, getEventQueues(spec));
   clearSlots(state, slot.pack, [slot.offset], retryWindowMs, new Needs(context, false));
   return { code: 'ok', revision: index };
 }
@@ -69,7 +69,7 @@ export function markRetried(context: ApplyContext, { spec, state: outcome }: Tas
   const { state, lookup } = context;
   const slot = findSlot(state.finished, spec.id, lookup, getPackCache(context));
   const { pack, offset, isDeleted } = slot as Slot;
-  if (!isDeleted) state.counts[outcome]--;
+  if (!isDeleted && isJob(spec)) state.counts[outcome]--;
   const tombstone: Tombstone = {
     state: 'retried',
     heldUntil: state.nowMs + MAX_LIST_MS,
@@ -99,7 +99,7 @@ function clearSlots(
       }
       continue;
     }
-    counts[slot.state]--;
+    if (isJob(slot)) counts[slot.state]--;
     const remains = needs.keep(pack, offset, retryWindowMs);
     tombstones.set(offset, remains ?? EMPTY);
     if (remains !== null) continue;
@@ -180,7 +180,7 @@ export class Needs {
     const { state, lookup } = this.#context;
     const slot = findSlot(state.finished, id, lookup);
     const task = state.tasks.get(id) ?? slot?.pack.getTask(slot.offset);
-    if (task === undefined || workflowOf(task.spec) === undefined) return null;
+    if (task?.spec.kind !== 'workflow') return null;
     const isNeeded =
       (task.state !== 'succeeded' && slot?.isDeleted !== true) ||
       state.graph.targets.has(id) ||
@@ -189,10 +189,11 @@ export class Needs {
   }
 }
 
-function digestLinks(links: TaskLinks): TaskLinks {
+/** A workflow has no input that could hold the `hash`, so it is added to its digest. */
+function digestLinks(links: TaskLinks, hash: string): TaskLinks {
   if (links.workflow === undefined) return { ...links, isDigest: true };
   const { template: _template, members: _members, ...workflow } = links.workflow;
-  return { ...links, workflow, isDigest: true };
+  return { ...links, workflow: { ...workflow, digest: workflow.digest + hash }, isDigest: true };
 }
 
 /** The spec with a hash in place of the caller's data. */
@@ -201,17 +202,17 @@ export function digestSpec(spec: TaskSpec): TaskSpec {
   const hash = String(
     hashRun(run) ^ hashString(JSON.stringify([sortedStrings(labels), unique?.key])),
   );
-  return {
+  const digest = {
     ...spec,
     labels: TASK_OPTIONS.labels,
     headers: TASK_OPTIONS.headers,
     unique: null,
-    links: spec.links && digestLinks(spec.links),
-    run:
-      run.type === 'handler'
-        ? { ...run, inputText: hash }
-        : { type: 'exec', argv: [hash], env: {}, cwd: null },
+    links: spec.links && digestLinks(spec.links, hash),
   };
+  if (digest.kind === 'workflow') return digest;
+  if (digest.kind === 'job' && digest.run.type === 'handler')
+    return { ...digest, run: { ...digest.run, inputText: hash } };
+  return { ...digest, run: { type: 'exec', argv: [hash], env: {}, cwd: null } };
 }
 
 function hashRun(run: StoredRun): number {

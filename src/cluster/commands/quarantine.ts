@@ -1,5 +1,6 @@
 import type { TaskEntry, ApplyContext } from '../state/state.js';
 import { abandonAttempt, lastAttempt, wasLostBefore } from './tasks.js';
+import { isJob } from '../../model/kind.js';
 
 /** A quarantine lasts this plus twice the tasks' run time, so that each can get as far again. */
 const MIN_QUARANTINE_MS = 60_000;
@@ -40,7 +41,8 @@ export function loseTasks(
     return;
   }
   const { nowMs } = context.state;
-  const suspects = new Set(cause === 'silent' ? tasks.filter(wasLostBefore) : tasks);
+  const jobs = tasks.filter(({ spec }) => isJob(spec));
+  const suspects = new Set(cause === 'silent' ? jobs.filter(wasLostBefore) : jobs);
   let ranMs = 0;
   for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
   for (const task of tasks) {

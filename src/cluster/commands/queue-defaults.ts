@@ -3,8 +3,8 @@ import {
   DEFAULTABLE_OPTIONS,
   type DefaultableOption,
   QUEUE_SETTINGS,
-  queueOf,
   type QueueDefaults,
+  schedulingQueueOf,
 } from '../../model/queue.js';
 import { compileComparison } from '../codec/fields.js';
 import { sameJson } from '../codec/json.js';
@@ -44,7 +44,7 @@ function inherit(spec: TaskSpec, defaults: QueueDefaults, mask: number): TaskSpe
 
 /** The submitted spec with the current defaults of its queue. */
 export function withQueueDefaults(queues: Queues, spec: TaskSpec): TaskSpec {
-  const { defaults } = getQueueSettings(queues, queueOf(spec));
+  const { defaults } = getQueueSettings(queues, schedulingQueueOf(spec));
   return defaults === QUEUE_SETTINGS.defaults ? spec : inherit(spec, defaults, ~0);
 }
 

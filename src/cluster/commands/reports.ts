@@ -18,6 +18,7 @@ import {
   type ApplyContext,
 } from '../state/state.js';
 import { abandonAttempt, endAttempt, lastAttempt, markStuck } from './tasks.js';
+import { isJob } from '../../model/kind.js';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
 
@@ -147,7 +148,8 @@ function applyRelease(
 ): void {
   const { queues, nowMs } = context.state;
   if (postpone !== undefined) {
-    if (postpone.queue) holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);
+    if (postpone.queue && isJob(task.spec))
+      holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);
     // The queue's hold covers the task, and `resume` ends it.
     endAttempt(
       context,

@@ -1,4 +1,3 @@
-import { serviceOf } from '../../model/service.js';
 import { markTask } from '../state/dirty-set.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findFinished, findRemains } from '../state/finished.js';
@@ -17,6 +16,7 @@ import { checkTaskSpace } from '../state/usage.js';
 import { payloadBytes } from '../codec/payload.js';
 import { markRetried } from './purge.js';
 import { dependencyId, type Tally, workflowOf } from '../../model/workflow.js';
+import { isJob } from '../../model/kind.js';
 
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
@@ -160,9 +160,11 @@ function waitsInOrderedGroup({ tasks, graph, queues }: ClusterState, ids: TaskId
 function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
   const { state } = context;
   const { id } = finished.spec;
-  const service = serviceOf(finished.spec);
-  if (service !== null)
-    return rejected(id, `it was an instance of service ${service}, which replaces it`);
+  if (finished.spec.kind === 'instance')
+    return rejected(
+      id,
+      `it was an instance of service ${finished.spec.serviceId}, which replaces it`,
+    );
   const retried: Task = { ...finished, state: 'pending', finishedAt: null, result: null };
   if (isOverdue(retried, state.nowMs))
     return {
@@ -179,7 +181,7 @@ function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
     return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
   const spaceError =
     checkTaskSpace(state, taskBytes(finished), payloadBytes(finished.spec)) ??
-    checkQueueSpace(state.queues, queueOf(finished.spec));
+    (isJob(finished.spec) ? checkQueueSpace(state.queues, queueOf(finished.spec)) : null);
   return spaceError ?? checkLinks(context, finished);
 }
 

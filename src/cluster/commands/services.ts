@@ -9,14 +9,12 @@ import {
   type Rollout,
   type Service,
   type ServiceSettings,
-  serviceOf,
   type ServiceStep,
   toInstanceSpec,
 } from '../../model/service.js';
 import { sameJson } from '../codec/json.js';
 import { observe, observeAll } from '../queries/services.js';
 import { findFinished, findSlot } from '../state/finished.js';
-import { checkQueueCount } from '../state/queues/queue-table.js';
 import { serviceBytes } from '../state/services/services.js';
 import { specBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
@@ -47,10 +45,6 @@ export function checkService(state: ClusterState, { settings, template }: Upsert
     return conflict(id, `the cluster has ${MAX_SERVICES} services, which is the limit: remove one`);
   if (existing !== undefined && existing.queue !== queue)
     return conflict(id, `its queue ${existing.queue} cannot change: remove the service first`);
-  if (existing === undefined && !state.queues.byName.has(queue)) {
-    const error = checkQueueCount(state.queues, queue);
-    if (error !== null) return error;
-  }
   // An update passes even in a full state, like the replacement of an instance.
   const added = (replicas ?? 1) - (existing === undefined ? 0 : (existing.replicas ?? 1));
   const bytes = added * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
@@ -205,7 +199,7 @@ export function reconcileService(
   for (const placement of step.start) startInstance(context, service, placement);
   for (const { instanceId } of service.failures.slice(0, -MAX_FAILURES)) {
     const task = findFinished(state.finished, instanceId, context.lookup);
-    if (task !== null && serviceOf(task.spec) === id) deleteTask(context, instanceId, 0);
+    if (task?.spec.serviceId === id) deleteTask(context, instanceId, 0);
   }
   const trimmed = { ...service, failures: service.failures.slice(-MAX_FAILURES) };
   if (!step.isDone) putService(context, trimmed, false);
@@ -249,7 +243,6 @@ function stopInstances(context: ApplyContext, id: string, { stop, minHealthy }: 
   }
 }
 
-/** Ignores the defaults and the `maxPending` of its queue. */
 function startInstance(
   context: ApplyContext,
   service: Service,

@@ -30,6 +30,8 @@ import {
   type TaskLinks,
   type TaskSpecOptions,
   type TaskSpec,
+  type JobRun,
+  type JobSpec,
 } from '../../model/model.js';
 import { parsePayload, stringifyJson } from '../../model/json-numbers.js';
 import { readInput } from '../state/payloads.js';
@@ -71,10 +73,10 @@ export function specFromRequest(
   id: TaskId,
   submittedBy = '',
   tokenId = '',
-): TaskSpec {
+): JobSpec {
   const { backoff, resources, constraints, devices, secrets } = request;
-  const blank: Mutable<TaskSpec> = { ...BLANK_SPEC, id, run: runFromRequest(request.run) };
-  const spec = assignFields<TaskSpecOptions, Mutable<TaskSpec>>(
+  const blank: Mutable<JobSpec> = { ...BLANK_SPEC, id, run: runFromRequest(request.run) };
+  const spec = assignFields<TaskSpecOptions, Mutable<JobSpec>>(
     blank,
     TASK_OPTIONS,
     request as Partial<TaskSpecOptions>,
@@ -102,7 +104,7 @@ export function specFromRequest(
 
 type Mutable<T> = { -readonly [Name in keyof T]: T[Name] };
 
-function runFromRequest(run: SpecRequest['run']): StoredRun {
+function runFromRequest(run: SpecRequest['run']): JobRun {
   if (run.type === 'handler')
     return { type: 'handler', name: run.name, inputText: serializeInput(run.input) };
   if (run.type === 'container') {
@@ -166,6 +168,7 @@ const sameLinks = (a: TaskLinks | null, b: TaskLinks | null): boolean =>
       sameJson(a.dependsOn, b.dependsOn);
 
 function sameRun(context: ApplyContext, a: StoredRun, b: StoredRun): boolean {
+  if (a.type === 'workflow') return b.type === 'workflow';
   if (a.type === 'handler')
     return (
       b.type === 'handler' && a.name === b.name && sameInput(context, a.inputText, b.inputText)

@@ -124,9 +124,11 @@ function claimKey(
   if (holder === null) return spaceError;
   const taskId = uniqueKeys.getWaiter(scoped) ?? holder.taskId;
   const newest = holder.retained ?? (tasks.get(taskId) as Task);
+  const { kind } = 'spec' in newest ? newest.spec : newest;
   const handler = 'spec' in newest ? handlerOf(newest.spec.run) : newest.handler;
   // A workflow must not join or replace one that needs other permissions.
   const isAlike =
+    kind === spec.kind &&
     handler === handlerOf(spec.run) &&
     (!('spec' in newest) ||
       sameJson(workflowOf(spec)?.uses ?? null, workflowOf(newest.spec)?.uses ?? null));

@@ -1,5 +1,4 @@
 import { onInstanceFinished } from './instances.js';
-import { getEventQueues } from '../state/event-recorder.js';
 import { markTask } from '../state/dirty-set.js';
 import { describeWork } from '../state/health.js';
 import { excludesNode } from '../queries/avoid.js';
@@ -20,6 +19,7 @@ import {
   chargeRateLimits,
   joinQueue,
   setTaskState,
+  getQueueSettings,
 } from '../state/queues/queue-table.js';
 import { invariant } from '../../model/invariant.js';
 import {
@@ -29,6 +29,7 @@ import {
   NEW_ATTEMPT,
   NO_RESULT,
   type TaskSpec,
+  type FinishedState,
 } from '../../model/model.js';
 import { dequeue, joinClass, leaveClass, waitsSinceMs } from '../state/queue.js';
 import { findHold } from '../state/queues/holds.js';
@@ -43,6 +44,7 @@ import { attemptBytes, taskBytes } from '../state/sizes.js';
 import { checkSpace } from '../state/usage.js';
 import type { WorkflowEntry } from '../state/graph.js';
 import { type ForcedEnding, workflowOf } from '../../model/workflow.js';
+import { isJob } from '../../model/kind.js';
 
 /** Enqueues a task whose id no unfinished task has. `carriedOver`: from its predecessor. */
 export function addTask(
@@ -62,16 +64,14 @@ export function addTask(
     index,
   );
   if (carriedOver !== null) Object.assign(task, carriedOver);
-  state.counts.pending++;
+  if (isJob(spec)) state.counts.pending++;
   state.tasks.add(task);
   joinQueue(state.queues, task);
   state.recorder.recordTask(task);
   state.deadlines.update(task);
   state.uniqueKeys.acquire(task);
-  if (spec.links !== null) {
+  if (spec.links !== null)
     state.graph.add(task, (id) => (state.tasks.has(id) ? null : findRemains(context, id)));
-    recordWorkflow(context, task, carriedOver?.recordedState ?? null);
-  }
   state.usage.taskBytes += taskBytes(task);
   state.usage.payloadBytes += payloadBytes(task.spec);
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
@@ -86,7 +86,7 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       ? { code: 'taskNotFound', taskId: id }
       : { code: 'taskFinished', taskId: id, state: finished.state };
   }
-  if (workflowOf(task.spec) !== undefined)
+  if (task.spec.kind === 'workflow')
     stopWorkflow(context, task, {
       outcome: 'cancelled',
       cause: id,
@@ -132,11 +132,6 @@ export function stopWorkflow(context: ApplyContext, task: TaskEntry, ending: For
   task.cancelRequested = true;
   task.revision = context.index;
   markTask(state, task);
-}
-
-function recordWorkflow({ state }: ApplyContext, task: TaskEntry, before: string | null): void {
-  if (workflowOf(task.spec) !== undefined)
-    state.recorder.record('workflow', task.spec.id, before, task.state, getEventQueues(task.spec));
 }
 
 /** Asks the worker to stop. The task keeps its slots, key and limits until the attempt ends. */
@@ -215,6 +210,7 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
   markTask(state, task);
   context.events.push({
     type: 'assigned',
+    kind: task.spec.kind,
     nodeId: node.id,
     taskId: task.spec.id,
     epoch: state.epoch,
@@ -320,10 +316,8 @@ export function endAttempt(
   if (outcome !== 'lost' && outcome !== 'released' && outcome !== 'rejected')
     task.quarantinedUntil = 0;
   if (
-    outcome === 'failed' ||
-    outcome === 'timedOut' ||
-    outcome === 'rejected' ||
-    outcome === 'lost'
+    isJob(task.spec) &&
+    (outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected' || outcome === 'lost')
   )
     context.events.push({
       type: 'attemptFailed',
@@ -438,27 +432,51 @@ export function finishTask(
   state.deadlines.remove(task);
   state.schedules.onFinished(task);
   state.recorder.recordTask(task);
-  onInstanceFinished(context, task);
+  if (task.spec.kind === 'instance') onInstanceFinished(context, task);
   const next = state.uniqueKeys.release(task, state.nowMs);
   const { links } = task.spec;
   state.graph.onFinished(task);
-  if (links !== null) {
-    state.queues.releasedAt.delete(task.spec.id);
-    recordWorkflow(context, task, 'pending');
-  }
+  if (links !== null) state.queues.releasedAt.delete(task.spec.id);
   // Any time at all makes a purge look at the member (purge.ts).
   const heldUntil = links?.parent === undefined ? 0 : 1;
-  addFinished(state.finished, task, Math.max(heldUntil, state.uniqueKeys.getExpiry(task)));
+  addFinished(
+    state.finished,
+    task,
+    Math.max(
+      heldUntil,
+      state.uniqueKeys.getExpiry(task),
+      getMembersExpiry(context, task.spec, finalState),
+    ),
+  );
   if (next !== null && enqueueUnlessBlocked(state, state.tasks.getForUpdate(next) as TaskEntry))
     context.placeable = true;
   context.events.push({
     type: 'finished',
+    kind: task.spec.kind,
     taskId: task.spec.id,
     outcome: finalState,
     handler: run.type === 'handler' ? run.name : null,
     queue: task.schedulingClass.queue,
     ranMs,
   });
+}
+
+/**
+ * Until when the queues of a workflow keep jobs with this outcome, or 0. The workflow is kept at
+ * least as long, because its members cannot be retried without it.
+ */
+function getMembersExpiry(
+  { state }: ApplyContext,
+  spec: TaskSpec,
+  outcome: FinishedState,
+): ClusterTime {
+  let retentionMs = 0;
+  for (const { queue } of workflowOf(spec)?.uses ?? [])
+    retentionMs = Math.max(
+      retentionMs,
+      getQueueSettings(state.queues, queue).retention[outcome] ?? 0,
+    );
+  return retentionMs === 0 ? 0 : state.nowMs + retentionMs;
 }
 
 const runDuration = ({ startedAt, assignedAt }: Attempt, until: ClusterTime): number =>

@@ -4,6 +4,7 @@ import type { ClusterTime } from '../../model/time.js';
 import type { EventLog } from '../state/event-log.js';
 import type { RecordLookup } from '../state/finished.js';
 import { type Event, type EventPosition, isBefore, getEventType } from '../../model/event.js';
+import { isTaskEvent } from '../../model/kind.js';
 
 /** Selects events of the log. Undefined fields match everything. */
 export interface EventLogFilter {
@@ -28,7 +29,7 @@ export function matchesEvent(
   const { kind, id } = event;
   if (actor !== undefined && (event.actor ?? BY_MANAGERS) !== actor) return false;
   if (action !== undefined && event.action !== action) return false;
-  if (task !== undefined && (kind !== 'task' || id !== task)) return false;
+  if (task !== undefined && (!isTaskEvent(event) || id !== task)) return false;
   if (node !== undefined && event.node !== node && (kind !== 'node' || id !== node)) return false;
   if (handler !== undefined && event.handler !== handler) return false;
   if (queue !== undefined && event.queue !== queue) return false;

@@ -13,11 +13,13 @@ import { FINISHED, type InputReader, type Task, type TaskState } from '../../mod
 import type { ClusterState } from '../state/state.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { canSee, type Scope, inScope } from '../../model/scope.js';
-import { WORKFLOW_HANDLER } from '../../model/workflow.js';
+import { type KindFilter, matchesKind } from '../../model/kind.js';
 
 /** Selects the tasks of a list. A null field matches everything. */
 export interface TaskQuery {
   readonly scope?: Scope;
+  readonly kind: KindFilter;
+  readonly serviceId: string | null;
   readonly state: TaskState | null;
   readonly nodeId: string | null;
   readonly handler: string | null;
@@ -33,6 +35,8 @@ export interface TaskQuery {
   readonly text: string | null;
 }
 export const ANY_TASK: TaskQuery = {
+  kind: 'all',
+  serviceId: null,
   state: null,
   nodeId: null,
   handler: null,
@@ -52,7 +56,8 @@ export const getTaskTime = ({ finishedAt, submittedAt }: Task): ClusterTime =>
 export function matches(filter: TaskQuery, task: Task): boolean {
   const { state, nodeId, handler, key, label } = filter;
   const { run, unique, labels } = task.spec;
-  if (!canSee(filter.scope, task.spec)) return false;
+  if (!matchesKind(filter.kind, task.spec.kind) || !canSee(filter.scope, task.spec)) return false;
+  if (filter.serviceId !== null && task.spec.serviceId !== filter.serviceId) return false;
   if (state !== null && task.state !== state) return false;
   if (nodeId !== null && task.nodeId !== nodeId) return false;
   if (handler !== null && (run.type !== 'handler' || run.name !== handler)) return false;
@@ -74,13 +79,13 @@ export function containsText(
   const { id, run, unique, labels } = spec;
   const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
   if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
+  if (run.type === 'handler' && (has(run.name) || has(readInput(run.inputText)))) return true;
+  if (run.type === 'exec' && (has(run.argv.join(' ')) || has(run.cwd))) return true;
   if (
-    run.type === 'handler'
-      ? has(run.name) || has(readInput(run.inputText))
-      : has((run.type === 'exec' ? run.argv : run.command)?.join(' ')) || has(run.cwd)
+    run.type === 'container' &&
+    [run.image, run.entrypoint?.join(' '), run.command?.join(' '), run.cwd].some(has)
   )
     return true;
-  if (run.type === 'container' && (has(run.image) || has(run.entrypoint?.join(' ')))) return true;
   if (attempts.some(({ reason }) => has(reason))) return true;
   return (
     result !== null &&
@@ -93,12 +98,17 @@ export function containsText(
 /** Whether a pack of finished tasks may have one that matches. `hashes` is filterHashes(filter). */
 export function packMayMatch(
   head: PackSummary,
-  { state, queue, sinceMs, untilMs: until }: TaskQuery,
+  { kind, state, queue, sinceMs, untilMs: until }: TaskQuery,
   hashes: readonly number[],
 ): boolean {
   if (head.untilMs < sinceMs || head.fromMs > until || (state !== null && !hasState(head, state)))
     return false;
-  if (queue !== null && !head.groups.some((group) => group.queue === queue)) return false;
+  if (
+    !head.groups.some(
+      (group) => matchesKind(kind, group.kind) && group.queue === (queue ?? group.queue),
+    )
+  )
+    return false;
   return hashes.every((hash) => hasHash(head, hash));
 }
 
@@ -112,7 +122,7 @@ export function filterHashes({ handler, key, label }: TaskQuery): number[] {
 
 /**
  * Lists unfinished tasks, if the filter allows to find them without a scan of the backlog: by
- * unique key, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of
+ * unique key, by kind, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of
  * submission or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks,
  * too. Those are listed from the records (src/manager/api/handlers/list-tasks.ts). Ignores `text`.
  */
@@ -142,11 +152,21 @@ export function listFromIndex(
       add(state.tasks.get(id as TaskId) as Task);
     return page;
   }
-  if (filter.handler === WORKFLOW_HANDLER) {
-    for (const id of state.graph.workflows.keys()) add(state.tasks.get(id) as Task);
+  if (filter.kind === 'workflow' || filter.kind === 'instance') {
+    const index = filter.kind === 'workflow' ? state.graph.workflows : state.services.instances;
+    for (const id of index.keys()) {
+      // A failed instance outlives its task.
+      const task = state.tasks.get(id);
+      if (task !== undefined) add(task);
+    }
     return page;
   }
-  if (filter.queue !== null && !state.queues.byName.get(filter.queue)?.classes.size) return page;
+  if (
+    filter.kind === 'job' &&
+    filter.queue !== null &&
+    !state.queues.byName.get(filter.queue)?.classes.size
+  )
+    return page;
   if (filter.handler !== null && !hasHandler(state, filter)) return page;
   if (filter.nodeId === null && filter.state !== 'assigned' && filter.state !== 'running')
     return null;

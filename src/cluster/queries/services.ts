@@ -6,7 +6,6 @@ import {
   type Instance,
   type InstanceState,
   type Service,
-  serviceOf,
   toInstanceSpec,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -54,13 +53,12 @@ export function countDesired(state: ClusterState, service: Service): number {
   return spec.exclusive ? Math.min(1, service.replicas) : service.replicas;
 }
 
-/** The part of a node's load that stays when its ordinary tasks have ended. */
+/** The part of a node's load that stays when its jobs have ended. */
 export function getInstanceLoad(node: NodeEntry, exceptService?: string): NodeLoad {
   const load = createLoad(node);
-  for (const { spec, schedulingClass } of node.assigned.values()) {
-    const service = serviceOf(spec);
-    if (service !== null && service !== exceptService) addUsage(load, schedulingClass, 1);
-  }
+  for (const { spec, schedulingClass } of node.assigned.values())
+    if (spec.kind === 'instance' && spec.serviceId !== exceptService)
+      addUsage(load, schedulingClass, 1);
   return load;
 }
 
@@ -71,7 +69,8 @@ export const fitsSomeNode = (state: ClusterState, serviceId: string, spec: TaskS
   );
 
 export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boolean =>
-  services.instances.size > 0 && [...node.assigned.keys()].some((id) => services.instances.has(id));
+  services.instances.size > 0 &&
+  [...node.assigned.values()].some(({ spec }) => spec.kind === 'instance');
 
 const MIN_BACKOFF_MS = 1000;
 const MAX_BACKOFF_MS = 60_000;

@@ -28,12 +28,15 @@ import {
   type TaskSpecOptions,
   type TaskSpec,
   type TimeOption,
+  type WorkflowRun,
 } from '../../model/model.js';
 import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
 import { isLargeInput } from '../codec/payload.js';
 import { parsePayload } from '../../model/json-numbers.js';
 import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
 import { dependencyView } from './workflows.js';
+import type { TaskKind } from '../../model/kind.js';
+import { invariant } from '../../model/invariant.js';
 
 /**
  * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
@@ -50,7 +53,7 @@ export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup):
  * A large input is parsed only while it is read. Parsed, it can take twenty times its size, and one
  * commit can release hundreds of responses.
  */
-function runView(run: StoredRun, readInput: InputReader): Run {
+function runView(run: StoredRun, readInput: InputReader): Run | WorkflowRun {
   if (run.type !== 'handler') return run;
   const { type, name } = run;
   // Read at once, because the task may be purged before its view is used.
@@ -88,7 +91,10 @@ export class LazyHandlerRun {
 type StatusView = Omit<TaskStatus, 'finishedSeq' | 'original' | 'inheritsSeq'>;
 export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   id: string;
-  run: Run;
+  kind: TaskKind;
+  run: Run | WorkflowRun;
+  /** Only an instance has it. */
+  serviceId?: string;
   /** Only a run of a schedule has it. */
   scheduleId?: string;
   /** Set by the API, because it depends on more than the task. */
@@ -104,6 +110,7 @@ export function taskView(task: Task, readInput: InputReader): TaskSnapshot {
   const { spec, submittedAt, revision, submittedRevision } = task;
   const view: TaskSnapshot = {
     id: spec.id,
+    kind: spec.kind,
     run: runView(spec.run, readInput),
     pendingReason: null,
     ...pickFields<TaskSpecOptions>(TASK_OPTIONS, spec),
@@ -114,6 +121,7 @@ export function taskView(task: Task, readInput: InputReader): TaskSnapshot {
     revision,
     submittedRevision,
   };
+  if (spec.kind === 'instance') view.serviceId = spec.serviceId;
   if (spec.scheduleId !== '') view.scheduleId = spec.scheduleId;
   return spec.links === null ? view : Object.assign(view, linksView(spec, getCause(task)));
 }
@@ -135,7 +143,7 @@ const linksView = ({ links }: TaskSpec, causedBy: TaskId | null): LinksView => (
 export function scheduledTaskView(
   own: TaskSpec,
   readInput: InputReader,
-): { run: Run } & Omit<TaskSpecOptions, TimeOption> {
+): { run: Run | WorkflowRun } & Omit<TaskSpecOptions, TimeOption> {
   const { template, array } = workflowOf(own) ?? {};
   const spec = template === undefined ? own : { ...fromTemplate(template), unique: own.unique };
   return {
@@ -202,6 +210,7 @@ export interface AssignmentView extends RunOptions {
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
 export function toAssignment(task: Task, readInput: InputReader): AssignmentView {
   const { spec } = task;
+  invariant(spec.kind !== 'workflow', 'a workflow is never assigned', spec.id);
   const run =
     spec.run.type === 'handler'
       ? new LazyHandlerRun(spec.run.name, readInput(spec.run.inputText))

@@ -118,7 +118,7 @@ export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
     id,
     state: isUnexpanded ? ('pending' as const) : (task?.state ?? null),
     skipped: task?.state === 'cancelled' && getEnding(task).outcome === 'skipped',
-    isArray: spec !== undefined && workflowOf(spec) !== undefined,
+    isArray: spec?.kind === 'workflow',
     queue: spec === undefined ? null : queueOf(spec),
     handler: spec === undefined ? null : handlerOf(workflowOf(spec)?.uses[0]?.run ?? spec.run),
     dependsOn: (spec?.links?.dependsOn ?? []).map(dependencyView),
@@ -185,8 +185,7 @@ function* resultsOf(
   position: number[],
   [first = 0, ...rest]: number[],
 ): Generator<{ position: number[]; result: ReturnType<typeof resultView> }> {
-  if (task === null || workflowOf(task.spec) === undefined)
-    yield { position, result: resultView(id, task) };
+  if (task?.spec.kind !== 'workflow') yield { position, result: resultView(id, task) };
   else
     for (const { index, id, task: member } of listMembers(reader, task, first))
       yield* resultsOf(reader, id, member, [...position, index], index === first ? rest : []);

@@ -13,11 +13,13 @@ import {
   type Task,
   type TaskSpec,
   type TaskState,
+  type WorkflowRun,
 } from '../../model/model.js';
 import type { WaitTimes } from './queues/wait-times.js';
 import type { GroupRecord, QueueRecord, QueueSettings, RateBucket } from '../../model/queue.js';
 import { idHash } from './id-hash.js';
 import { assignFields, compileComparison } from '../codec/fields.js';
+import type { TaskKind } from '../../model/kind.js';
 
 /** A task linked into the state. Never stringify it: the links lead through the whole queue. */
 export interface TaskEntry extends Task {
@@ -67,8 +69,10 @@ export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
  * A due task with a group is in a Lane instead of a priority queue.
  */
 export interface Queues {
-  /** The queues that have settings, a hold or unfinished tasks. */
+  /** The queues that have settings, a hold or unfinished jobs. */
   readonly byName: Map<string, QueueEntry>;
+  /** The queues of unfinished workflows and instances, by `schedulingQueueOf` (model/queue.ts). */
+  readonly internal: Map<string, QueueEntry>;
   /** The size of all queues, groups and lanes (sizes.ts). */
   bytes: number;
   /** Grows by 2 with each start. Turns are not stored: they decide no outcome. */
@@ -122,6 +126,8 @@ interface LimitedEntry {
 }
 
 export interface QueueEntry extends LimitedEntry {
+  /** The kind of all its tasks. */
+  readonly kind: TaskKind;
   /** The object QUEUE_SETTINGS itself if the queue has none of its own. */
   settings: QueueSettings;
   /** No task starts before this time; 0 if the queue is not postponed. */
@@ -170,19 +176,23 @@ export interface Lane extends TurnRank {
 
 /** The part of a task's `run` that matters for placement. */
 export type RunKind =
+  | WorkflowRun
   | { readonly type: 'exec' }
   | { readonly type: 'container' }
   | { readonly type: 'handler'; readonly name: string };
 
 /** What a task needs of its node. */
 export interface Requirements extends PlacementOptions {
+  readonly kind: TaskKind;
   readonly run: RunKind;
+  readonly pinnedNodeId: NodeId | null;
   /** The name of the queue. A spec may leave it empty (`queueOf`), but a class never does. */
   readonly queue: string;
 }
 
 export interface SchedulingClass extends Requirements {
   readonly key: string;
+  /** Where its tasks wait. Only for jobs is that the queue named `queue`. */
   readonly queueEntry: QueueEntry;
   /** The lanes whose group may start a task. */
   readonly openLanes: Heap<Lane>;

@@ -16,6 +16,7 @@ import { partsOf } from '../../model/scope.js';
 import { EventLog, type Retention } from './event-log.js';
 import type { NodeEntry, TaskEntry } from './entries.js';
 import type { RecordLookup } from './finished.js';
+import { EVENT_KINDS } from '../../model/kind.js';
 
 export const DEFAULT_EVENT_RETENTION: Retention = { ageMs: 7 * 86_400_000, maxBytes: 1 << 30 };
 /** Events by users are few, so they are kept longer. */
@@ -86,8 +87,10 @@ export class EventRecorder {
     // The writer would take an inherited queuedSeq for the replaced task.
     const seq = task.inheritsSeq ? -1 : task.queuedSeq;
     const queue = spec.links === null ? schedulingClass.queue : getEventQueues(spec);
-    this.all.writer.task(spec.id, seq, handler, queue, node, before, state);
-    if (this.#byUser) this.users.writer.task(spec.id, seq, handler, queue, node, before, state);
+    const kind = EVENT_KINDS[spec.kind];
+    this.all.writer.task(kind, spec.id, seq, handler, queue, node, before, state);
+    if (this.#byUser)
+      this.users.writer.task(kind, spec.id, seq, handler, queue, node, before, state);
   }
 
   recordNode(node: NodeEntry): void {

@@ -45,7 +45,16 @@ export class FinishedPack {
 
   static create(first: number): FinishedPack {
     return new FinishedPack(
-      { first, ids: [], states: [], queues: [], finishedAt: [], heldUntil: [], hashes: [] },
+      {
+        first,
+        ids: [],
+        states: [],
+        kinds: [],
+        queues: [],
+        finishedAt: [],
+        heldUntil: [],
+        hashes: [],
+      },
       Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10)),
       0,
     );
@@ -81,6 +90,7 @@ export class FinishedPack {
     this.#length += this.#bytes.write(line, this.#length);
     header.ids.push(task.spec.id);
     header.states.push(task.state as FinishedState);
+    header.kinds.push(task.spec.kind);
     header.queues.push(queue);
     header.finishedAt.push(task.finishedAt as ClusterTime);
     header.heldUntil.push(heldUntil);
@@ -109,7 +119,10 @@ export class FinishedPack {
     for (const [offset, { state, heldUntil }] of tombstones) {
       header.states[offset] = state;
       header.heldUntil[offset] = heldUntil;
-      if (state !== 'retried') header.queues[offset] = '';
+      if (state !== 'retried') {
+        header.kinds[offset] = 'job';
+        header.queues[offset] = '';
+      }
       if (state === 'empty') header.ids[offset] = '' as TaskId;
     }
     if (header.states.every((state) => state === 'empty')) return;

@@ -12,7 +12,8 @@ import { addToSummary, headBytes, toPackSummary, type PackSummary } from './pack
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import type { FinishedState, Task } from '../../model/model.js';
-import { queueOf } from '../../model/queue.js';
+import { queueOf, toSchedulingQueue } from '../../model/queue.js';
+import type { TaskKind } from '../../model/kind.js';
 
 /**
  * Finished tasks. They are on disk in packs, in order of finishedSeq; memory has only an index.
@@ -22,8 +23,10 @@ import { queueOf } from '../../model/queue.js';
 export interface FinishedTasks {
   /** The slots that hold a task or are `deleted`: at most one for each id. */
   readonly index: FinishedIndex;
-  /** The counts of the queues that have finished tasks. */
+  /** The counts of the queues that have finished jobs. */
   readonly byQueue: Map<string, OutcomeCounts>;
+  /** The same for workflows and instances, by `schedulingQueueOf` (model/queue.ts). */
+  readonly internal: Map<string, OutcomeCounts>;
   /** One for each pack, oldest first. `emptyHeads` of them belong to deleted packs. */
   heads: PackSummary[];
   emptyHeads: number;
@@ -58,6 +61,7 @@ export interface Slot {
 export const createFinishedTasks = (): FinishedTasks => ({
   index: new FinishedIndex(),
   byQueue: new Map(),
+  internal: new Map(),
   heads: [],
   emptyHeads: 0,
   headBytes: 0,
@@ -126,8 +130,8 @@ function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
 
 /** Adds a slot to the index and the counts, or removes it. */
 function countSlot(
-  { index, byQueue }: FinishedTasks,
-  { first, ids, states, queues }: FinishedHeader,
+  { index, byQueue: ofJobs, internal }: FinishedTasks,
+  { first, ids, states, kinds, queues }: FinishedHeader,
   offset: number,
   sign: 1 | -1,
 ): void {
@@ -137,7 +141,9 @@ function countSlot(
   if (sign === 1) index.add(id, first);
   else invariant(index.remove(id, first), 'a finished task is in the index', id, first);
   if (state === 'deleted') return;
-  const queue = queues[offset] as string;
+  const kind = kinds[offset] as TaskKind;
+  const queue = toSchedulingQueue(kind, queues[offset] as string);
+  const byQueue = kind === 'job' ? ofJobs : internal;
   let counts = byQueue.get(queue);
   if (counts === undefined) {
     counts = { succeeded: 0, failed: 0, cancelled: 0 };

@@ -1,4 +1,3 @@
-import { NODE_ID_LABEL } from '../../model/service.js';
 import type { RunKind, Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
 import { findStreak, isDegraded } from './health.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -11,11 +10,9 @@ import {
 } from '../../model/model.js';
 import { findOutOfScope } from '../../model/scope.js';
 
-type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
+type Labelled = Pick<NodeEntry, 'labels'>;
 
-/** The value of a node's label, including those that it need not declare. */
-export function getLabel({ id, labels }: Labelled, label: string): string | undefined {
-  if (label === NODE_ID_LABEL) return id;
+export function getLabel({ labels }: Labelled, label: string): string | undefined {
   // A label may be called `constructor`.
   return Object.hasOwn(labels, label) ? labels[label] : undefined;
 }
@@ -130,6 +127,7 @@ export function addDevices(counts: Map<string, number>, devices: DeviceCounts, s
 
 /** Whether the worker can run this. One that declared no capabilities runs everything. */
 function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolean {
+  if (run.type === 'workflow') return false;
   if (capabilities === null) return true;
   switch (run.type) {
     case 'exec':
@@ -173,8 +171,8 @@ const exceeds = (needed: number, free: number): boolean => needed > 0 && needed 
 interface NodeCheck {
   readonly code: string;
   /**
-   * What it depends on. spec: only labels, capabilities and secrets. load: the tasks on the node.
-   * state: anything else about the node.
+   * What it depends on. spec: only id, labels, capabilities and secrets. load: the tasks on the
+   * node. state: anything else about the node.
    */
   readonly kind: 'spec' | 'state' | 'load';
   fails(node: NodeEntry, requirements: Requirements, load: NodeLoad): boolean;
@@ -193,6 +191,11 @@ export const NODE_CHECKS = [
     fails: ({ queues }, needed) => findOutOfScope(queues, needed) !== null,
   },
   { code: 'capabilityMissing', kind: 'spec', fails: (node, { run }) => !hasCapability(node, run) },
+  {
+    code: 'otherNode',
+    kind: 'spec',
+    fails: ({ id }, { pinnedNodeId }) => pinnedNodeId !== null && pinnedNodeId !== id,
+  },
   {
     code: 'labelMismatch',
     kind: 'spec',

@@ -192,7 +192,7 @@ export class TaskGraph {
     const { id } = task.spec;
     const links = task.spec.links as TaskLinks;
     const parent = links.parent === undefined ? undefined : this.workflows.get(links.parent);
-    const workflow = links.workflow === undefined ? undefined : this.workflows.get(id);
+    const workflow = task.spec.kind === 'workflow' ? this.workflows.get(id) : undefined;
     const node: GraphNode = {
       id,
       queuedSeq: task.queuedSeq,

@@ -2,6 +2,7 @@ import { type FailureStreak, NO_DEVICES } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeEntry, Requirements } from './entries.js';
+import { isJob } from '../../model/kind.js';
 
 /** A node that fails this many tasks in a row is a suspect: retries wait for other nodes. */
 const SUSPECT_TASKS = 3;
@@ -14,8 +15,12 @@ export const QUIET_MS = 60_000;
 /** A streak ends after this long without a failure. */
 export const STREAK_TTL_MS = 3_600_000;
 
-/** The kind of work for which a node can be degraded, such as `handler resize with gpu`. */
+/**
+ * The kind of work for which a node can be degraded, such as `handler resize with gpu`. Only jobs
+ * begin a streak, so the work of an instance matches none.
+ */
 export function describeWork(requirements: Requirements): string {
+  if (!isJob(requirements)) return requirements.kind;
   const { run, devices } = requirements;
   const work =
     run.type === 'handler'

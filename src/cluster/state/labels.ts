@@ -1,6 +1,6 @@
-import { NODE_ID_LABEL } from '../../model/service.js';
 import type { RunKind, LabelIndex, NodeEntry } from './entries.js';
 import type { Constraint } from '../../model/model.js';
+import type { NodeId } from '../../model/ids.js';
 
 /** Adds a node to the label index, which finds candidates without a scan of all nodes. */
 export function addLabels(index: LabelIndex, node: NodeEntry): void {
@@ -18,7 +18,8 @@ function add(index: LabelIndex, label: string, value: string, node: NodeEntry): 
   else nodes.add(node);
 }
 
-/** The index also has the handlers of a node, as values of a label that no node can have. */
+/** The index also has the id and the handlers of a node, under keys that are no valid labels. */
+const NODE_ID = '\0id';
 const HANDLER = '\0handler';
 const ANY_HANDLER = '\0any';
 
@@ -28,7 +29,7 @@ export function indexedPairs({
   labels,
   capabilities,
 }: NodeEntry): [label: string, value: string][] {
-  const pairs: [string, string][] = [...Object.entries(labels), [NODE_ID_LABEL, id]];
+  const pairs: [string, string][] = [...Object.entries(labels), [NODE_ID, id]];
   for (const name of capabilities === null ? [ANY_HANDLER] : capabilities.handlers)
     pairs.push([HANDLER, name]);
   return pairs;
@@ -46,6 +47,9 @@ function select(index: LabelIndex, label: string, values: readonly string[]): La
   for (const value of values) size += index.get(label)?.get(value)?.size ?? 0;
   return { label, values, size };
 }
+
+export const selectNode = (index: LabelIndex, id: NodeId): LabelSelector =>
+  select(index, NODE_ID, [id]);
 
 export const findNodes = (index: LabelIndex, { label, values }: LabelSelector): NodeEntry[] =>
   values.flatMap((value) => [...(index.get(label)?.get(value) ?? [])]);

@@ -3,6 +3,7 @@ import type { ClusterTime } from '../../model/time.js';
 import { hashString } from './id-hash.js';
 import type { Task, TaskState } from '../../model/model.js';
 import { getCause } from '../../model/workflow.js';
+import type { TaskKind } from '../../model/kind.js';
 
 /** Summarizes a pack of finished tasks, so that lists and retention read only packs that matter. */
 export interface PackSummary {
@@ -17,8 +18,9 @@ export interface PackSummary {
   hashes: number[];
 }
 
-/** The slots of a pack that have the same queue and state, with the earliest of their times. */
+/** The slots of a pack that have the same kind, queue and state, with the earliest of their times. */
 export interface SlotGroup {
+  readonly kind: TaskKind;
   readonly queue: string;
   readonly state: SlotState;
   readonly finishedAt: ClusterTime;
@@ -57,6 +59,7 @@ export function addToSummary(summary: PackSummary, header: FinishedHeader, offse
   if (state === 'empty') return;
   for (const group of summary.groups) {
     if (group.state !== state || group.queue !== header.queues[offset]) continue;
+    if (group.kind !== header.kinds[offset]) continue;
     group.heldUntil = Math.min(group.heldUntil, header.heldUntil[offset] as ClusterTime);
     return;
   }
@@ -66,6 +69,7 @@ export function addToSummary(summary: PackSummary, header: FinishedHeader, offse
 
 /** One slot, as a group of its own. */
 export const getSlot = (header: FinishedHeader, offset: number): SlotGroup => ({
+  kind: header.kinds[offset] as TaskKind,
   queue: header.queues[offset] as string,
   state: header.states[offset] as SlotState,
   finishedAt: header.finishedAt[offset] as ClusterTime,

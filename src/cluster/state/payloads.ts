@@ -59,6 +59,7 @@ export class PayloadStore {
 
 /** Moves a new task's large input into a record. A retried task keeps the one that it has. */
 export function storeInput(state: PayloadState, spec: TaskSpec): TaskSpec {
+  if (spec.kind !== 'job') return spec;
   const { run } = spec;
   if (run.type !== 'handler' || !isLargeInput(run.inputText)) return spec;
   const { bytes, checksum, record } = toPayload(run.inputText);

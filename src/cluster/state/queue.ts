@@ -11,9 +11,14 @@ import type {
   Lane,
   QueueEntry,
 } from './entries.js';
-import { PLACEMENT_OPTIONS, type PlacementOptions, type Task } from '../../model/model.js';
+import {
+  PLACEMENT_OPTIONS,
+  type PlacementOptions,
+  type Task,
+  WORKFLOW_RUN,
+} from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { queueOf } from '../../model/queue.js';
+import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import { ranksFirst, touchGroup, newcomerTurn } from './queues/groups.js';
 import { getOrCreateQueue } from './queues/queue-table.js';
 import { Heap, setHeapIndex } from './heap.js';
@@ -61,6 +66,7 @@ function wakesFirst(a: GroupEntry, b: GroupEntry): boolean {
 
 export const createQueues = (): Queues => ({
   byName: new Map(),
+  internal: new Map(),
   bytes: 0,
   turn: 0,
   touched: new Set(),
@@ -84,8 +90,12 @@ export const createQueues = (): Queues => ({
 export const anyPlaceable = ({ active, quarantined }: Queues): boolean =>
   active.size > 0 || quarantined.first !== undefined;
 
-const KINDS = { exec: { type: 'exec' }, container: { type: 'container' } } as const;
-const PREFIXES = { exec: '', container: '#' } as const;
+const KINDS = {
+  exec: { type: 'exec' },
+  container: { type: 'container' },
+  workflow: WORKFLOW_RUN,
+} as const;
+const PREFIXES = { exec: '', container: '#', workflow: '' } as const;
 const formatKind = (run: RunKind): string =>
   run.type === 'handler' ? `@${run.name}` : PREFIXES[run.type];
 export const sameKind = (a: RunKind, b: RunKind): boolean =>
@@ -93,12 +103,15 @@ export const sameKind = (a: RunKind, b: RunKind): boolean =>
 
 /** Equal if and only if the requirements are. Relies on specFromRequest for the order of keys. */
 export const requirementsKey = (requirements: Requirements): string =>
-  queueOf(requirements) +
+  schedulingQueueOf(requirements) +
   JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements)) +
-  formatKind(requirements.run);
+  formatKind(requirements.run) +
+  (requirements.pinnedNodeId === null ? '' : ` ${requirements.pinnedNodeId}`);
 
 /** PERF: cheaper than comparing keys. */
 export const sameRequirements = (a: Requirements, b: Requirements): boolean =>
+  a.kind === b.kind &&
+  a.pinnedNodeId === b.pinnedNodeId &&
   sameKind(a.run, b.run) &&
   queueOf(a) === queueOf(b) &&
   sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a, b);
@@ -111,14 +124,16 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
     latest.tasks++;
     return latest;
   }
-  const { run } = requirements;
+  const { kind, run, pinnedNodeId } = requirements;
   const key = requirementsKey(requirements);
   let schedulingClass = queues.classes.get(key);
   if (schedulingClass === undefined) {
-    const queueEntry = getOrCreateQueue(queues, queueOf(requirements));
+    const queueEntry = getOrCreateQueue(queues, schedulingQueueOf(requirements), kind);
     schedulingClass = {
       key,
-      queue: queueEntry.name,
+      kind,
+      pinnedNodeId,
+      queue: queueOf(requirements),
       queueEntry,
       openLanes: new Heap<Lane>(ranksFirst, setHeapIndex),
       heldByGroup: 0,

@@ -59,6 +59,7 @@ function valueBytes(value: unknown): number {
 }
 
 function runBytes(run: StoredRun): number {
+  if (run.type === 'workflow') return 0;
   if (run.type === 'handler') {
     const input = run.inputText;
     return (

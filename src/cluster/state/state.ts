@@ -35,6 +35,7 @@ import { UniqueKeys } from './unique-keys.js';
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 import { TaskGraph } from './graph.js';
+import type { TaskKind } from '../../model/kind.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
 export type { RecordLookup } from './finished.js';
@@ -67,7 +68,7 @@ export interface ClusterState {
   readonly labels: LabelIndex;
   readonly health: NodeHealth;
   readonly access: AccessState;
-  /** Unfinished tasks, and finished ones that are not purged. */
+  /** Unfinished jobs, and finished ones that are not purged. */
   readonly counts: TaskCounts;
   readonly queues: Queues;
   readonly deadlines: Deadlines;
@@ -115,6 +116,7 @@ export type ClusterEvent =
   | { readonly type: 'runsSkipped'; readonly reason: SkipReason; readonly count: number }
   | {
       readonly type: 'assigned';
+      readonly kind: TaskKind;
       readonly nodeId: NodeId;
       readonly taskId: TaskId;
       readonly epoch: Epoch;
@@ -138,12 +140,14 @@ export type ClusterEvent =
   /** `ranMs` is the duration of the last attempt, or null if the task was pending. */
   | {
       readonly type: 'finished';
+      readonly kind: TaskKind;
       readonly taskId: TaskId;
       readonly outcome: 'succeeded' | 'failed' | 'cancelled';
       readonly handler: string | null;
       readonly queue: string;
       readonly ranMs: number | null;
     }
+  /** Only for jobs. */
   | {
       readonly type: 'attemptFailed';
       readonly nodeId: NodeId;

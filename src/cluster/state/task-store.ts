@@ -305,8 +305,8 @@ export class TaskStore {
 }
 
 /** Must never change: record keys depend on it. */
-const hasLargeLinks = ({ links }: TaskSpec): boolean =>
-  links !== null && (links.workflow !== undefined || links.dependsOn.length > 16);
+const hasLargeLinks = ({ kind, links }: TaskSpec): boolean =>
+  links !== null && (kind === 'workflow' || links.dependsOn.length > 16);
 
 const getPack = (task: TaskEntry): TaskPack => task.pack as TaskPack;
 const isPack = (entry: TaskEntry | TaskPack): entry is TaskPack =>

@@ -185,6 +185,7 @@ export class UniqueKeys {
     if (expiresAt > nowMs && replacedBy === null)
       this.retain({
         key,
+        kind: spec.kind,
         handler: handlerOf(spec.run),
         expiresAt,
         taskId: id,

@@ -1,4 +1,3 @@
-import { WORKFLOW_HANDLER } from '../../model/workflow.js';
 import type { EventView } from '../../protocol/events.js';
 import type { Overview } from '../../protocol/schemas/overview.js';
 import { PAGES } from '../../protocol/pages.js';
@@ -182,17 +181,16 @@ const EventList = ({ events }: { readonly events: readonly EventView[] }) => (
 /** What an event is about, with a link if that has a page. */
 function Subject({ event: { kind, id, handler } }: { readonly event: EventView }) {
   if (kind === 'cluster') return <>The cluster</>;
-  const noun = handler === WORKFLOW_HANDLER ? 'workflow' : kind;
-  if (noun === 'task')
+  if (kind === 'task')
     return (
       <>
         {handler ?? 'Task'} <TaskLink id={id} />
       </>
     );
-  const page = PAGES.find(({ path, detail }) => detail && path === `${noun}s`);
+  const page = PAGES.find(({ path, detail }) => detail && path === `${kind}s`);
   return (
     <>
-      {noun.charAt(0).toUpperCase() + noun.slice(1)}{' '}
+      {kind.charAt(0).toUpperCase() + kind.slice(1)}{' '}
       {page === undefined ? id : <a href={linkTo([page.path, id])}>{id}</a>}
     </>
   );

@@ -9,7 +9,7 @@ import { count, formatDateTime, formatRun, pluralize } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
-import { labelOf, MAX_RUNS, useRuns } from './schedules/runs.js';
+import { labelOf, MAX_RUNS, useRuns, runsWorkflows } from './schedules/runs.js';
 
 const OVERLAPS = {
   allow: 'Runs may overlap',
@@ -96,7 +96,12 @@ function Details({ schedule }: Props) {
         )}
         {schedule.submitted > 0 && (
           <p>
-            <a href={linkTo(['tasks'], { label: labelOf(schedule) })}>
+            <a
+              href={linkTo(['tasks'], {
+                label: labelOf(schedule),
+                ...(runsWorkflows(schedule) && { kind: 'workflow' }),
+              })}
+            >
               All runs that are still kept
             </a>
           </p>

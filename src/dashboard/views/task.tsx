@@ -1,6 +1,5 @@
 import { useEffect, useMemo } from 'preact/hooks';
 import { stringifyJson } from '../../model/json-numbers.js';
-import { serviceOf } from '../../model/service.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { ErrorMessage, Section, State } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
@@ -83,7 +82,7 @@ interface PartProps {
 }
 
 function Notices({ task }: PartProps) {
-  const service = serviceOf(task);
+  const { serviceId: service } = task;
   const stopping =
     task.stuckAt > 0
       ? 'Stuck: its code does not stop, and keeps its slots and its key.'
@@ -100,7 +99,7 @@ function Notices({ task }: PartProps) {
           This is a workflow or an array. <a href={linkTo(['workflows', task.id])}>See its tasks</a>
         </p>
       )}
-      {service !== null && (
+      {service !== undefined && (
         <p class="task-notice">
           This is an instance of the service <a href={linkTo(['services', service])}>{service}</a>,
           which replaces instances that end.

@@ -1,4 +1,4 @@
-import { getVersion, type Service } from '../../model/service.js';
+import { getVersion, type Service, type Instance } from '../../model/service.js';
 import type { Services } from '../../cluster/state/services/services.js';
 import { LazyHandlerRun } from '../../cluster/queries/views.js';
 import { MAX_JSON_DEPTH } from '../../model/model.js';
@@ -32,8 +32,9 @@ export function withContext(
   spec: TaskSpec,
   { state, lookup }: Reader,
 ): Assignment {
+  if (spec.kind === 'instance') return withInstance(assignment, spec, state.services);
   const limited = withRateLimits(assignment, spec, state.queues);
-  if (spec.links === null) return withInstance(limited, spec, state.services);
+  if (spec.links === null) return limited;
   const arrayIndex = getArrayIndex(spec);
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
@@ -45,9 +46,7 @@ export function withContext(
 }
 
 function withInstance(assignment: Assignment, { id }: TaskSpec, services: Services): Assignment {
-  const instance = services.instances.size > 0 ? services.instances.get(id) : undefined;
-  if (instance === undefined || instance.failedAt > 0) return assignment;
-  const { serviceId, version } = instance;
+  const { serviceId, version } = services.instances.get(id) as Instance;
   const service = services.byId.get(serviceId) as Service;
   const { task: _, ...options } = getVersion(service, version).template;
   const { healthyDeadline } = service.update;

@@ -1,7 +1,9 @@
 import { OutcomeCounts } from '../../metrics/counts.js';
 import { createHistogram, TASK_BUCKETS } from '../../metrics/page.js';
 import { SKIP_REASONS, type SkipReason } from '../../model/schedule.js';
-import { WORKFLOW_HANDLER } from '../../model/workflow.js';
+import type { ClusterEvent } from '../../cluster/state/state.js';
+
+type Finished = Extract<ClusterEvent, { type: 'finished' }>;
 
 /**
  * Counts over all leaderships of this process. A finished task is counted by the manager that led
@@ -32,13 +34,10 @@ export class LeaderCounts {
   }
 
   /** Called once for each task. */
-  finished(
-    outcome: 'succeeded' | 'failed' | 'cancelled',
-    handler: string | null,
-    ranMs: number | null,
-  ): void {
-    if (handler === WORKFLOW_HANDLER) this.workflows[outcome]++;
-    else this.ends.count(outcome, handler);
+  finished({ kind, outcome, handler, ranMs }: Omit<Finished, 'type' | 'taskId' | 'queue'>): void {
+    if (kind === 'workflow') this.workflows[outcome]++;
+    if (kind !== 'job') return;
+    this.ends.count(outcome, handler);
     if (ranMs !== null) this.runSeconds.observe(ranMs / 1000);
   }
 }

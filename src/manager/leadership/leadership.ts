@@ -42,6 +42,7 @@ import { findBottleneck } from './queues/bottleneck.js';
 import { PauseActors } from './queues/pause-actors.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { workflowController } from './controllers/workflows.js';
+import { isJob } from '../../model/kind.js';
 
 /** Updates per iteration. Commits proceed in between, and other watches batch more changes. */
 const MAX_UPDATES = 64;
@@ -156,9 +157,10 @@ export class Leadership implements ControllerContext {
       case 'started':
         return;
       case 'assigned':
+        this.watches.assigned(event.nodeId, event.taskId, event.epoch);
+        if (!isJob(event)) return;
         this.host.counts.assigned(event.waitedMs);
         this.activity.started(event.queue, event.waitedMs, this.host.state.nowMs);
-        this.watches.assigned(event.nodeId, event.taskId, event.epoch);
         return;
       case 'stop':
         this.watches.stop(event.nodeId, {
@@ -168,8 +170,8 @@ export class Leadership implements ControllerContext {
         });
         return;
       case 'finished':
-        this.host.counts.finished(event.outcome, event.handler, event.ranMs);
-        this.activity.finished(event.queue, event.outcome, this.host.state.nowMs);
+        this.host.counts.finished(event);
+        if (isJob(event)) this.activity.finished(event.queue, event.outcome, this.host.state.nowMs);
         return;
       case 'attemptFailed':
         this.nodeFailures.add(event, this.host.state);

@@ -7,7 +7,6 @@ import type { InputReader } from '../../model/model.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
 import { storedBytes, unexpandedBytes } from '../../cluster/state/usage.js';
-import { workflowOf } from '../../model/workflow.js';
 import type { QuorateError } from '../../protocol/errors.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
@@ -37,7 +36,7 @@ function getExpansionBytes({ schedules }: ClusterState, commands: readonly Comma
   let bytes = 0;
   for (const command of commands) {
     const spec =
-      command.type === 'submit' && workflowOf(command.task) !== undefined
+      command.type === 'submit' && command.task.kind === 'workflow'
         ? command.task
         : command.type === 'triggerSchedule' && schedules.get(command.id)?.task;
     if (spec) bytes += storedBytes(spec);

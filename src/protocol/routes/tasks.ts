@@ -18,7 +18,7 @@ export const taskRoutes = {
     role: 'read',
     scoped: 'filter',
     summary:
-      'List tasks: unfinished ones in the order of submission, then finished ones, newest first; `order` is for both. A page has what was found within some milliseconds, at most limit; the last one has no cursor',
+      'List jobs, or the tasks of another `kind`: unfinished ones in the order of submission, then finished ones, newest first; `order` is for both. A page has what was found within some milliseconds, at most limit; the last one has no cursor',
   },
   getTask: {
     method: 'GET',
@@ -86,7 +86,7 @@ export const taskRoutes = {
     role: 'operate',
     scoped: 'filter',
     summary:
-      'Delete tasks that finished more than `olderThan` ago, with their results. If the response has `more`, call it again',
+      'Delete jobs, or tasks of another `kind`, that finished more than `olderThan` ago, with their results. If the response has `more`, call it again',
   },
   listFailures: {
     method: 'GET',
@@ -95,6 +95,6 @@ export const taskRoutes = {
     role: 'read',
     scoped: 'filter',
     summary:
-      'Failed tasks grouped by their error. Pages go back in time, and the search for one ends after some milliseconds, so groups must be summed by fingerprint over all pages',
+      'Failed jobs grouped by their error, without those that only failed because of another. Pages go back in time, and the search for one ends after some milliseconds, so groups must be summed by fingerprint over all pages',
   },
 } as const satisfies Record<string, Route>;

@@ -139,7 +139,7 @@ export const OptionSchemas = {
 /** The same options in a view, where all defaults are filled in. */
 export const OptionViewSchemas = {
   ...OptionSchemas,
-  priority: Type.Integer({ description: 'Higher first. 1001 for an instance of a service' }),
+  priority: Type.Integer({ description: 'Higher first' }),
   resources: ResourcesSchema,
   constraints: Type.Unsafe<readonly Constraint[]>(
     Type.Array(Type.Object({ ...ConstraintSchema.properties, label: Type.String() })),

@@ -5,6 +5,7 @@ import { MAX_DEPENDENCIES } from '../../model/workflow.js';
 import { Duration, Id, Nullable, Time, closed } from './common.js';
 import { RunSchema } from './run.js';
 import { OptionSchemas, OptionViewSchemas } from './task-options.js';
+import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 
 const ConditionSchema = Type.Enum(['succeeded', 'failed', 'finished']);
 export const DependsOn = Type.Array(
@@ -162,9 +163,18 @@ const PendingReasonSchema = Type.Unsafe<PendingReason | null>(
   ),
 );
 
+const TaskKindSchema = Type.Enum(TASK_KINDS, {
+  description:
+    'job: submitted work. workflow: a workflow or array as a whole. instance: a replica of a service',
+});
+export const KindFilterSchema = Type.Optional(
+  Type.Enum(KIND_FILTERS, { description: 'Only tasks of this kind. Default: job' }),
+);
+
 export const TaskViewFields = {
   id: Type.String(),
   state: TaskStateSchema,
+  kind: TaskKindSchema,
   pendingReason: PendingReasonSchema,
   run: Type.Unknown(),
   ...OptionViewSchemas,
@@ -213,6 +223,7 @@ const TaskLinksSchema = Type.Partial(
   Type.Object({
     dependsOn: Type.Array(DependencyViewSchema),
     workflowId: Type.String({ description: 'The workflow or array to which it belongs' }),
+    serviceId: Type.String({ description: 'The service of which it is an instance' }),
     scheduleId: Type.String({ description: 'The schedule of which it is a run' }),
     causedBy: Type.String({ description: 'The root cause, if it ended because of another task' }),
   }),
@@ -246,6 +257,7 @@ export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
 export const PurgeBodySchema = Type.Object(
   {
     olderThan: Duration('olderThan', 'The minimum time since the tasks finished'),
+    kind: KindFilterSchema,
     queue: Type.Optional(Id),
     state: Type.Optional(Type.Enum(['succeeded', 'failed', 'cancelled'])),
   },
@@ -291,6 +303,7 @@ export const ExplanationSchema = Type.Object({
       {
         nodeId: Type.String(),
         taskId: Nullable(Type.String({ description: 'null if the caller may not see the task' })),
+        kind: TaskKindSchema,
         priority: Type.Integer(),
       },
       { description: 'Its own reservation, or else one that keeps it off a node' },

@@ -566,11 +566,14 @@ export class Attempts {
       });
     } else {
       this.stats[outcome.state]++;
-      this.ends.count(
-        outcome.state,
-        assignment.run.type === 'handler' ? assignment.run.name : null,
-      );
-      this.runSeconds?.observe((this.#clock.nowMs() - attempt.startedAt) / 1000);
+      // These metrics are about jobs.
+      if (assignment.instance === undefined) {
+        this.ends.count(
+          outcome.state,
+          assignment.run.type === 'handler' ? assignment.run.name : null,
+        );
+        this.runSeconds?.observe((this.#clock.nowMs() - attempt.startedAt) / 1000);
+      }
       if (outcome.state === 'failed' && assignment.run.type === 'handler')
         this.#logger.log('warn', 'a handler failed', {
           taskId: assignment.taskId,

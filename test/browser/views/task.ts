@@ -151,7 +151,7 @@ async function checkKinds(t: Test, demo: Demo, show: Show): Promise<void> {
     show((await client.listTasks({ ...filter, limit: 1 })).tasks[0]?.id ?? 'none');
   await showFirst({ label: 'schedule=heartbeat' });
   t.ok((await links(page)).includes('/schedules/heartbeat'));
-  await showFirst({ label: 'service=api', state: 'running' });
+  await showFirst({ serviceId: 'api', state: 'running' });
   t.ok((await links(page)).includes('/services/api'));
   await demo.inspect(t, page, 'task-instance');
 }

@@ -5,6 +5,7 @@ import type { TaskId } from '../../../src/model/ids.js';
 import type { TaskLinks } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
 import { isInstanceId } from './services.js';
+import { isTaskEvent } from '../../../src/model/kind.js';
 
 /** The other checkers know nothing of tasks that the cluster creates or ends by itself. */
 export const isWorkflowId = (id: string): boolean => id.startsWith('wf-');
@@ -57,7 +58,7 @@ export class WorkflowChecker {
   }
 
   event({ kind, id, action, before, after }: Event): void {
-    if (kind !== 'task' || after === null || !isWorkflowId(id)) return;
+    if (!isTaskEvent({ kind }) || after === null || !isWorkflowId(id)) return;
     if (before === null && this.#upcoming.has(id)) {
       this.#add(id, this.#upcoming.get(id) ?? null, null);
       this.#upcoming.delete(id);
@@ -65,6 +66,8 @@ export class WorkflowChecker {
     }
     const task = this.#models.get(id);
     if (task === undefined) fail('workflows', `${id} appears, but no submit has it`);
+    if ((kind === 'workflow') !== (task.members !== null))
+      fail('workflows', `${id} has an event of the kind ${kind}`);
     if (before !== task.state) fail('workflows', `${id} was ${task.state}, and not ${before}`);
     if (after === 'assigned' && before === 'pending') this.#checkStart(task);
     const isEnd = isFinished(after) && task.members === null;

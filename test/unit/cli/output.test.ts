@@ -32,6 +32,7 @@ const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);
 
 function task(change: Partial<TaskView> = {}): TaskView {
   return {
+    kind: 'job',
     pendingReason: null,
     id: 'job-1',
     state: 'running',

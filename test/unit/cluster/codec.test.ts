@@ -562,7 +562,7 @@ t.test(
         task.spec.id === 'e' ? { ...task, spec: { ...task.spec, id: taskId('e\te') } } : task,
       ),
       tasks.map((task) =>
-        task.spec.id === 'e'
+        task.spec.kind === 'job' && task.spec.id === 'e'
           ? {
               ...task,
               spec: {

@@ -68,9 +68,9 @@ t.test(
     );
     t.ok(Math.abs(stateBytes(live.state) - bytes) < size, 'and so is space');
     finish(cancel('array'));
-    t.equal(live.state.counts.cancelled, size + 1);
+    t.equal(live.state.counts.cancelled, size);
     finish(retry('array'));
-    t.equal(live.state.counts.pending, size + 1);
+    t.equal(live.state.counts.pending, size);
     finish(cancel('array'));
     const chain = Array.from(
       { length: size },

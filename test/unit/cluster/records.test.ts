@@ -244,6 +244,7 @@ t.test(
       first: 129,
       ids: ids.slice(0, 22).reverse(),
       states: Array(22).fill('cancelled'),
+      kinds: Array(22).fill('job'),
       queues: Array(22).fill('work'),
       heldUntil: Array(22).fill(0),
       finishedAt: Array(22).fill(2),

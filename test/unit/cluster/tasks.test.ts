@@ -29,7 +29,15 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
   c.wait(5);
   t.same(c.place(), { a: 'n' });
   t.same(c.events, [
-    { type: 'assigned', nodeId: 'n', taskId: 'a', epoch: 1, queue: 'work', waitedMs: 5 },
+    {
+      type: 'assigned',
+      kind: 'job',
+      nodeId: 'n',
+      taskId: 'a',
+      epoch: 1,
+      queue: 'work',
+      waitedMs: 5,
+    },
   ]);
   t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 1 });
   t.same(JSON.parse(JSON.stringify(toAssignment(c.task('a'), readInline))), {
@@ -50,6 +58,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
   t.same(c.events, [
     {
       type: 'finished',
+      kind: 'job',
       taskId: 'a',
       outcome: 'succeeded',
       handler: 'work',
@@ -60,6 +69,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
   t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
   t.same(taskView(c.task('a'), readInline), {
     id: 'a',
+    kind: 'job',
     state: 'succeeded',
     run: { type: 'handler', name: 'work', input: null },
     ...TASK_OPTIONS,

@@ -75,8 +75,12 @@ t.test(
 
 t.test('the number of handler labels is limited, and further handlers share one', async (t) => {
   const counts = new LeaderCounts();
-  for (let at = 0; at < 1000; at += 1) counts.finished('failed', `h${at}`, null);
-  counts.finished('succeeded', 'h0', 1);
+  for (let at = 0; at < 1000; at += 1)
+    counts.finished({ kind: 'job', outcome: 'failed', handler: `h${at}`, ranMs: null });
+  counts.finished({ kind: 'job', outcome: 'succeeded', handler: 'h0', ranMs: 1 });
+  for (const kind of ['workflow', 'instance'] as const)
+    counts.finished({ kind, outcome: 'failed', handler: null, ranMs: 1 });
+  t.same(counts.workflows, { succeeded: 0, failed: 1, cancelled: 0 });
   t.equal(counts.ends.byHandler.size, 51);
   t.same(counts.ends.byHandler.get('h0'), { succeeded: 1, failed: 1, cancelled: 0 });
   t.same(counts.ends.byHandler.get('(others)'), { succeeded: 0, failed: 950, cancelled: 0 });

@@ -388,6 +388,8 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
         const node = offer as unknown as Parameters<typeof canPlace>[0];
         const requirements: Requirements = {
           ...task,
+          kind: 'job',
+          pinnedNodeId: null,
           constraints,
           run,
           queue: '',

@@ -140,7 +140,9 @@ t.test('an array of 3 is 3 jobs, also for maxPending', async (t) => {
     succeeded.reduce((sum, count) => sum + count),
     3,
   );
-  const { events } = await c.call('listAuditEvents', { query: { type: 'task.succeeded,workflow' } });
+  const { events } = await c.call('listAuditEvents', {
+    query: { type: 'task.succeeded,workflow' },
+  });
   t.same(events.map(({ type, id }) => `${type} ${id}`).sort(), [
     'task.succeeded array:1',
     'task.succeeded array:2',

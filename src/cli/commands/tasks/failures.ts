@@ -15,17 +15,18 @@ import {
 } from '../../lib/output.js';
 import { parseInteger } from '../../lib/parse.js';
 import { formatFields, formatTable } from '../../lib/table.js';
-import { type FilterFlags, parseFilter } from '../../lib/task-filter.js';
+import { type FilterFlags, parseFilter, createKindOption } from '../../lib/task-filter.js';
 import { applyToMatches } from '../../lib/task-selection.js';
 import { sanitize } from '../../lib/text.js';
 import { RETRY } from './retry.js';
 
 interface Flags
   extends ClusterFlags,
-    Pick<FilterFlags, 'queue' | 'node' | 'handler' | 'since' | 'until'> {
+    Pick<FilterFlags, 'kind' | 'queue' | 'node' | 'handler' | 'since' | 'until'> {
   limit: string;
   scan: string;
   retry?: boolean;
+  dependents?: boolean;
   dryRun?: boolean;
 }
 
@@ -35,6 +36,7 @@ export const command = (): Command =>
     'List failed tasks grouped by their error, the largest group first. Or show one group with its stack, or retry it.',
   )
     .argument('[id]', 'show the group with this fingerprint')
+    .addOption(createKindOption())
     .option('--queue <name>', 'only tasks of this queue')
     .option('--node <id>', 'only tasks whose last attempt was on this node')
     .option('--handler <name>', 'only tasks of this handler')
@@ -43,6 +45,7 @@ export const command = (): Command =>
     .option('--limit <n>', 'the maximum number of groups; 0 for all', '50')
     .option('--scan <n>', 'stop after about this many failed tasks; 0 for all', '20000')
     .option('--retry', 'run all tasks of the group again that match the flags')
+    .option('--dependents', 'with --retry: also run the tasks again that ended because of them')
     .option('--dry-run', 'with --retry: only list the tasks')
     .addHelpText(
       'after',
@@ -53,6 +56,8 @@ export const command = (): Command =>
         throw new UsageError('--retry needs the fingerprint of a group: see quorate failures');
       if (flags.dryRun === true && flags.retry !== true)
         throw new UsageError('--dry-run needs --retry');
+      if (flags.dependents === true && flags.retry !== true)
+        throw new UsageError('--dependents needs --retry');
       const filter = parseFilter(
         { ...flags, ...(fingerprint !== undefined && { fingerprint }) },
         clusterNowMs(),

@@ -16,7 +16,7 @@ export const command = (): Command =>
   addFilterOptions(
     createListCommand(
       'tasks',
-      'List tasks, unfinished ones first, then newest first. Or show one task with its attempts and output.',
+      'List jobs, or with --kind other tasks: unfinished ones first, then newest first. Or show one task with its attempts and output.',
     ),
     ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'],
   )

@@ -4,6 +4,7 @@ import { formatCount, print, printJson } from '../../lib/output.js';
 import { parseDurationFlag, parseId } from '../../lib/parse.js';
 import { ProgressBar } from '../../lib/progress.js';
 import type { PurgeFilter } from '../../../protocol/schemas/tasks.js';
+import { createKindOption } from '../../lib/task-filter.js';
 
 interface Flags extends ClusterFlags, PurgeFilter {
   readonly olderThan: string;
@@ -18,6 +19,7 @@ export const command = (): Command =>
       '--older-than <duration>',
       'only tasks that finished at least this long ago: 2d, 12h; 0 for all',
     )
+    .addOption(createKindOption())
     .option('--queue <name>', 'only tasks of this queue')
     .addOption(
       new Option('--state <state>', 'only tasks in this state').choices([
@@ -29,6 +31,7 @@ export const command = (): Command =>
     .action(async (flags: Flags) => {
       const olderThan = parseDurationFlag(flags.olderThan, '--older-than');
       const filter = {
+        ...(flags.kind === undefined ? {} : { kind: flags.kind }),
         ...(flags.queue === undefined ? {} : { queue: parseId(flags.queue, '--queue') }),
         ...(flags.state === undefined ? {} : { state: flags.state }),
       };

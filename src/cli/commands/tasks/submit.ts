@@ -32,7 +32,6 @@ import {
 import { ProgressBar } from '../../lib/progress.js';
 import { parseDocument } from '../../../model/json-numbers.js';
 import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
-import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
 import type { WorkflowRequest } from '../../../protocol/schemas/workflows.js';
 import { isWorkflowFile, readWorkflowFile } from '../../lib/workflow-file.js';
 import { followWorkflow } from '../../lib/workflow-progress.js';
@@ -320,7 +319,9 @@ function toRequest(view: TaskView): TaskRequest {
     ...options
   } = pickFields<TaskSpecOptions>(TASK_OPTIONS, view as TaskSpecOptions);
   const { cwd, ...run } = view.run as ExecRun;
-  if ((view.run as { readonly name?: string }).name === WORKFLOW_HANDLER)
+  if (view.kind === 'instance')
+    throw new UsageError(`${view.id} is an instance: apply its service`, 'invalidRequest');
+  if (view.kind === 'workflow')
     throw new UsageError(`${view.id} is a workflow or array: submit it as such`, 'invalidRequest');
   if (Object.values(run.env ?? {}).includes(HIDDEN))
     throw new UsageError(

@@ -1,6 +1,6 @@
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import { type PendingReason, queueOf } from '../../../model/queue.js';
+import { type PendingReason, schedulingQueueOf } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { GroupEntry, QueueEntry, TaskEntry } from '../entries.js';
 import { findGroupLimit } from './groups.js';
@@ -8,6 +8,7 @@ import { isPaused } from './paused.js';
 import { delayReason, dueAt } from '../queue.js';
 import { rateOpensAt } from '../../../model/rate.js';
 import type { ClusterState } from '../state.js';
+import { findQueue } from './queue-table.js';
 
 /** Why a pending task may not start on any node. */
 export interface Hold {
@@ -37,7 +38,7 @@ export function findHold(state: ClusterState, task: Task, nowMs: ClusterTime): H
   if (blocker !== null) return hold('dependency', null, null, blocker);
   if (state.graph.holds(spec)) return hold('dependency');
   if (dueAt(task) > nowMs) return hold(delayReason(task), null, dueAt(task));
-  const queue = state.queues.byName.get(queueOf(spec)) as QueueEntry;
+  const queue = findQueue(state.queues, schedulingQueueOf(spec)) as QueueEntry;
   const queueHold = findQueueHold(state, queue, nowMs);
   if (queueHold !== null || spec.group === '') return queueHold;
   const { ordered, perGroup } = queue.settings;

@@ -21,6 +21,7 @@ import {
 import { chargeStart, rateOpensAt } from '../../../model/rate.js';
 import { QUEUE_BYTES } from '../sizes.js';
 import { WaitTimes } from './wait-times.js';
+import { isJob, type TaskKind } from '../../../model/kind.js';
 
 /** The named queues: their lifetime, their counts, and the use of their limits. */
 
@@ -32,11 +33,19 @@ export const isInOrderedGroup = (
   task: Parameters<typeof queueOf>[0] & { readonly group?: string },
 ): boolean => Boolean(task.group) && getQueueSettings(queues, queueOf(task)).ordered;
 
-export function getOrCreateQueue(queues: Queues, name: string): QueueEntry {
-  let queue = queues.byName.get(name);
+/** The entry for a name from `schedulingQueueOf`. */
+export const findQueue = ({ byName, internal }: Queues, name: string): QueueEntry | undefined =>
+  byName.get(name) ?? internal.get(name);
+
+const getTable = (queues: Queues, kind: TaskKind): Map<string, QueueEntry> =>
+  kind === 'job' ? queues.byName : queues.internal;
+
+export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 'job'): QueueEntry {
+  let queue = getTable(queues, kind).get(name);
   if (queue === undefined) {
     queue = {
       name,
+      kind,
       settings: QUEUE_SETTINGS,
       heldUntil: 0,
       bucket: null,
@@ -51,7 +60,7 @@ export function getOrCreateQueue(queues: Queues, name: string): QueueEntry {
       wakeAt: 0,
       heapIndex: -1,
     };
-    queues.byName.set(name, queue);
+    getTable(queues, kind).set(name, queue);
     queues.bytes += QUEUE_BYTES;
   }
   return queue;
@@ -113,10 +122,12 @@ export function setTaskState(
   task: TaskEntry,
   next: TaskState,
 ): void {
-  counts[task.state]--;
+  if (isJob(task.spec)) {
+    counts[task.state]--;
+    counts[next]++;
+  }
   countState(task, -1);
   task.state = next;
-  counts[next]++;
   if (!countState(task, 1) && task.lane !== null) leaveGroup(queues, task, task.lane);
 }
 
@@ -234,7 +245,7 @@ function settleQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): boo
     queue.settings === QUEUE_SETTINGS &&
     queue.classes.size + queue.groups.size + queue.active === 0
   ) {
-    queues.byName.delete(queue.name);
+    getTable(queues, queue.kind).delete(queue.name);
     queues.bytes -= QUEUE_BYTES;
   }
   return queue.due.size > 0;

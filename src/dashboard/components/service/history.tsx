@@ -45,7 +45,7 @@ export function History({
 }) {
   const query = {
     queue,
-    type: 'service,instance',
+    type: 'service,instance.starting,instance.healthy,instance.unhealthy,instance.stopping',
     since: Math.floor(createdAt),
     limit: READ_EVENTS,
   };

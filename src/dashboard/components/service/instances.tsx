@@ -10,7 +10,7 @@ const listAddresses = ({ host, ports }: InstanceView): string[] =>
   );
 
 export function Instances({
-  service: { id, instances, counts, queue },
+  service: { id, instances, counts },
   showsNodes,
 }: {
   readonly service: ServiceView;
@@ -47,7 +47,7 @@ export function Instances({
       {counts.total > instances.length && (
         <p class="quiet">
           These are {instances.length} of {count(counts.total)}, with those that are not healthy
-          first. <a href={linkTo(['tasks'], { queue, text: `${id}:` })}>Show all as tasks</a>
+          first. <a href={linkTo(['tasks'], { serviceId: id })}>Show all as tasks</a>
         </p>
       )}
     </Section>

@@ -1,5 +1,4 @@
 import type { ErrorGroup, FailureCount } from '../../../model/error-groups.js';
-import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
 import { Ago } from '../../components/common.js';
 import { ErrorView } from '../../components/error-view.js';
 import { linkTo } from '../../router.js';
@@ -18,8 +17,7 @@ export function Group({
   /** Null if the token cannot retry. */
   readonly retry: (() => void) | null;
 }) {
-  const { fingerprint, code, output, frame, nodes, ids } = group;
-  const what = group.what === WORKFLOW_HANDLER ? 'Workflows' : group.what;
+  const { fingerprint, what, code, output, frame, nodes, ids } = group;
   const isOnOneNode = group.count > 1 && nodes[0]?.count === group.count;
   return (
     <article class="error-group">

@@ -1,4 +1,3 @@
-import { serviceOf } from '../../../model/service.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, ErrorMessage, Section, State, TaskLink } from '../../components/common.js';
@@ -9,7 +8,7 @@ import { clusterNow, count, duration, pluralize } from '../../text.js';
 const MAX_TASKS = 50;
 
 const useTasks = (nodeId: string, state: 'running' | 'assigned') =>
-  useQuery('listTasks', { query: { nodeId, state, limit: MAX_TASKS } }, 2000);
+  useQuery('listTasks', { query: { kind: 'all', nodeId, state, limit: MAX_TASKS } }, 2000);
 
 /** The tasks and the instances of services that the node has now. */
 export function RunningWork({ node: { id, tasks: total } }: { readonly node: NodeView }) {
@@ -18,8 +17,8 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
   // A task that has just started can be in both lists.
   const all = [...(assigned.response?.tasks ?? []), ...(running.response?.tasks ?? [])];
   const unique = [...new Map(all.map((task) => [task.id, task])).values()];
-  const instances = unique.filter((task) => serviceOf(task) !== null);
-  const tasks = unique.filter((task) => serviceOf(task) === null);
+  const instances = unique.filter(({ kind }) => kind === 'instance');
+  const tasks = unique.filter(({ kind }) => kind === 'job');
   return (
     <>
       <Section title="Running tasks">
@@ -68,7 +67,7 @@ const Table = ({
 
 function Row({ task }: { readonly task: TaskView }) {
   const { id, queue, state, stuckAt, progress, attempts } = task;
-  const service = serviceOf(task);
+  const service = task.serviceId ?? null;
   const owner = service ?? queue ?? '';
   return (
     <tr>

@@ -61,10 +61,14 @@ const listWorkflows = (schedule: ScheduleView): Promise<Run[]> =>
     return [runs.map((each) => ({ ...each, link: linkTo(['workflows', each.id]) })), cursor];
   });
 
+/** Whether each run is a workflow or an array, and not a job. */
+export const runsWorkflows = ({ workflow, task }: ScheduleView): boolean =>
+  workflow !== undefined || task.array !== undefined;
+
 /** Newest first. `failed` asks only for the last failure, and may return more. */
 async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promise<Run[]> {
-  const { workflow, task, lastTaskId: id } = schedule;
-  if (workflow !== undefined || task.array !== undefined) return listWorkflows(schedule);
+  const { lastTaskId: id } = schedule;
+  if (runsWorkflows(schedule)) return listWorkflows(schedule);
   if (which === 'failed') return listTasks(schedule, 'failed', 1);
   const lists = await Promise.all([
     // It may be unfinished, or deleted.

@@ -1,12 +1,11 @@
 import { findOutOfScope } from '../../../model/scope.js';
-import { serviceOf } from '../../../model/service.js';
-import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
 import type { RetriedTask, TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { hasRole } from '../../text.js';
 import type { ViewProps } from '../../view-props.js';
-import { isDelayed, isWorkflow, runOf } from './facts.js';
+import { isDelayed, runOf } from './facts.js';
 import type { Filter } from './filter.js';
+import { isJob } from '../../../model/kind.js';
 
 export type Caller = Pick<ViewProps, 'role' | 'scope'>;
 
@@ -29,7 +28,7 @@ export const RETRY: TaskAction = {
   effect: 'They run again, with all their attempts.',
   lists: [{ state: 'failed' }, { state: 'cancelled' }],
   appliesTo: (task) =>
-    (task.state === 'failed' || task.state === 'cancelled') && serviceOf(task) === null,
+    (task.state === 'failed' || task.state === 'cancelled') && task.kind !== 'instance',
   call: (id) => callApi('retryTask', { params: { id } }),
 };
 
@@ -41,7 +40,7 @@ export const RUN_NOW: TaskAction = {
     { state: 'pending', pendingReason: 'scheduled' },
     { state: 'pending', pendingReason: 'backoff' },
   ],
-  appliesTo: (task) => isDelayed(task) && !isWorkflow(task) && serviceOf(task) === null,
+  appliesTo: (task) => isDelayed(task) && isJob(task),
   call: (id) => callApi('updateTask', { params: { id }, body: { runAt: 'now' } }),
 };
 
@@ -69,10 +68,11 @@ export function findRunDenial(
   run: { readonly type: string; readonly name?: string },
 ): string | null {
   if (!hasRole(role, 'submit')) return 'Your token can only read.';
+  // The view of a workflow does not say what its tasks run, so the manager decides.
+  if (run.type === 'workflow') return null;
   if (run.type !== 'handler' && !hasRole(role, 'operate'))
     return 'Your token cannot change programs and containers.';
-  // The view of a workflow does not name the handlers of its tasks.
-  const subject = run.name === WORKFLOW_HANDLER ? null : findOutOfScope(scope, { queue, run });
+  const subject = findOutOfScope(scope, { queue, run });
   return subject && `Your token cannot change this task: it is not for ${subject}.`;
 }
 

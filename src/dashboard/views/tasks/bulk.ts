@@ -1,8 +1,6 @@
-import { serviceOf } from '../../../model/service.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import type { ApiError } from '../../api.js';
 import { type Caller, canApply, narrow, type TaskAction } from './actions.js';
-import { isWorkflow } from './facts.js';
 import type { Filter } from './filter.js';
 import { scanTasks, sleep } from './search.js';
 
@@ -25,7 +23,7 @@ export interface Target {
 
 export const toTarget = (task: TaskView): Target => ({
   id: task.id,
-  kind: isWorkflow(task) ? 'workflow' : serviceOf(task) === null ? task.state : 'instance',
+  kind: task.kind === 'job' ? task.state : task.kind,
   sequence: task.group === '' ? task.id : `${task.queue}/${task.group}`,
   submittedRevision: task.submittedRevision,
 });

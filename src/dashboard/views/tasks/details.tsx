@@ -1,5 +1,4 @@
 import type { ComponentChildren } from 'preact';
-import { serviceOf } from '../../../model/service.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, Section, TaskLink } from '../../components/common.js';
 import { FactList } from '../../components/fact-list.js';
@@ -27,23 +26,24 @@ const formatOptionalTime = (at: number) => at > 0 && formatDateTime(at);
 
 function getLinks(task: TaskView): Row[] {
   const { queue, group, unique, labels, dependsOn = [] } = task;
-  const handler = isWorkflow(task) ? '' : (handlerOf(task) ?? '');
+  const handler = handlerOf(task) ?? '';
+  const ofKind = task.kind === 'job' ? {} : { kind: task.kind };
   const hidden = dependsOn.length - MAX_DEPENDENCIES_SHOWN;
   return [
-    ['Queue', link('queues', queue)],
+    ['Queue', task.kind === 'job' ? link('queues', queue) : queue],
     ['Handler', filterLink({ handler }, handler)],
     ['Node', link('nodes', task.nodeId)],
     ['Workflow', link('workflows', task.workflowId)],
     ['Schedule', link('schedules', task.scheduleId)],
-    ['Service', link('services', serviceOf(task))],
+    ['Service', link('services', task.serviceId)],
     ['Group', filterLink({ queue, group }, group)],
-    ['Unique key', unique && filterLink({ queue, key: unique.key }, unique.key)],
+    ['Unique key', unique && filterLink({ ...ofKind, queue, key: unique.key }, unique.key)],
     [
       'Labels',
       stack(
         Object.entries(labels)
           .map(([name, value]) => `${name}=${value}`)
-          .map((label) => filterLink({ label }, label)),
+          .map((label) => filterLink({ ...ofKind, label }, label)),
       ),
     ],
     [
@@ -105,9 +105,9 @@ function getOptions(task: TaskView): Row[] {
   ];
   return [
     ['Image', run.type === 'container' && run.image],
-    ['Directory', run.type !== 'handler' && run.cwd],
+    ['Directory', 'cwd' in run && run.cwd],
     // Only the names, because a screen is often seen by others.
-    ['Environment', run.type !== 'handler' && Object.keys(run.env ?? {}).join(', ')],
+    ['Environment', 'env' in run && Object.keys(run.env ?? {}).join(', ')],
     ['Secrets', task.secrets.join(', ')],
     ['Resources', needs.filter(Boolean).join(', ')],
     ['Priority', priority],

@@ -1,10 +1,9 @@
 import type { PendingReason } from '../../../model/queue.js';
-import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
-import type { Run } from '../../../model/model.js';
+import type { Run, WorkflowRun } from '../../../model/model.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { clusterNow, duration } from '../../text.js';
 
-export const runOf = ({ run }: TaskView): Run => run as Run;
+export const runOf = ({ run }: TaskView) => run as Run | WorkflowRun;
 
 export function handlerOf(task: TaskView): string | null {
   const run = runOf(task);
@@ -12,7 +11,7 @@ export function handlerOf(task: TaskView): string | null {
 }
 
 /** Whether the task stands for a workflow or an array. */
-export const isWorkflow = (task: TaskView): boolean => handlerOf(task) === WORKFLOW_HANDLER;
+export const isWorkflow = ({ kind }: TaskView): boolean => kind === 'workflow';
 
 /** The time before which a pending task does not start. */
 export const dueAt = ({ runAt, delay, submittedAt, backoffUntil }: TaskView): number =>

@@ -2,6 +2,7 @@ import { useLayoutEffect, useState } from 'preact/hooks';
 import { PENDING_FILTERS, type PendingFilter } from '../../../model/queue.js';
 import { linkTo, navigate } from '../../router.js';
 import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from './filter.js';
+import { getSelectedKind, KIND_FILTERS, type KindFilter } from '../../../model/kind.js';
 
 const PENDING_TITLES: { readonly [Name in PendingFilter]: string } = {
   backlog: 'backlog',
@@ -57,7 +58,7 @@ const FIELDS: readonly FilterName[] = [
   'until',
 ];
 /** Shown only if the address has them. */
-const RARE_FIELDS: readonly FilterName[] = ['group', 'key', 'fingerprint'];
+const RARE_FIELDS: readonly FilterName[] = ['serviceId', 'group', 'key', 'fingerprint'];
 
 /** The address has dates in UTC, so that it means the same to everybody. The form has local ones. */
 function convertDates(filter: Filter, format: (date: Date) => string): Filter {
@@ -101,6 +102,7 @@ export function FilterForm({
         }}
       >
         <StateSelect filter={filter} choose={(state) => show({ ...draft, ...state })} />
+        <KindSelect filter={filter} choose={(kind) => show({ ...draft, kind, serviceId: '' })} />
         {[...FIELDS, ...RARE_FIELDS.filter((name) => name in filter)].map((name) => (
           <label key={name}>
             {FILTER_TITLES[name]}
@@ -125,6 +127,37 @@ export function FilterForm({
     </div>
   );
 }
+
+const KIND_TITLES: { readonly [Name in KindFilter]: string } = {
+  job: 'jobs',
+  workflow: 'workflows and arrays',
+  instance: 'instances of services',
+  all: 'all',
+};
+
+/** Jobs are the default, so the address does not name them. */
+const KindSelect = ({
+  filter,
+  choose,
+}: {
+  readonly filter: Filter;
+  readonly choose: (kind: string) => void;
+}) => (
+  <label>
+    Kind
+    <select
+      name="kind"
+      value={getSelectedKind(filter as Parameters<typeof getSelectedKind>[0])}
+      onChange={({ currentTarget: { value } }) => choose(value === 'job' ? '' : value)}
+    >
+      {KIND_FILTERS.map((kind) => (
+        <option key={kind} value={kind}>
+          {KIND_TITLES[kind]}
+        </option>
+      ))}
+    </select>
+  </label>
+);
 
 const StateSelect = ({
   filter,

@@ -5,9 +5,12 @@ import { parseDurationMs } from '../../../protocol/durations.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Query } from '../../router.js';
 import { clusterNow } from '../../text.js';
+import { KIND_FILTERS } from '../../../model/kind.js';
 
 /** The filters in the address, with their titles. All but `schedule` are named as in the API. */
 export const FILTER_TITLES = {
+  kind: 'Kind',
+  serviceId: 'Service',
   state: 'State',
   pendingReason: 'Pending reason',
   text: 'Text',
@@ -65,6 +68,8 @@ const TIME: Rule = [
   'Give a time ago such as 15m, 2h or 7d, or a date such as 2026-12-24 18:00.',
 ];
 const RULES: { readonly [Name in FilterName]: Rule } = {
+  kind: oneOf(KIND_FILTERS),
+  serviceId: NAME,
   state: oneOf(STATES),
   pendingReason: oneOf(PENDING_FILTERS),
   text: atMost(256),

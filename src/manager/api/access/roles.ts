@@ -89,7 +89,7 @@ export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
   const { run, tokenId } = task;
   if (
     caller == null ||
-    run.type === 'handler' ||
+    !('env' in run) ||
     run.env === undefined ||
     caller.role === 'admin' ||
     (tokenId !== '' && caller.token === tokenId)

@@ -33,7 +33,7 @@ import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
 import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
 import { invalidCursor } from './cursors.js';
-import { getFingerprint } from './failures/fingerprint.js';
+import { getFingerprint, isRootFailure } from './failures/fingerprint.js';
 import { inScope } from '../../../model/scope.js';
 
 export interface TaskPage {
@@ -181,7 +181,7 @@ class Page {
     }
     const view = taskView(task, readInput);
     if (fingerprint !== undefined) {
-      if (task.state !== 'failed') return;
+      if (!isRootFailure(task)) return;
       this.#searchedBytes += payloadBytes(task.spec) + (task.result?.output.length ?? 0);
       if (getFingerprint(view) !== fingerprint) return;
     }

@@ -12,6 +12,7 @@ import { inScope } from '../../../model/scope.js';
 import { requireQueueInScope } from '../access/roles.js';
 import { findTask } from '../../../cluster/queries/views.js';
 import { deleteMembers } from './workflows/cascades.js';
+import { getSelectedKind, matchesKind } from '../../../model/kind.js';
 
 /** The longest call. The caller repeats it for the rest. */
 const MAX_CALL_MS = 1000;
@@ -25,8 +26,9 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
       await replica.read();
       const now = requireLeadership(replica).time.nowMs();
       const deadline = clock.nowMs() + MAX_CALL_MS;
-      const isDue = ({ queue, state, finishedAt }: SlotGroup): boolean =>
+      const isDue = ({ kind, queue, state, finishedAt }: SlotGroup): boolean =>
         holdsTask(state) &&
+        matchesKind(getSelectedKind(body), kind) &&
         inScope(caller?.queues, queue) &&
         state === (body.state ?? state) &&
         queue === (body.queue ?? queue) &&

@@ -135,7 +135,7 @@ export async function parseSchedule(
   const { overlap = 'allow', catchUp = 'latest' } = body;
   const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
   const { task, bytes } = await toScheduledTask(deps, body, caller);
-  if (workflowOf(task) !== undefined && body.startWithin !== undefined)
+  if (task.kind === 'workflow' && body.startWithin !== undefined)
     throw invalidField('startWithin', 'a workflow or array cannot expire: remove it');
   const startWithin = parseStartWithin(body, task.delay);
   return { schedule: { id, trigger, overlap, catchUp, startWithin, task }, bytes };

@@ -5,6 +5,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { timeMs } from './task-options.js';
 import type { Scope } from '../../../model/scope.js';
+import { getSelectedKind } from '../../../model/kind.js';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(
@@ -15,6 +16,8 @@ export function taskFilter(
   const { nodeId, handler, queue, group, key, label, since, until, text } = query;
   return {
     scope,
+    kind: getSelectedKind(query),
+    serviceId: query.serviceId ?? null,
     state: parseState(query),
     nodeId: nodeId ?? null,
     handler: handler ?? null,

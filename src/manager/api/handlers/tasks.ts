@@ -1,4 +1,3 @@
-import { serviceOf } from '../../../model/service.js';
 import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED } from '../../../model/model.js';
 import { matchesPendingFilter, type PendingReason } from '../../../model/queue.js';
@@ -23,7 +22,7 @@ import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
 import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
 import { canSee, inScope } from '../../../model/scope.js';
-import { getCause, workflowOf } from '../../../model/workflow.js';
+import { getCause } from '../../../model/workflow.js';
 import { visitDependents } from './workflows/cascades.js';
 import type { Command } from '../../../model/command.js';
 
@@ -164,9 +163,9 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           `body.runAt is ${JSON.stringify(runAt)}: ${TIME_TEXT}, or now`,
         );
       const task = replica.state.tasks.get(toTaskId(id));
-      if (task && workflowOf(task.spec) && canSee(caller?.queues, task.spec))
+      if (task?.spec.kind === 'workflow' && canSee(caller?.queues, task.spec))
         throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
-      if (task && serviceOf(task.spec) !== null && canSee(caller?.queues, task.spec))
+      if (task?.spec.kind === 'instance' && canSee(caller?.queues, task.spec))
         throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
       await proposeOrThrow(
         replica,

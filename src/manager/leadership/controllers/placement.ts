@@ -10,6 +10,7 @@ import { RecentWaits } from '../../../scheduler/recent-waits.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
 import { getReleasedTasks } from '../../../scheduler/released-tasks.js';
+import { isJob } from '../../../model/kind.js';
 
 const MAX_PAIRS = 2048;
 const PAIR_BYTES = 96;
@@ -46,7 +47,8 @@ export class PlacementController implements Controller {
   onEvent(event: ClusterEvent): void {
     if (event.type === 'placeable') this.wake();
     else if (event.type === 'nodeChanged' || event.type === 'nodeRemoved') this.wake(event.nodeId);
-    else if (event.type === 'assigned') this.waits.record(event.queue, event.waitedMs);
+    else if (event.type === 'assigned' && isJob(event))
+      this.waits.record(event.queue, event.waitedMs);
   }
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {

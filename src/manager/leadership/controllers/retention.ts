@@ -16,6 +16,7 @@ import {
   MAX_PURGED_TASKS,
   selectPurge,
 } from '../../../cluster/queries/retention.js';
+import { toSchedulingQueue } from '../../../model/queue.js';
 
 /** The pause after a pass that found little to delete. */
 const IDLE_INTERVAL_MS = 5000;
@@ -25,6 +26,10 @@ const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
   finished.headBytes >
   (settings.heapCapacityBytes ?? Math.max(settings.maxStateBytes, DEFAULT_SETTINGS.maxStateBytes)) /
     2;
+
+/** The limit on finished tasks protects the disk, so it counts all kinds. */
+const countFinished = ({ counts, finished }: ClusterState): number =>
+  [counts, ...finished.internal.values()].reduce((sum, each) => sum + sumOutcomes(each), 0);
 
 /** Purges finished tasks beyond the limits on age, count and heap size, in passes over all packs. */
 export function taskRetentionController({ host }: ControllerContext): Controller {
@@ -40,11 +45,15 @@ export function taskRetentionController({ host }: ControllerContext): Controller
       isFull = (isFull || from === 1) && isIndexFull(state);
       if (now.monotonic < nextAt && !isFull) return;
       // Limits are measured when a pass begins. Later, it has left the oldest tasks behind.
-      if (sumOutcomes(state.counts) <= maxFinishedTasks) excess = null;
-      else if (from === 1) excess = computeExcess(state.finished.byQueue, maxFinishedTasks);
+      const { byQueue, internal } = state.finished;
+      if (countFinished(state) <= maxFinishedTasks) excess = null;
+      else if (from === 1)
+        excess = computeExcess(new Map([...byQueue, ...internal]), maxFinishedTasks);
       const hasAge = (time: ClusterTime, ageMs: number): boolean =>
         isOlderThan(state.clockSegments, time, ageMs, now.cluster);
-      const isDue = ({ queue, state: outcome, finishedAt, heldUntil }: SlotGroup): boolean => {
+      const isDue = (slot: SlotGroup): boolean => {
+        const { state: outcome, finishedAt, heldUntil } = slot;
+        const queue = toSchedulingQueue(slot.kind, slot.queue);
         if (!holdsTask(outcome)) return heldUntil <= now.cluster;
         if (isFull) return true;
         // A caller may be about to repeat its submit, or to fetch the result.
@@ -58,7 +67,7 @@ export function taskRetentionController({ host }: ControllerContext): Controller
         );
       };
       const { upTo, seqs, slots, next } = selectPurge(state, lookup, from, isDue, (slot) => {
-        const counts = excess?.get(slot.queue);
+        const counts = excess?.get(toSchedulingQueue(slot.kind, slot.queue));
         if (counts !== undefined && holdsTask(slot.state)) counts[slot.state]--;
         return true;
       });

@@ -1,7 +1,6 @@
 import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/error-groups.js';
-import { serviceOf } from '../../../../model/service.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import { implement } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
@@ -9,8 +8,9 @@ import { createListSource, readTaskPage, TIME_SLICE_MS } from '../list-tasks.js'
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
 import { taskFilter } from '../task-filter.js';
-import { describeFailure, getFingerprint } from './fingerprint.js';
+import { describeFailure, getFingerprint, isRootFailure } from './fingerprint.js';
 import { normalizeMessage } from './message.js';
+import type { Run } from '../../../../model/model.js';
 
 /** The most tasks in one page. */
 const LIMIT = 1000;
@@ -25,6 +25,7 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
       const { queuedSeq, clockSegments } = replica.state;
       const listOptions = {
         filter: taskFilter({ ...rest, state: 'failed' }, clockSegments, caller?.queues),
+        accepts: isRootFailure,
         fingerprint,
         limit: LIMIT,
         order: 'newest',
@@ -60,7 +61,7 @@ function toGroup(task: TaskSnapshot, finishedAt: WallTime): ErrorGroup {
   return {
     fingerprint: getFingerprint(task, failure),
     what,
-    kind: serviceOf(task) === null ? task.run.type : 'instance',
+    kind: task.kind === 'instance' ? task.kind : (task.run as Run).type,
     sample: summary,
     stack: text,
     output,

@@ -2,8 +2,8 @@
 import { createHash } from 'node:crypto';
 import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
 import { type ParsedError, parseErrorText, summarizeError } from '../../../../model/error-text.js';
-import { type AttemptResult, NO_RESULT, type Run } from '../../../../model/model.js';
-import { WORKFLOW_HANDLER } from '../../../../model/workflow.js';
+import { type AttemptResult, NO_RESULT, type Task } from '../../../../model/model.js';
+import { getCause } from '../../../../model/workflow.js';
 import { findStatus, normalizeMessage } from './message.js';
 import { diagnose, type Frame, getLastLines } from './program-output.js';
 
@@ -11,6 +11,10 @@ export type FailedTask = Pick<
   TaskSnapshot,
   'id' | 'run' | 'labels' | 'group' | 'nodeId' | 'result' | 'attempts' | 'finishedAt'
 >;
+
+/** Only these are in error groups. A workflow or a dependent merely repeats the failure of another. */
+export const isRootFailure = (task: Task): boolean =>
+  task.state === 'failed' && task.spec.kind !== 'workflow' && getCause(task) === null;
 
 /** One error of a chain. */
 interface Link {
@@ -68,7 +72,8 @@ export function describeFailure(task: FailedTask): Failure {
 }
 
 /** An image without its tag or digest, which change with each release. */
-function getSubject(run: Run): string {
+function getSubject(run: FailedTask['run']): string {
+  if (run.type === 'workflow') return run.type;
   if (run.type === 'handler') return run.name;
   const path = run.type === 'container' ? run.image : (run.argv[0] ?? '');
   const name = path.slice(path.lastIndexOf('/') + 1);
@@ -113,11 +118,9 @@ export function getFingerprint(task: FailedTask, failure = describeFailure(task)
   const identify = (link: Link, causes: readonly Link[]): string => {
     const { name, message, code, status } = link;
     const isKnown = frame !== null && [link, ...causes].some(isSpecific);
-    // The message of a failed dependency or workflow has only ids and counts.
-    const isDerived = name === 'DependencyError' || what === WORKFLOW_HANDLER;
     // After a code, further lines are an excerpt of the data, or a diff.
     const text = typeof code === 'string' ? (message.split('\n', 1)[0] as string) : message;
-    const words = isKnown || isDerived ? '' : normalizeMessage(text, values, frame !== null);
+    const words = isKnown ? '' : normalizeMessage(text, values, frame !== null);
     return JSON.stringify([name, code, status, findPort(message), words.replace(/s\b/g, '')]);
   };
   const parts = [
@@ -157,6 +160,7 @@ const MAX_VISITED_VALUES = 100;
 
 /** The names among the task's data, longest first. Phrases in lower case may be the error itself. */
 function getValues({ id, run, labels, group, nodeId }: FailedTask): string[] {
+  if (run.type === 'workflow') return [];
   const data = run.type === 'handler' ? run.input : run.type === 'exec' ? run.argv : run.command;
   const found: unknown[] = [id, group, nodeId, data, labels];
   // Breadth first: the loop also visits what it appends.

@@ -23,7 +23,7 @@ export interface UnschedulableGroup {
 }
 /** The maximum number of kinds that are listed individually. */
 export const MAX_LISTED_GROUPS = 3;
-const KINDS = { exec: 'programs', container: 'containers' } as const;
+const KINDS = { exec: 'programs', container: 'containers', workflow: 'workflows' } as const;
 
 type Alert = Overview['alerts'][number];
 

@@ -6,6 +6,7 @@ import { toWallTime, lastClockSegment } from '../../../../model/dates.js';
 import type { Throughput } from '../../../../protocol/schemas/overview.js';
 import { holdsTask } from '../../../../cluster/codec/records.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
+import { isJob } from '../../../../model/kind.js';
 
 export const STEP_MS = 60_000;
 /** Six hours. */
@@ -25,7 +26,7 @@ export interface Steps {
 type Counts = { succeeded: number; failed: number; cancelled: number };
 
 /**
- * Counts how many tasks finished in each step of the last hours. It reads the records of finished
+ * Counts how many jobs finished in each step of the last hours. It reads the records of finished
  * tasks on request, so there is no cost without readers, and every manager has the same counts.
  * Older records are added over several calls, newest first.
  */
@@ -63,11 +64,12 @@ export class FinishedCounts {
     }
     let cost = 0;
     const count = ({ first, last, groups }: PackSummary, from: number, to: number): void => {
-      const matters = groups.some(({ queue }) => inScope(this.#scope, queue));
+      const matters = groups.some((group) => isJob(group) && inScope(this.#scope, group.queue));
       cost += matters ? 1 : SKIPPED_PACK_COST;
       if (!matters) return;
-      const { states, queues, finishedAt } = readPack(finished, first, lookup).header;
+      const { states, kinds, queues, finishedAt } = readPack(finished, first, lookup).header;
       for (let taskSeq = Math.max(first, from); taskSeq <= Math.min(last, to); taskSeq++) {
+        if (kinds[taskSeq - first] !== 'job') continue;
         const outcome = states[taskSeq - first];
         if (!holdsTask(outcome) || !inScope(this.#scope, queues[taskSeq - first] as string))
           continue;

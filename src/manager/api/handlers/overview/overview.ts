@@ -18,6 +18,7 @@ import { MAX_LISTED_GROUPS, type UnschedulableGroup, computeAlerts } from './ale
 import { computeStateAlerts } from './state-alerts.js';
 import { NO_INPUT } from '../../../shared/calls.js';
 import { inScope, isWithin, type Scope } from '../../../../model/scope.js';
+import { isJob } from '../../../../model/kind.js';
 
 /** The overview is computed at most this often, for any number of readers. */
 const CACHE_TTL_MS = 500;
@@ -93,7 +94,7 @@ const hasQueueChanged = (overview: Overview, { queues, paused }: ClusterState): 
 /** PERF: each kind of task is compared with every node. */
 const MAX_CLASSES = 100;
 
-/** Tasks that no node could run even if empty, largest groups first. `more` counts the rest. */
+/** Jobs that no node could run even if empty, largest groups first. `more` counts the rest. */
 export function findUnschedulable(
   state: ClusterState,
   scope?: Scope,
@@ -104,6 +105,7 @@ export function findUnschedulable(
   const { queues, nodes, paused } = state;
   const all = [...nodes.values()];
   const largest = [...queues.active]
+    .filter(isJob)
     .filter(({ queue }) => inScope(scope, queue) && !isPaused(paused, queue))
     .sort((a, b) => b.placeable - a.placeable);
   const stuck = largest

@@ -12,12 +12,7 @@ import type { Outcome, Command, Rejection } from '../../../../model/command.js';
 import type { Json } from '../../../../model/model.js';
 import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import type { ScheduleSpec } from '../../../../model/schedule.js';
-import {
-  findSingleWriterMount,
-  getVersion,
-  serviceOf,
-  toInstanceSpec,
-} from '../../../../model/service.js';
+import { findSingleWriterMount, getVersion, toInstanceSpec } from '../../../../model/service.js';
 import { workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
@@ -242,7 +237,7 @@ function checkFit(
   for (const { id: instanceId } of instances.values()) {
     const task = state.tasks.get(instanceId);
     const node = task?.nodeId && !task.revocation && state.nodes.get(task.nodeId);
-    if (!node || serviceOf(task.spec) !== id) continue;
+    if (!node || task.spec.serviceId !== id) continue;
     loads.set(node, getLoad(node));
     addUsage(getLoad(node), task.spec, -1);
   }

@@ -258,8 +258,6 @@ function parseTask(
       'resources.memory',
       `${JSON.stringify(memory)} is not a size: write 256MiB or 2G`,
     );
-  if ((definition.labels?.['service'] ?? id) !== id)
-    throw invalid('labels.service', 'it is set to the name of the service: use another label');
   const request: TaskRequest = {
     ...pick(definition, TASK_FIELDS),
     run: parseRun(definition),

@@ -111,8 +111,6 @@ function findObstacle(
   const reason = findPendingReason(state, id, nowMs, scheduler);
   const explain = `quorate explain ${id} says more`;
   if (reason === 'paused') return `instance ${id} cannot start during a pause: quorate resume`;
-  if (reason === 'limit')
-    return `a limit of queue ${service.queue} holds instance ${id}; ${explain}`;
   if (reason === 'noSuchNode') return `no room for instance ${id}: no node can run it; ${explain}`;
   const mayGiveWay = healthy > updated && service.update.maxUnavailable === 0;
   const advice = mayGiveWay ? ', or set update.maxUnavailable to 1' : '';

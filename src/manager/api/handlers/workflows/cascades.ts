@@ -32,7 +32,7 @@ export async function visitDependents(
     const tasks = page.tasks.filter(
       ({ spec, finishedSeq }) =>
         // A workflow is reopened by the retry of a member.
-        finishedSeq <= last && workflowOf(spec) === undefined && canSee(caller?.queues, spec),
+        finishedSeq <= last && spec.kind !== 'workflow' && canSee(caller?.queues, spec),
     );
     if (!shouldRetry) ids.push(...tasks.map(({ spec }) => spec.id));
     while (shouldRetry && tasks.length > 0) {

@@ -1,7 +1,6 @@
 import { createHash } from 'node:crypto';
 import { sortedKeys } from '../../../../cluster/codec/json.js';
 import { toTemplate } from '../../../../cluster/commands/links.js';
-import { specFromRequest } from '../../../../cluster/commands/spec.js';
 import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/workflows.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
@@ -12,6 +11,9 @@ import {
   type TaskLinks,
   type TaskSpec,
   type WorkflowSpec,
+  BLANK_SPEC,
+  WORKFLOW_RUN,
+  type WorkflowTaskSpec,
 } from '../../../../model/model.js';
 import { queueOf } from '../../../../model/queue.js';
 import { partsOf } from '../../../../model/scope.js';
@@ -20,7 +22,6 @@ import {
   dependencyId,
   MAX_ARRAY_SIZE,
   MAX_EARLIER_DEPENDENCIES,
-  WORKFLOW_HANDLER,
 } from '../../../../model/workflow.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -99,23 +100,29 @@ export const toLinks = (dependsOn: TaskRequest['dependsOn'], caller: Caller | nu
   ...(caller?.queues && { scope: caller.queues }),
 });
 
-/** The task that stands for a workflow. It is in the queue of the first member. */
+/** The task that stands for a workflow. Its `queue` is that of the first member. */
 export function toWorkflowTask(
   own: Pick<TaskSpec, 'id' | 'labels' | 'unique' | 'submittedBy' | 'tokenId'>,
   members: readonly TaskSpec[],
   links: TaskLinks,
   workflow: Omit<WorkflowSpec, 'uses'>,
-): TaskSpec {
+): WorkflowTaskSpec {
   const uses = new Map<string, WorkflowSpec['uses'][number]>();
   for (const part of members.flatMap(partsOf)) {
     const [queue, name, { type }] = [queueOf(part), handlerOf(part.run), part.run];
     uses.set(`${queue} ${type} ${name}`, { queue, run: name === null ? { type } : { type, name } });
   }
   const { id, labels, unique, submittedBy, tokenId } = own;
-  const run = { type: 'handler', name: WORKFLOW_HANDLER } as const;
-  const queue = queueOf(members[0] as TaskSpec);
   return {
-    ...specFromRequest({ run, queue, labels, unique }, id, submittedBy, tokenId),
+    ...BLANK_SPEC,
+    id,
+    kind: 'workflow',
+    run: WORKFLOW_RUN,
+    queue: queueOf(members[0] as TaskSpec),
+    labels,
+    unique,
+    submittedBy,
+    tokenId,
     links: { ...links, workflow: { ...workflow, uses: [...uses.values()] } },
   };
 }

@@ -12,7 +12,7 @@ import { toWallTime } from '../../../../model/dates.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import type { Task, TaskSpec } from '../../../../model/model.js';
 import { canSee, findOutOfScope, runsOnlyHandlers } from '../../../../model/scope.js';
-import { MAX_WORKFLOW_BYTES, WORKFLOW_HANDLER, workflowOf } from '../../../../model/workflow.js';
+import { MAX_WORKFLOW_BYTES } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { measureJson } from '../../../shared/json-size.js';
@@ -50,7 +50,7 @@ export function workflowHandlers(options: HandlersOptions) {
 
   const findWorkflow = (id: string, caller: Caller | null | undefined): Task | null => {
     const task = findTask(replica.state, taskId(id), replica.finished);
-    return task && workflowOf(task.spec) && canSee(caller?.queues, task.spec) ? task : null;
+    return task?.spec.kind === 'workflow' && canSee(caller?.queues, task.spec) ? task : null;
   };
   const requireWorkflow = (id: string, caller: Caller | null | undefined): Task => {
     const task = findWorkflow(id, caller);
@@ -118,7 +118,7 @@ export function workflowHandlers(options: HandlersOptions) {
       // The task of a workflow is pending until its end.
       const ofTask = state && { state: state === 'running' ? ('pending' as const) : state };
       const filter = taskFilter(
-        { ...rest, ...ofTask, handler: WORKFLOW_HANDLER },
+        { ...rest, ...ofTask, kind: 'workflow' },
         clockSegments,
         caller?.queues,
       );

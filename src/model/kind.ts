@@ -1,0 +1,38 @@
+/**
+ * What a task is. A job is work that somebody has submitted. A workflow, or an array, stands for its
+ * members and runs nothing itself. An instance is one replica of a service.
+ *
+ * Neither a workflow nor an instance counts as a job (docs/decisions/0058). Only jobs are in queues,
+ * in counts of tasks and in the evidence about nodes, and a filter selects only jobs unless it names
+ * a kind. The `queue` of the other kinds only decides which tokens may see, change and run them.
+ */
+export const TASK_KINDS = ['job', 'workflow', 'instance'] as const;
+export type TaskKind = (typeof TASK_KINDS)[number];
+
+export const isJob = ({ kind }: { readonly kind: TaskKind }): boolean => kind === 'job';
+
+/** The values of `kind` in a filter. */
+export const KIND_FILTERS = [...TASK_KINDS, 'all'] as const;
+export type KindFilter = (typeof KIND_FILTERS)[number];
+
+/** The kind that a filter selects. Only instances have a service. */
+export const getSelectedKind = (filter: {
+  readonly kind?: KindFilter | undefined;
+  readonly serviceId?: string | undefined;
+}): KindFilter => filter.kind ?? (filter.serviceId === undefined ? 'job' : 'instance');
+
+export const matchesKind = (filter: KindFilter, kind: TaskKind): boolean =>
+  filter === kind || filter === 'all';
+
+/** The `kind` of the events of each kind of task. */
+export const EVENT_KINDS = {
+  job: 'task',
+  workflow: 'workflow',
+  instance: 'instance',
+} as const satisfies Record<TaskKind, string>;
+
+const TASK_EVENT_KINDS: ReadonlySet<string> = new Set(Object.values(EVENT_KINDS));
+
+/** Whether an event is about a task of any kind. */
+export const isTaskEvent = ({ kind }: { readonly kind: string }): boolean =>
+  TASK_EVENT_KINDS.has(kind);

@@ -1,4 +1,4 @@
-import type { EventKind, EventType } from '../model/event-types.js';
+import type { EventAction, EventKind, EventType } from '../model/event-types.js';
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import { CompactedError, type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';
@@ -8,6 +8,18 @@ import type { RetryContext } from './retry.js';
 
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {
+  /** Who caused it: the name of a token, `worker NODE`, `manager NAME` or `anybody`. */
+  readonly actor?: string;
+  /** What caused it, such as `submit`, `cancel` or `deadline`. */
+  readonly action?: EventAction;
+  /** The id of a task. */
+  readonly task?: string;
+  /** The id of a node, for its own events and those of the attempts on it. */
+  readonly node?: string;
+  /** The name of the handler that the task runs. */
+  readonly handler?: string;
+  /** The name of a queue, for its own events and those of what belongs to it. */
+  readonly queue?: string;
   /** Types such as `task.succeeded`, or kinds such as `task`. An event must match one of them. */
   readonly types?: readonly (EventType | EventKind)[];
   /** With false, the iteration ends after the newest event. Default: true. */

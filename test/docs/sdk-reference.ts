@@ -75,7 +75,9 @@ function renderExport(
 ): string[] {
   const [declaration] = declarationsOf(symbol) as [Node];
   const text = declaration.getText();
-  const head = [`### ${symbol.name}`, describe(declaration)].filter(Boolean);
+  // The comment of a constant stands before its whole statement.
+  const commented = symbol.flags & SymbolFlags.Variable ? declaration.parent.parent : declaration;
+  const head = [`### ${symbol.name}`, describe(commented)].filter(Boolean);
   if (symbol.flags & (SymbolFlags.Function | SymbolFlags.Variable)) return [...head, toCode(text)];
   const type = checker.getDeclaredTypeOfSymbol(symbol);
   const hasFields = type.isObjectType() || type.isIntersectionType();

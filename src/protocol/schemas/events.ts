@@ -33,17 +33,11 @@ const FilterText = Type.Optional(Type.String({ minLength: 1, maxLength: 256 }));
 
 /** The filters of a list or stream of events. All given ones must match. */
 export const EventFilterFields = {
-  /** Who caused it: the name of a token, `worker NODE`, `manager NAME` or `anybody`. */
   actor: FilterText,
-  /** What caused it, such as `submit`, `cancel` or `deadline`. */
   action: Type.Optional(Type.Unsafe<EventAction>(Type.String({ minLength: 1, maxLength: 256 }))),
-  /** The id of a task. */
   task: Type.Optional(Id),
-  /** The id of a node, for its own events and those of the attempts on it. */
   node: Type.Optional(Id),
-  /** The name of the handler that the task runs. */
   handler: FilterText,
-  /** The name of a queue, for its own events and those of what belongs to it. */
   queue: Type.Optional(Id),
   /** Types or kinds, separated by commas. */
   type: FilterText,

@@ -6,9 +6,6 @@ import { ClusterViewSchema } from './cluster.js';
 const Counts = Type.Array(Type.Integer());
 
 export const THROUGHPUT_RANGES = ['15m', '1h', '6h', '24h'] as const;
-/**
- * How many tasks finished in each step of `stepMs`, from `startAt` (milliseconds since 1970) on.
- */
 export type ThroughputRange = (typeof THROUGHPUT_RANGES)[number];
 
 export const ThroughputSchema = Type.Object(
@@ -24,6 +21,9 @@ export const ThroughputSchema = Type.Object(
   },
   { description: 'How many tasks finished in each step. Deleted tasks may be missing' },
 );
+/**
+ * How many tasks finished in each step of `stepMs`, from `startAt` (milliseconds since 1970) on.
+ */
 export type Throughput = Static<typeof ThroughputSchema>;
 
 const QueueSummarySchema = Type.Object({

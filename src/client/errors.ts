@@ -1,6 +1,7 @@
 import type { SerializedError } from '../model/model.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.js';
+import { formatErrorChain, formatStack } from '../model/error-text.js';
 
 /** The code of a rejected task. A code that this release does not know becomes `internal`. */
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>
@@ -51,7 +52,8 @@ export class TaskFailedError extends Error {
     this.#task = task;
     const own = this.stack ?? '';
     const frames = own.indexOf('\n    at ');
-    this.stack = `${text}\n    at task ${task.id}${task.nodeId === null ? '' : `, attempt ${task.attempt} on node ${task.nodeId}`}${frames < 0 ? '' : own.slice(frames)}`;
+    const stack = formatErrorChain({ error: text, errors: task.result?.errors ?? [] });
+    this.stack = `${stack}\n    at task ${task.id}${task.nodeId === null ? '' : `, attempt ${task.attempt} on node ${task.nodeId}`}${frames < 0 ? '' : own.slice(frames)}`;
   }
 
   /** The finished task. */
@@ -60,14 +62,14 @@ export class TaskFailedError extends Error {
   }
 }
 
-/** Rebuilds an error with its causes. Their stacks are in the `error` text of the result. */
+/** Rebuilds an error with its stack and its causes. */
 export function deserializeError([first, ...causes]: readonly SerializedError[]): Error {
-  const { name, message, code } = first as SerializedError;
+  const { name, message, code, frames } = first as SerializedError;
   const error = new Error(
     message,
     causes.length === 0 ? undefined : { cause: deserializeError(causes) },
   );
-  error.name = name;
-  error.stack = `${name}: ${message}`;
+  error.name = name || 'Error';
+  error.stack = formatStack(`${error.name}: ${message}`, frames);
   return code === null ? error : Object.assign(error, { code });
 }

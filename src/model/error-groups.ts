@@ -1,3 +1,5 @@
+import type { SerializedError } from './model.js';
+
 export const FINGERPRINT_PATTERN = '^[0-9a-f]{12}$';
 export const isFingerprint = (text: string): boolean => new RegExp(FINGERPRINT_PATTERN).test(text);
 
@@ -19,8 +21,10 @@ export interface ErrorGroup {
   kind: 'handler' | 'exec' | 'container' | 'instance';
   /** The newest error on one line. */
   sample: string;
-  /** The newest error with its causes and their stacks, like `result.error` of its task. */
+  /** The newest error with its causes and their stacks, as text. */
   stack: string;
+  /** The same as fields, like `result.errors` of its task. */
+  errors: readonly SerializedError[];
   /** The last lines that the newest task wrote, if it ran a program or container. */
   output: string;
   /** The first code of the error or its causes. For a program, its signal or exit code. */

@@ -1,96 +1,60 @@
-/**
- * Reads the text that a task stores as `result.error`, and an attempt as `reason`. Workers write it
- * in worker/executors/errors.ts: the stack of the thrown error, then those of its causes.
- */
+/** Writes the error of an attempt as text for people. Nothing reads these texts back. */
+import type { AttemptResult, SerializedError, StackFrame } from './model.js';
 
-export const CAUSE_PREFIX = 'caused by: ';
-/** Begins a member of an AggregateError. */
-export const MEMBER_PREFIX = 'including: ';
-/** Begins the line after a stack that has the HTTP status of its error. */
-export const STATUS_PREFIX = '    status: ';
-const FRAME_PREFIX = '    at ';
-const AWAITED = 'async ';
+/** An error as a result has it: as text, and as fields if its worker has reported them. */
+export type ErrorReport = Pick<AttemptResult, 'error' | 'errors'>;
 
-export interface StackFrame {
-  /** The line of the stack without its `at`. */
-  readonly text: string;
-  /** Empty for an anonymous function. */
-  readonly functionName: string;
-  /** The path or URL without line and column. Empty for built-in code. */
-  readonly file: string;
-  /** False for Node.js, packages in node_modules, and Quorate. */
-  readonly isUser: boolean;
-}
-
-export interface ParsedError {
+/** An error of a chain, or of an AggregateError in it. */
+export interface RelatedError {
   readonly relation: 'thrown' | 'cause' | 'member';
-  /** Everything but the frames, such as `TypeError: fetch failed`. May have several lines. */
-  readonly message: string;
-  readonly status: number | null;
-  /** Innermost first. */
+  /** Such as `TypeError: fetch failed`. May have several lines. */
+  readonly title: string;
   readonly frames: readonly StackFrame[];
 }
 
-/** Returns the thrown error, then its members and causes. Any other text is one error without frames. */
-export function parseErrorText(text: string): [ParsedError, ...ParsedError[]] {
-  const [thrown = '', ...others] = text.split(BEFORE_RELATED);
-  return [
-    parseError('thrown', thrown),
-    ...others.map((part) =>
-      part.startsWith(CAUSE_PREFIX)
-        ? parseError('cause', part.slice(CAUSE_PREFIX.length))
-        : parseError('member', part.slice(MEMBER_PREFIX.length)),
-    ),
+/** The thrown error, then its members and causes. Without a stack, the text says everything. */
+export function listErrors({ error, errors }: ErrorReport): [RelatedError, ...RelatedError[]] {
+  const relate = (relation: RelatedError['relation'], each: SerializedError): RelatedError[] => [
+    { relation, title: formatTitle(each), frames: each.frames ?? [] },
+    ...(each.members ?? []).flatMap((member) => relate('member', member)),
   ];
-}
-const BEFORE_RELATED = new RegExp(`\\n(?=${CAUSE_PREFIX}|${MEMBER_PREFIX})`);
-const STATUS_LINE = new RegExp(`^${STATUS_PREFIX}(\\d{3})$`);
-
-function parseError(relation: ParsedError['relation'], text: string): ParsedError {
-  const lines: string[] = [];
-  const frames: StackFrame[] = [];
-  let status: number | null = null;
-  for (const line of text.split(/\r?\n/))
-    if (line.startsWith(FRAME_PREFIX)) frames.push(parseFrame(line.slice(FRAME_PREFIX.length)));
-    else if (STATUS_LINE.test(line)) status = Number(line.slice(STATUS_PREFIX.length));
-    else lines.push(line);
-  return { relation, message: lines.join('\n').trim(), status, frames };
+  const related = errors.flatMap((each, index) => relate(index === 0 ? 'thrown' : 'cause', each));
+  return related.some(({ frames }) => frames.length > 0)
+    ? (related as [RelatedError])
+    : [{ relation: 'thrown', title: error ?? '', frames: [] }];
 }
 
-/** The last two are Quorate itself when it runs from a checkout. */
-const NOT_USER_FILE =
-  /^(?:node:|internal[\\/]|ext:|bun:|wasm:|eval at )|[\\/]node_modules[\\/]|\/dist\/src\/worker\/|\/dist\/(?:bin|lib)\/(?:quorate|handler-thread|[a-z-]+-[A-Z0-9]{8})\.c?js$/;
+const PREFIXES = { thrown: '', cause: 'caused by: ', member: 'including: ' } as const;
 
-/** Reads V8's `name (file:line:column)` or `file:line:column`. A path may contain parentheses. */
-function parseFrame(line: string): StackFrame {
-  // Node.js opens the properties of an error on the line of its last frame.
-  const text = line.endsWith(' {') ? line.slice(0, -2) : line;
-  const call = text.startsWith(AWAITED) ? text.slice(AWAITED.length) : text;
-  const open = call.endsWith(')') ? call.indexOf(' (') : -1;
-  const location = open < 0 ? call : call.slice(open + 2, -1);
-  const position = /:\d{1,9}(?::\d{1,9})?$/.exec(location);
-  const file = position === null ? '' : location.slice(0, position.index);
-  const functionName = open < 0 ? '' : call.slice(0, open);
-  return { text, functionName, file, isUser: file !== '' && !NOT_USER_FILE.test(file) };
+/** The error and its causes with their stacks, much as Node.js prints them. */
+export const formatErrorChain = (report: ErrorReport): string =>
+  listErrors(report)
+    .map(({ relation, title, frames }) => PREFIXES[relation] + formatStack(title, frames))
+    .join('\n');
+
+export const formatStack = (title: string, frames: readonly StackFrame[] = []): string =>
+  [title, ...frames.map((frame) => `    at ${formatFrame(frame)}`)].join('\n');
+
+export function formatFrame({ functionName, file, line, column }: StackFrame): string {
+  const location = [file, line, column].filter((part) => part !== null).join(':');
+  return functionName === '' ? location : `${functionName} (${location})`;
 }
+
+/** The name and message, followed by the HTTP status unless the message has that already. */
+export function formatTitle({ name, message, status }: SerializedError): string {
+  const title = [name, message].filter((part) => part !== '').join(': ');
+  return status === undefined || message.includes(String(status))
+    ? title
+    : `${title} (status ${status})`;
+}
+
+/** A message can quote the stack of another error. */
+export const omitStacks = (message: string): string => message.replace(/\r?\n {4}at .*/g, '');
 
 const MAX_SUMMARY_CHARS = 500;
 
-/** The error and its root cause on one line, without stacks: the form for sentences and lists. */
+/** The text of an error on one line: the form for sentences and lists. */
 export function summarizeError(text: string): string {
-  const [thrown, ...others] = parseErrorText(text);
-  const root = others.at(-1);
-  const own = formatMessage(thrown);
-  const cause = root === undefined ? '' : formatMessage(root);
-  const isRepeated = own.includes(cause.replace(/^\w+: /, ''));
-  const summary = isRepeated ? own : `${own.replace(/[:.]$/, '')}, caused by ${cause}`;
-  return summary.length > MAX_SUMMARY_CHARS
-    ? `${summary.slice(0, MAX_SUMMARY_CHARS - 1)}…`
-    : summary;
+  const line = omitStacks(text).trim().replace(/\s+/g, ' ');
+  return line.length > MAX_SUMMARY_CHARS ? `${line.slice(0, MAX_SUMMARY_CHARS - 1)}…` : line;
 }
-
-const formatMessage = (error: ParsedError): string => withStatus(error).replace(/\s+/g, ' ');
-
-/** The message, followed by the HTTP status unless it names that already. */
-export const withStatus = ({ message, status }: ParsedError): string =>
-  status === null || message.includes(String(status)) ? message : `${message} (status ${status})`;

@@ -229,12 +229,32 @@ export type AttemptOutcome =
   | 'rejected'
   | 'lost';
 
+/** One call in the stack of an error. */
+export interface StackFrame {
+  /** Empty for an anonymous function. */
+  readonly functionName: string;
+  /** A path or URL. For built-in code, what the runtime calls it, such as `<anonymous>`. */
+  readonly file: string;
+  readonly line: number | null;
+  readonly column: number | null;
+  /** False for the runtime, for libraries and for Quorate. */
+  readonly isUser: boolean;
+}
+
 /** An error as programs see it. */
 export interface SerializedError {
+  /** Its class, such as `TypeError`. Empty if something other than an error was thrown. */
   readonly name: string;
   readonly message: string;
   readonly code: string | number | null;
+  /** The status of the HTTP or SMTP response that it stands for. */
+  readonly status?: number;
+  /** Its stack, innermost call first. */
+  readonly frames?: readonly StackFrame[];
+  /** The first errors of an AggregateError. */
+  readonly members?: readonly Omit<SerializedError, 'members'>[];
 }
+const NO_ERRORS: readonly SerializedError[] = [];
 
 /** The fields of a result, with the values that a report omits. */
 export const NO_RESULT = {
@@ -251,10 +271,10 @@ export const NO_RESULT = {
   outputBase64: null as string | null,
   /** What a handler returned. */
   value: null as Json,
-  /** A readable message, with the stack if any. Always set if the task failed or was cancelled. */
+  /** A readable message, without a stack. Always set if the task failed or was cancelled. */
   error: null as string | null,
   /** The error that a handler threw, followed by its chain of causes. */
-  errors: [] as readonly SerializedError[],
+  errors: NO_ERRORS,
   /** The task must not be retried, because it would fail again. */
   nonRetryable: false,
 };
@@ -279,6 +299,8 @@ export const NEW_ATTEMPT = {
   ...ATTEMPT_TIMES,
   outcome: null as AttemptOutcome | null,
   reason: null as string | null,
+  /** The `errors` of its result, if the reason is that result's `error`. */
+  errors: NO_ERRORS,
 };
 
 export type Attempt = typeof NEW_ATTEMPT;

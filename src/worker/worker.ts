@@ -11,7 +11,7 @@ import { Attempts, type AttemptStats, type Executors } from './task/attempts.js'
 import type { ContainerExecutor } from './executors/docker/executor.js';
 import type { ExecUser } from './executors/exec/exec-user.js';
 import type { Isolation } from './executors/exec/launcher.js';
-import { formatErrorChain } from './executors/errors.js';
+import { describeThrown } from './executors/errors.js';
 import type { CodeOwner } from './executors/handler/code-owner.js';
 import { DeviceClaims } from './resources/claims.js';
 import { ownLimits } from './resources/cgroups.js';
@@ -483,7 +483,7 @@ export class Worker {
         `task ${taskId} ends this worker's process: its other tasks return to the cluster`,
         { taskId, epoch, error: cause.message },
       );
-      this.#attempts.onProcessExit(owner, state, formatErrorChain(cause));
+      this.#attempts.onProcessExit(owner, state, describeThrown(cause));
     }
     this.#session.reportSync(LAST_REPORT_MS, isShutdown && owner === null);
   }

@@ -58,6 +58,7 @@ async function fail(cause, toRun) {
       outcome,
       finishedAt,
       reason: outcome === 'failed' ? null : reason,
+      errors: [],
     }));
     const kept = { id, run, labels, group, nodeId, result, attempts, finishedAt };
     lines.push(JSON.stringify({ cause, task: kept }));

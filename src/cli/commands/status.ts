@@ -10,7 +10,7 @@ import {
 } from '../lib/command.js';
 import { formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
 import { isPermanent } from '../../protocol/errors.js';
-import { toErrorCode, EXIT, ExitError, formatError, formatErrorMessage } from '../lib/exit.js';
+import { toErrorCode, EXIT, ExitError, describeError, formatErrorMessage } from '../lib/exit.js';
 import {
   formatCount,
   formatMemory,
@@ -78,7 +78,7 @@ async function queryManagers(client: Client, known: readonly string[]): Promise<
       (error: unknown): StatusResult => ({
         address,
         view: null,
-        error: formatError(error).replace(/^error /, ''),
+        error: describeError(error),
         cause: error,
       }),
     );

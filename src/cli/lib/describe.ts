@@ -14,6 +14,7 @@ import type { WallTime } from '../../model/time.js';
 import { type Column, formatFields, formatTable } from './table.js';
 import { formatErrorLine, sanitize, shellQuote } from './text.js';
 import { stringifyJson } from '../../model/json-numbers.js';
+import { formatErrorChain } from '../../model/error-text.js';
 
 /** Formats tasks and nodes for people. */
 
@@ -170,7 +171,7 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     if (result.exitCode !== null) rows.push(['exit code', String(result.exitCode)]);
     if (result.signal !== null) rows.push(['signal', result.signal]);
     if (result.error !== null)
-      rows.push(['error', result.error.split(/\r?\n/).map(sanitize).join('\n')]);
+      rows.push(['error', formatErrorChain(result).split(/\r?\n/).map(sanitize).join('\n')]);
     if (result.value !== null) rows.push(['value', sanitize(stringifyJson(result.value))]);
   }
   const parts = [formatFields(rows)];

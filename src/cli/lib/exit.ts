@@ -171,11 +171,14 @@ export function toErrorCode(error: unknown): CliCode {
   return /^E[A-Z0-9]+$/.test(code) ? 'systemError' : 'internal';
 }
 
-/** The error on one line: `error [code]: what happened, to which thing, what to do`. */
-export function formatError(error: unknown): string {
-  const message = error instanceof Error ? error.message : String(error);
-  return formatErrorMessage(toErrorCode(error), message);
-}
+/** The error on one line: `[code]: what happened, to which thing, what to do`. */
+export const describeError = (error: unknown): string =>
+  describe(toErrorCode(error), error instanceof Error ? error.message : String(error));
+
+export const formatError = (error: unknown): string => `error ${describeError(error)}`;
 
 export const formatErrorMessage = (code: CliCode, message: string): string =>
-  `error [${code}]: ${sanitize(message.replace(/\s*\n\s*/g, ' ').trim())}`;
+  `error ${describe(code, message)}`;
+
+const describe = (code: CliCode, message: string): string =>
+  `[${code}]: ${sanitize(message.replace(/\s*\n\s*/g, ' ').trim())}`;

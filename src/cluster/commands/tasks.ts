@@ -310,6 +310,7 @@ export function endAttempt(
   const attempt = lastAttempt(task);
   attempt.finishedAt = state.nowMs;
   attempt.outcome = task.deadlineMissed && outcome === 'succeeded' ? 'timedOut' : outcome;
+  if (attempt.reason === null && reported !== null) attempt.errors = reported.errors;
   attempt.reason ??= reason;
   state.usage.taskBytes += attemptBytes(attempt);
   // The worker has survived the attempt, so the task leaves quarantine.
@@ -379,6 +380,7 @@ function shortenAttempts({ state }: ApplyContext, task: TaskEntry): void {
   // Copied, because a slice would keep the whole text in memory.
   if (last.reason !== null)
     last.reason = Buffer.from(last.reason).toString('utf8', 0, SHORT_REASON_BYTES);
+  last.errors = NEW_ATTEMPT.errors;
   task.attempts = [last];
   state.usage.taskBytes += taskBytes(task);
 }

@@ -14,6 +14,7 @@ import type { ClusterState } from '../state/state.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { canSee, type Scope, inScope } from '../../model/scope.js';
 import { type KindFilter, matchesKind } from '../../model/kind.js';
+import { formatErrorChain } from '../../model/error-text.js';
 
 /** Selects the tasks of a list. A null field matches everything. */
 export interface TaskQuery {
@@ -86,7 +87,9 @@ export function containsText(
     [run.image, run.entrypoint?.join(' '), run.command?.join(' '), run.cwd].some(has)
   )
     return true;
-  if (attempts.some(({ reason }) => has(reason))) return true;
+  const isInError = ({ reason, errors }: (typeof attempts)[number]): boolean =>
+    has(reason) || (errors.length > 0 && has(formatErrorChain({ error: reason, errors })));
+  if (attempts.some(isInError)) return true;
   return (
     result !== null &&
     (has(result.error) ||

@@ -160,8 +160,8 @@ export function expandedPayloadBytes(spec: TaskSpec): number {
 export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name);
 
 /** An attempt counts from its end. */
-export const attemptBytes = ({ outcome, nodeId, reason }: Attempt): number =>
-  outcome === null ? 0 : ENTRY_BYTES + nodeId.length + valueBytes(reason);
+export const attemptBytes = ({ outcome, nodeId, reason, errors }: Attempt): number =>
+  outcome === null ? 0 : ENTRY_BYTES + nodeId.length + valueBytes(reason) + valueBytes(errors);
 
 export function taskBytes({ spec, attempts, stuckAt, result, rejections }: Task): number {
   let bytes = specBytes(spec);

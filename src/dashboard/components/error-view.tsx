@@ -1,37 +1,34 @@
-import {
-  type ParsedError,
-  parseErrorText,
-  type StackFrame,
-  withStatus,
-} from '../../model/error-text.js';
+import { formatFrame, listErrors, type RelatedError } from '../../model/error-text.js';
+import type { SerializedError, StackFrame } from '../../model/model.js';
 import { pluralize } from '../text.js';
 
 const RELATIONS = { thrown: '', cause: 'Caused by', member: 'Including' } as const;
 
 /**
- * An error with its causes, and their stacks in a folded block. `error` is the text of the API:
- * `result.error` of a task, or `reason` of an attempt. `code` is `result.errors[0].code`. For a
- * sentence or a row of a list, use `summarizeError` of model/error-text.ts instead.
+ * An error with its causes, and their stacks in a folded block. `error` and `errors` are those of a
+ * result, or `reason` and `errors` of an attempt. For a sentence or a row of a list, use
+ * `summarizeError` of model/error-text.ts instead.
  */
 export function ErrorView({
   error,
-  code = null,
+  errors = [],
+  code = errors[0]?.code ?? null,
 }: {
   readonly error: string;
-  readonly code?: string | number | null | undefined;
+  readonly errors?: readonly SerializedError[] | undefined;
+  readonly code?: string | number | null;
 }) {
-  const errors = parseErrorText(error);
-  const [thrown, ...related] = errors;
-  const stacks = errors.filter(({ frames }) => frames.length > 0);
+  const [thrown, ...related] = listErrors({ error, errors });
+  const stacks = [thrown, ...related].filter(({ frames }) => frames.length > 0);
   return (
     <div class="error-view">
       <p class="message">
-        {withStatus(thrown)}
-        {code !== null && !thrown.message.includes(String(code)) && <code>{code}</code>}
+        {thrown.title}
+        {code !== null && !thrown.title.includes(String(code)) && <code>{code}</code>}
       </p>
       {related.map((each, index) => (
         <p key={index} class="related">
-          <span class="quiet">{RELATIONS[each.relation]}</span> {withStatus(each)}
+          <span class="quiet">{RELATIONS[each.relation]}</span> {each.title}
         </p>
       ))}
       {stacks.length > 0 && (
@@ -49,14 +46,14 @@ export function ErrorView({
 }
 
 /** The user's frames, then the whole stack in its order, folded again. */
-function Stack({ error, hasTitle }: { readonly error: ParsedError; readonly hasTitle: boolean }) {
-  const { relation, message, frames } = error;
+function Stack({ error, hasTitle }: { readonly error: RelatedError; readonly hasTitle: boolean }) {
+  const { relation, title, frames } = error;
   const own = frames.filter(({ isUser }) => isUser);
   return (
     <div>
       {hasTitle && (
         <p class="stack-title">
-          {RELATIONS[relation]} {message.split('\n', 1)[0]}
+          {RELATIONS[relation]} {title.split('\n', 1)[0]}
         </p>
       )}
       <Frames frames={own.length > 0 ? own : frames} />
@@ -72,9 +69,9 @@ function Stack({ error, hasTitle }: { readonly error: ParsedError; readonly hasT
 
 const Frames = ({ frames }: { readonly frames: readonly StackFrame[] }) => (
   <ol>
-    {frames.map(({ text, isUser }, index) => (
-      <li key={index} class={isUser ? undefined : 'quiet'}>
-        <code>at {text.replace('file://', '')}</code>
+    {frames.map((frame, index) => (
+      <li key={index} class={frame.isUser ? undefined : 'quiet'}>
+        <code>at {formatFrame({ ...frame, file: frame.file.replace('file://', '') })}</code>
       </li>
     ))}
   </ol>

@@ -56,7 +56,7 @@ function Details({ schedule }: Props) {
     <>
       {failed !== undefined && (
         <Section title="Last error" aside={<Ago at={failed.finishedAt ?? 0} />}>
-          <ErrorView error={failed.error ?? 'The run failed.'} />
+          <ErrorView error={failed.error ?? 'The run failed.'} errors={failed.errors} />
         </Section>
       )}
       <Section title="Recent runs">

@@ -131,7 +131,7 @@ function Result({ task }: PartProps) {
     <>
       {error !== null && (
         <Section title={state === 'cancelled' ? 'Reason' : 'Error'}>
-          <ErrorView error={error} code={task.causedBy === undefined ? errors[0]?.code : null} />
+          <ErrorView error={error} errors={task.causedBy === undefined ? errors : []} />
         </Section>
       )}
       {text !== null && <TextBlock title="Result" text={text} />}

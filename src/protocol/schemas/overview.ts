@@ -2,6 +2,7 @@ import { type Static, Type } from 'typebox';
 import { ManagerViewSchema } from './managers.js';
 import { QueueViewSchema } from './queues.js';
 import { ClusterViewSchema } from './cluster.js';
+import { ErrorChainSchema } from './tasks.js';
 
 const Counts = Type.Array(Type.Integer());
 
@@ -102,6 +103,7 @@ export const ErrorGroupViewSchema = Type.Object({
   error: Type.String({ description: '`sample`, with … for numbers, ids and quoted values' }),
   sample: Type.String({ description: 'The newest error on one line' }),
   stack: Type.String({ description: 'The newest error with its causes and stacks' }),
+  errors: ErrorChainSchema,
   output: Type.String({ description: 'The last lines of the newest program' }),
   code: Type.Union([Type.String(), Type.Number(), Type.Null()], {
     description: 'The first code of the error or its causes, or a signal or exit code',

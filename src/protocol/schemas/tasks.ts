@@ -92,6 +92,37 @@ export const AttemptOutcomeSchema = Type.Enum([
   'lost',
 ]);
 
+const Position = Nullable(Type.Integer({ minimum: 0, maximum: 2 ** 31 - 1 }));
+const StackFrameSchema = Type.Object({
+  functionName: Type.String({ maxLength: 2048, description: 'Empty if it is anonymous' }),
+  file: Type.String({ maxLength: 2048 }),
+  line: Position,
+  column: Position,
+  isUser: Type.Boolean({ description: 'false for the runtime and for libraries' }),
+});
+const ErrorFields = {
+  name: Type.String({ maxLength: 1024 }),
+  message: Type.String({ maxLength: 8192 }),
+  code: Type.Union([Type.String({ maxLength: 1024 }), Type.Number(), Type.Null()]),
+  status: Type.Optional(
+    Type.Integer({ minimum: 100, maximum: 599, description: 'An HTTP or SMTP status' }),
+  ),
+  frames: Type.Optional(
+    Type.Array(StackFrameSchema, { maxItems: 256, description: 'Innermost first' }),
+  ),
+};
+export const ErrorChainSchema = Type.Unsafe<readonly SerializedError[]>(
+  Type.Array(
+    Type.Object({
+      ...ErrorFields,
+      members: Type.Optional(
+        Type.Array(Type.Object(ErrorFields), { maxItems: 10, description: 'Of an AggregateError' }),
+      ),
+    }),
+    { maxItems: 10, description: 'The thrown error, followed by its chain of causes' },
+  ),
+);
+
 export const AttemptSchema = Type.Object({
   attempt: Type.Integer(),
   epoch: Type.Integer(),
@@ -101,12 +132,7 @@ export const AttemptSchema = Type.Object({
   finishedAt: Nullable(Type.Number()),
   outcome: Nullable(AttemptOutcomeSchema),
   reason: Nullable(Type.String()),
-});
-
-const SerializedErrorSchema = Type.Object({
-  name: Type.String({ maxLength: 1024 }),
-  message: Type.String({ maxLength: 8192 }),
-  code: Type.Union([Type.String({ maxLength: 1024 }), Type.Number(), Type.Null()]),
+  errors: ErrorChainSchema,
 });
 
 export const AttemptResultSchema = Type.Object({
@@ -121,9 +147,7 @@ export const AttemptResultSchema = Type.Object({
   outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
   value: Type.Unknown(),
   error: Nullable(Type.String({ maxLength: 65_536 })),
-  errors: Type.Unsafe<readonly SerializedError[]>(
-    Type.Array(SerializedErrorSchema, { maxItems: 10 }),
-  ),
+  errors: ErrorChainSchema,
   nonRetryable: Type.Boolean(),
 });
 

@@ -1,11 +1,17 @@
 import { types } from 'node:util';
 import { checkOptions } from '../../client/check-options.js';
 import { deserializeError } from '../../client/errors.js';
-import type { AttemptResult, SerializedError } from '../../model/model.js';
+import type { AttemptResult, SerializedError, StackFrame } from '../../model/model.js';
 import { parseDurationOption } from '../../client/duration.js';
-import { CAUSE_PREFIX, MEMBER_PREFIX, STATUS_PREFIX } from '../../model/error-text.js';
+import {
+  type ErrorReport,
+  formatErrorChain,
+  formatTitle,
+  omitStacks,
+} from '../../model/error-text.js';
 import { MAX_POSTPONE_MS } from '../../model/attempts.js';
-import { type ExecutionOutcome, createOutcome, MAX_ERROR_CHARS, safeString } from './executor.js';
+import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
+import { parseStack } from '../../model/v8-stack.js';
 
 /**
  * A handler throws this when a retry would fail, too. Its task then fails at once, even if it has
@@ -66,20 +72,20 @@ function toPostponement(error: unknown): ExecutionOutcome | null {
 
 /** How many errors are reported: the thrown one and its causes. */
 const MAX_CHAIN_LENGTH = 5;
-/** How many errors of an AggregateError are reported. */
+/** How many errors of AggregateErrors are reported, in the whole chain. */
 const MAX_MEMBERS = 3;
-const MAX_MESSAGE_CHARS = 4096;
+export const MAX_MESSAGE_CHARS = 4096;
 const MAX_NAME_CHARS = 256;
+const MAX_FRAMES = 32;
+/** The names and files in one stack have at most this length together. */
+const MAX_STACK_CHARS = 4096;
+const MAX_FRAME_CHARS = 1000;
 
 /** The outcome of an attempt whose handler threw `error`. */
 export function errorToOutcome(error: unknown): ExecutionOutcome {
   const outcome =
     toPostponement(error) ??
-    createOutcome('failed', {
-      error: formatErrorChain(error),
-      errors: toErrorChain(error),
-      nonRetryable: isNonRetryable(error),
-    });
+    createOutcome('failed', { ...describeThrown(error), nonRetryable: isNonRetryable(error) });
   return schemaErrors.has(error as object) ? { ...outcome, rejected: true } : outcome;
 }
 
@@ -94,49 +100,93 @@ const originals = new WeakMap<readonly SerializedError[], Error>();
 export function resultToError({ errors, error, exitCode, signal }: AttemptResult): Error {
   if (errors.length === 0)
     return new Error(error ?? (signal === null ? `exit code ${exitCode}` : `signal ${signal}`));
-  return originals.get(errors) ?? Object.assign(deserializeError(errors), { stack: error ?? '' });
+  return (
+    originals.get(errors) ??
+    Object.assign(deserializeError(errors), { stack: formatErrorChain({ error, errors }) })
+  );
 }
 
-/** Describes the error and its causes, with their stacks. model/error-text.ts reads this text. */
-export function formatErrorChain(error: unknown): string {
+/**
+ * Describes a thrown value and its causes. It can be anything, and reading its properties can throw.
+ * A text is cut only at its end, where the mask of secrets expects a cut.
+ */
+export function describeThrown(thrown: unknown): ErrorReport {
+  const chain: SerializedError[] = [];
+  let room = MAX_MEMBERS;
   try {
-    if (!isError(error)) return `the handler threw ${formatThrown(error)}`;
-    let text = formatStack(error) + formatMembers(error);
-    let { cause } = error;
-    for (let depth = 1; cause !== undefined && depth < MAX_CHAIN_LENGTH; depth++) {
-      const description = formatThrown(cause);
+    let next = thrown;
+    do {
+      const members = getMembers(next).slice(0, room).map(serialize);
+      room -= members.length;
+      const error = serialize(next);
+      if (chain.length === 0 && !isError(next))
+        chain.push({ ...error, message: `the handler threw ${error.message}` });
       // got gives its errors an empty object as their cause.
-      if (description !== PLAIN_OBJECT)
-        text += `\n${CAUSE_PREFIX}${description}${formatMembers(cause)}`;
-      cause = isError(cause) ? cause.cause : undefined;
-    }
-    return text;
+      else if (isError(next) || error.message !== PLAIN_OBJECT || error.status !== undefined)
+        chain.push(members.length === 0 ? error : { ...error, members });
+      next = isError(next) ? next.cause : undefined;
+    } while (next !== undefined && chain.length < MAX_CHAIN_LENGTH);
   } catch {
-    return 'the handler threw something that cannot be described';
+    // Keep the part of the chain that could be read.
   }
+  if (chain.length === 0)
+    return { error: 'the handler threw something that cannot be described', errors: [] };
+  const errors = chain.map(shorten);
+  if (isError(thrown)) originals.set(errors, thrown);
+  return { error: summarize(chain), errors };
 }
 
-function formatStack(error: Error): string {
-  const head = `${error.name}: ${error.message}`;
-  const stack = typeof error.stack === 'string' ? error.stack : head;
-  const text = stack.startsWith(error.name) ? stack : `${head}\n${stack}`;
-  return shortenMessage(text) + formatStatus(error);
+/** The thrown error, and its root cause unless the message repeats that. */
+function summarize(chain: readonly SerializedError[]): string {
+  const [thrown, ...others] = chain.flatMap((each) => [each, ...(each.members ?? [])]);
+  const own = formatTitle(thrown as SerializedError);
+  const root = others.at(-1);
+  return root === undefined || own.includes(formatTitle({ ...root, name: '' }))
+    ? own
+    : `${own}${/[:.]$/.test(own) ? '' : ','} caused by ${formatTitle(root)}`;
 }
 
-/** Keeps the frames from being cut off. Drops only whole lines, so that secrets are still found. */
-function shortenMessage(stack: string): string {
-  if (stack.length <= MAX_ERROR_CHARS) return stack;
-  const cut = stack.lastIndexOf('\n', MAX_ERROR_CHARS / 2);
-  const frames = stack.indexOf('\n    at ');
-  return cut > 0 && frames > cut ? `${stack.slice(0, cut)}\n...${stack.slice(frames)}` : stack;
+const shorten = (error: SerializedError): SerializedError => ({
+  ...error,
+  message: error.message.slice(0, MAX_MESSAGE_CHARS),
+  ...(error.members && { members: error.members.map(shorten) }),
+});
+
+function serialize(value: unknown): SerializedError {
+  const status = findStatus(value);
+  const known = status === undefined ? null : { status };
+  if (!isError(value)) return { name: '', message: formatValue(value), code: null, ...known };
+  const message = safeString(value.message);
+  const code = readProperty(value, 'code');
+  const frames = readFrames(readProperty(value, 'stack'), message);
+  return {
+    name: safeString(value.name).slice(0, MAX_NAME_CHARS),
+    message,
+    code:
+      typeof code === 'string'
+        ? code.slice(0, MAX_NAME_CHARS)
+        : Number.isFinite(code)
+          ? (code as number)
+          : null,
+    ...known,
+    ...(frames.length > 0 && { frames }),
+  };
 }
 
-function formatThrown(value: unknown): string {
-  try {
-    return isError(value) ? formatStack(value) : formatValue(value) + formatStatus(value);
-  } catch {
-    return safeString(value);
-  }
+/** A frame is kept or dropped as a whole, so that no part of a secret escapes the mask. */
+function readFrames(stack: unknown, message: string): StackFrame[] {
+  if (typeof stack !== 'string') return [];
+  // The stack begins with the message, whose lines may look like frames.
+  const text = omitStacks(message) === message ? stack : stack.replace(message, '');
+  let room = MAX_STACK_CHARS;
+  return parseStack(text)
+    .slice(0, MAX_FRAMES)
+    .filter(({ functionName, file }) => {
+      const chars = functionName.length + file.length;
+      if (chars > Math.min(room, MAX_FRAME_CHARS)) return false;
+      room -= chars;
+      return true;
+    });
 }
 
 const PLAIN_OBJECT = '[object Object]';
@@ -145,8 +195,12 @@ const ERROR_FIELDS = ['name', 'type', 'code', 'error', 'reason', 'message'];
 
 function formatValue(value: unknown): string {
   const text = safeString(value);
-  const fields = text === PLAIN_OBJECT ? JSON.stringify(value, ERROR_FIELDS) : '{}';
-  return fields === '{}' ? text : fields;
+  try {
+    const fields = text === PLAIN_OBJECT ? JSON.stringify(value, ERROR_FIELDS) : '{}';
+    return fields === '{}' ? text : fields;
+  } catch {
+    return text;
+  }
 }
 
 /** Where libraries put the status of an HTTP or SMTP response. */
@@ -160,25 +214,18 @@ const STATUS_PATHS = [
   ['output', 'statusCode'],
 ];
 
-function formatStatus(error: unknown): string {
-  for (const path of STATUS_PATHS) {
-    const status = path.reduce(readProperty, error) as number;
-    if (Number.isInteger(status) && status >= 300 && status <= 599)
-      return `\n${STATUS_PREFIX}${status}`;
-  }
-  return '';
+function findStatus(error: unknown): number | undefined {
+  return STATUS_PATHS.map((path) => path.reduce(readProperty, error) as number).find(
+    (status) => Number.isInteger(status) && status >= 300 && status <= 599,
+  );
 }
 
-function formatMembers(error: unknown): string {
+function getMembers(error: unknown): unknown[] {
   const members = readProperty(error, 'errors');
-  if (!Array.isArray(members)) return '';
+  if (!Array.isArray(members)) return [];
   // Validators have an `errors` too, which holds data.
   const isAggregate = readProperty(error, 'name') === 'AggregateError';
-  return members
-    .slice(0, MAX_MEMBERS)
-    .filter((member) => isAggregate || isError(member))
-    .map((member) => `\n${MEMBER_PREFIX}${formatThrown(member)}`)
-    .join('');
+  return members.slice(0, MAX_MEMBERS).filter((member) => isAggregate || isError(member));
 }
 
 function readProperty(value: unknown, name: string): unknown {
@@ -187,31 +234,6 @@ function readProperty(value: unknown, name: string): unknown {
   } catch {
     return undefined;
   }
-}
-
-/** The value can be anything, and reading its properties can throw. */
-function toErrorChain(error: unknown): SerializedError[] {
-  const chain: SerializedError[] = [];
-  try {
-    for (let next = error; isError(next) && chain.length < MAX_CHAIN_LENGTH; next = next.cause) {
-      const { name, message } = next;
-      const { code } = next as { readonly code?: unknown };
-      const known = typeof code === 'number' ? Number.isFinite(code) : typeof code === 'string';
-      chain.push({
-        name: String(name).slice(0, MAX_NAME_CHARS),
-        message: String(message).slice(0, MAX_MESSAGE_CHARS),
-        code: known
-          ? typeof code === 'string'
-            ? code.slice(0, MAX_NAME_CHARS)
-            : (code as number)
-          : null,
-      });
-    }
-  } catch {
-    // Keep the part of the chain that could be read.
-  }
-  if (chain.length > 0) originals.set(chain, error as Error);
-  return chain;
 }
 
 function isNonRetryable(error: unknown): boolean {

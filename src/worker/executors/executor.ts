@@ -64,7 +64,7 @@ export interface Executor {
 }
 
 /** Longer error texts are cut. */
-export const MAX_ERROR_CHARS = 16_384;
+const MAX_ERROR_CHARS = 16_384;
 
 export const failure = (error: string): ExecutionOutcome => createOutcome('failed', { error });
 
@@ -124,11 +124,10 @@ export function createOutcome(
   };
   const outputBytes =
     result.output.length + (result.outputBase64?.length ?? 0) + 6 * result.outputSegments.length;
-  return {
-    state,
-    result,
-    bytes: 200 + outputBytes + (result.error === null ? 0 : result.error.length) + valueBytes,
-  };
+  const errorBytes =
+    (result.error?.length ?? 0) +
+    (result.errors.length > 0 ? JSON.stringify(result.errors).length : 0);
+  return { state, result, bytes: 200 + outputBytes + errorBytes + valueBytes };
 }
 
 /** Adds the output of the attempt, if there is some. */

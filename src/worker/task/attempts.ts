@@ -34,6 +34,7 @@ import type { Secrets } from '../resources/secrets.js';
 import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import type { Outbox } from './reports.js';
 import { fetchResults, type ResultSource } from './results.js';
+import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
 
 /** The executor for each type of `run`. */
 export interface Executors {
@@ -298,7 +299,7 @@ export class Attempts {
   onProcessExit(
     owner: { readonly taskId: string; readonly epoch: number },
     state: 'failed' | 'timedOut',
-    error: string,
+    error: ErrorReport,
   ): void {
     for (const { assignment, mask, reason, lease } of this.#byEpoch.values()) {
       const { taskId, epoch, timeout } = assignment;
@@ -307,7 +308,7 @@ export class Attempts {
       if (epoch === owner.epoch && taskId === owner.taskId)
         this.#report(
           assignment,
-          createOutcome(state, { ...output, error: mask?.text(error) ?? error }),
+          createOutcome(state, { ...output, ...(mask?.error(error) ?? error) }),
         );
       else if (reason !== null)
         this.#report(
@@ -580,7 +581,7 @@ export class Attempts {
           epoch: assignment.epoch,
           attempt: assignment.attempt,
           handler: assignment.run.name,
-          error: outcome.result.error,
+          error: formatErrorChain(outcome.result),
         });
       this.#report(assignment, outcome, attempt.lease !== null && leftover !== null);
     }

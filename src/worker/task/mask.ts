@@ -1,5 +1,7 @@
 import { codedFailure, type ExecutionOutcome } from '../executors/executor.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
+import type { ErrorReport } from '../../model/error-text.js';
+import type { SerializedError } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 
 /** Replaces a secret. */
@@ -70,14 +72,26 @@ export class SecretMask {
         `the result contains the secret ${leaked}, so it was not stored: remove the secret from what the handler returns`,
         { ...result, value: null, nonRetryable: true },
       );
-    // Programs compare the name and code of an error.
-    const errors = result.errors.map(({ name, message, code }) => ({
-      name: this.#findSecret(name) === null ? name : MASK,
-      message: this.text(message),
-      code: this.#findSecret(code) === null ? code : MASK,
-    }));
-    const error = result.error === null ? null : this.text(result.error);
-    return { ...outcome, result: { ...result, error, errors } };
+    return { ...outcome, result: { ...result, ...this.error(result) } };
+  }
+
+  error({ error, errors }: ErrorReport): ErrorReport {
+    const mask = (each: SerializedError): SerializedError => ({
+      ...each,
+      // Programs compare the name and code of an error.
+      name: this.#findSecret(each.name) === null ? each.name : MASK,
+      code: this.#findSecret(each.code) === null ? each.code : MASK,
+      message: this.text(each.message),
+      ...(each.members && { members: each.members.map(mask) }),
+      ...(each.frames && {
+        frames: each.frames.map((frame) => ({
+          ...frame,
+          functionName: this.text(frame.functionName),
+          file: this.text(frame.file),
+        })),
+      }),
+    });
+    return { error: error === null ? null : this.text(error), errors: errors.map(mask) };
   }
 
   /** Returns the name of a secret in this JSON value, or null. */

@@ -38,7 +38,8 @@ const PROGRESS_MS = 200;
 const RETRY_MS = 100;
 /** After this many reports in a row that were not accepted, the worker looks for another leader. */
 const MAX_FAILURES = 5;
-const REJECTED_PREFIX = 'the report of this attempt was rejected:';
+/** The results that were reported in place of rejected ones. They are not replaced again. */
+const substitutes = new WeakSet<object>();
 
 /** Sends what is in the outbox to the leader, one report at a time. */
 export class ReportSender {
@@ -178,13 +179,12 @@ export class ReportSender {
     const { taskId, epoch } = item;
     logger.log('error', 'a manager rejected the report of an attempt', { taskId, epoch, detail });
     const failed = createOutcome('failed', {
-      error: `${REJECTED_PREFIX} ${detail}`.slice(0, 1000),
+      error: `the report of this attempt was rejected: ${detail}`.slice(0, 1000),
     });
-    if (item.state !== 'running' && item.result?.error?.startsWith(REJECTED_PREFIX) !== true)
-      outbox.end(
-        { taskId, epoch, state: failed.state, result: toReportedResult(failed.result) },
-        failed.bytes,
-      );
+    const result = toReportedResult(failed.result);
+    substitutes.add(result);
+    if (item.state !== 'running' && !substitutes.has(item.result ?? {}))
+      outbox.end({ taskId, epoch, state: failed.state, result }, failed.bytes);
     else outbox.drop(epoch);
   }
 

@@ -97,6 +97,7 @@ const attempt = (
   finishedAt: NOW_MS - 1000,
   outcome,
   reason,
+  errors: [],
 });
 
 t.test(

@@ -602,6 +602,7 @@ t.test(
       finishedAt: 5,
       outcome: 'succeeded',
       reason: null,
+      errors: [],
     };
     const done: Task = {
       ...fresh,

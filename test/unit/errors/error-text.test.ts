@@ -1,36 +1,39 @@
+/** A thrown error on its way to fields, and from there to text. */
 import t from '../../exact-tap.js';
-import { parseErrorText, summarizeError } from '../../../src/model/error-text.js';
-import { formatErrorChain } from '../../../src/worker/executors/errors.js';
+import { splitReport } from '../../../src/manager/api/handlers/reports.js';
+import { formatErrorChain, summarizeError } from '../../../src/model/error-text.js';
+import { parseStack } from '../../../src/model/v8-stack.js';
+import { describeThrown, errorToOutcome } from '../../../src/worker/executors/errors.js';
+import { SecretMask } from '../../../src/worker/task/mask.js';
+
+const withStack = <Thrown extends Error>(error: Thrown, ...calls: string[]): Thrown =>
+  Object.assign(error, { stack: [String(error), ...calls].join('\n    at ') });
 
 t.test('frames are read in every form that V8 writes', async (t) => {
-  const [{ message, frames }] = parseErrorText(
+  const frames = parseStack(
     [
       'Error: two',
       'lines',
       '    at Client.send [as post] (/srv/app/node_modules/mailer/index.js:10:3)',
       '    at async sendMail (file:///srv/app%20(old)/mail.js:4:9)',
-      '    at C:\\app\\jobs.js:7:1',
+      '    at C:\\app\\jobs.js:7:1\r',
       '    at new Promise (<anonymous>)',
       '    at async Promise.all (index 3)',
       '    at process.processTicksAndRejections (node:internal/process/task_queues:95:5) {',
     ].join('\n'),
   );
-  t.equal(message, 'Error: two\nlines');
-  t.same(
-    frames.map(({ functionName, file, isUser }) => [functionName, file, isUser]),
-    [
-      ['Client.send [as post]', '/srv/app/node_modules/mailer/index.js', false],
-      ['sendMail', 'file:///srv/app%20(old)/mail.js', true],
-      ['', 'C:\\app\\jobs.js', true],
-      ['new Promise', '', false],
-      ['Promise.all', '', false],
-      ['process.processTicksAndRejections', 'node:internal/process/task_queues', false],
-    ],
-  );
+  t.same(frames.map(Object.values), [
+    ['Client.send [as post]', '/srv/app/node_modules/mailer/index.js', 10, 3, false],
+    ['sendMail', 'file:///srv/app%20(old)/mail.js', 4, 9, true],
+    ['', 'C:\\app\\jobs.js', 7, 1, true],
+    ['new Promise', '<anonymous>', null, null, false],
+    ['Promise.all', 'index 3', null, null, false],
+    ['process.processTicksAndRejections', 'node:internal/process/task_queues', 95, 5, false],
+  ]);
 });
 
 t.test('a summary is one line with the root cause, and no stack', async (t) => {
-  const summarize = (error: unknown): string => summarizeError(formatErrorChain(error));
+  const summarize = (error: unknown): string => summarizeError(describeThrown(error).error ?? '');
   const root = new RangeError('no\n  space');
   t.equal(summarize(root), 'RangeError: no space');
   t.equal(
@@ -42,6 +45,60 @@ t.test('a summary is one line with the root cause, and no stack', async (t) => {
     'Error: not saved: no space',
   );
   t.equal(summarize(new Error(`wrapped: ${root.stack}`)), 'Error: wrapped: RangeError: no space');
-  t.equal(summarizeError('Error: cut\n    at run (/srv/a'), 'Error: cut');
   t.equal(summarize(new Error('x'.repeat(9000))).length, 500);
+});
+
+t.test('a message that looks like frames, causes and a status stays a message', async (t) => {
+  const message = 'no\n    at fake (/srv/fake.js:1:2)\n    status: 500\ncaused by: Error: fake';
+  t.same(describeThrown(withStack(new Error(message), 'run (/srv/job.js:3:4)')).errors, [
+    {
+      name: 'Error',
+      message,
+      code: null,
+      frames: [{ functionName: 'run', file: '/srv/job.js', line: 3, column: 4, isUser: true }],
+    },
+  ]);
+});
+
+t.test('the text of a chain has members, causes, statuses and stacks', async (t) => {
+  const member = Object.assign(withStack(new Error('one'), '/srv/a.js:1:2'), { status: 429 });
+  const error = withStack(new AggregateError([member], 'all', { cause: 'why' }), 'f (b.js:3:4)');
+  t.same(formatErrorChain(describeThrown(error)).split('\n'), [
+    'AggregateError: all',
+    '    at f (b.js:3:4)',
+    'including: Error: one (status 429)',
+    '    at /srv/a.js:1:2',
+    'caused by: why',
+  ]);
+  t.equal(formatErrorChain({ error: 'only\ntext', errors: [] }), 'only\ntext');
+});
+
+t.test('secrets are masked in every field, also where a message is cut', async (t) => {
+  const secret = 'correct-horse-battery';
+  const leak = () =>
+    withStack(new Error(secret + '.'.repeat(4060) + secret), `${secret} (/${secret}.js:1:2)`);
+  const error = new AggregateError([leak()], secret, { cause: leak() });
+  const { result } = new SecretMask({ KEY: secret }).outcome(errorToOutcome(error));
+  t.notOk(JSON.stringify(result).includes('correct'));
+  t.match(result.errors[1]?.frames, [{ functionName: '***', file: '/***.js' }]);
+});
+
+t.test('errors are bounded by the worker, and by the manager for other workers', async (t) => {
+  const store = (errors: ReturnType<typeof describeThrown>['errors']) => {
+    const item = { taskId: 'a', epoch: 1, state: 'failed', result: { errors } } as const;
+    const stored = splitReport([item], 1000, (result) => result)[0]?.items[0];
+    return stored?.state === 'failed' ? stored.result.errors : null;
+  };
+  const huge = new AggregateError([], 'x'.repeat(99_999));
+  withStack(huge, ...Array(999).fill(`${'f'.repeat(120)} (a.js:1:2)`));
+  Object.assign(huge, { cause: huge, errors: Array(999).fill(huge) });
+  const { errors } = describeThrown(huge);
+  t.same(
+    errors.map(({ message, frames, members }) => [message.length, frames?.length, members?.length]),
+    [[4096, 32, 3], ...Array(4).fill([4096, 32, undefined])],
+  );
+  t.same(store(errors), errors);
+  const frame = { functionName: 'f'.repeat(2000), file: '', line: 1, column: 1, isUser: true };
+  const error = { name: 'Error', message: 'no', code: null };
+  t.same(store([{ ...error, frames: Array(256).fill(frame) }]), [error]);
 });

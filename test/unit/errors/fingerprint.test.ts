@@ -85,7 +85,12 @@ t.test('a lost attempt is the failure, not the error of the attempt before it', 
       nodeId,
       result,
       attempts: [
-        { outcome: 'lost', reason: `node ${nodeId} was lost: no heartbeat`, finishedAt: 1 },
+        {
+          outcome: 'lost',
+          reason: `node ${nodeId} was lost: no heartbeat`,
+          errors: [],
+          finishedAt: 1,
+        },
       ],
     });
   t.equal(describeFailure(lose('oak')).summary, 'node oak was lost: no heartbeat');
@@ -125,5 +130,5 @@ t.test('a number is a status only where the message says so', async (t) => {
 
 t.test('of a thrown object, only the fields that describe an error are stored', async (t) => {
   const { error } = errorToOutcome({ code: 'DENIED', status: 403, headers: { key: 'k' } }).result;
-  t.equal(error, 'the handler threw {"code":"DENIED"}\n    status: 403');
+  t.equal(error, 'the handler threw {"code":"DENIED"} (status 403)');
 });

@@ -40,6 +40,7 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
       count: 3,
       sample: /^Error: not delivered to \S+ \(status 401\)$/,
       stack: /\n {4}at /,
+      errors: [{ status: 401, frames: { 0: { functionName: /deliver/, isUser: true } } }],
     },
   ]);
   const [large, small] = groups as [(typeof groups)[0], (typeof groups)[0]];

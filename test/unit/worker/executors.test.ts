@@ -294,7 +294,7 @@ t.test('handler: exceptions, unknown names and non-JSON results fail the attempt
     t.equal(end.state, 'failed', name);
     return end.result.error;
   };
-  t.match(await error('sync'), /TypeError: not like this\n +at .*[\s\S]*caused by: Error: because/);
+  t.equal(await error('sync'), 'TypeError: not like this, caused by Error: because');
   t.match(await error('async'), /threw a string/);
   t.match(await error('weird'), /cannot be described/);
   t.match(await error('circle'), /cannot be written as JSON: .*circular/);

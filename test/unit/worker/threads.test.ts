@@ -49,7 +49,7 @@ t.test('a handler gets the same input and context in a thread as in the main thr
   t.same(progress, [[0.5, 'half way']]);
   t.match(await run('throws'), {
     state: 'failed',
-    result: { error: /^TypeError: wrong input\n.*thread-handlers\.js/s },
+    result: { error: 'TypeError: wrong input', errors: [{ frames: { 0: { file: /thread-handlers\.js$/ } } }] },
   });
   t.match(await run('nobody'), { state: 'failed', result: { error: /^handlerNotFound/ } });
 });

@@ -326,10 +326,8 @@ export function formatFailure(task: TaskView): string {
   return `exit code ${result.exitCode ?? '?'}`;
 }
 
-const hasExitedNormally = ({ result }: TaskView): boolean =>
-  result !== null &&
-  result.exitCode !== null &&
-  result.error === `exited with code ${result.exitCode}`;
+const hasExitedNormally = ({ result, attempts }: TaskView): boolean =>
+  result?.exitCode != null && result.errors.length === 0 && attempts.at(-1)?.outcome === 'failed';
 
 /** The exit code that a shell would have for this task. */
 export function toTaskExitCode(task: TaskView): number {

@@ -7,7 +7,15 @@ import { HIDDEN } from '../../../model/access.js';
 import { type ExecRun, TASK_OPTIONS, type TaskSpecOptions } from '../../../model/model.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
-import { EXIT, ExitError, formatError, toExitCode, UsageError } from '../../lib/exit.js';
+import {
+  EXIT,
+  ExitError,
+  formatError,
+  toExitCode,
+  UsageError,
+  formatErrorMessage,
+  toErrorCode,
+} from '../../lib/exit.js';
 import { uuidv7 } from '../../lib/ids.js';
 import {
   formatCount,
@@ -169,7 +177,7 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
   const rejectLine = (line: number, error: unknown): void => {
     tally.rejected += 1;
     if (tally.rejected <= MAX_ERRORS_SHOWN)
-      bar.log(formatError(error).replace(/: /, `: line ${line}: `));
+      bar.log(formatErrorMessage(toErrorCode(error), `line ${line}: ${(error as Error).message}`));
     if (tally.rejected === MAX_ERRORS_SHOWN + 1) bar.log('further errors are only counted');
   };
   const bar = new ProgressBar('submitted', () => ({

@@ -29,7 +29,9 @@ export function Cause({ workflow, id }: Props & { readonly id: string }) {
         <StepLink workflow={workflow} id={id} /> {hasFailed ? 'failed' : 'was cancelled'}{' '}
         {task?.nodeId != null && <small>on {task.nodeId}</small>}
       </h2>
-      {text && <ErrorView error={text} code={task?.result?.errors[0]?.code} />}
+      {text && (
+        <ErrorView error={text} errors={task?.result?.errors ?? task?.attempts.at(-1)?.errors} />
+      )}
       {error !== null && <p class="quiet">Its details are not available: {error.message}</p>}
     </section>
   );

@@ -38,7 +38,11 @@ export function Group({
       </h2>
       <div class="body">
         {/* The error of a program is in its output, from which the sample has taken it. */}
-        <ErrorView error={output === '' ? group.stack : group.sample} code={code} />
+        <ErrorView
+          error={output === '' ? group.stack : group.sample}
+          errors={group.errors}
+          code={code}
+        />
         {output !== '' && (
           <details>
             <summary>Last output</summary>

@@ -1,5 +1,5 @@
 import { useCallback, useState } from 'preact/hooks';
-import type { FinishedState } from '../../../model/model.js';
+import type { FinishedState, SerializedError } from '../../../model/model.js';
 import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
@@ -15,6 +15,7 @@ const POLL_MS = 10_000;
 /** A task or a workflow that a schedule has submitted. */
 export interface Run extends Pick<TaskView, 'id' | 'state' | 'submittedAt' | 'finishedAt'> {
   readonly error: string | null;
+  readonly errors?: readonly SerializedError[];
   readonly link: string;
 }
 
@@ -29,6 +30,7 @@ const keepRuns = <View extends Pick<TaskView, 'scheduleId'>>(
 const toRun = (task: TaskView): Run => ({
   ...task,
   error: errorOf(task),
+  errors: task.result?.errors ?? [],
   link: linkTo(['tasks', task.id]),
 });
 

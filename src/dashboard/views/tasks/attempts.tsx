@@ -13,7 +13,17 @@ export const Attempts = ({ task }: { readonly task: TaskView }) => (
     {task.attempts.length > 1 && <Timeline task={task} />}
     <ol class="task-attempts">
       {task.attempts.map(
-        ({ attempt, epoch, nodeId, outcome, startedAt, assignedAt, finishedAt, reason }) => (
+        ({
+          attempt,
+          epoch,
+          nodeId,
+          outcome,
+          startedAt,
+          assignedAt,
+          finishedAt,
+          reason,
+          errors,
+        }) => (
           <li key={epoch}>
             <div class="facts-line">
               <b>Attempt {attempt}</b>
@@ -25,8 +35,8 @@ export const Attempts = ({ task }: { readonly task: TaskView }) => (
               </span>
             </div>
             {reason !== null &&
-              (isFailure(outcome) || reason.includes('\n') ? (
-                <ErrorView error={reason} />
+              (isFailure(outcome) || errors.length > 0 ? (
+                <ErrorView error={reason} errors={errors} />
               ) : (
                 <p class="quiet">{reason}</p>
               ))}

@@ -25,6 +25,7 @@ import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js
 import { getStateLimit } from '../../../model/settings.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 import { inScope, type Scope } from '../../../model/scope.js';
+import { describeUnresponsive } from './overview/alerts.js';
 
 /** How long a witness waits for the leader. Short: `quorate status` asks every manager. */
 const VIEW_TIMEOUT_MS = 2000;
@@ -216,8 +217,7 @@ export function clusterView(
       `Manager ${config.name} does not vote until the others have restored its log up to entry ${repair.until}. It has ${status.commit} now. ${repair.damage}`,
     );
   for (const { server, recentlyActive } of status.progress)
-    if (!recentlyActive)
-      warnings.push(`Manager ${replica.members.getName(server)} does not respond to the leader.`);
+    if (!recentlyActive) warnings.push(describeUnresponsive(replica.members.getName(server)));
   const paused = listPauses(state, scope);
   const tasks = countTasks(state, scope);
   warnings.push(...paused.map(describePause));

@@ -13,6 +13,9 @@ const ITEM_OVERHEAD = 64;
 
 type Reported = RequestInput<'reportNode'>['body']['items'][number];
 
+/** Larger `errors` lose their frames and members. Quorate's own workers stay below it. */
+const MAX_ERRORS_BYTES = 128 << 10;
+
 /** Splits a report into commands. Unstorable values (too deep or large, 1e999) become errors. */
 export function splitReport(
   items: readonly Reported[],
@@ -51,7 +54,7 @@ export function splitReport(
         result.output.length +
         (result.error?.length ?? 0) +
         (result.value === null ? 0 : valueBytes);
-      for (const { message } of result.errors) bytes += ITEM_OVERHEAD + message.length;
+      if (result.errors.length > 0) bytes += measureJson(result.errors, MAX_JSON_DEPTH);
     }
     if (batch.items.length > 0 && batch.bytes + bytes > MAX_BATCH_BYTES) {
       batch = { items: [], bytes: 0 };
@@ -68,10 +71,12 @@ function normalizeResult(
   valueBytes: number,
   maxValueBytes: number,
 ): AttemptResult {
-  const result: AttemptResult = pickFields<AttemptResult>(
-    NO_RESULT,
-    reported as Partial<AttemptResult>,
-  );
+  let result = pickFields<AttemptResult>(NO_RESULT, reported as Partial<AttemptResult>);
+  if (result.errors.length > 0 && measureJson(result.errors, MAX_JSON_DEPTH) > MAX_ERRORS_BYTES)
+    result = {
+      ...result,
+      errors: result.errors.map(({ frames: _, members: _m, ...rest }) => rest),
+    };
   if (valueBytes >= 0 && !largerThan(result.value, valueBytes, maxValueBytes)) return result;
   const reason =
     valueBytes < 0

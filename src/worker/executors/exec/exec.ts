@@ -40,7 +40,7 @@ import type { ExecUser } from './exec-user.js';
 import { getInitialFileLimit, readProcessKey } from './processes.js';
 import { LauncherPool } from './launchers.js';
 import type { AttemptCgroup, CgroupLimits } from './limits.js';
-import { explainStartError } from './start-error.js';
+import { explainStartError, type StartError } from './start-error.js';
 import type { AttemptOutput } from '../output.js';
 import { ScratchDirectories } from './scratch.js';
 import { signalName, signalNumber } from '../signals.js';
@@ -261,7 +261,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   #resolve!: (outcome: ExecutionOutcome) => void;
   /** null before the start and after the end. */
   #launcher: ProcessLauncher | null = null;
-  #startError: { readonly exitCode: number; readonly error: string } | null = null;
+  #startError: StartError | null = null;
   #exit: ProgramExit | null = null;
   #finished = false;
   #stopReason: StopReason | null = null;

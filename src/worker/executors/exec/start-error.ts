@@ -1,23 +1,24 @@
+import type { AttemptResult } from '../../../model/model.js';
+import { MAX_MESSAGE_CHARS } from '../errors.js';
 import type { Program, StartFailure } from './launcher.js';
 
 /** The exit codes of shells for commands that they cannot start. */
 const NOT_FOUND = 127;
 const NOT_RUNNABLE = 126;
 
-export interface StartError {
-  readonly exitCode: number;
-  readonly error: string;
-}
+/** Its `errors` tell it from a program that has exited with the same code. */
+export type StartError = Pick<AttemptResult, 'exitCode' | 'error' | 'errors'>;
 
 /** Explains a failed start. ENOENT can mean a missing program, directory, interpreter or loader. */
 export function explainStartError(program: Program, failure: StartFailure): StartError {
   const { step, code, file, interpreter } = failure;
   const { argv, cwd } = program;
   const name = argv[0] as string;
-  const toError = (exitCode: number, reason: string): StartError => ({
-    exitCode,
-    error: `cannot start ${name}: ${reason}`,
-  });
+  const toError = (exitCode: number, reason: string): StartError => {
+    const error = `cannot start ${name}: ${reason}`;
+    const message = error.slice(0, MAX_MESSAGE_CHARS);
+    return { exitCode, error, errors: [{ name: 'StartError', message, code: null }] };
+  };
   if (step === 'fork')
     return toError(NOT_RUNNABLE, `this node could not create a process (${code})`);
   if (step === 'group')

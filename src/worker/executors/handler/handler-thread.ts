@@ -8,7 +8,7 @@ import type { ResultReader, RunningAttempt } from '../executor.js';
 import { createHandlerExecutor, loadHandlers } from './handler.js';
 import type { OutputStream } from '../exec/launcher.js';
 import { AttemptOutput } from '../output.js';
-import { formatErrorChain } from '../errors.js';
+import { describeThrown } from '../errors.js';
 import { getCurrentOwner } from './code-owner.js';
 import type { ThreadCommand, ThreadEvent } from './threads.js';
 import type { ResultsPage } from '../../../protocol/schemas/workflows.js';
@@ -81,14 +81,14 @@ try {
   });
   emit({ type: 'ready', handlers: describeHandlers(handlers) });
 } catch (error) {
-  emit({ type: 'broken', error: (error as Error).message, epoch: null });
+  emit({ type: 'broken', error: (error as Error).message, errors: [], epoch: null });
 }
 
 process.on('uncaughtException', (error) => {
   const attempt = getCurrentOwner();
   if (attempt !== null) attempt.onUncaughtError(error);
   // Node.js lost track of the async context, but only one attempt runs here.
-  else emit({ type: 'broken', error: formatErrorChain(error), epoch: assignment?.epoch ?? null });
+  else emit({ type: 'broken', ...describeThrown(error), epoch: assignment?.epoch ?? null });
 });
 
 process.prependListener('exit', (code) => {
@@ -99,7 +99,7 @@ process.prependListener('exit', (code) => {
   Error.captureStackTrace(cause, process.exit);
   emit({
     type: 'broken',
-    error: formatErrorChain(cause),
+    ...describeThrown(cause),
     epoch: (getCurrentOwner() ?? assignment)?.epoch ?? null,
   });
 });

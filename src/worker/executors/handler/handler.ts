@@ -32,9 +32,10 @@ import { abortAndWatch } from './abort.js';
 import { checkHandlers, isHandler } from './describe.js';
 import { applyMiddleware, getMiddleware } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
-import { formatErrorChain, errorToOutcome, schemaErrors } from '../errors.js';
+import { describeThrown, errorToOutcome, schemaErrors } from '../errors.js';
 import { parsePayload, stringifyJson, toBigInt } from '../../../model/json-numbers.js';
 import { collectResults, streamResults } from '../results.js';
+import { formatErrorChain } from '../../../model/error-text.js';
 
 /**
  * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
@@ -315,11 +316,11 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   onUncaughtError(error: unknown): void {
     if (this.#finished) {
       const { taskId, epoch } = this;
-      const text = new SecretMask(this.#resources.secrets).text(formatErrorChain(error));
+      const masked = new SecretMask(this.#resources.secrets).error(describeThrown(error));
       this.#logger.log(
         'error',
         'a handler threw after its attempt had ended: the result of the attempt does not change',
-        { taskId, epoch, error: text },
+        { taskId, epoch, error: formatErrorChain(masked) },
       );
       return;
     }

@@ -10,7 +10,6 @@ import {
   createOutcome,
   type Executor,
   type ExecutorHooks,
-  failure,
   type RunningAttempt,
   type StopReason,
   stoppedState,
@@ -20,6 +19,7 @@ import {
 } from '../executor.js';
 import type { OutputStream } from '../exec/launcher.js';
 import type { ResultsPage } from '../../../protocol/schemas/workflows.js';
+import type { ErrorReport } from '../../../model/error-text.js';
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
 export type ThreadCommand =
@@ -44,7 +44,7 @@ export type ThreadEvent =
   | { readonly type: 'readResults'; readonly request: number; readonly cursor: string | null }
   | { readonly type: 'end'; readonly end: ExecutionOutcome }
   /** The thread cannot continue. `epoch` is the attempt at fault, maybe finished, if known. */
-  | { readonly type: 'broken'; readonly error: string; readonly epoch: number | null };
+  | ({ readonly type: 'broken'; readonly epoch: number | null } & ErrorReport);
 
 export interface HandlerThreads extends Executor {
   /** The module's handlers. Rejects if it cannot be loaded. */
@@ -157,7 +157,7 @@ class HandlerThread {
           this.#broken?.error ?? fatal ?? `the handler's thread ended with exit code ${code}`;
         reject(new Error(reason));
         this.#attempt?.onThreadExit(
-          reason,
+          { error: reason, errors: this.#broken?.errors ?? [] },
           this.#broken === null || this.#broken.epoch === this.#attempt.assignment.epoch,
         );
         this.#attempt = null;
@@ -272,14 +272,16 @@ class ThreadAttempt implements RunningAttempt {
   }
 
   /** Unless `causedExit`, an earlier attempt's code ended the thread, and the task is released. */
-  onThreadExit(reason: string, causedExit: boolean): void {
+  onThreadExit(cause: ErrorReport, causedExit: boolean): void {
     if (this.#stopReason !== null)
       this.end(stoppedOutcome(this.#stopReason, this.assignment, ', and its thread was ended'));
     else
       this.end(
         causedExit
-          ? failure(reason)
-          : createOutcome('released', { error: `an earlier task ended the thread: ${reason}` }),
+          ? createOutcome('failed', cause)
+          : createOutcome('released', {
+              error: `an earlier task ended the thread: ${cause.error}`,
+            }),
       );
   }
 

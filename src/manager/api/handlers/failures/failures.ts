@@ -57,13 +57,14 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
 /** The group of one task. */
 function toGroup(task: TaskSnapshot, finishedAt: WallTime): ErrorGroup {
   const failure = describeFailure(task);
-  const { what, chain, frame, text, summary, output } = failure;
+  const { what, chain, frame, errors, text, summary, output } = failure;
   return {
     fingerprint: getFingerprint(task, failure),
     what,
     kind: task.kind === 'instance' ? task.kind : (task.run as Run).type,
     sample: summary,
     stack: text,
+    errors,
     output,
     code: chain.find(({ code }) => code !== null)?.code ?? null,
     status: chain.find(({ status }) => status !== null)?.status ?? null,

@@ -1,11 +1,11 @@
 /** Decides which failures are the same error. docs/task-errors.md describes the rule. */
 import { createHash } from 'node:crypto';
 import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
-import { type ParsedError, parseErrorText, summarizeError } from '../../../../model/error-text.js';
-import { type AttemptResult, NO_RESULT, type Task } from '../../../../model/model.js';
+import { formatErrorChain, omitStacks, summarizeError } from '../../../../model/error-text.js';
+import { type AttemptResult, NO_RESULT, type Task, type SerializedError } from '../../../../model/model.js';
 import { getCause } from '../../../../model/workflow.js';
 import { findStatus, normalizeMessage } from './message.js';
-import { diagnose, type Frame, getLastLines } from './program-output.js';
+import { diagnose, type Frame, getLastLines, findUserFrame } from './program-output.js';
 
 export type FailedTask = Pick<
   TaskSnapshot,
@@ -33,7 +33,8 @@ export interface Failure {
   readonly members: readonly Link[];
   /** The first frame in the user's code. */
   readonly frame: Frame | null;
-  /** The error with its stacks, and on one line. */
+  /** The error as its worker reported it, as text with its stacks, and on one line. */
+  readonly errors: readonly SerializedError[];
   readonly text: string;
   readonly summary: string;
   /** The last lines that a program wrote. */
@@ -41,8 +42,6 @@ export interface Failure {
 }
 
 const MAX_OUTPUT_LINES = 20;
-/** A message can have any number of lines that look like causes. */
-const MAX_LINKS = 5;
 
 export function describeFailure(task: FailedTask): Failure {
   const { run, attempts, finishedAt } = task;
@@ -51,23 +50,24 @@ export function describeFailure(task: FailedTask): Failure {
   const wasStopped = outcome === 'lost' || outcome === 'timedOut';
   // After a lost attempt, the task still has the result of an earlier one.
   const result = wasStopped
-    ? { ...NO_RESULT, error: last?.reason ?? outcome }
+    ? { ...NO_RESULT, error: last?.reason ?? outcome, errors: last?.errors ?? [] }
     : (task.result ?? NO_RESULT);
-  const text = result.error ?? 'failed';
-  const parsed = parseErrorText(text);
-  const [thrown, members] = [false, true].map((isMember) =>
-    parsed.filter(({ relation }) => (relation === 'member') === isMember).slice(0, MAX_LINKS),
-  ) as [ParsedError[], ParsedError[]];
+  const { errors } = result;
+  const error = result.error ?? 'failed';
   const failure: Failure = {
     what: getSubject(run),
-    chain: thrown.map((each, index) => toLink(each, result.errors[index])),
-    members: members.map((each) => toLink(each)),
-    frame: thrown.flatMap(({ frames }) => frames).find(({ isUser }) => isUser) ?? null,
-    text,
-    summary: summarizeError(text),
+    chain:
+      wasStopped || errors.length === 0
+        ? [toLink({ name: wasStopped ? outcome : '', message: error, code: null })]
+        : errors.map(toLink),
+    members: errors.flatMap(({ members = [] }) => members.map(toLink)),
+    frame: findUserFrame(errors.flatMap(({ frames = [] }) => frames)),
+    errors,
+    text: formatErrorChain({ error, errors }),
+    summary: summarizeError(error),
     output: '',
   };
-  if (wasStopped) return { ...failure, chain: [{ ...toLink(parsed[0]), name: outcome }] };
+  if (wasStopped) return failure;
   return run.type === 'handler' ? failure : withProgramOutput(failure, result);
 }
 
@@ -80,18 +80,17 @@ function getSubject(run: FailedTask['run']): string {
   return run.type === 'container' ? (name.split(/[:@]/, 1)[0] as string) : name;
 }
 
-function toLink(parsed: ParsedError, stored?: AttemptResult['errors'][number]): Link {
-  // A message can contain the stack of another error.
-  const { message } = stored === undefined ? parsed : parseErrorText(stored.message)[0];
-  const status = parsed.status ?? findStatus(message);
-  return { name: stored?.name ?? '', message, code: stored?.code ?? null, status };
+function toLink({ name, message: whole, code, status }: SerializedError): Link {
+  const message = omitStacks(whole).trim();
+  return { name, message, code, status: status ?? findStatus(message) };
 }
 
 function withProgramOutput(failure: Failure, result: AttemptResult): Failure {
   const { exitCode, signal, errors } = result;
   const output = getLastLines(result.output).slice(-MAX_OUTPUT_LINES).join('\n');
   // The worker's own codes, such as outOfMemory, say more than the output.
-  if (errors.length > 0 || (exitCode === null && signal === null)) return { ...failure, output };
+  if (errors[0]?.code != null || (exitCode === null && signal === null))
+    return { ...failure, output };
   const exit = { name: '', message: failure.text, code: signal ?? exitCode, status: null };
   // Shells and container engines report a signal as 128 + its number.
   const found = diagnose(result, signal !== null || KILLED_EXIT_CODES.includes(exitCode ?? 0));
@@ -145,9 +144,9 @@ function findPort(message: string): number | null {
 }
 
 /** Leaves out what a deploy changes: line, folder, hash of a bundle, and a minified name. */
-function identifyFrame({ text, functionName, file }: Frame): string {
+function identifyFrame({ functionName, file, column }: Frame): string {
   const name = /[\w$]*$/.exec(functionName.slice(0, 200).replace(/ \[as .*|\$\d+$/, ''))?.[0] ?? '';
-  const isMinified = name.length <= 2 || /:\d+:\d{4,}\)?$/.test(text);
+  const isMinified = name.length <= 2 || (column ?? 0) >= 1000;
   const base = (file.split('?', 1)[0] as string).split(/[\\/]/).at(-1) as string;
   const stem = base
     .replace(/\.\w+$/, '')

@@ -1,8 +1,18 @@
 import { stripVTControlCharacters } from 'node:util';
 import { type EncodedOutput, splitByStream } from '../../../../client/output.js';
-import { parseErrorText, type StackFrame } from '../../../../model/error-text.js';
+import { formatFrame } from '../../../../model/error-text.js';
+import type { StackFrame } from '../../../../model/model.js';
+import { parseStack } from '../../../../model/v8-stack.js';
 
-export type Frame = Pick<StackFrame, 'text' | 'functionName' | 'file'>;
+export interface Frame extends Pick<StackFrame, 'functionName' | 'file' | 'column'> {
+  /** As its language writes it. */
+  readonly text: string;
+}
+
+export function findUserFrame(frames: readonly StackFrame[]): Frame | null {
+  const frame = frames.find(({ isUser }) => isUser);
+  return frame === undefined ? null : { ...frame, text: formatFrame(frame) };
+}
 
 /** Why a program says that it failed. */
 export interface Diagnosis {
@@ -89,8 +99,8 @@ function findException(lines: readonly string[]): Diagnosis | null {
     /(?:Error|Exception)$/i.test(EXCEPTION.exec(line)?.[1] ?? ''),
   );
   if (head < 0) return null;
-  const [{ frames }] = parseErrorText(before.slice(head).join('\n'));
-  return toDiagnosis(before[head] as string, frames.find(({ isUser }) => isUser) ?? null);
+  const frames = parseStack(before.slice(head).join('\n'));
+  return toDiagnosis(before[head] as string, findUserFrame(frames));
 }
 
 function toDiagnosis(line: string, frame: Frame | null): Diagnosis {
@@ -103,7 +113,7 @@ function findPythonFrame(lines: readonly string[]): Frame | null {
   for (const line of lines.toReversed()) {
     const [, file, functionName = ''] = PYTHON_FRAME.exec(line) ?? [];
     if (file !== undefined && !PYTHON_LIBRARY.test(file))
-      return { text: line.trim(), functionName, file };
+      return { text: line.trim(), functionName, file, column: null };
   }
   return null;
 }

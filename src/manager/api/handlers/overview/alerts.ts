@@ -9,8 +9,9 @@ const MAX_NAMED_SERVICES = 5;
 const HOUR_MS = 3_600_000;
 /** A disk with a smaller share of free space is reported. */
 const MIN_FREE_DISK_SHARE = 0.1;
-/** The end of a warning that is left out, because silent managers have their own entry. */
-const UNRESPONSIVE_WARNING = 'does not respond to the leader.';
+
+export const describeUnresponsive = (manager: string): string =>
+  `Manager ${manager} does not respond to the leader.`;
 
 /** A group of similar tasks that no node can run. */
 export interface UnschedulableGroup {
@@ -80,10 +81,10 @@ export function computeAlerts(
   const listed = new Set([
     ...cluster.paused.map(describePause),
     ...ofState.map(({ text }) => text),
+    ...(managers ?? []).map(({ name }) => describeUnresponsive(name)),
   ]);
   for (const text of cluster.warnings.filter((each) => !listed.has(each)))
-    if (managers === null || !text.endsWith(UNRESPONSIVE_WARNING))
-      alerts.push({ level: 'warn', text, about: null });
+    alerts.push({ level: 'warn', text, about: null });
   const { disk } = cluster;
   if (disk !== null && disk.freeBytes < disk.sizeBytes * MIN_FREE_DISK_SHARE)
     alerts.push({

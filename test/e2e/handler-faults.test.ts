@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import t from '../exact-tap.js';
 import { isAlive, temporary, TestCluster, waitFor } from './cluster.js';
 import { FAULTS } from './handlers.js';
+import { formatErrorChain } from '../../src/model/error-text.js';
 
 t.setTimeout(0);
 
@@ -41,7 +42,7 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
       [await client.getTask(id)].find(({ state }) => state === 'failed'),
     );
     t.match(
-      task.result?.error,
+      task.result && formatErrorChain(task.result),
       how === 'process.exit'
         ? /called process\.exit\(0\).*handlers\.js/s
         : /out of place|ECONNREFUSED|^timed out/,
@@ -88,7 +89,10 @@ t.test(
     const task = await waitFor('the handler to fail', async () =>
       [await client.getTask('holds')].find(({ state }) => state === 'failed'),
     );
-    t.match(task.result?.error, /blocked the worker's main loop for .*handlers\.js/s);
+    t.match(
+      task.result && formatErrorChain(task.result),
+      /blocked the worker's main loop for .*handlers\.js/s,
+    );
     t.equal(task.attempts[0]?.outcome, 'timedOut');
     t.match(await local.workers.get('w1')?.exited, { code: 1 });
     writeFileSync(file, '');

@@ -104,6 +104,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
         finishedAt: 1_000_015,
         outcome: 'succeeded',
         reason: null,
+        errors: [],
       },
     ],
     result: {

@@ -8,6 +8,7 @@ import { createHandlerThreads } from '../../../src/worker/executors/handler/thre
 import { Worker } from '../../../src/worker/worker.js';
 import { assignment, handler } from './helpers.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
+import { formatErrorChain } from '../../../src/model/error-text.js';
 
 const MODULE = new URL('./thread-handlers.js', import.meta.url);
 
@@ -49,7 +50,10 @@ t.test('a handler gets the same input and context in a thread as in the main thr
   t.same(progress, [[0.5, 'half way']]);
   t.match(await run('throws'), {
     state: 'failed',
-    result: { error: 'TypeError: wrong input', errors: [{ frames: { 0: { file: /thread-handlers\.js$/ } } }] },
+    result: {
+      error: 'TypeError: wrong input',
+      errors: [{ frames: { 0: { file: /thread-handlers\.js$/ } } }],
+    },
   });
   t.match(await run('nobody'), { state: 'failed', result: { error: /^handlerNotFound/ } });
 });
@@ -61,7 +65,9 @@ t.test('a faulty handler ends only its own attempt', async (t) => {
     ['exit', /^Error: the handler called process\.exit\(3\).*thread-handlers\.js/s],
     ['microtask', /^Error: out of place/],
   ] as const) {
-    t.match(await run(name), { state: 'failed', result: { error } }, name);
+    const { state, result } = await run(name);
+    t.equal(state, 'failed', name);
+    t.match(formatErrorChain(result), error, name);
     t.match(
       await run('tell'),
       { state: 'succeeded' },

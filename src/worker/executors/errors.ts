@@ -11,7 +11,7 @@ import {
 } from '../../model/error-text.js';
 import { MAX_POSTPONE_MS } from '../../model/attempts.js';
 import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
-import { parseStack } from '../../model/v8-stack.js';
+import { parseStack } from '../../v8-stack.js';
 
 /**
  * A handler throws this when a retry would fail, too. Its task then fails at once, even if it has

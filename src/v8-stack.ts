@@ -1,4 +1,4 @@
-import type { StackFrame } from './model.js';
+import type { StackFrame } from './model/model.js';
 
 const FRAME = /^ {4}at (?:async )?(.*?)(?: \{)?$/gm;
 /** The last two are Quorate itself when it runs from a checkout. */

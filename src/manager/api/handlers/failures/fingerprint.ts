@@ -2,7 +2,12 @@
 import { createHash } from 'node:crypto';
 import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
 import { formatErrorChain, omitStacks, summarizeError } from '../../../../model/error-text.js';
-import { type AttemptResult, NO_RESULT, type Task, type SerializedError } from '../../../../model/model.js';
+import {
+  type AttemptResult,
+  NO_RESULT,
+  type Task,
+  type SerializedError,
+} from '../../../../model/model.js';
 import { getCause } from '../../../../model/workflow.js';
 import { findStatus, normalizeMessage } from './message.js';
 import { diagnose, type Frame, getLastLines, findUserFrame } from './program-output.js';

@@ -36,7 +36,6 @@ function start(id: number, voters: number): Raft {
     voters: Array.from({ length: voters }, (_, at) => (at + 1) as ServerId),
     outgoing: null,
     learners: [],
-    witnesses: [],
     next: null,
     book: '',
   };

@@ -23,7 +23,6 @@ const configuration = {
   voters: ids,
   outgoing: null,
   learners: [],
-  witnesses: [],
   next: null,
   book: '',
 };

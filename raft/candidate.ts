@@ -2,8 +2,7 @@ import type { StepResult } from './event.js';
 import { mayCampaign } from './history.js';
 import { nextTerm, NO_SERVER, type ServerId } from './ids.js';
 import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
-import { isBoundByLease } from './lease.js';
-import { isElectionLost, isQuorum, isVoter, isWitness, members } from './membership.js';
+import { isElectionLost, isQuorum, isVoter, members } from './membership.js';
 import type { PreVoteResponse, TimeoutNow, VoteResponse } from './message.js';
 import { takeLeadership } from './leader.js';
 import { ignored, OK } from './outcome.js';
@@ -13,8 +12,6 @@ import { getVotes, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 /** Why this server may not campaign, or null if it may. */
 export function checkCanCampaign(state: RaftState): string | null {
   if (state.role.name === 'leader') return 'it is already the leader';
-  if (state.witness || isWitness(state.configuration, state.id))
-    return 'a witness does not campaign';
   if (state.removedAt !== 0) return 'it was removed from the cluster';
   if (!mayCampaign(state)) return 'only voters campaign';
   if (state.repair !== null) return 'it is under repair: acknowledged entries may be missing';
@@ -29,9 +26,7 @@ export function checkCanCampaign(state: RaftState): string | null {
 
 /** Starts a pre-vote: asks whether a quorum would vote for this server (thesis 9.6). */
 export function campaign(state: RaftState): StepResult {
-  const error = isBoundByLease(state)
-    ? 'a leader may still have a lease from this server'
-    : checkCanCampaign(state);
+  const error = checkCanCampaign(state);
   if (error !== null) return ignored(error);
   becomePreCandidate(state);
   const { log } = state;
@@ -105,7 +100,7 @@ export function onTimeoutNow(state: RaftState, message: TimeoutNow): StepResult 
   return OK;
 }
 
-/** Campaigns on request of the leader (thesis 3.10). Leases do not prevent the votes. */
+/** Campaigns on request of the leader (thesis 3.10). A recent leader does not prevent the votes. */
 function startTransferElection(state: RaftState): void {
   becomeSuccessor(state);
   requestVotes(state, true);

@@ -8,7 +8,6 @@ import {
   leaveJoint,
   members,
   matchesTarget,
-  serverChangingRole,
   validateTarget,
   toJoint,
 } from './membership.js';
@@ -32,7 +31,7 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
   const { role, commit, options, log } = state;
   if (role.name !== 'leader') return { code: 'notLeader', leader: getLeader(state) };
   if (!isTarget(target))
-    return reject('invalidTarget', 'voters, learners and witnesses must be lists of server ids');
+    return reject('invalidTarget', 'voters and learners must be lists of server ids');
   if (target.voters.length === 0)
     return reject('noVoterLeft', 'the last voter cannot be removed: add another one first');
   const error = validateTarget(target);
@@ -52,12 +51,6 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
   const { index, configuration } = newestConfiguration(state);
   if (configuration.outgoing !== null || index > commit)
     return reject('changeInProgress', `the change at ${index} is not complete yet: try again`);
-  const fixed = serverChangingRole(configuration, target);
-  if (fixed !== null)
-    return reject(
-      'roleFixed',
-      `server ${fixed} is ${target.witnesses.includes(fixed) ? 'not a witness' : 'a witness'}, for as long as it has this id`,
-    );
   if (matchesTarget(configuration, target))
     return reject(
       'unchanged',

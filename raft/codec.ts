@@ -10,8 +10,8 @@ import { type Message, MESSAGE_TYPES } from './message.js';
  *     entry          version u8 | kind u8 | index n | term n | length u32 | data
  *     message version u8 | type u8 | from u32 | to u32 | term n | fields of the type, in the order
  *       of message.ts
- *     configuration flags u8 | voters | outgoing (flag 1) | learners | witnesses (flag 2) | next
- *       voters, next learners (flag 4) | book, length u32 (flag 8)
+ *     configuration flags u8 | voters | outgoing (flag 1) | learners | next voters,
+ *       next learners (flag 2) | book, length u32 (flag 4)
  *                    each list: count u16, ids u32. An older reader rejects flags that it does not
  *                      know.
  *
@@ -35,9 +35,8 @@ const ENTRY_HEADER_BYTES = 22;
 const MESSAGE_HEADER_BYTES = 18;
 /** Flags of a configuration. */
 const JOINT = 1;
-const WITNESSES = 2;
-const WAITING = 4;
-const BOOK = 8;
+const WAITING = 2;
+const BOOK = 4;
 const UTF8_ENCODER = new TextEncoder();
 const UTF8_DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const MAX_HIGH_BITS = 0x1fffff;
@@ -277,17 +276,9 @@ function bodyBytes(message: Message): number {
   }
 }
 
-function configurationBytes({
-  voters,
-  outgoing,
-  learners,
-  witnesses,
-  next,
-  book,
-}: Configuration): number {
+function configurationBytes({ voters, outgoing, learners, next, book }: Configuration): number {
   let bytes = 1 + listBytes(voters) + listBytes(learners);
   if (outgoing !== null) bytes += listBytes(outgoing);
-  if (witnesses.length > 0) bytes += listBytes(witnesses);
   if (next !== null) bytes += listBytes(next.voters) + listBytes(next.learners);
   if (book !== '') bytes += 4 + UTF8_ENCODER.encode(book).length;
   return bytes;
@@ -355,17 +346,13 @@ class Writer {
     for (const server of list) this.u32(server);
   }
 
-  configuration({ voters, outgoing, learners, witnesses, next, book }: Configuration): void {
+  configuration({ voters, outgoing, learners, next, book }: Configuration): void {
     this.u8(
-      (outgoing === null ? 0 : JOINT) +
-        (witnesses.length === 0 ? 0 : WITNESSES) +
-        (next === null ? 0 : WAITING) +
-        (book === '' ? 0 : BOOK),
+      (outgoing === null ? 0 : JOINT) + (next === null ? 0 : WAITING) + (book === '' ? 0 : BOOK),
     );
     this.servers(voters);
     if (outgoing !== null) this.servers(outgoing);
     this.servers(learners);
-    if (witnesses.length > 0) this.servers(witnesses);
     if (next !== null) {
       this.servers(next.voters);
       this.servers(next.learners);
@@ -544,21 +531,17 @@ class Reader {
 
   configuration(): Configuration {
     const flags = this.u8();
-    if (flags > JOINT + WITNESSES + WAITING + BOOK)
+    if (flags > JOINT + WAITING + BOOK)
       throw new DecodeError('range', `unknown configuration flags ${flags}`);
     const voters = this.servers();
     const outgoing = (flags & JOINT) === 0 ? null : this.servers();
     const learners = this.servers();
-    const witnesses = (flags & WITNESSES) === 0 ? [] : this.servers();
-    if ((flags & WITNESSES) !== 0 && witnesses.length === 0)
-      throw new DecodeError('range', 'an empty list of witnesses must be left out');
     const next =
       (flags & WAITING) === 0 ? null : { voters: this.servers(), learners: this.servers() };
     return {
       voters,
       outgoing,
       learners,
-      witnesses,
       next,
       book: (flags & BOOK) === 0 ? '' : this.text(),
     };

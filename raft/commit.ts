@@ -2,10 +2,10 @@ import { advanceChange } from './change.js';
 import type { Effects } from './effects.js';
 import type { Entry } from './entry.js';
 import type { StepResult } from './event.js';
-import { maxIndex, minIndex, type LogIndex, NO_INDEX, plus, type ServerId } from './ids.js';
+import { minIndex, type LogIndex, NO_INDEX, plus, type ServerId } from './ids.js';
 import { invariant } from './invariant.js';
 import { entryCost } from './log.js';
-import { isWitness, reachedByQuorum } from './membership.js';
+import { reachedByQuorum } from './membership.js';
 import { ignored, OK } from './outcome.js';
 import { endRepair } from './repair.js';
 import { fetch, type Leader, findPeer, type RaftState } from './state.js';
@@ -118,29 +118,6 @@ export function onApplied(state: RaftState, index: LogIndex): StepResult {
   if (index <= state.applied) return ignored('already known to be applied');
   state.applied = index;
   return OK;
-}
-
-/**
- * The last entry that a witness may get: it must be committed, or durable on a full voter of each
- * list of voters. Otherwise a witness could end up with the longest log, for example when the
- * leader loses an entry in a crash. It would then deny its vote to everybody, and cannot lead
- * itself.
- */
-export function heldByFullVoter(state: RaftState): LogIndex {
-  const { voters, outgoing } = state.configuration;
-  const incoming = highestAmongFull(state, voters);
-  return maxIndex(
-    state.commit,
-    outgoing === null ? incoming : minIndex(incoming, highestAmongFull(state, outgoing)),
-  );
-}
-
-function highestAmongFull(state: RaftState, voters: readonly ServerId[]): LogIndex {
-  let index = NO_INDEX;
-  for (const server of voters)
-    if (!isWitness(state.configuration, server))
-      index = maxIndex(index, getMatchIndex(state, server));
-  return index;
 }
 
 /** The last durable index of a voter, including the leader itself (R2, trap A4). */

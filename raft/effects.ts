@@ -52,13 +52,11 @@ export interface RejectedProposal {
 
 /**
  * Asks the shell to stream the whole state to a peer (see InstallSnapshot) and to finish with a
- * `snapshotSent` event. The shell ignores a request for a peer that it is already serving. A
- * witness gets only the metadata.
+ * `snapshotSent` event. The shell ignores a request for a peer that it is already serving.
  */
 export interface SendSnapshotRequest {
   readonly to: ServerId;
   readonly term: Term;
-  readonly witness: boolean;
 }
 
 /**

@@ -3,11 +3,10 @@ import type { LogIndex, ServerId, Term } from './ids.js';
 /**
  * noop: appended by a new leader (paper section 8). command: opaque to Raft. configuration: an
  * encoded Configuration (section 6).
- * omitted: a command without its data, which only witnesses store.
  */
 export type EntryKind = (typeof ENTRY_KINDS)[number];
 /** The position of a kind is its number on disk and on the wire. Add new ones at the end only. */
-export const ENTRY_KINDS = ['noop', 'command', 'configuration', 'omitted'] as const;
+export const ENTRY_KINDS = ['noop', 'command', 'configuration'] as const;
 
 /** One log entry. Immutable, because log, storage and messages share it. */
 export interface Entry {
@@ -52,12 +51,6 @@ export interface Configuration {
    * include outgoing voters that become learners.
    */
   readonly learners: readonly ServerId[];
-  /**
-   * Members that vote and acknowledge entries but store neither commands nor state. They never
-   * campaign, and a server cannot change between witness and full member. Every majority of
-   * `voters`, and of `outgoing`, has at least one full member.
-   */
-  readonly witnesses: readonly ServerId[];
   /** The target membership while its new voters catch up, else null. Null while joint. */
   readonly next: {
     readonly voters: readonly ServerId[];
@@ -70,11 +63,10 @@ export interface Configuration {
   readonly book: string;
 }
 
-/** The requested membership. Witnesses must be voters. */
+/** The requested membership. */
 export interface TargetMembership {
   readonly voters: readonly ServerId[];
   readonly learners: readonly ServerId[];
-  readonly witnesses: readonly ServerId[];
   /** The new address book; absent to keep the current one. */
   readonly book?: string;
 }

@@ -8,7 +8,7 @@ import type { Message } from './message.js';
  */
 export type RaftEvent =
   /**
-   * `stalled`: more time passed than ticks were sent (trap A50). Ends leases (trap A46).
+   * `stalled`: more time passed than ticks were sent (trap A50).
    * `graceTicks`: how much longer a follower waits for its leader, and a leader for a quorum.
    */
   | { readonly type: 'tick'; readonly stalled?: boolean; readonly graceTicks?: number }
@@ -57,7 +57,6 @@ export type MembershipErrorReason =
   | 'transferInProgress'
   | 'noVoterLeft'
   | 'invalidTarget'
-  | 'roleFixed'
   | 'unchanged';
 
 /**

@@ -25,7 +25,7 @@ import {
   writeSnapshot,
   writeTruncation,
 } from './write-queue.js';
-import { areConsecutive, withoutData } from './log.js';
+import { areConsecutive } from './log.js';
 import { validateConfiguration, sameConfiguration } from './membership.js';
 import type { AppendRequest, Heartbeat, InstallSnapshot } from './message.js';
 import { ignored, OK } from './outcome.js';
@@ -39,7 +39,7 @@ export function onAppendRequest(state: RaftState, message: AppendRequest): StepR
   const { prevIndex, prevTerm, entries } = message;
   if (prevIndex > MAX_TERM_OR_INDEX || !areConsecutive(entries, prevIndex, prevTerm, message.term))
     return ignored('its entries are not consecutive');
-  const entriesError = validateEntries(state, entries);
+  const entriesError = validateEntries(entries);
   if (entriesError !== null) return ignored(entriesError);
   const error = acceptLeader(state, message.from);
   if (error !== null) return ignored(error);
@@ -78,9 +78,8 @@ function appendFromLeader(
       truncateConfigurations(state, entry.index);
       writeTruncation(state.writes, entry.index);
     }
-    const held = state.witness ? withoutData(entry) : entry;
-    log.append(held);
-    writeEntry(state.writes, held);
+    log.append(entry);
+    writeEntry(state.writes, entry);
     if (entry.kind === 'configuration')
       recordConfiguration(state, entry.index, decodeConfiguration(entry.data));
   }
@@ -89,14 +88,11 @@ function appendFromLeader(
 }
 
 /** Why the entries cannot be accepted, or null. */
-function validateEntries(state: RaftState, entries: readonly Entry[]): string | null {
+function validateEntries(entries: readonly Entry[]): string | null {
   for (const entry of entries) {
-    if (entry.kind === 'configuration') {
-      const error = validateConfigurationEntry(entry);
-      if (error !== null) return `the configuration in entry ${entry.index} is invalid: ${error}`;
-    } else if (entry.kind === 'omitted' && !state.witness) {
-      return `entry ${entry.index} has no data, but this server is not a witness`;
-    }
+    if (entry.kind !== 'configuration') continue;
+    const error = validateConfigurationEntry(entry);
+    if (error !== null) return `the configuration in entry ${entry.index} is invalid: ${error}`;
   }
   return null;
 }
@@ -161,7 +157,7 @@ export function onHeartbeat(state: RaftState, message: Heartbeat): StepResult {
   return OK;
 }
 
-/** Leases are not affected, because the report may be wrong: see `isBoundByLease`. */
+/** Forgets the leader, so that this server grants pre-votes. A wrong report alone does no harm. */
 export function onDown(state: RaftState, server: ServerId): StepResult {
   const { role } = state;
   if (role.name !== 'follower' || role.leader !== server) return ignored('it is not the leader');
@@ -229,10 +225,7 @@ function rejectCovered(state: RaftState): void {
   state.proposed = [];
 }
 
-/**
- * Follows the sender as leader of the current term, and renews its lease if there are leases.
- * Returns null, or why it is not accepted.
- */
+/** Follows the sender as leader of the current term. Returns null, or why it is not accepted. */
 function acceptLeader(state: RaftState, from: ServerId): string | null {
   const { role } = state;
   if (role.name === 'leader')
@@ -241,6 +234,5 @@ function acceptLeader(state: RaftState, from: ServerId): string | null {
   else if (role.name === 'follower' && role.leader !== NO_SERVER)
     return `server ${from} claims to lead term ${state.term}, which server ${role.leader} leads`;
   else becomeFollower(state, state.term, from);
-  if (state.options.leaseTicks > 0) state.leaderContactAt = state.tick;
   return null;
 }

@@ -22,8 +22,6 @@ export { InvariantError } from './invariant.js';
 export {
   validateConfiguration,
   isVoter,
-  isWitness,
-  mayLead,
   members,
   plainConfiguration,
   sameConfiguration,

@@ -12,10 +12,10 @@ import {
   type ServerId,
   type Term,
 } from './ids.js';
-import { advanceLeaderCommit, heldByFullVoter } from './commit.js';
+import { advanceLeaderCommit } from './commit.js';
 import { getLastContact, sendHeartbeat, startRound } from './heartbeat.js';
 import { oldestWriteTicks } from './write-queue.js';
-import { areConsecutive, entryCost, NO_DATA, omitData } from './log.js';
+import { areConsecutive, entryCost, NO_DATA } from './log.js';
 import { isQuorum, isVoter, reachedByQuorum } from './membership.js';
 import type { AppendResponse, HeartbeatResponse, TailLost } from './message.js';
 import { BUSY, ignored, OK } from './outcome.js';
@@ -218,9 +218,8 @@ export function replicateAll(state: RaftState, leader: Leader): void {
         break;
       }
       const to = sendLimit(state, peer);
-      if (to < log.last || peer.witness) {
-        const held = peer.next > to ? [] : log.slice(peer.next, to, options.maxAppendBytes);
-        const entries = peer.witness ? omitData(held) : held;
+      if (to < log.last) {
+        const entries = peer.next > to ? [] : log.slice(peer.next, to, options.maxAppendBytes);
         sendAppend(state, peer, before, beforeTerm, entries);
         recordSent(state, peer, entries);
         continue;
@@ -267,7 +266,6 @@ export function onPeerFetched(
     return ignored('these are not the requested entries');
   const to = sendLimit(state, peer);
   rest = rest.filter((entry) => entry.index <= to);
-  if (peer.witness) rest = omitData(rest);
   if (rest.length === 0 || (peer.state === 'probe' && peer.probeSent)) return OK;
   sendAppend(state, peer, before, beforeTerm, rest);
   recordSent(state, peer, rest);
@@ -316,8 +314,7 @@ function canSend(state: RaftState, peer: FollowerProgress): boolean {
  * removed server gets the configuration without it only when that is final, and can rely on it.
  */
 function sendLimit(state: RaftState, peer: FollowerProgress): LogIndex {
-  if (!isVoter(state.configuration, peer.server)) return state.commit;
-  return peer.witness ? heldByFullVoter(state) : state.log.last;
+  return isVoter(state.configuration, peer.server) ? state.log.last : state.commit;
 }
 
 function termBefore(state: RaftState, peer: FollowerProgress, index: LogIndex): Term | null {
@@ -370,5 +367,5 @@ function startSnapshot(state: RaftState, peer: FollowerProgress): void {
   peer.probeSent = true;
   if (state.tick - peer.lastContactAt >= state.options.electionTicks) return;
   becomeSnapshot(peer, state.tick);
-  state.snapshots.push({ to: peer.server, term: state.term, witness: peer.witness });
+  state.snapshots.push({ to: peer.server, term: state.term });
 }

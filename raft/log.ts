@@ -191,13 +191,6 @@ export class RaftLog {
   }
 }
 
-/** The entries as a witness stores them: commands without their data. */
-export const omitData = (entries: readonly Entry[]): Entry[] => entries.map(withoutData);
-
-export const withoutData = (entry: Entry): Entry =>
-  entry.kind === 'command'
-    ? { index: entry.index, term: entry.term, kind: 'omitted', data: NO_DATA }
-    : entry;
 export const NO_DATA = new Uint8Array(0);
 
 /** Whether the entries directly follow (index, term), with non-decreasing terms <= `maxTerm`. */

@@ -13,7 +13,6 @@ export const plainConfiguration = (voters: readonly ServerId[]): Configuration =
   voters,
   outgoing: null,
   learners: [],
-  witnesses: [],
   next: null,
   book: '',
 });
@@ -24,13 +23,6 @@ export const UNKNOWN_CLUSTER: Configuration = Object.freeze(plainConfiguration([
 export const isVoter = (configuration: Configuration, server: ServerId): boolean =>
   configuration.voters.includes(server) || (configuration.outgoing?.includes(server) ?? false);
 
-export const isWitness = (configuration: Configuration, server: ServerId): boolean =>
-  configuration.witnesses.includes(server);
-
-/** Whether leadership can be transferred to this server: it stays a voter and is no witness. */
-export const mayLead = (configuration: Configuration, server: ServerId): boolean =>
-  configuration.voters.includes(server) && !isWitness(configuration, server);
-
 /** All voters, outgoing voters and learners, sorted by id. */
 export function members(configuration: Configuration): ServerId[] {
   return union(configuration.voters, configuration.outgoing ?? [], configuration.learners);
@@ -38,18 +30,11 @@ export function members(configuration: Configuration): ServerId[] {
 
 /** Why the configuration is invalid, or null. */
 export function validateConfiguration(configuration: Configuration): string | null {
-  const { voters, outgoing, learners, witnesses, next } = configuration;
+  const { voters, outgoing, learners, next } = configuration;
   if (voters.length === 0) return 'a configuration needs at least one voter';
   if (outgoing !== null && outgoing.length === 0)
     return 'a joint configuration needs at least one outgoing voter';
-  for (const list of [
-    voters,
-    outgoing ?? [],
-    learners,
-    witnesses,
-    next?.voters ?? [],
-    next?.learners ?? [],
-  ]) {
+  for (const list of [voters, outgoing ?? [], learners, next?.voters ?? [], next?.learners ?? []]) {
     if (new Set(list).size !== list.length) return 'a configuration names a server twice';
     for (const server of list) {
       if (!Number.isInteger(server) || server < 1 || server > 0x7fffffff)
@@ -58,51 +43,20 @@ export function validateConfiguration(configuration: Configuration): string | nu
   }
   if (learners.some((server) => voters.includes(server)))
     return 'a server is both voter and learner';
-  const all = members(configuration);
-  if (!witnesses.every((server) => all.includes(server))) return 'a witness is not a member';
-  if (tooManyWitnesses(voters, witnesses) || tooManyWitnesses(outgoing ?? [], witnesses))
-    return MANY_WITNESSES;
   if (next === null) return null;
   if (outgoing !== null) return 'a joint configuration cannot have a waiting change';
   if (next.voters.length === 0) return 'a waiting change needs at least one voter';
   if (next.learners.some((server) => next.voters.includes(server)))
     return 'a server would be both voter and learner';
+  const all = members(configuration);
   if (!next.voters.every((server) => all.includes(server)))
     return 'a waiting change names a voter that is not a member yet';
-  return tooManyWitnesses(next.voters, witnesses) ? MANY_WITNESSES : null;
+  return null;
 }
-
-/** Each majority needs a full member, because witnesses do not store the data of an entry. */
-const tooManyWitnesses = (voters: readonly ServerId[], witnesses: readonly ServerId[]): boolean =>
-  voters.length > 0 &&
-  voters.filter((server) => witnesses.includes(server)).length >= majority(voters.length);
-const MANY_WITNESSES = 'too many voters are witnesses: a majority of them would have no data';
 
 /** Why the requested membership is invalid, or null. */
-export function validateTarget({ voters, learners, witnesses }: TargetMembership): string | null {
-  if (!witnesses.every((server) => voters.includes(server))) return 'a witness must be a voter';
-  return validateConfiguration({
-    voters,
-    outgoing: null,
-    learners,
-    witnesses,
-    next: null,
-    book: '',
-  });
-}
-
-/** A server that would switch between witness and full member, which is not allowed; or null. */
-export function serverChangingRole(
-  current: Configuration,
-  target: TargetMembership,
-): ServerId | null {
-  const stay = union(target.voters, target.learners).filter((server) =>
-    members(current).includes(server),
-  );
-  return (
-    stay.find((server) => isWitness(current, server) !== target.witnesses.includes(server)) ?? null
-  );
-}
+export const validateTarget = ({ voters, learners }: TargetMembership): string | null =>
+  validateConfiguration({ ...plainConfiguration(voters), learners });
 
 /** Whether the configuration already is the target, or is changing to it. */
 export function matchesTarget(current: Configuration, target: TargetMembership): boolean {
@@ -128,36 +82,29 @@ export function firstStep(
   const book = target.book ?? current.book;
   // Only the address book changes. A waiting change keeps waiting.
   if (hasTargetMembers(current, target)) return { ...current, book };
-  const witnesses = union(current.witnesses, target.witnesses);
-  const base = { ...current, book, learners: union(target.learners), witnesses, next: null };
-  if (sameServers(current.voters, target.voters)) return pruneWitnesses(base);
+  const base = { ...current, book, learners: union(target.learners), next: null };
+  if (sameServers(current.voters, target.voters)) return base;
   const next = { voters: union(target.voters), learners: union(target.learners) };
   const newVoters = next.voters.filter((server) => !current.voters.includes(server));
   if (newVoters.every(caughtUp)) return toJoint({ ...base, next });
   const learners = union(next.learners, newVoters).filter(
     (server) => !current.voters.includes(server),
   );
-  return pruneWitnesses({ ...base, learners, next });
+  return { ...base, learners, next };
 }
 
 /** The joint configuration for a waiting change (C-old,new in paper section 6). */
 export function toJoint(waiting: Configuration): Configuration {
   const { voters, learners } = waiting.next as NonNullable<Configuration['next']>;
-  return pruneWitnesses({ ...waiting, voters, outgoing: waiting.voters, learners, next: null });
+  return { ...waiting, voters, outgoing: waiting.voters, learners, next: null };
 }
 
 /** The final configuration after a joint one (C-new). */
-export const leaveJoint = (joint: Configuration): Configuration =>
-  pruneWitnesses({ ...joint, outgoing: null, next: null });
-
-/** Removes witnesses that are no longer members. */
-function pruneWitnesses(configuration: Configuration): Configuration {
-  const all = members(configuration);
-  return {
-    ...configuration,
-    witnesses: configuration.witnesses.filter((server) => all.includes(server)),
-  };
-}
+export const leaveJoint = (joint: Configuration): Configuration => ({
+  ...joint,
+  outgoing: null,
+  next: null,
+});
 
 /** Whether both have the same lists in the same order. */
 export const sameConfiguration = (a: Configuration, b: Configuration): boolean =>
@@ -168,7 +115,6 @@ export const sameConfiguration = (a: Configuration, b: Configuration): boolean =
       : b.outgoing !== null && same(a.outgoing, b.outgoing)) &&
     a.book === b.book &&
     same(a.learners, b.learners) &&
-    same(a.witnesses, b.witnesses) &&
     (a.next === null
       ? b.next === null
       : b.next !== null &&

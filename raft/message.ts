@@ -104,9 +104,8 @@ export interface TailLost extends Envelope {
 
 /**
  * Asks whether the sender still belongs to the cluster. Sent by a server that has not heard from a
- * leader for an election timeout and may not campaign: a learner, a witness or a server under
- * repair. Answered only if it was removed. For other servers the pre-vote request has the same
- * effect.
+ * leader for an election timeout and may not campaign: a learner, or a server under repair.
+ * Answered only if it was removed. For other servers the pre-vote request has the same effect.
  */
 export interface MembershipRequest extends Envelope {
   readonly type: 'membershipRequest';

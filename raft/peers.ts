@@ -1,6 +1,6 @@
 import type { LogIndex } from './ids.js';
 import { newestConfiguration } from './history.js';
-import { isWitness, members } from './membership.js';
+import { members } from './membership.js';
 import { createProgress, type FollowerProgress } from './progress.js';
 import type { Leader, RaftState } from './state.js';
 
@@ -16,7 +16,7 @@ export function addPeers(state: RaftState, leader: Leader, next: LogIndex): void
     ] as (typeof state.configurations)[number];
     for (const server of members(configuration)) {
       if (server === state.id || leader.peers.some((peer) => peer.server === server)) continue;
-      leader.peers.push(createProgress(server, next, state.tick, isWitness(configuration, server)));
+      leader.peers.push(createProgress(server, next, state.tick));
     }
     if (index <= state.commit) break;
   }

@@ -32,7 +32,6 @@ export interface FollowerProgress {
   /** The term of an entry that is no longer in memory, known from a fetch. */
   knownIndex: LogIndex;
   knownTerm: Term;
-  readonly witness: boolean;
   /**
    * Rounds of a learner that will become a voter (thesis 4.2.1): the end of the log when the
    * current round began, or 0; the tick at which it began; and how many ticks the last round took,
@@ -53,12 +52,7 @@ export interface InflightWindow {
   bytes: number;
 }
 
-export function createProgress(
-  server: ServerId,
-  next: LogIndex,
-  tick: number,
-  witness = false,
-): FollowerProgress {
+export function createProgress(server: ServerId, next: LogIndex, tick: number): FollowerProgress {
   return {
     server,
     state: 'probe',
@@ -74,7 +68,6 @@ export function createProgress(
     fetchNext: NO_INDEX,
     knownIndex: NO_INDEX,
     knownTerm: 0 as Term,
-    witness,
     catchUpIndex: NO_INDEX,
     catchUpStartedAt: 0,
     roundTicks: -1,

@@ -16,12 +16,6 @@ export interface RaftOptions {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /**
-   * For this many ticks after heartbeats that a quorum has acknowledged were sent, the leader
-   * grants reads without asking; 0 turns leases off. At most electionTicks - 2. The difference is
-   * the margin for clocks of different rates. Must be the same on every server (README.md).
-   */
-  readonly leaseTicks: number;
-  /**
    * Whether a new commit index that no append can carry waits for the next tick. Otherwise it is
    * sent at once, in a heartbeat of its own. It affects only how soon followers apply entries.
    */
@@ -54,7 +48,6 @@ export interface RaftOptions {
 export const DEFAULT_OPTIONS: RaftOptions = {
   electionTicks: 10,
   heartbeatTicks: 2,
-  leaseTicks: 0,
   commitWithTick: false,
   applyBeforeDurable: false,
   maxWriteTicks: 100,
@@ -85,8 +78,6 @@ export interface RaftInit {
    * out. Required if the tail is not the whole log.
    */
   readonly configurations?: readonly IndexedConfiguration[];
-  /** Whether this server is a witness, which must never change. Default false. */
-  readonly witness?: boolean;
   /** The last entry that the state machine includes: snapshot.index <= applied <= lastIndex. */
   readonly applied: LogIndex;
   /** Seeds the random numbers of the core; a safe integer. */

@@ -34,7 +34,6 @@ import {
   propose,
   replicateAll,
 } from './leader.js';
-import { leaseTick } from './lease.js';
 import type { Message } from './message.js';
 import { HALTED, ignored, OK } from './outcome.js';
 import type { RaftInit, RaftOptions, RaftStatus } from './raft-types.js';
@@ -226,16 +225,13 @@ function onTick(state: RaftState, stalled: boolean, graceTicks: number): StepRes
   expireReads(state);
   if (state.role.name === 'leader') {
     expireTransfer(state, state.role);
-    leaseTick(state, state.role, stalled);
     return leaderTick(state, state.role, stalled, graceTicks);
   }
   // An election has not timed out while it waits for this server's own disk.
   if (!hardStateDurable(state.writes)) restartTimer(state);
   const timeout = state.timerTicks + (getLeader(state) === NO_SERVER ? 0 : graceTicks);
   if (state.tick - state.timerAt < timeout) return OK;
-  return state.witness || state.repair !== null || !mayCampaign(state)
-    ? requestMembership(state)
-    : campaign(state);
+  return state.repair !== null || !mayCampaign(state) ? requestMembership(state) : campaign(state);
 }
 
 /** Compares terms (paper section 5.1; figure 2, rules for all servers), then dispatches. */

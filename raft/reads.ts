@@ -1,7 +1,6 @@
 import type { StepResult } from './event.js';
 import { type LogIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
 import { getAckedRound, startRound } from './heartbeat.js';
-import { isLeaseValid } from './lease.js';
 import { reachedByQuorum } from './membership.js';
 import type { ReadIndexRequest, ReadIndexResponse } from './message.js';
 import { BUSY, ignored, OK } from './outcome.js';
@@ -20,10 +19,7 @@ const MAX_PENDING_READS = 65536;
 export function onRead(state: RaftState, context: number): StepResult {
   const { role } = state;
   const deadline = state.tick + state.options.electionTicks;
-  if (state.witness) {
-    // A witness has no state to read.
-    state.grants.push({ context, granted: false, index: NO_INDEX });
-  } else if (role.name === 'leader') {
+  if (role.name === 'leader') {
     if (role.reads.length >= MAX_PENDING_READS) return BUSY;
     role.reads.push({ context, from: state.id, deadline, round: 0, index: NO_INDEX });
   } else if (role.name === 'follower' && role.leader !== NO_SERVER) {
@@ -100,10 +96,6 @@ function startLeaderReads(state: RaftState, leader: Leader): void {
   // Before the first commit of its term a leader does not know what is committed, so the reads wait
   // (trap A44).
   if (state.commit < leader.first) return;
-  if (isLeaseValid(state, leader)) {
-    grantByLease(state, reads);
-    return;
-  }
   startRound(state, leader);
   for (let i = reads.length - 1; i >= 0 && (reads[i] as LeaderRead).round === 0; i -= 1) {
     const read = reads[i] as LeaderRead;
@@ -111,18 +103,6 @@ function startLeaderReads(state: RaftState, leader: Leader): void {
     read.index = state.commit;
   }
   settleLeaderReads(state, leader);
-}
-
-/** Grants the new reads, which come after those that wait for a round. */
-function grantByLease(state: RaftState, reads: LeaderRead[]): void {
-  let kept = reads.length;
-  while (kept > 0 && (reads[kept - 1] as LeaderRead).round === 0) kept -= 1;
-  for (let i = kept; i < reads.length; i += 1) {
-    const read = reads[i] as LeaderRead;
-    read.index = state.commit;
-    finish(state, read, true);
-  }
-  reads.length = kept;
 }
 
 /** Grants reads whose round a quorum has acknowledged. */

@@ -80,11 +80,7 @@ export function becomeLeader(state: RaftState): Leader {
     state.term,
     state.vote,
   );
-  invariant(
-    mayCampaign(state) && !state.witness,
-    'only a voter that holds the state leads: term',
-    state.term,
-  );
+  invariant(mayCampaign(state), 'only a voter leads: term', state.term);
   const { log } = state;
   const next = plus(log.last, 1);
   let uncommittedBytes = 0;
@@ -103,8 +99,6 @@ export function becomeLeader(state: RaftState): Leader {
     transferTo: NO_SERVER,
     transferDeadline: 0,
     transferRound: NO_ROUND,
-    roundsBefore: [],
-    leaseAfter: 0,
   };
   addPeers(state, role, next);
   (state as Mutable).role = role;

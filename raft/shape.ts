@@ -66,7 +66,6 @@ const isConfiguration = fields<Configuration>({
   voters: isServers,
   outgoing: either(isNull, isServers),
   learners: isServers,
-  witnesses: isServers,
   next: either(
     isNull,
     fields<NonNullable<Configuration['next']>>({ voters: isServers, learners: isServers }),
@@ -156,7 +155,6 @@ const RECOVERED = Object.entries({
         fields<IndexedConfiguration>({ index: isNatural, configuration: isConfiguration }),
       ),
   ),
-  witness: either(isAbsent, isBoolean),
   applied: isNatural,
   seed: isNatural,
 } satisfies FieldPredicates<RaftInit>);
@@ -176,6 +174,5 @@ export function validateInitShape(init: unknown): string | null {
 export const isTarget = fields<TargetMembership>({
   voters: isServers,
   learners: isServers,
-  witnesses: isServers,
   book: either(isAbsent, isString),
 });

@@ -30,7 +30,6 @@ export function createState(init: RaftInit, options: RaftOptions): RaftState {
   const state: RaftState = {
     id: init.id,
     options,
-    witness: init.witness ?? false,
     configuration: first.configuration,
     configurations: [first],
     term: hardState.term,
@@ -55,7 +54,6 @@ export function createState(init: RaftInit, options: RaftOptions): RaftState {
     gapFetch: 0,
     forward: 0,
     halted: false,
-    leaderContactAt: 0,
     outbox: [],
     grants: [],
     fetches: [],
@@ -133,15 +131,11 @@ function validateOptions(options: RaftOptions): string | null {
         return `option ${name} must be true or false, got ${String(value)}`;
       continue;
     }
-    const min = name === 'leaseTicks' ? 0 : 1;
-    if (!Number.isSafeInteger(value) || (value as number) < min)
-      return `option ${name} must be a whole number of ${min} or more, got ${String(value)}`;
+    if (!Number.isSafeInteger(value) || (value as number) < 1)
+      return `option ${name} must be a whole number of 1 or more, got ${String(value)}`;
   }
   for (const name of Object.keys(options))
     if (!(name in DEFAULT_OPTIONS)) return `there is no option ${name}`;
-  if (options.leaseTicks > Math.max(0, options.electionTicks - 2)) {
-    return `option leaseTicks (${options.leaseTicks}) must be 2 or more below electionTicks (${options.electionTicks}), or a lease could outlast the election timeout`;
-  }
   if (options.electionTicks < 2)
     return `option electionTicks must be 2 or more, got ${options.electionTicks}`;
   if (options.heartbeatTicks >= options.electionTicks) {

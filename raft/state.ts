@@ -79,12 +79,6 @@ export interface Leader {
   transferDeadline: number;
   /** The newest round when TimeoutNow was last sent, or NO_ROUND. */
   transferRound: number;
-  /**
-   * For leases: the newest round at the beginning of each of the last leaseTicks ticks, and the
-   * last round that does not count.
-   */
-  readonly roundsBefore: number[];
-  leaseAfter: number;
 }
 export type RoleState = Follower | PreCandidate | Candidate | Leader;
 
@@ -123,7 +117,6 @@ export interface WriteQueue {
 export interface RaftState {
   readonly id: ServerId;
   readonly options: RaftOptions;
-  readonly witness: boolean;
   /** The configuration in effect: the last of `configurations`. */
   configuration: Configuration;
   /** The configuration at the base of the log, followed by those in the log. */
@@ -163,8 +156,6 @@ export interface RaftState {
    */
   forward: number;
   halted: boolean;
-  /** For leases: the tick at which any leader was last heard. Starts at 0. */
-  leaderContactAt: number;
   /** Here and below: output of the next drain. */
   readonly outbox: Message[];
   readonly grants: ReadGrant[];

@@ -1,7 +1,5 @@
 import type { StepResult, TransferErrorReason } from './event.js';
 import { NO_SERVER, type ServerId } from './ids.js';
-import { mayLead } from './membership.js';
-import { endLease } from './lease.js';
 import { OK } from './outcome.js';
 import { isActive } from './peers.js';
 import type { FollowerProgress } from './progress.js';
@@ -40,7 +38,7 @@ export function onTransferLeadership(state: RaftState, to: ServerId): StepResult
 export function advanceTransfer(state: RaftState, leader: Leader): void {
   if (leader.transferTo === NO_SERVER) return;
   const peer = findPeer(leader, leader.transferTo);
-  if (peer === null || !mayLead(state.configuration, leader.transferTo)) {
+  if (peer === null || !state.configuration.voters.includes(leader.transferTo)) {
     // The configuration has changed meanwhile (trap A49).
     endTransfer(leader);
     return;
@@ -52,7 +50,6 @@ export function advanceTransfer(state: RaftState, leader: Leader): void {
   // message was lost, and is sent again.
   if (leader.transferRound !== NO_ROUND && peer.roundAcked <= leader.transferRound) return;
   leader.transferRound = leader.round;
-  endLease(leader);
   state.outbox.push({ type: 'timeoutNow', from: state.id, to: peer.server, term: state.term });
 }
 
@@ -68,8 +65,8 @@ function endTransfer(leader: Leader): void {
 function validateSuccessor(state: RaftState, leader: Leader, to: ServerId): string | null {
   if (to === state.id) return 'it is already the leader';
   const peer = findPeer(leader, to);
-  if (peer === null || !mayLead(state.configuration, to))
-    return `server ${to} is a witness, or does not stay a voter`;
+  if (peer === null || !state.configuration.voters.includes(to))
+    return `server ${to} is not a voter, or does not stay one`;
   return isActive(state, peer) ? null : `server ${to} has not responded for an election timeout`;
 }
 
@@ -79,7 +76,7 @@ function pickSuccessor(state: RaftState, leader: Leader): ServerId {
   for (const peer of leader.peers) {
     if (
       peer.state !== 'replicate' ||
-      !mayLead(state.configuration, peer.server) ||
+      !state.configuration.voters.includes(peer.server) ||
       !isActive(state, peer)
     )
       continue;

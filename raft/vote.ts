@@ -1,7 +1,6 @@
 import type { StepResult } from './event.js';
 import { type LogIndex, NO_SERVER, type Term } from './ids.js';
 import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
-import { isBoundByLease } from './lease.js';
 import type { PreVoteRequest, VoteRequest } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { notifyIfRemoved } from './removal.js';
@@ -21,7 +20,6 @@ export const isUpToDate = (state: RaftState, lastIndex: LogIndex, lastTerm: Term
  */
 export const hasRecentLeader = (state: RaftState): boolean =>
   state.role.name === 'leader' ||
-  isBoundByLease(state) ||
   (state.role.name === 'follower' &&
     state.role.leader !== NO_SERVER &&
     state.tick - state.timerAt < state.options.electionTicks);
@@ -58,7 +56,6 @@ export function onVoteRequest(state: RaftState, message: VoteRequest): StepResul
   // During a repair acknowledged entries may be missing, so a comparison with the candidate's log
   // proves nothing.
   if (state.role.name === 'leader' || state.repair !== null) return rejectVote(state, message);
-  if (isBoundByLease(state) && !message.transfer) return rejectVote(state, message);
   // The logs are compared even if this candidate already has the vote: it may have returned with a
   // shorter log (trap A14).
   const free = state.vote === NO_SERVER || state.vote === message.from;

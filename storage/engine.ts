@@ -300,11 +300,7 @@ class Engine implements Storage {
     return decodePages(pages);
   }
 
-  async openSnapshot({
-    bare = false,
-    mapValue,
-    overlay,
-  }: SnapshotOptions = {}): Promise<LocalSnapshot> {
+  async openSnapshot({ mapValue, overlay }: SnapshotOptions = {}): Promise<LocalSnapshot> {
     this.#assertUsable();
     const device = this.#device;
     const {
@@ -329,9 +325,9 @@ class Engine implements Storage {
     const records =
       overlay === undefined ? device : new Overlay(device, head.generation, overlay.changes);
     const source = new ChunkSource(
-      { clusterId, meta, id, ...(bare ? { bare } : {}) },
+      { clusterId, meta, id },
       range,
-      (gte) => (bare ? noPages() : readPages(records.pages({ ...range, gte }, view), 'the state')),
+      (gte) => readPages(records.pages({ ...range, gte }, view), 'the state'),
       mapValue,
     );
     let closed: Promise<void> | null = null;
@@ -459,5 +455,3 @@ async function* decodePages(
     for (const [key, value] of page) yield [parseStateKey(key), decodeRecord(key, value)];
   }
 }
-
-async function* noPages(): AsyncGenerator<never> {}

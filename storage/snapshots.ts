@@ -10,7 +10,7 @@ import { type SnapshotSource, StorageError } from './storage.js';
  * A snapshot is sent in numbered chunks:
  *
  *   chunk   = magic(4) stream(4) number(4) kind(1) bodyLength(4) body checksum(4)
- *   first   = JSON {format, clusterId, meta, id, bare?}
+ *   first   = JSON {format, clusterId, meta, id}
  *   records = (keyLength(4) valueLength(4) key value)*
  *   last    = recordCount(8) total(4)
  *
@@ -31,8 +31,6 @@ export interface SnapshotHeader {
   readonly meta: SnapshotMeta;
   /** Identifies state and disk. A stream can resume another one with the same first chunk. */
   readonly id: string;
-  /** No records follow. Only for witnesses. */
-  readonly bare?: true;
 }
 
 const invalidSnapshot = (description: string): StorageError =>
@@ -67,14 +65,13 @@ export class ChunkSource {
     pages: (gte: Uint8Array) => AsyncIterable<readonly DeviceRecord[]>,
     mapValue: (key: string, value: Uint8Array) => Uint8Array = (_key, value) => value,
   ) {
-    const { clusterId, meta, id, bare } = body;
+    const { clusterId, meta, id } = body;
     const first = Buffer.from(
       JSON.stringify({
         format: FORMAT,
         clusterId,
         meta,
         id,
-        ...(bare === true ? { bare } : {}),
       } satisfies SnapshotHeader),
     );
     this.#stream = crc32(first);
@@ -166,7 +163,6 @@ export class ChunkReader {
   #recordCount = 0;
   #total = 0;
   complete = false;
-  bare = false;
 
   constructor(
     clusterId: string,
@@ -208,8 +204,6 @@ export class ChunkReader {
 
     const records: (readonly [string, Uint8Array])[] = [];
     if (kind === KIND.records) {
-      if (this.bare)
-        throw invalidSnapshot(`${label} has records, but the first chunk announced none`);
       parseRecords(body, label, records);
       this.#total = crc32(body, this.#total);
       this.#recordCount += records.length;
@@ -241,7 +235,6 @@ export class ChunkReader {
       );
     }
     this.#stream = crc32(body);
-    this.bare = first.bare === true;
   }
 
   #end(body: Uint8Array): void {

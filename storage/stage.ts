@@ -33,10 +33,6 @@ export class Stage implements SnapshotStage {
     return this.#reader.next;
   }
 
-  get bare(): boolean {
-    return this.#reader.bare;
-  }
-
   async add(chunk: Uint8Array): Promise<void> {
     this.#work.assertUsable();
     this.#checkOpen();

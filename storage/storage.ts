@@ -67,8 +67,6 @@ export interface SnapshotReader {
 }
 
 export interface SnapshotOptions {
-  /** Only the metadata, without records: for a witness. */
-  readonly bare?: boolean;
   /** Replaces the value of a record in the chunks. Must be deterministic. */
   readonly mapValue?: (key: string, value: Uint8Array) => Uint8Array;
   /** Shows the state as if these changes had been written, with `applied` as its position. */
@@ -90,8 +88,6 @@ export interface LocalSnapshot extends SnapshotReader {
 export interface SnapshotStage {
   /** The number of the chunk that `add` expects next. */
   readonly next: number;
-  /** Whether it has no records, as for a witness. Valid after the first chunk. */
-  readonly bare: boolean;
   /** Resolves when on disk. Rejects with `snapshotDamaged` for a corrupt or foreign chunk. */
   add(chunk: Uint8Array): Promise<void>;
   /** Resolves when all is durable. Rejects with `snapshotDamaged` without the last chunk. */

@@ -25,12 +25,11 @@ export interface Founded {
 export function founded(
   count: number,
   options: {
-    readonly witnesses?: readonly number[];
     readonly api?: (id: number) => string;
     readonly peer?: (id: number) => string;
   } = {},
 ): Founded {
-  const { witnesses = [], api = (id) => `http://m${id}`, peer = (id) => `m${id}:7100` } = options;
+  const { api = (id) => `http://m${id}`, peer = (id) => `m${id}:7100` } = options;
   const managers = Array.from({ length: count }, (_, at): ManagerEntry => {
     const id = at + 1;
     return {
@@ -39,7 +38,6 @@ export function founded(
       peer: peer(id),
       api: api(id),
       labels: {},
-      witness: witnesses.includes(id),
       votes: true,
       key: `k${id}`,
       replaces: 0,
@@ -52,7 +50,7 @@ export function founded(
     managers,
   });
   const configuration = plainConfiguration(managers.map(({ id }) => id));
-  return { managers, bootstrap: { ...configuration, witnesses: witnesses.map(serverId), book } };
+  return { managers, bootstrap: { ...configuration, book } };
 }
 
 export const directoryOf = ({ bootstrap }: Founded): Members =>
@@ -67,7 +65,7 @@ export function configOf(
     readonly limits?: Partial<Limits>;
   },
 ): ManagerConfig {
-  const { name, peer, api, witness } = managers[id - 1] as ManagerEntry;
+  const { name, peer, api } = managers[id - 1] as ManagerEntry;
   const nowhere = { host: name, port: 0 };
   return {
     clusterId: more.clusterId,
@@ -77,7 +75,6 @@ export function configOf(
     at: { peer, api },
     listen: { peer: nowhere, api: nowhere },
     labels: {},
-    witness,
     replaceAfterMs: 60_000,
     timing: { ...DEFAULT_TIMING, ...more.timing },
     limits: { ...DEFAULT_LIMITS, ...more.limits },

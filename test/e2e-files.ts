@@ -34,7 +34,6 @@ export const E2E_FILES: readonly string[] = [
   'tls',
   'tokens',
   'way-back',
-  'witness',
   'worker-kills',
   'workflows',
 ].map((name) => `test/e2e/${name}.test.js`);

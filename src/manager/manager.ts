@@ -245,7 +245,6 @@ export async function startManager(
       config.tokens === true
         ? new Authorizer({
             replica,
-            call,
             clock,
             console: console.token,
             isPending: initialAccess.isPending,
@@ -292,7 +291,7 @@ export async function startManager(
       const context = { forwarded: false, signal: new AbortController().signal, caller };
       const record = (serial: string) =>
         handlers.recordCertificate({ params: {}, query: {}, body: { serial } }, context);
-      closers.push(syncCas(keyring, { replica, transport: call, record, clock, logger }));
+      closers.push(syncCas(keyring, { replica, record, clock, logger }));
     }
     const hostCheck = new HostCheck(members, config.allowHosts);
     const server = await createHttpServer({
@@ -360,7 +359,6 @@ export async function startManager(
       directory: config.directory,
       version,
       server: config.serverId,
-      ...(replica.isWitness ? { witness: true } : {}),
     });
     return { apiAddress, replica, config, stop, failed };
   } catch (error) {

@@ -63,20 +63,16 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   const toSamples = (label: string, values: { readonly [name: string]: number }): Sample[] =>
     Object.entries(values).map(([name, value]) => [{ [label]: name }, value]);
 
-  // A witness holds no state, and a diverged manager a wrong one. Zero would be wrong there too.
-  const lacksState = (): boolean => !replica.hasValidState;
-  gauge(
-    'tasks',
-    'Jobs by state; finished ones as long as they are kept; none on a witness',
-    ['state'],
-    () =>
-      lacksState()
-        ? []
-        : toSamples('state', replica.state.counts as unknown as { [state: string]: number }),
+  // A diverged manager holds a wrong state. Zero would be wrong there too.
+  const lacksState = (): boolean => replica.verifier.divergence !== null;
+  gauge('tasks', 'Jobs by state; finished ones as long as they are kept', ['state'], () =>
+    lacksState()
+      ? []
+      : toSamples('state', replica.state.counts as unknown as { [state: string]: number }),
   );
   gauge(
     'tasks_longest_wait_seconds',
-    'The longest time that a task which could run has waited; none on a witness',
+    'The longest time that a task which could run has waited',
     () => {
       if (lacksState()) return [];
       const since = longestWaitSinceMs(replica.state.queues, replica.state.paused);
@@ -85,13 +81,13 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   addQueueMetrics(page, replica);
   addServiceMetrics(page, replica);
-  gauge('nodes', 'Nodes by state; none on a witness', ['state'], () => {
+  gauge('nodes', 'Nodes by state', ['state'], () => {
     if (lacksState()) return [];
     const counts = { ready: 0, draining: 0, lost: 0 };
     for (const node of replica.state.nodes.values()) counts[node.state] += 1;
     return toSamples('state', counts);
   });
-  gauge('tasks_stuck', 'Tasks whose code runs beyond its stop timeout; none on a witness', () =>
+  gauge('tasks_stuck', 'Tasks whose code runs beyond its stop timeout', () =>
     lacksState() ? [] : findStuckTasks(replica.state).length,
   );
   gauge(
@@ -115,7 +111,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   gauge(
     'state_bytes',
-    'The size of the state: tasks (unfinished ones, schedules and unique keys), payloads (large inputs of unfinished tasks, on disk) and nodes; none on a witness',
+    'The size of the state: tasks (unfinished ones, schedules and unique keys), payloads (large inputs of unfinished tasks, on disk) and nodes',
     ['kind'],
     () =>
       lacksState()
@@ -126,20 +122,16 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
             nodes: replica.state.usage.nodeBytes,
           }),
   );
-  gauge(
-    'state_limit_bytes',
-    'The size at which new tasks or nodes are rejected; none on a witness',
-    ['kind'],
-    () =>
-      lacksState()
-        ? []
-        : toSamples('kind', {
-            tasks: getStateLimit(replica.state.settings),
-            payloads: replica.state.settings.maxPayloadStorageBytes,
-            nodes: getNodeLimit(replica.state),
-          }),
+  gauge('state_limit_bytes', 'The size at which new tasks or nodes are rejected', ['kind'], () =>
+    lacksState()
+      ? []
+      : toSamples('kind', {
+          tasks: getStateLimit(replica.state.settings),
+          payloads: replica.state.settings.maxPayloadStorageBytes,
+          nodes: getNodeLimit(replica.state),
+        }),
   );
-  gauge('state_revision', 'The log index of the last applied command; none on a witness', () =>
+  gauge('state_revision', 'The log index of the last applied command', () =>
     lacksState() ? [] : replica.state.revision,
   );
 
@@ -185,11 +177,6 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   gauge('raft_is_leader', '1 while this manager leads', () => (replica.isLeader ? 1 : 0));
   gauge('raft_has_leader', '1 while this manager knows a leader', () =>
     replica.leaderId === 0 ? 0 : 1,
-  );
-  gauge(
-    'raft_is_witness',
-    '1 if this manager is a witness: it votes and acknowledges, and holds no state',
-    () => (replica.isWitness ? 1 : 0),
   );
   gauge('raft_term', 'The current term', () => replica.status().term);
   gauge(

@@ -41,8 +41,6 @@ export type ManagerOptions = {
   readonly advertisePeer?: string | undefined;
   /** Each NAME=VALUE. */
   readonly label?: readonly string[] | undefined;
-  /** Only with `initialCluster`. For an existing cluster, use `quorate join --witness`. */
-  readonly witness?: boolean | undefined;
   /** Serve other machines without TLS. */
   readonly insecure?: boolean | undefined;
   /** Use TLS even on loopback. */
@@ -172,11 +170,6 @@ export function parseManagerOptions(options: ManagerOptions): {
       `--max-body-bytes ${limits.maxBodyBytes} must be at least --max-task-bytes ${limits.maxTaskBytes}`,
     );
 
-  if (options.witness === true && expected.length === 0)
-    throw new ConfigError(
-      '--witness needs --initial-cluster, which bootstraps a cluster. To add a witness to an existing cluster, prepare its disk with `quorate join ADDRESS --witness`',
-    );
-
   const settings: ManagerSettings = {
     name,
     directory: resolve(options.dataDir),
@@ -184,7 +177,6 @@ export function parseManagerOptions(options: ManagerOptions): {
     listen: { peer, api },
     reach: parseReach(options.reach ?? []),
     labels: parseLabels(options.label ?? []),
-    witness: options.witness === true,
     replaceAfterMs: parseNumbers(
       options,
       { replaceAfterMs: REPLACE_AFTER_MS },

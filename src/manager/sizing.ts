@@ -16,7 +16,7 @@ export function fitToMachine(config: ManagerConfig): ManagerConfig {
   const diskBytes = getDiskSize(config.directory);
   return {
     ...config,
-    ...(config.witness ? null : { heapCapacityBytes }),
+    heapCapacityBytes,
     eventRetention: {
       ...eventRetention,
       maxBytes: Math.min(eventRetention.maxBytes, diskBytes / 10),

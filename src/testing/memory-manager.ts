@@ -26,7 +26,6 @@ const CONFIG: ManagerConfig = {
   at: { peer: 'quorate.invalid:1', api: ADDRESS },
   listen: { peer: { host: '', port: 0 }, api: { host: '', port: 0 } },
   labels: {},
-  witness: false,
   replaceAfterMs: 0,
   // A single voter needs no Raft ticks. TestCluster runs the controllers when something is due.
   timing: { ...DEFAULT_TIMING, tickMs: 1e14 },
@@ -60,9 +59,7 @@ export async function startMemoryManager(clock: Clock, logger: Logger): Promise<
     timeline: { number: 1, nonce: name },
     nextId: serverId(2),
     minVoters: 0,
-    managers: [
-      { id, name, ...at, labels: {}, witness: false, votes: true, key: name, replaces: 0 },
-    ],
+    managers: [{ id, name, ...at, labels: {}, votes: true, key: name, replaces: 0 }],
   });
   const shared = { config: CONFIG, clock, random: systemRandom, logger };
   const replica = new Replica({

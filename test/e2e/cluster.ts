@@ -192,7 +192,6 @@ export class TestCluster {
       Pick<
         LocalClusterOptions,
         | 'managers'
-        | 'witnesses'
         | 'managerArgs'
         | 'workers'
         | 'workerArgs'
@@ -209,7 +208,6 @@ export class TestCluster {
     mkdirSync(journal);
     const local = await LocalCluster.start({
       managers: options.managers ?? 3,
-      ...(options.witnesses === undefined ? {} : { witnesses: options.witnesses }),
       ...(options.managerArgs === undefined ? {} : { managerArgs: options.managerArgs }),
       ...(options.onLog === undefined ? {} : { onLog: options.onLog }),
       ...(options.wire === undefined ? {} : { wire: options.wire }),

@@ -1,5 +1,5 @@
 /**
- * Every kind of credential, in every state, by every path, at a leader, a follower and a witness
+ * Every kind of credential, in every state, by every path, at a leader and two followers
  * with TLS. The tests share the cluster.
  */
 import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
@@ -298,14 +298,14 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
       responseTo(sent).then(({ status }) => status === 401 || status === 503),
     );
   }
-  if (may('watchEvents') && !manager.replica.isWitness)
+  if (may('watchEvents'))
     await follow('events', false, begin(caller, manager, 'GET', routes.watchEvents.path).end());
   if (may('submitTasks')) {
     const sent = begin(caller, manager, 'POST', routes.submitTasks.path, {
       'content-type': 'application/x-ndjson',
     });
     sent.write(`${JSON.stringify(TASK)}\n`);
-    await follow('NDJSON submit', manager.replica.isWitness, sent);
+    await follow('NDJSON submit', false, sent);
   }
   if (may('registerNode')) {
     const upgrade = {

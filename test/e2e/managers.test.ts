@@ -128,9 +128,9 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   await operator.run('join', first, '--data-dir', operator.dataOf('m2'));
   operator.start('m2');
   await operator.roles({ m1: 'leader', m2: 'learner' });
-  await operator.run('join', first, '--data-dir', operator.dataOf('m3'), '--witness');
+  await operator.run('join', first, '--data-dir', operator.dataOf('m3'));
   operator.start('m3');
-  await operator.roles({ m1: 'leader', m2: 'voter', m3: 'witness' });
+  await operator.roles({ m1: 'leader', m2: 'voter', m3: 'voter' });
 
   await operator.run('join', first, '--data-dir', operator.dataOf('m4'));
   const another = operator.start('m2', 'm4');
@@ -166,22 +166,14 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     code: 5,
     stderr: /quorumAtRisk.*m1 cannot be demoted/,
   });
-  t.match(await operator.run('managers', 'transfer', 'm3'), {
-    code: 2,
-    stderr: /m3 is a witness.*never leads/,
-  });
   t.match(await operator.run('managers', 'remove', 'm9'), {
     code: 4,
     stderr: /managerNotFound.*the cluster has m1, m2, m3/,
   });
   const waiting = operator.run('managers', 'ok-to-stop', 'm1', '--wait', '60s');
   operator.start('m3');
-  t.match(
-    await waiting,
-    { code: 0 },
-    'it waits for m3, which is a witness without being told again',
-  );
-  await operator.roles({ m1: 'voter', m2: 'leader', m3: 'witness' });
+  t.match(await waiting, { code: 0 }, 'it waits for m3');
+  await operator.roles({ m1: 'voter', m2: 'leader', m3: 'voter' });
 
   t.match(await operator.run('managers', 'transfer', 'm1'), { code: 0 });
   const removed = operator.run('managers', 'remove', 'm1');
@@ -201,6 +193,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     code: 0,
     stdout: /retired\.1\)/,
   });
+  t.match(await operator.run('managers', 'transfer', 'm2'), { code: 0 });
   operator.start('m1');
-  await operator.roles({ m1: 'voter', m2: 'leader', m3: 'witness' });
+  await operator.roles({ m1: 'voter', m2: 'leader', m3: 'voter' });
 });

@@ -288,36 +288,34 @@ t.test(
   },
 );
 
-t.test(
-  'the commands of docs/cli.md found a cluster with a witness, and prepare more directories',
-  async (t) => {
-    const places = await threePlaces();
-    const [m1, , m3] = places;
-    const terminal = new Terminal(t, { QUORATE_MANAGERS: getApi(m1) });
-    const expect = places.map((place) => `${place.name}=${getApi(place)}`).join(',');
-    const found = (place: LocalManager): Promise<string> =>
-      follow(terminal, 'docs/cli.md', {
-        heading: place === m3 ? 'Witnesses' : 'manager',
-        only: /^quorate manager /,
-        replace: {
-          ...withPeerPort(place),
-          '--name m1': `--name ${place.name}`,
-          DIR: place.directory,
-          'm1=HOST:PORT,m2=HOST:PORT,m3=HOST:PORT': expect,
-          'm1=...,m2=...,m3=...': expect,
-        },
-      });
-    await Promise.all(places.map(found));
-    await waitFor('the witness', async () =>
-      (await terminal.run('quorate managers')).includes('witness'),
-    );
-    const replace = { 'HOST:PORT': getApi(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
-    t.match(
-      await follow(terminal, 'docs/cli.md', { only: /^quorate (init|join) /, replace }),
-      /joins cluster/,
-    );
-  },
-);
+t.test('the commands of docs/cli.md found a cluster, and prepare more directories', async (t) => {
+  const places = await threePlaces();
+  const [m1] = places;
+  const terminal = new Terminal(t, { QUORATE_MANAGERS: getApi(m1) });
+  const expect = places.map((place) => `${place.name}=${getApi(place)}`).join(',');
+  const found = (place: LocalManager): Promise<string> =>
+    follow(terminal, 'docs/cli.md', {
+      heading: 'manager',
+      only: /^quorate manager /,
+      replace: {
+        ...withPeerPort(place),
+        '--name m1': `--name ${place.name}`,
+        DIR: place.directory,
+        'm1=HOST:PORT,m2=HOST:PORT,m3=HOST:PORT': expect,
+        'm1=...,m2=...,m3=...': expect,
+      },
+    });
+  await Promise.all(places.map(found));
+  await waitFor(
+    'three voters',
+    async () => (await terminal.run('quorate managers')).match(/voter/g)?.length === 2,
+  );
+  const replace = { 'HOST:PORT': getApi(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
+  t.match(
+    await follow(terminal, 'docs/cli.md', { only: /^quorate (init|join) /, replace }),
+    /joins cluster/,
+  );
+});
 
 t.test(
   'the commands of docs/containers.md run on a real engine',

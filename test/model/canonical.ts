@@ -10,9 +10,6 @@ import { Numbers } from './numbers.js';
  *   time by whole timeouts, or by a few heartbeats that add up to less than one.
  * - The random word and the election timer are omitted, because the model starts elections itself.
  *
- * With leases, time advances tick by tick (ledger.ts), and ages, timers and the random word are
- * hashed exactly.
- *
  * The reader below mirrors test/model/encode.ts number by number, and throws if the two have
  * diverged.
  */
@@ -41,12 +38,9 @@ export class Hasher {
    */
   readonly #reads: boolean;
 
-  readonly #leases: boolean;
-
-  constructor(electionTicks: number, reads: boolean, leases: boolean) {
+  constructor(electionTicks: number, reads: boolean) {
     this.#electionTicks = electionTicks;
     this.#reads = reads;
-    this.#leases = leases;
   }
 
   begin(salt: number, permutation: Uint8Array): void {
@@ -112,7 +106,7 @@ export class Hasher {
     this.id(this.#next());
     this.#plain(3);
     this.#age();
-    this.#time(2); // timer, random word
+    this.#skip(2); // timer, random word
     this.#skip(1); // next fetch
     if (this.#reads) this.#plain(2);
     else this.#skip(2);
@@ -122,9 +116,8 @@ export class Hasher {
       this.#plain(1);
       this.#configuration();
     }
-    const role = this.#role();
+    this.#role();
     this.#rest(present, persisted);
-    if (this.#leases) this.#lease(role);
     this.#end();
   }
 
@@ -166,16 +159,12 @@ export class Hasher {
   }
   #age(): void {
     const age = this.#next();
-    this.put(this.#leases ? age : age >= this.#electionTicks ? 1 : 0);
-  }
-  #time(count: number): void {
-    if (this.#leases) this.#plain(count);
-    else this.#skip(count);
+    this.put(age >= this.#electionTicks ? 1 : 0);
   }
   #list(width: number, times: number): void {
     for (let left = this.#count(); left > 0; left -= 1) {
       this.#plain(width);
-      this.#time(times);
+      this.#skip(times);
     }
   }
   /** Every model's configuration holds all servers: the same under any permutation. */
@@ -184,12 +173,11 @@ export class Hasher {
     this.#plain(Math.floor(head / 32));
     if ((head & 1) !== 0) this.#plain(this.#count());
     if ((head & 2) !== 0) this.#plain(this.#count());
-    if ((head & 4) !== 0) this.#plain(this.#count());
-    if ((head & 8) !== 0) {
+    if ((head & 4) !== 0) {
       this.#plain(this.#count());
       this.#plain(this.#count());
     }
-    if ((head & 16) !== 0) this.#plain(this.#count()); // the address book
+    if ((head & 8) !== 0) this.#plain(this.#count()); // the address book
   }
   #snapshot(): void {
     this.#plain(2);
@@ -249,7 +237,7 @@ export class Hasher {
         this.#plain(1);
       }
   }
-  #role(): number {
+  #role(): void {
     const role = this.#next();
     this.put(role);
     if (role === 0) {
@@ -261,13 +249,6 @@ export class Hasher {
       this.#votes();
       if (role === 4) this.#votes();
     }
-    return role;
-  }
-  #lease(role: number): void {
-    this.#plain(1);
-    if (role !== 3) return;
-    this.#plain(1);
-    this.#list(1, 0);
   }
   #votes(): void {
     for (let left = this.#count(); left > 0; left -= 1) {
@@ -278,7 +259,7 @@ export class Hasher {
   }
   #leader(): void {
     this.#plain(3);
-    this.#time(1); // ticks since the last periodic heartbeat round
+    this.#skip(1); // ticks since the last periodic heartbeat round
     this.#plain(1);
     const peers = this.#count();
     const reads = this.#count();
@@ -289,7 +270,7 @@ export class Hasher {
     for (let left = reads; left > 0; left -= 1) {
       this.#plain(1);
       this.id(this.#next());
-      this.#time(1);
+      this.#skip(1);
       this.#plain(2);
     }
   }
@@ -301,8 +282,8 @@ export class Hasher {
     this.#age();
     this.#plain(2);
     const took = this.#next();
-    this.put(took < 0 ? -1 : this.#leases ? took : took < this.#electionTicks ? 1 : 0);
-    if ((has & 3) === 2) this.#time(1); // the age of a snapshot in flight; a model never waits twenty timeouts
+    this.put(took < 0 ? -1 : took < this.#electionTicks ? 1 : 0);
+    if ((has & 3) === 2) this.#skip(1); // the age of a snapshot in flight; a model never waits twenty timeouts
     if ((has & 8) !== 0) this.#plain(2);
     if ((has & 16) !== 0) {
       this.#plain(1);

@@ -23,7 +23,6 @@ function cloneState(state: RaftState): RaftState {
   return {
     id: state.id,
     options: state.options,
-    witness: state.witness,
     configuration: state.configuration,
     configurations: copy(state.configurations),
     term: state.term,
@@ -55,7 +54,6 @@ function cloneState(state: RaftState): RaftState {
     gapFetch: state.gapFetch,
     forward: state.forward,
     halted: state.halted,
-    leaderContactAt: state.leaderContactAt,
     outbox: copy(state.outbox),
     grants: copy(state.grants),
     fetches: copy(state.fetches),
@@ -97,8 +95,6 @@ function cloneRole(role: RoleState): RoleState {
         transferTo: role.transferTo,
         transferDeadline: role.transferDeadline,
         transferRound: role.transferRound,
-        roundsBefore: copy(role.roundsBefore),
-        leaseAfter: role.leaseAfter,
       };
   }
 }
@@ -157,7 +153,6 @@ function cloneProgress(peer: FollowerProgress): FollowerProgress {
     fetchNext: peer.fetchNext,
     knownIndex: peer.knownIndex,
     knownTerm: peer.knownTerm,
-    witness: peer.witness,
     catchUpIndex: peer.catchUpIndex,
     catchUpStartedAt: peer.catchUpStartedAt,
     roundTicks: peer.roundTicks,

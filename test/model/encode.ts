@@ -56,7 +56,6 @@ export function encodeState(state: RaftState, out: Numbers): void {
   }
   encodeRole(role, tick, out);
   if (present !== 0) rest(state, present, out);
-  if (state.options.leaseTicks > 0) lease(state, out);
 }
 
 /**
@@ -199,15 +198,6 @@ function undrained(state: RaftState, present: number, out: Numbers): void {
       out.put(one.term);
     }
   }
-}
-
-/** Encoded only when leases are enabled. All ages beyond an election timeout are equivalent. */
-function lease({ role, tick, leaderContactAt, options }: RaftState, out: Numbers): void {
-  out.put(Math.min(tick - leaderContactAt, options.electionTicks));
-  if (role.name !== 'leader') return;
-  out.put(role.leaseAfter);
-  out.put(role.roundsBefore.length);
-  for (const round of role.roundsBefore) out.put(round);
 }
 
 const PROGRESS: readonly ProgressState[] = ['probe', 'replicate', 'snapshot'];
@@ -450,18 +440,16 @@ function snapshot(meta: SnapshotMeta, out: Numbers): void {
 /** Flags for the optional parts of a configuration, packed with the number of voters. */
 const OUTGOING = 1;
 const LEARNERS = 2;
-const WITNESSES = 4;
-const NEXT = 8;
-const BOOK = 16;
+const NEXT = 4;
+const BOOK = 8;
 
 function configuration(
-  { voters, outgoing, learners, witnesses, next, book }: Configuration,
+  { voters, outgoing, learners, next, book }: Configuration,
   out: Numbers,
 ): void {
   const has =
     (outgoing === null ? 0 : OUTGOING) |
     (learners.length === 0 ? 0 : LEARNERS) |
-    (witnesses.length === 0 ? 0 : WITNESSES) |
     (next === null ? 0 : NEXT) |
     (book === '' ? 0 : BOOK);
   const v = out.room(voters.length + 1);
@@ -471,7 +459,6 @@ function configuration(
   out.length = at;
   if (outgoing !== null) servers(outgoing, out);
   if (learners.length > 0) servers(learners, out);
-  if (witnesses.length > 0) servers(witnesses, out);
   if (next !== null) {
     servers(next.voters, out);
     servers(next.learners, out);

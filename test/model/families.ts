@@ -28,12 +28,8 @@ export interface Family {
   readonly symmetric: boolean;
   readonly promptDisk: boolean;
   readonly options?: Partial<RaftOptions>;
-  /**
-   * The initial members (by default servers 1, 2 and 3, without a witness), and the possible
-   * targets of a membership change.
-   */
+  /** The initial members (by default 1, 2 and 3), and the possible targets of a change. */
   readonly voters?: readonly number[];
-  readonly witnesses?: readonly number[];
   readonly learners?: readonly number[];
   readonly targets?: readonly (readonly number[])[];
   /** Played before the exploration begins; its choices are not counted. */
@@ -446,25 +442,6 @@ export const FAMILIES: readonly Family[] = [
     ],
   },
   {
-    name: 'witness',
-    what: 'server 3 is a witness; server 1 leads but has been silent for an election timeout; entries, crashes and another election; asynchronous writes',
-    budget: { elections: 1, proposals: 1, crashes: 1 },
-    short: { elections: 1, proposals: 1 },
-    long: [
-      { elections: 1, proposals: 1, heartbeats: 1, crashes: 1 },
-      { elections: 1, proposals: 1, heartbeats: 1, damages: 1 },
-    ],
-    symmetric: false,
-    promptDisk: false,
-    witnesses: [3],
-    start: leadsUnheard,
-    sometimes: [
-      'a commit relied on one full server and the witness',
-      'two leaders of different terms at once',
-      'a log was truncated and rewritten',
-    ],
-  },
-  {
     name: 'change-reads',
     what: 'server 1 has begun to remove both followers, which have not heard from it for an election timeout; reads while another server takes over',
     budget: { elections: 1, reads: 1, heartbeats: 1 },
@@ -487,43 +464,10 @@ export const FAMILIES: readonly Family[] = [
       'two leaders of different terms at once',
     ],
   },
-  {
-    name: 'lease',
-    what: 'leases are on, and time goes tick by tick: election timeouts of 3 ticks, leases of 1, clocks at any phase; server 1 leads and was heard a tick ago; reads while another takes over',
-    budget: { ticks: 3, elections: 1, reads: 1, crashes: 1 },
-    short: { ticks: 3, elections: 1, reads: 1 },
-    long: [
-      { ticks: 4, elections: 1, reads: 1, crashes: 1 },
-      { ticks: 6, elections: 1, reads: 1 },
-      { ticks: 2, transfers: 1, reads: 1 },
-      { ticks: 2, suspicions: 2, elections: 1, reads: 1 },
-    ],
-    symmetric: false,
-    promptDisk: true,
-    options: { electionTicks: 3, heartbeatTicks: 1, leaseTicks: 1 },
-    start: (stage) => {
-      // A server that has just started honours any lease that it may have granted before.
-      for (let round = 0; round < 3; round += 1)
-        for (const server of [1, 2, 3]) stage.play('ticks', server);
-      stage.play('elections', 1);
-      for (const server of [1, 2, 3]) stage.play('ticks', server);
-      for (const server of [2, 3]) stage.play('ticks', server);
-    },
-    sometimes: [
-      'a read was granted on the leader',
-      'a read was granted on a follower',
-      'two leaders of different terms at once',
-    ],
-  },
 ];
 
-const configuration = ({
-  voters = [1, 2, 3],
-  witnesses = [],
-  learners = [],
-}: Family): Configuration => ({
+const configuration = ({ voters = [1, 2, 3], learners = [] }: Family): Configuration => ({
   ...plainConfiguration(voters as ServerId[]),
-  witnesses: witnesses as ServerId[],
   learners: learners as ServerId[],
 });
 
@@ -540,7 +484,6 @@ export function begin(
     targets: (family.targets ?? []).map((voters) => ({
       voters: voters as ServerId[],
       learners: [],
-      witnesses: [],
     })),
     symmetric: family.symmetric,
     promptDisk: family.promptDisk,

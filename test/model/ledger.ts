@@ -1,6 +1,6 @@
 import type { Configuration } from '../../raft/index.js';
 import type { Hasher } from './canonical.js';
-import { getConfiguration, newestConfiguration, showKey, standsFor, getTerm } from './server.js';
+import { getConfiguration, newestConfiguration, showKey, getTerm } from './server.js';
 import { Column, PairMap } from './tables.js';
 import type { TransitionCache } from './workshop.js';
 
@@ -260,7 +260,7 @@ export class Ledgers {
     let at = Math.min(first.length, second.length) - 1;
     while (at >= 0 && getTerm(first[at] as number) !== getTerm(second[at] as number)) at -= 1;
     let good = true;
-    for (; at >= 0; at -= 1) if (!same(first[at] as number, second[at] as number)) good = false;
+    for (; at >= 0; at -= 1) if (first[at] !== second[at]) good = false;
     this.#matching.set(one, other, good ? 1 : 0);
     return good;
   }
@@ -271,8 +271,7 @@ export class Ledgers {
     if (known >= 0) return known === 1;
     const whole = this.#list(other);
     const part = this.#list(one);
-    const good =
-      part.length <= whole.length && part.every((key, at) => same(key, whole[at] as number));
+    const good = part.length <= whole.length && part.every((key, at) => key === whole[at]);
     this.#prefix.set(one, other, good ? 1 : 0);
     return good;
   }
@@ -301,7 +300,7 @@ export class Ledgers {
     const keys = this.#list(disk);
     let bits = 0;
     this.#list(committed).forEach((key, at) => {
-      if (at < keys.length && same(keys[at] as number, key)) bits |= 1 << at;
+      if (at < keys.length && keys[at] === key) bits |= 1 << at;
     });
     this.#held.set(disk, committed, bits);
     return bits;
@@ -324,13 +323,6 @@ export class Ledgers {
     );
   }
 }
-
-/**
- * Also matches an entry with its witness form. local-rules.ts checks that only witnesses hold that
- * form.
- */
-const same = (one: number, other: number): boolean =>
-  standsFor(one, other) || standsFor(other, one);
 
 const getBits = (servers: readonly number[]): number =>
   servers.reduce((bits, server) => bits | (1 << (server - 1)), 0);

@@ -1,8 +1,6 @@
 import { isVoter, type ServerId } from '../../raft/index.js';
 import {
   getConfiguration,
-  isCommand,
-  isOmitted,
   newestConfiguration,
   type Server,
   showConfiguration,
@@ -14,7 +12,6 @@ import {
 export function localFault(
   from: Server | null,
   to: Server,
-  witness: boolean,
   applyBeforeDurable: boolean,
 ): string | null {
   if (to.core.lastIndex !== to.log.length)
@@ -34,11 +31,6 @@ export function localFault(
   if (to.orders.every(({ state }) => state === null) && showConfiguration(newest) !== inEffect) {
     return `a configuration is in effect from when it is appended until it is cut: server ${to.id} uses ${inEffect}, but its log has ${showConfiguration(newest)}`;
   }
-  const wrong = [...to.log, ...to.disk.keys].find(witness ? isCommand : isOmitted);
-  if (wrong !== undefined)
-    return `entries lack their data on witnesses and only there: server ${to.id} holds ${showKey(wrong)}`;
-  if (witness && to.role !== 'follower')
-    return `a witness never campaigns: server ${to.id} is a ${to.role}`;
   if (to.leads && !isVoter(to.core.status().configuration, to.id as ServerId))
     return `a leader is a voter of its newest configuration: server ${to.id} leads under ${inEffect}`;
   if (from === null) return null;

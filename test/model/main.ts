@@ -23,11 +23,10 @@ const USAGE = `usage: node dist/test/model/main.js [--family F,F] [--short | --l
   --write    write each family's result to bench/results/model.json as soon as it finishes`;
 
 const NOT_COVERED = [
-  'clusters of more than three servers; more choices than the budgets name; a witness in a membership change, or sent a snapshot',
+  'clusters of more than three servers; more choices than the budgets name',
   'corrupted messages (a lost message is covered as one that is never delivered)',
-  'time within an election timeout, except in lease and late-commit; timers that fire by themselves (the model chooses when elections start)',
-  'lease: clocks that stop or are more than one tick apart (the shell must bound the drift); timeouts other than 3 ticks; stalls',
-  'writes in flight in conflict, reads, figure-8, grow, replace, shrink, move, change-reads, damage and lease, where every write completes at once',
+  'time within an election timeout, except in late-commit; timers that fire by themselves (the model chooses when elections start)',
+  'writes in flight in conflict, reads, figure-8, grow, replace, shrink, move, change-reads and damage, where every write completes at once',
   'a fetch that is answered late; windows and bounds of other sizes than one (tight, figure-8) and many (the others)',
   'a write that fails (the core halts: a unit test); a disk that has lost something and does not know it',
   'a snapshot, a transfer or a damaged disk in the same family as a membership change',

@@ -127,59 +127,6 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
       replace: 'const reached = reachedByQuorum({ ...state.configuration, outgoing: null },',
     },
   ],
-  // raft/commit.ts: a witness receives entries before any full voter holds them durably.
-  'witness-ahead': [
-    {
-      file: 'leader.js',
-      find: 'peer.witness ? heldByFullVoter(state) : state.log.last',
-      // Spare the very first entry, which the family's opening needs.
-      replace: 'peer.witness && state.commit === 0 ? heldByFullVoter(state) : state.log.last',
-    },
-  ],
-  // A witness votes without comparing logs.
-  'witness-votes-blindly': [
-    {
-      file: 'vote.js',
-      find: 'if (!free || !isUpToDate(',
-      replace: 'if (!free || !state.witness && !isUpToDate(',
-    },
-    {
-      file: 'vote.js',
-      find: 'isUpToDate(state, message.lastIndex, message.lastTerm);',
-      replace: '(state.witness || isUpToDate(state, message.lastIndex, message.lastTerm));',
-    },
-  ],
-  // raft/lease.ts: the leader's lease is longer than its followers guarantee.
-  'long-lease': [
-    {
-      file: 'lease.js',
-      find: 'if (leader.roundsBefore.length > leaseTicks)',
-      replace: 'if (leader.roundsBefore.length > leaseTicks + 1)',
-    },
-    {
-      file: 'lease.js',
-      find: 'leader.roundsBefore.length < leaseTicks ?',
-      replace: 'leader.roundsBefore.length < leaseTicks + 1 ?',
-    },
-  ],
-  // Trap A47: the lease stays valid during a leadership transfer, although that election bypasses
-  // it.
-  'lease-in-transfer': [
-    {
-      file: 'lease.js',
-      find: 'if (leaseTicks === 0 || leader.transferTo !== NO_SERVER)',
-      replace: 'if (leaseTicks === 0)',
-    },
-    { file: 'lease.js', find: 'leader.leaseAfter = Number.MAX_SAFE_INTEGER;', replace: '' },
-  ],
-  // A restarted server ignores any lease that it granted before.
-  'starts-free': [
-    {
-      file: 'start.js',
-      find: 'leaderContactAt: 0',
-      replace: 'leaderContactAt: -options.electionTicks',
-    },
-  ],
   // Trap A1: a vote is sent before it is durable.
   'votes-early': [
     {
@@ -227,8 +174,8 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   'told-too-soon': [
     {
       file: 'leader.js',
-      find: 'if (!isVoter(state.configuration, peer.server))\n        return state.commit;',
-      replace: '',
+      find: 'isVoter(state.configuration, peer.server) ? state.log.last : state.commit',
+      replace: 'state.log.last',
     },
   ],
   // Paper section 6: the next change begins before the one before is committed.

@@ -32,21 +32,14 @@ export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 512, he
 export const getKey = (entry: Entry): number => entry.term * 256 + getContentCode(entry);
 function getContentCode({ kind, data }: Entry): number {
   if (kind === 'command') return data[0] as number;
-  if (kind === 'omitted') return OMITTED;
   return kind === 'configuration' ? 64 + configurationNumber(data) : 0;
 }
-const OMITTED = 63;
-export const isOmitted = (key: number): boolean => key % 256 === OMITTED;
-export const isCommand = (key: number): boolean => key % 256 > 0 && key % 256 < OMITTED;
-/** Whether `held` is the entry `whole` or its witness form. */
-export const standsFor = (held: number, whole: number): boolean =>
-  held === whole || (isOmitted(held) && isCommand(whole) && getTerm(held) === getTerm(whole));
 export const getTerm = (key: number): number => Math.floor(key / 256);
 export const showKey = (key: number): string => {
   const what = key % 256;
   if (what >= 64)
     return `${getTerm(key)}.${showConfiguration(CONFIGURATIONS[what - 64] as Configuration)}`;
-  return `${getTerm(key)}.${isOmitted(key) ? '-' : what === 0 ? 'noop' : String.fromCharCode(96 + what)}`;
+  return `${getTerm(key)}.${what === 0 ? 'noop' : String.fromCharCode(96 + what)}`;
 };
 
 /** Every configuration seen in an entry, so that a key can refer to it. */
@@ -76,13 +69,8 @@ export function newestConfiguration(
   }
   return bootstrap;
 }
-export const showConfiguration = ({
-  voters,
-  outgoing,
-  learners,
-  witnesses,
-}: Configuration): string => {
-  const others = `${learners.length === 0 ? '' : ` learns ${learners.join('')}`}${witnesses.length === 0 ? '' : ` witness ${witnesses.join('')}`}`;
+export const showConfiguration = ({ voters, outgoing, learners }: Configuration): string => {
+  const others = learners.length === 0 ? '' : ` learns ${learners.join('')}`;
   return `{${outgoing === null ? '' : `${outgoing.join('')}>`}${voters.join('')}${others}}`;
 };
 

@@ -52,7 +52,6 @@ const UNKNOWN: Configuration = {
   voters: [],
   outgoing: null,
   learners: [],
-  witnesses: [],
   next: null,
   book: '',
 };
@@ -79,8 +78,7 @@ export const LEADS = 32;
 export const TOOK_LEAD = 64;
 export const FAULT = 128;
 export const GRANTS = 256;
-export const WITNESSED = 512; // it sent entries to a witness
-export const REMOVED = 1024; // it learned that it was removed
+export const REMOVED = 512; // it learned that it was removed
 
 export const ROLES: readonly RoleName[] = ['follower', 'preCandidate', 'candidate', 'leader'];
 export const KINDS: readonly Packet['kind'][] = ['message', 'state', 'sent'];
@@ -142,7 +140,7 @@ export class TransitionCache {
     this.promptDisk = setting.promptDisk;
     this.bootstrap = setting.bootstrap;
     this.#options = { ...OPTIONS, ...setting.options };
-    this.#hasher = new Hasher(OPTIONS.electionTicks, setting.reads, this.#options.leaseTicks > 0);
+    this.#hasher = new Hasher(OPTIONS.electionTicks, setting.reads);
   }
 
   /**
@@ -156,8 +154,6 @@ export class TransitionCache {
   get transitionCount(): number {
     return this.#transitions.size;
   }
-
-  isWitness = (id: number): boolean => this.bootstrap.witnesses.includes(id as ServerId);
 
   emptyServer(id: number): number {
     const none = { term: 0, vote: 0, commit: 0 } as HardState;
@@ -242,7 +238,6 @@ export class TransitionCache {
         tail: disk.entries,
         applied: disk.base.index,
         seed: 1 + restarts,
-        witness: this.isWitness(id),
       },
       this.#options,
     );
@@ -269,12 +264,7 @@ export class TransitionCache {
     const fault =
       thrown ??
       draft.fault ??
-      localFault(
-        crashed ? null : from,
-        after,
-        this.isWitness(after.id),
-        this.#options.applyBeforeDurable,
-      );
+      localFault(crashed ? null : from, after, this.#options.applyBeforeDurable);
     if (fault === null) this.#note(crashed ? null : from, after);
     const { server } = this;
     const changed = (column: Column): boolean => column.words[number] !== column.words[to];
@@ -296,15 +286,6 @@ export class TransitionCache {
     ) {
       this.marks.add('a read was granted in a joint configuration');
     }
-    if (
-      draft.sent.some(
-        ({ message }) =>
-          message.type === 'appendRequest' &&
-          message.entries.length > 0 &&
-          this.isWitness(message.to),
-      )
-    )
-      flags |= WITNESSED;
     const { transition } = this;
     const created = transition.to.push(to);
     transition.flags.push(flags);

@@ -17,10 +17,8 @@ import {
   ROLES,
   type Setting,
   TOOK_LEAD,
-  WITNESSED,
   TransitionCache,
 } from './workshop.js';
-import { sentAhead, witnessCounts } from './witness-rules.js';
 
 /**
  * A world is three servers, the parcels in transit between them, and a ledger. `open` loads a world
@@ -119,12 +117,10 @@ export class Model {
   readonly #hash: Int32Array;
   readonly #breakNotices: number[] = [];
   #twoLeadersSeen = false;
-  #witnessCounted: boolean;
 
   constructor(setting: Setting) {
     this.workshop = new TransitionCache(setting);
     this.ledgers = new Ledgers(this.workshop);
-    this.#witnessCounted = setting.bootstrap.witnesses.length === 0;
     this.targets = setting.targets ?? [];
     this.#count = setting.servers;
     this.#servers = new Int32Array(setting.servers);
@@ -137,7 +133,6 @@ export class Model {
   forgetMarks(): void {
     this.workshop.forgetMarks();
     this.#twoLeadersSeen = false;
-    this.#witnessCounted = this.workshop.bootstrap.witnesses.length === 0;
   }
 
   /** The length of a row without anything on the wire. */
@@ -346,15 +341,6 @@ export class Model {
     try {
       if ((flags & (LOG | COMMIT | MACHINE | DISK | LEADS | REMOVED)) !== 0)
         ledger = this.#check(ledger, at, to, flags);
-      if ((flags & WITNESSED) !== 0) {
-        const ahead = sentAhead(
-          cache,
-          this.#servers,
-          transition,
-          ledgers.committedCount.words[ledger] as number,
-        );
-        if (ahead !== null) throw new Violation(ahead);
-      }
       this.#build(ledger, transition, gone, from, to);
     } finally {
       this.#servers[at] = from;
@@ -535,16 +521,7 @@ export class Model {
       const number = this.#servers[at] as number;
       this.#disks[at] = repairing.words[number] === 1 ? -1 : (disk.words[number] as number);
     }
-    if (this.ledgers.onQuorum(ledger, this.#disks)) {
-      if (
-        !this.#witnessCounted &&
-        witnessCounts(this.workshop, this.#servers, this.ledgers.at(ledger).committed)
-      ) {
-        this.#witnessCounted = true;
-        this.workshop.marks.add('a commit relied on one full server and the witness');
-      }
-      return;
-    }
+    if (this.ledgers.onQuorum(ledger, this.#disks)) return;
     const { committed } = this.ledgers.at(ledger);
     const on = this.#disks.map(
       (disk, at) =>

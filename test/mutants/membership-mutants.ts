@@ -134,8 +134,8 @@ const membership: readonly Mutant[] = [
     'removed-before-it-is-committed',
     'A58: a server receives the configuration that removes it while that entry may still be lost',
     'raft/leader.ts',
-    '  if (!isVoter(state.configuration, peer.server)) return state.commit;\n',
-    '',
+    'isVoter(state.configuration, peer.server) ? state.log.last : state.commit;',
+    'isVoter(state.configuration, peer.server) || true ? state.log.last : state.commit;',
     unit('6 in the joint state a quorum needs both majorities'),
     model('swap', 'only a removed server believes that it is out'),
   ),
@@ -171,14 +171,6 @@ const membership: readonly Mutant[] = [
     "if (state.role.name === 'leader' || state.repair !== null) return rejectVote(state, message);",
     "if (state.role.name === 'leader' || state.repair !== null || !state.configuration.voters.includes(message.from)) return rejectVote(state, message);",
     unit('A40 '),
-  ),
-  mutant(
-    'witness-campaigns',
-    'a witness campaigns although it holds no data',
-    'raft/candidate.ts',
-    "  if (state.witness || isWitness(state.configuration, state.id))\n    return 'a witness does not campaign';\n",
-    '',
-    unit('a witness never campaigns'),
   ),
 ];
 
@@ -219,7 +211,7 @@ const transfer: readonly Mutant[] = [
     'handed-to-one-that-leaves',
     'A49: leadership is transferred to a server that is about to lose its vote',
     'raft/transfer.ts',
-    'if (peer === null || !mayLead(state.configuration, to))\n    return',
+    'if (peer === null || !state.configuration.voters.includes(to))\n    return',
     'if (peer === null) return',
     unit('A49 '),
   ),
@@ -230,45 +222,6 @@ const transfer: readonly Mutant[] = [
     "if (message.term !== state.term || role.name !== 'follower' || role.leader !== message.from)\n    return",
     "if (message.term !== state.term || role.name !== 'follower') return",
     unit('TimeoutNow is accepted only from the leader of the current term'),
-  ),
-];
-
-const leases: readonly Mutant[] = [
-  mutant(
-    'lease-outlives-a-stall',
-    'A46: heartbeats sent before a stall still count towards the lease',
-    'raft/lease.ts',
-    '  if (stalled) invalidateLease(leader);\n',
-    '',
-    unit('a stall voids the lease, because ticks do not measure its length (trap A46)'),
-  ),
-  mutant(
-    'lease-outlives-a-transfer',
-    'A47: the lease stays valid after timeoutNow was sent to a successor',
-    'raft/lease.ts',
-    '  leader.leaseAfter = Number.MAX_SAFE_INTEGER;\n',
-    '',
-    unit('a transfer voids the lease'),
-  ),
-  mutant(
-    'lease-from-the-answer',
-    'A46: the lease is counted from when the answers came, not from when the heartbeats were sent',
-    'raft/lease.ts',
-    'const floor = old > leader.leaseAfter ? old : leader.leaseAfter;',
-    'const floor = leader.leaseAfter;',
-    unit('once a quorum answers its heartbeats'),
-  ),
-  mutant(
-    'lease-broken-by-a-vote',
-    'thesis 6.4.1: a server campaigns although it has just heard from a leader',
-    'raft/candidate.ts',
-    "const error = isBoundByLease(state)\n    ? 'a leader may still have a lease from this server'\n    : checkCanCampaign(state);",
-    'const error = checkCanCampaign(state);',
-    unit(
-      'a follower grants no vote or pre-vote within an election timeout of hearing from a leader',
-    ),
-    unit('a restarted server acts as if it had just heard from a leader'),
-    unit('lease reads are never stale'),
   ),
 ];
 
@@ -318,4 +271,4 @@ const repair: readonly Mutant[] = [
   ),
 ];
 
-export const MEMBERSHIP: readonly Mutant[] = [...membership, ...transfer, ...leases, ...repair];
+export const MEMBERSHIP: readonly Mutant[] = [...membership, ...transfer, ...repair];

@@ -192,8 +192,6 @@ export interface Plan {
   readonly seed: number;
   readonly profile: Profile;
   readonly managers: number;
-  /** The id of the manager that is a witness, or 0. */
-  readonly witness: number;
   /** The run starts with empty disks, which must found the cluster. */
   readonly founds: boolean;
   readonly workers: number;
@@ -268,7 +266,6 @@ export function getPlan(
     seed,
     profile: PROFILES[name],
     managers: name === 'disks' ? 3 : Number(managers),
-    witness: getWitness(seed, name, Number(managers)),
     founds: name === 'disks' && new SimRandom(seed, 'founding').chance(0.5),
     workers: random.between(1, 5),
     clients: random.between(1, 3),
@@ -329,16 +326,4 @@ function hasty(plan: Plan, random: SimRandom): Plan {
     graceMs: 1500,
     healthyMs: 400,
   };
-}
-
-/**
- * In some seeds, makes one of three or five managers a witness. Uses a separate random stream, so
- * that other seeds are unaffected. Profiles that damage disks get no witness: with one full manager
- * down, the other holds the only copy of the data (see raft/README.md).
- */
-function getWitness(seed: number, profile: ProfileName, managers: number): number {
-  const random = new SimRandom(seed, 'witness');
-  return managers > 1 && profile !== 'rot' && profile !== 'disks' && random.chance(0.15)
-    ? random.between(1, managers)
-    : 0;
 }

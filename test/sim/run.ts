@@ -70,11 +70,7 @@ export async function runSeed(seed: number, options: RunOptions = {}): Promise<R
     options.profile ?? null,
     options.faultsMs ?? DEFAULT_FAULTS_MS,
   );
-  const changed = options.change?.(drawn) ?? drawn;
-  const plan =
-    changed.managers === 1 || changed.witness > changed.managers
-      ? { ...changed, witness: 0 }
-      : changed;
+  const plan = options.change?.(drawn) ?? drawn;
   const startedMs = performance.now();
   const startedCpu = process.cpuUsage();
   const world = new World(plan, random.fork('world'), {

@@ -274,14 +274,7 @@ async function endServices(world: World): Promise<void> {
 }
 
 function converged({ oracle, managers }: World): boolean {
-  return managers.every((box) => {
-    const { replica } = box;
-    if (replica === null) return false;
-    // A witness has no revision, so compare its applied index.
-    return replica.isWitness
-      ? replica.status().applied >= oracle.state.revision
-      : replica.state.revision === oracle.state.revision;
-  });
+  return managers.every(({ replica }) => replica?.state.revision === oracle.state.revision);
 }
 
 async function operate(

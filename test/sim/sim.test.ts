@@ -126,9 +126,6 @@ t.test(
               get next() {
                 return stage.next;
               },
-              get bare() {
-                return stage.bare;
-              },
               add: (chunk) => stage.add(chunk),
               abort: () => stage.abort(),
               finish: async () => {
@@ -166,9 +163,6 @@ t.test(
             withStage(inner, (stage) => ({
               get next() {
                 return stage.next;
-              },
-              get bare() {
-                return stage.bare;
               },
               add: async (chunk) => {
                 await stage.add(chunk);

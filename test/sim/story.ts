@@ -19,7 +19,7 @@ export class Scenario {
     this.random = new SimRandom(seed, name);
     const drawn = getPlan(seed, this.random.fork('plan'), 'quiet', 5000);
     this.world = new World(
-      { ...drawn, witness: 0, clients: 0, unordered: false, ...plan },
+      { ...drawn, clients: 0, unordered: false, ...plan },
       this.random.fork('world'),
       { planted },
     );

@@ -18,13 +18,6 @@ export interface Mark {
   readonly entry: Entry;
 }
 
-/**
- * Compares two entries with the same index and term. A witness's entry has no content, so it always
- * matches.
- */
-export const sameContent = (own: Mark, other: { readonly hash: number }): boolean =>
-  own.entry.kind === 'omitted' || own.hash === other.hash;
-
 const marks = new WeakMap<Entry, Mark>();
 export function getMark(entry: Entry): Mark {
   let mark = marks.get(entry);
@@ -76,7 +69,7 @@ export class DiskView {
   holds(mark: { index: number; term: number; hash: number }): boolean {
     if (mark.index <= this.base.index) return true;
     const own = this.at(mark.index);
-    return own !== undefined && own.term === mark.term && sameContent(own, mark);
+    return own !== undefined && own.term === mark.term && own.hash === mark.hash;
   }
 
   clone(): DiskView {

@@ -135,7 +135,7 @@ export class World {
     this.network.reportsDeaths = new SimRandom(plan.seed, 'deaths').chance(0.6);
     this.#clusterId = plan.founds ? null : 'sim';
     this.isOpen = !plan.founds;
-    this.raft = new RaftChecker(plan.founds ? 1 : plan.managers, plan.witness);
+    this.raft = new RaftChecker(plan.founds ? 1 : plan.managers);
     this.raft.onCommit = (mark) => {
       this.oracle.commit(mark.entry);
       this.isOpen ||= this.raft.voters >= 3;
@@ -165,7 +165,6 @@ export class World {
       answered: (_endpoint, route, response) => this.planted.answer?.(route, response) ?? response,
     };
     this.#founded = founded(plan.managers, {
-      witnesses: plan.witness === 0 ? [] : [plan.witness],
       api: (id) => `http://m${id}:7200`,
     });
     this.addresses = this.#founded.managers.map(({ api }) => api);

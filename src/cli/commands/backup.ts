@@ -121,7 +121,7 @@ async function backUpDirectory(
   return bytes;
 }
 
-/** Tries one manager after the other, because a witness has no backup, and others can be down. */
+/** Tries one manager after the other, because some can be down. */
 async function downloadBackup(flags: ClusterFlags): Promise<AsyncIterable<Uint8Array>> {
   const idleTimeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   let rejection: QuorateError | null = null;

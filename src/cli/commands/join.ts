@@ -12,7 +12,6 @@ import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.
 interface Flags {
   readonly dataDir: string;
   readonly rejoin?: boolean;
-  readonly witness?: boolean;
   readonly tokenFile?: string;
   readonly json?: boolean;
 }
@@ -26,22 +25,18 @@ export const command = (): Command =>
       '--rejoin',
       'for the directory of a manager that was removed from its cluster: move its data aside, and join as a new server',
     )
-    .option(
-      '--witness',
-      'it votes and acknowledges writes, but stores no tasks: for a small third machine',
-    )
     .addOption(tokenFileOption())
     .addOption(jsonOption())
     .addHelpText(
       'after',
       '\nThen: quorate manager --data-dir DIRECTORY --name NAME --listen HOST:PORT',
     )
-    .action(async (address: string, { dataDir, rejoin, witness, tokenFile, json }: Flags) => {
+    .action(async (address: string, { dataDir, rejoin, tokenFile, json }: Flags) => {
       const credentials = readCredentials(tokenFile);
       const transport = createHttpTransport(credentials);
       try {
         const [first = ''] = parseManagerAddresses(address, 'ADDRESS', baseUrlFor(credentials));
-        const intent = await createJoinIntent(transport, first, witness === true, systemRandom);
+        const intent = await createJoinIntent(transport, first, systemRandom);
         const aside = rejoin === true ? await retireDirectory(dataDir) : null;
         const directory = await prepareDirectory(dataDir, intent);
         if (credentials.token !== undefined) writeJoinToken(directory, credentials.token);

@@ -85,10 +85,6 @@ export function command(): Command {
     )
     .option('--label <name=value>', 'a label of this manager, such as zone=a', collect)
     .option(
-      '--witness',
-      'with --initial-cluster: it votes and acknowledges writes, but stores no tasks (to join as a witness: quorate join --witness)',
-    )
-    .option(
       '--replace-after <duration>',
       'a manager with an empty disk replaces the one of the same name when that has been silent for this long (default: 1m)',
     )

@@ -59,8 +59,7 @@ export function command(): Command {
       async (client, name) => {
         await until(client, ({ managers: all }) =>
           all.some(
-            (manager) =>
-              manager.name === name && ['voter', 'leader', 'witness'].includes(manager.role),
+            (manager) => manager.name === name && ['voter', 'leader'].includes(manager.role),
           ),
         );
         return `${name} votes`;
@@ -133,35 +132,32 @@ async function until(client: Client, done: (response: ManagersResponse) => boole
 const add = (): Command =>
   createClusterCommand('add', 'Print the commands that add a new manager. Run them on its machine.')
     .argument('<name>', 'the name of the new manager')
-    .option('--witness', 'it votes and acknowledges writes, but stores no tasks')
-    .action(
-      async (provided: string, { witness }: { readonly witness?: boolean }, self: Command) => {
-        const flags = mergeFlags(self);
-        const name = parseId(provided, 'manager');
-        await withClient(flags, async (client) => {
-          const { managers } = await client.listManagers();
-          const isConnected = ({ role, silentMs }: ManagerView): boolean =>
-            role !== 'expected' && silentMs === 0;
-          const holder = managers.find((manager) => manager.name === name && isConnected(manager));
-          if (holder !== undefined)
-            throw new QuorateError(
-              'nameConflict',
-              `${name} is alive at ${holder.api}. Choose another name`,
-            );
-          const through =
-            managers.find(({ role }) => role === 'leader') ?? managers.find(isConnected);
-          // If this command needs a token, the new manager needs one with the role manager.
-          const token =
-            resolveTarget(flags).credentials.token === undefined ? '' : ' --token-file FILE';
-          const commands = [
-            `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data-dir DIRECTORY${witness === true ? ' --witness' : ''}${token}`,
-            `quorate manager --data-dir DIRECTORY --name ${name} --listen HOST:PORT`,
-          ];
-          if (flags.json === true) printJson({ commands });
-          else print(commands.join('\n'));
-        });
-      },
-    );
+    .action(async (provided: string, _flags: unknown, self: Command) => {
+      const flags = mergeFlags(self);
+      const name = parseId(provided, 'manager');
+      await withClient(flags, async (client) => {
+        const { managers } = await client.listManagers();
+        const isConnected = ({ role, silentMs }: ManagerView): boolean =>
+          role !== 'expected' && silentMs === 0;
+        const holder = managers.find((manager) => manager.name === name && isConnected(manager));
+        if (holder !== undefined)
+          throw new QuorateError(
+            'nameConflict',
+            `${name} is alive at ${holder.api}. Choose another name`,
+          );
+        const through =
+          managers.find(({ role }) => role === 'leader') ?? managers.find(isConnected);
+        // If this command needs a token, the new manager needs one with the role manager.
+        const token =
+          resolveTarget(flags).credentials.token === undefined ? '' : ' --token-file FILE';
+        const commands = [
+          `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data-dir DIRECTORY${token}`,
+          `quorate manager --data-dir DIRECTORY --name ${name} --listen HOST:PORT`,
+        ];
+        if (flags.json === true) printJson({ commands });
+        else print(commands.join('\n'));
+      });
+    });
 
 const address = (): Command =>
   createClusterCommand(

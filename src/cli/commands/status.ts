@@ -124,16 +124,14 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
     const lag = best.revision - view.revision;
     const free =
       view.disk === null ? '-' : formatMemory(Math.floor(view.disk.freeBytes / 1_048_576));
-    // A witness has no state. The revision in its view is the leader's.
-    const isWitness = member.role === 'witness';
     return [
       member.name,
       member.address,
       colorizeState(view.role),
       formatCount(view.term),
       formatCount(view.commit),
-      isWitness ? '-' : formatCount(view.revision),
-      isWitness ? '-' : formatCount(Math.max(0, lag)),
+      formatCount(view.revision),
+      formatCount(Math.max(0, lag)),
       free,
     ];
   });

@@ -36,11 +36,6 @@ export async function createBackup({
   clock,
   version,
 }: BackupSource): Promise<AsyncIterable<Uint8Array>> {
-  if (replica.isWitness)
-    throw new QuorateError(
-      'invalidRequest',
-      'this manager is a witness, which holds no tasks: ask another manager for the backup',
-    );
   await replica.read();
   await replica.flush();
   const { clusterId, name } = replica.config;

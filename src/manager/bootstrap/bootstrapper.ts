@@ -26,8 +26,6 @@ export interface BootstrapIntent {
   readonly joinTarget: { readonly clusterId: string; readonly addresses: readonly string[] } | null;
   /** The accepted seed manager. Once set, this manager never bootstraps a cluster itself. */
   readonly bootstrapper: string | null;
-  /** A witness votes and acknowledges, but holds no tasks. */
-  readonly witness: boolean;
 }
 
 export interface ClusterIdentity {
@@ -75,7 +73,6 @@ export class Bootstrapper {
       newClusterId: null,
       joinTarget: null,
       bootstrapper: null,
-      witness: options.settings.witness,
     };
     if (intent === null) save(this.#intent);
   }
@@ -246,8 +243,7 @@ export class Bootstrapper {
 
   #request(): JoinRequest {
     const { name, at, labels } = this.#options.settings;
-    const { key, witness } = this.#intent;
-    return { name, ...at, labels, witness, key: deriveJoinKey(key) };
+    return { name, ...at, labels, key: deriveJoinKey(this.#intent.key) };
   }
 
   async #fetchIdentity(address: string): Promise<ManagerIdentity | null> {

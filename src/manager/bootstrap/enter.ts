@@ -158,7 +158,7 @@ function rejectDowngrade(
   );
 }
 
-/** The name and the role of a witness come from the address book, not from the flags. */
+/** The name comes from the address book, not from the flags. */
 function withIdentity(
   settings: ManagerSettings,
   { clusterId, serverId, known }: Pick<ClusterIdentity, 'clusterId' | 'serverId' | 'known'>,
@@ -168,7 +168,6 @@ function withIdentity(
   return {
     ...settings,
     name: local?.name ?? settings.name,
-    witness: local?.witness ?? settings.witness,
     clusterId,
     serverId,
   };
@@ -177,7 +176,7 @@ function withIdentity(
 /** Polls the initial managers until one reports its cluster. Resolves with null if stopped. */
 async function findCluster(
   transport: Transport,
-  { name, directory, witness }: ManagerSettings,
+  { name, directory }: ManagerSettings,
   {
     expected,
     logger,
@@ -196,7 +195,7 @@ async function findCluster(
     let permanentError: QuorateError | null = null;
     for (const { api } of expected.filter((other) => other.name !== name)) {
       try {
-        const intent = await createJoinIntent(transport, api, witness, systemRandom);
+        const intent = await createJoinIntent(transport, api, systemRandom);
         writeIntent(directory, intent);
         return intent;
       } catch (error) {

@@ -10,7 +10,6 @@ const REQUEST_TIMEOUT_MS = 5000;
 export async function createJoinIntent(
   transport: Transport,
   address: string,
-  witness: boolean,
   random: Random,
 ): Promise<BootstrapIntent> {
   const result = await transport.call(address, 'getManager', NO_INPUT, {
@@ -40,7 +39,6 @@ export async function createJoinIntent(
     newClusterId: null,
     joinTarget: { clusterId, addresses: [...new Set([address, ...others])] },
     bootstrapper: null,
-    witness,
   };
 }
 

@@ -4,16 +4,15 @@ import { createHttpTransport } from '../../client/http-call.js';
 import { createTrust } from '../../client/trust.js';
 import { type Clock, sleep, type Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import type { Transport, Unreachable } from '../../protocol/transport.js';
+import type { Unreachable } from '../../protocol/transport.js';
 import { isPermanent, type Problem, QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 import type { Random } from '../../random.js';
 import { createCa } from '../keys/certificates.js';
-import { writeKeyring, readKeyring, Keyring, withoutKey } from '../keys/keyring.js';
+import { writeKeyring, readKeyring, Keyring } from '../keys/keyring.js';
 import type { Replica } from '../replica/replica.js';
 import { ConfigError, type ManagerConfig } from '../shared/config.js';
 import type { WallTime } from '../../model/time.js';
-import { NO_INPUT } from '../shared/calls.js';
 
 const REQUEST_TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
@@ -155,7 +154,6 @@ const formatKeysMissing = (directory: string): string =>
 
 export interface KeyringSyncOptions {
   readonly replica: Replica;
-  readonly transport: Transport;
   /** Writes a certificate of this manager to the audit log. */
   readonly record: (serial: string) => Promise<unknown>;
   readonly clock: Clock;
@@ -165,13 +163,12 @@ export interface KeyringSyncOptions {
 /** Syncs CAs between state and keyring, and audits own certificates. Returns a stop function. */
 export function syncCas(
   keyring: Keyring,
-  { replica, transport, record, clock, logger }: KeyringSyncOptions,
+  { replica, record, clock, logger }: KeyringSyncOptions,
 ): () => void {
   let timer: Timer | null = null;
   let closed = false;
   const sync = async (): Promise<void> => {
-    const cas = replica.isWitness ? await fetchCas(replica, transport) : replica.state.access.cas;
-    if (closed) return;
+    const { cas } = replica.state.access;
     const [first] = keyring.cas;
     if (cas.length > 0) await keyring.updateCas(cas);
     else if (replica.leadership !== null && first !== undefined && first.key !== '')
@@ -201,13 +198,4 @@ export function syncCas(
     closed = true;
     timer?.cancel();
   };
-}
-
-/** A witness has no state, so it asks the leader. Returns none if the leader does not respond. */
-async function fetchCas({ leader }: Replica, transport: Transport): Promise<Keyring['cas']> {
-  if (leader === null) return [];
-  const result = await transport.call(leader.api, 'getCa', NO_INPUT, {
-    timeoutMs: REQUEST_TIMEOUT_MS,
-  });
-  return result.kind === 'ok' ? result.response.certificates.map(withoutKey) : [];
 }

@@ -27,7 +27,6 @@ export const createInitIntent = (random: Random): BootstrapIntent => ({
   newClusterId: randomString(random, 20),
   joinTarget: null,
   bootstrapper: null,
-  witness: false,
 });
 
 /** Writes the intent to an empty directory. On ConfigError or StorageError nothing is changed. */

@@ -166,7 +166,6 @@ function createPlaceholderEntry(
     peer: '127.0.0.1:2',
     api,
     labels: {},
-    witness: false,
     votes: true,
     key: randomString(random, 24),
     replaces: 0,

@@ -41,7 +41,6 @@ export function inspectRecoverable({ recovered }: Pick<Storage, 'recovered'>): R
     return {
       error: `has the server id ${serverId}, which is not in the address book of its own log`,
     };
-  if (self.witness) return { error: `belongs to ${self.name}, a witness, which holds no tasks` };
   if (recovered.hardState.repair != null)
     return { error: `has lost log entries (${recovered.damage ?? 'its log is incomplete'})` };
   return { configuration: newest, book, self };

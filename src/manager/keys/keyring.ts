@@ -15,7 +15,7 @@ import { readSecret, writeSecret } from './secrets.js';
 
 /** The contents of the file `keys/ring`. */
 export interface StoredKeyring {
-  /** Trusted CAs, newest last. Witnesses and newly joined managers lack their private keys. */
+  /** Trusted CAs, newest last. Newly joined managers lack their private keys. */
   readonly cas: readonly CertificateAuthority[];
   /** This manager's own certificate, PEM; null if it has none yet. */
   readonly own: {
@@ -209,7 +209,7 @@ export class Keyring {
   }
 }
 
-export const withoutKey = (certificate: string): CertificateAuthority => ({
+const withoutKey = (certificate: string): CertificateAuthority => ({
   certificate,
   key: '',
   crossSigned: null,

@@ -4,7 +4,7 @@ import type { Timeline } from '../../protocol/timeline.js';
 
 /**
  * The address book of the managers. It is part of the Raft configuration, so it changes through the
- * log, and every manager (witnesses too) and every snapshot has it
+ * log, and every manager and every snapshot has it
  * (docs/decisions/0011-manager-identity.md).
  */
 export interface AddressBook {
@@ -26,8 +26,6 @@ export interface ManagerEntry {
   /** Base URL of its API, such as http://10.0.0.1:7101 */
   readonly api: string;
   readonly labels: { readonly [label: string]: string };
-  /** A witness votes and acknowledges, but holds no tasks. */
-  readonly witness: boolean;
   /** False if an operator wants it to stay a learner. */
   readonly votes: boolean;
   /** Identifies its disk in repeated join requests. Empty until the manager has joined. */

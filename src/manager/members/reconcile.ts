@@ -1,6 +1,5 @@
 import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import type { ServerId } from '../../../raft/ids.js';
-import { majority } from '../../../raft/quorum.js';
 import {
   type AddressBook,
   parseAddressBook,
@@ -69,30 +68,14 @@ function withNewVoters(
         !result.includes(entry.id) &&
         reachability.isReachable(entry.id),
     )
-    // Full managers before witnesses.
-    .sort((a, b) => Number(a.witness) - Number(b.witness) || a.id - b.id);
+    .sort((a, b) => a.id - b.id);
   for (;;) {
     const missing = result.length % 2 === 0 ? 1 : 2;
     const more = candidates.slice(0, missing).map(({ id }) => id);
-    if (
-      more.length < missing ||
-      result.length + missing > MAX_VOTERS ||
-      hasTooManyWitnesses(book, [...result, ...more])
-    )
-      return result;
+    if (more.length < missing || result.length + missing > MAX_VOTERS) return result;
     result.push(...more);
     candidates.splice(0, missing);
   }
-}
-
-export function hasTooManyWitnesses(
-  { managers }: AddressBook,
-  voters: readonly ServerId[],
-): boolean {
-  return (
-    managers.filter(({ id, witness }) => witness && voters.includes(id)).length >=
-    majority(voters.length)
-  );
 }
 
 /** Removes replaced servers, and clears `minVoters` once the cluster has that many. */
@@ -110,15 +93,12 @@ function withoutReplaced({ voters, next }: Configuration, book: AddressBook): Ad
   };
 }
 
-/** The membership with these voters. Other joined managers, except witnesses, are learners. */
+/** The membership with these voters. Other joined managers are learners. */
 export function toTarget(book: AddressBook, voters: readonly ServerId[]): TargetMembership {
   const learners = book.managers
-    .filter((entry) => hasJoined(entry) && !entry.witness && !voters.includes(entry.id))
+    .filter((entry) => hasJoined(entry) && !voters.includes(entry.id))
     .map(({ id }) => id);
-  const witnesses = book.managers
-    .filter(({ id, witness }) => witness && voters.includes(id))
-    .map(({ id }) => id);
-  return { voters, learners, witnesses, book: encodeAddressBook(book) };
+  return { voters, learners, book: encodeAddressBook(book) };
 }
 
 function isCurrent(

@@ -9,7 +9,7 @@ import {
   hasJoined,
   type ManagerEntry,
 } from './address-book.js';
-import { type Reachability, toTarget, hasTooManyWitnesses, MAX_VOTERS } from './reconcile.js';
+import { type Reachability, toTarget, MAX_VOTERS } from './reconcile.js';
 
 /** A pure function from the newest configuration to a target membership, or a rejection. */
 export type MemberChangeRequest<Health = PeerHealth> = (
@@ -66,7 +66,6 @@ export interface JoinRequest {
   readonly peer: string;
   readonly api: string;
   readonly labels: { readonly [label: string]: string };
-  readonly witness: boolean;
 }
 
 /** Assigns an id to a new disk. It may replace a namesake that is silent for `replaceAfterMs`. */
@@ -179,11 +178,6 @@ export const setVotes =
     const book = parseAddressBook(configuration);
     const entry = findManagerByName(book, name);
     if (entry === null) return notFound(name, book);
-    if (entry.witness && !votes)
-      return rejected(
-        'invalidRequest',
-        `${name} is a witness, which cannot be a learner: remove it instead`,
-      );
     const isVoter = configuration.voters.includes(entry.id);
     if (entry.votes === votes && isVoter === votes) return { code: 'done', manager: entry };
     const manager = { ...entry, votes };
@@ -261,7 +255,7 @@ function formatLagging(
     .join('');
 }
 
-/** Rejects if too few voters have caught up or too many are witnesses. `prefix` starts the text. */
+/** Rejects if too few voters have caught up. `prefix` starts the text. */
 function checkQuorum(
   prefix: string,
   book: AddressBook,
@@ -276,11 +270,6 @@ function checkQuorum(
     return rejected(
       'quorumAtRisk',
       `${prefix}: of the ${voters.length} remaining voters ${caughtUp} can be reached and have caught up, but ${needed} are needed${formatLagging(book, voters, health)}. Start or replace the others first`,
-    );
-  if (hasTooManyWitnesses(book, voters))
-    return rejected(
-      'quorumAtRisk',
-      `${prefix}: most of the remaining voters would be witnesses, which hold no tasks. Add a full manager first`,
     );
   return null;
 }
@@ -317,16 +306,7 @@ export function checkOkToStop(
       )}`,
       true,
     );
-  const full = remaining.some((id) =>
-    book.managers.some((other) => other.id === id && !other.witness),
-  );
-  return full
-    ? null
-    : rejected(
-        'quorumAtRisk',
-        `without ${name} only witnesses are running, and they hold no tasks`,
-        true,
-      );
+  return null;
 }
 
 /** The address book of a new cluster, with ids reserved for the expected managers. */
@@ -343,7 +323,6 @@ export function createAddressBook(
         id: serverId(index + 2),
         ...other,
         labels: {},
-        witness: false,
         votes: true,
         key: '',
         replaces: 0,

@@ -53,7 +53,7 @@ export interface MachineStatus {
   readonly readyIndex: number;
   /** Set while it cannot catch up, because its disk had no space for the last snapshot. */
   readonly snapshotTooLarge?: boolean;
-  /** The size of state that its heap holds. Absent if it sets no limit, like a witness. */
+  /** The size of state that its heap holds. Absent if it sets no limit. */
   readonly heapCapacityBytes?: number;
   readonly verification?: DigestReport;
 }

@@ -75,7 +75,7 @@ export class EffectRunner {
     )
       transport.flush();
     groupCommit.startWrite();
-    for (const { to, term, witness } of effects.snapshots) snapshots.send(to, term, witness);
+    for (const { to, term } of effects.snapshots) snapshots.send(to, term);
     for (const { index, term } of effects.rejected) proposals.rejected(index, term);
     for (const entry of effects.apply) machine.queued.push(entry);
     for (const { context, granted, index } of effects.reads) reads.granted(context, granted, index);

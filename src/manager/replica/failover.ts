@@ -27,9 +27,7 @@ export class Failover {
   onRefused(raft: Raft, server: ServerId): void {
     if (this.#step({ type: 'down', server }).code !== 'ok') return;
     const { term, configuration } = raft.status();
-    const candidates = configuration.voters.filter(
-      (id) => id !== server && !configuration.witnesses.includes(id),
-    );
+    const candidates = configuration.voters.filter((id) => id !== server);
     const rank = candidates.indexOf(raft.id);
     if (rank < 0) return;
     const takeTurn = (round: number, waitMs: number): void => {

@@ -73,8 +73,6 @@ export interface ReplicaOptions {
 const MAX_ITERATION_MS = 2 * SLICE_MS;
 /** With more unstarted tasks than this, further submits cannot make anything finish sooner. */
 const MIN_BACKLOG_TASKS = 1000;
-/** A witness keeps little of its log, because it never leads and so never sends it to others. */
-const WITNESS_LOG_BYTES = 1 << 20;
 /** If a tick is later than this, the delay does not count against the leases of nodes. */
 const MAX_JITTER_MS = 25;
 /** A longer gap between ticks is logged, and does not count against timeouts of tasks either. */
@@ -134,7 +132,6 @@ export class Loop {
   constructor(options: ReplicaOptions) {
     const { config, storage, transport, clock, random, logger } = options;
     this.#config = config;
-    const { witness } = config;
     this.#storage = storage;
     this.#transport = transport;
     this.members = options.members;
@@ -175,15 +172,12 @@ export class Loop {
       holdsSubmits: () => this.#holdsSubmits(),
     });
     this.waiters = new Waiters(clock, limits.maxWorkers);
-    const logRetentionBytes = witness
-      ? Math.min(limits.logRetentionBytes, WITNESS_LOG_BYTES)
-      : limits.logRetentionBytes;
     this.machine = new StateMachine(
       storage,
       clock,
       random,
       timing.flushIntervalMs,
-      logRetentionBytes,
+      limits.logRetentionBytes,
       {
         hotTasks: options.hotTasks,
         eventRetention: config.eventRetention,
@@ -238,7 +232,6 @@ export class Loop {
       logger,
       self: config.serverId,
       getName: (server) => this.members.getName(server),
-      witness,
       now: () => ({
         alive: this.alive,
         term: this.core.term,
@@ -349,7 +342,6 @@ export class Loop {
         configurations: recovered.configurations,
         applied: recovered.applied.index,
         seed: this.#random.uint32() * 0x20_0000 + (this.#random.uint32() >>> 11), // 53 bits
-        ...(this.#config.witness ? { witness: true } : {}),
       },
       this.#raftOptions,
     );

@@ -115,10 +115,7 @@ export class Membership {
       pending.proposed = { index: outcome.first, manager: decision.manager };
     else if (outcome.code === 'rejected' && outcome.reason === 'unchanged')
       this.#settle(pending, { code: 'done', manager: decision.manager });
-    else if (
-      outcome.code === 'rejected' &&
-      (outcome.reason === 'invalidTarget' || outcome.reason === 'roleFixed')
-    )
+    else if (outcome.code === 'rejected' && outcome.reason === 'invalidTarget')
       this.#settle(pending, {
         code: 'rejected',
         reason: 'invalidRequest',

@@ -63,7 +63,7 @@ export class Readiness {
       const run = async (): Promise<void> => {
         await this.#sync();
         problem = 'it is catching up with the leader, or the leader cannot reach a majority';
-        await this.#catchUp();
+        await this.#replica.read();
       };
       run().then(
         () => finish(null),
@@ -71,15 +71,6 @@ export class Readiness {
       );
     });
     return this.#pending;
-  }
-
-  async #catchUp(): Promise<void> {
-    const replica = this.#replica;
-    if (!replica.isWitness) return replica.read();
-    // A witness gets no read index, so it goes by the leader's last report.
-    const target = replica.getReadyIndex(replica.leaderId);
-    while (!replica.isStopping && replica.getReadyIndex(replica.config.serverId) < target)
-      await sleep(this.#clock, POLL_MS);
   }
 
   async #sync(): Promise<void> {

@@ -47,8 +47,6 @@ function getExpansionBytes({ schedules }: ClusterState, commands: readonly Comma
 /** One manager's copy of the cluster state: the facade of `Loop` for the rest of the manager. */
 export class Replica {
   readonly config: ManagerConfig;
-  /** A witness votes but never leads. Its `state` is empty and must not serve requests. */
-  readonly isWitness: boolean;
   readonly #storage: Storage;
   readonly #transport: PeerTransport;
   readonly #clock: Clock;
@@ -59,7 +57,6 @@ export class Replica {
   constructor(options: ReplicaOptions) {
     this.#pacer = new WritePacer(options.clock);
     this.config = options.config;
-    this.isWitness = options.config.witness;
     this.#storage = options.storage;
     this.#transport = options.transport;
     this.#clock = options.clock;
@@ -185,11 +182,6 @@ export class Replica {
 
   get verifier(): Verifier {
     return this.#loop.verifier;
-  }
-
-  /** False for a witness, and for a manager that has diverged. */
-  get hasValidState(): boolean {
-    return !this.isWitness && this.verifier.divergence === null;
   }
 
   /** Whether it has stopped serving for good, also because it has diverged. */

@@ -23,8 +23,6 @@ export interface SnapshotHost {
   readonly logger: Logger;
   readonly self: ServerId;
   getName(server: ServerId): string;
-  /** Whether this manager is a witness, which accepts only snapshots without records. */
-  readonly witness: boolean;
   /** `alive`: the replica has not stopped. `installing`: a snapshot is replacing the state. */
   now(): {
     readonly alive: boolean;
@@ -67,8 +65,6 @@ const NO_SPACE_PAUSE_MS = 15_000;
 
 interface Outgoing {
   readonly term: Term;
-  /** Without records, for a witness. */
-  readonly bare: boolean;
   reader: SnapshotReader | null;
   failures: number;
   /** Whether a stream is in progress, or the pause before it. */
@@ -76,11 +72,6 @@ interface Outgoing {
   /** Ends the pause, or closes a reader that is no longer needed. */
   timer: Timer | null;
 }
-
-const BARE_FOR_FULL =
-  'the leader takes this manager for a witness, and sent a snapshot without records. Start this manager with the role it has in the cluster';
-const FULL_FOR_WITNESS =
-  'this manager is a witness, but the leader takes it for a full manager. Start this manager with the role it has in the cluster';
 
 interface ResumableStage {
   readonly stage: SnapshotStage;
@@ -120,14 +111,13 @@ export class Snapshots {
     return this.#noSpace?.commit === this.#host.now().commit;
   }
 
-  send(to: ServerId, term: Term, bare: boolean): void {
+  send(to: ServerId, term: Term): void {
     let peer = this.#outgoing.get(to);
     // A stream of an earlier term ends by itself; a pause must be cancelled.
-    if (peer?.busy === true && ((peer.term === term && peer.bare === bare) || peer.timer === null))
-      return;
-    if (peer === undefined || peer.term !== term || peer.bare !== bare) {
+    if (peer?.busy === true && (peer.term === term || peer.timer === null)) return;
+    if (peer === undefined || peer.term !== term) {
       if (peer !== undefined) this.#closeReader(peer);
-      peer = { term, bare, reader: null, failures: 0, busy: false, timer: null };
+      peer = { term, reader: null, failures: 0, busy: false, timer: null };
       this.#outgoing.set(to, peer);
     }
     const { failures } = peer;
@@ -157,7 +147,7 @@ export class Snapshots {
     // An old snapshot is useful only if the log still has all entries after it.
     if (peer.reader !== null && peer.reader.meta.index + 1 < host.firstIndex())
       this.#closeReader(peer);
-    peer.reader ??= await host.storage.openSnapshot({ bare: peer.bare });
+    peer.reader ??= await host.storage.openSnapshot();
     const { reader } = peer;
     host.logger.log(
       'info',
@@ -326,11 +316,6 @@ export class Snapshots {
     const stage = await this.#host.storage.stageSnapshot(meta);
     try {
       await stage.add(first);
-      if (stage.bare !== this.#host.witness)
-        throw new StorageError(
-          'snapshotDamaged',
-          this.#host.witness ? FULL_FOR_WITNESS : BARE_FOR_FULL,
-        );
       return stage;
     } catch (error) {
       await stage.abort().catch(() => undefined);

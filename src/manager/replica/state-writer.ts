@@ -89,7 +89,6 @@ export class StateWriter {
   applied(entry: Entry): void {
     if (entry.kind === 'configuration') this.#configuration = decodeConfiguration(entry.data);
     this.#logCompaction.applied(entry, this.#configuration);
-    // On a witness only the position changes, but log compaction needs that written too.
     if (entry.kind === 'noop') return;
     this.#changedIndex = entry.index;
     this.#firstUnwrittenAt ??= this.#clock.nowMs();

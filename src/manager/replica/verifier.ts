@@ -97,7 +97,7 @@ export class Verifier {
     if (verifyIntervalMs === 0 || nowMs - this.#begunAt < verifyIntervalMs) return false;
     if (this.#scans.length > 0) return false;
     this.#begunAt = nowMs;
-    return this.#managers.filter(({ witness }) => !witness).length > 1;
+    return this.#managers.length > 1;
   }
 
   /** Called when a `verify` entry is applied. Followers keep the time too, for a failover. */
@@ -132,8 +132,7 @@ export class Verifier {
   describe(revision: number): Verification | null {
     if (!this.#rounds.has(revision)) return null;
     const { digests, agreed, differingKinds } = this.#judge(revision);
-    const getStatus = ({ id, witness }: ManagerEntry): ManagerResult['status'] => {
-      if (witness) return 'witness';
+    const getStatus = ({ id }: ManagerEntry): ManagerResult['status'] => {
       const digest = digests.get(id);
       const report = this.#getReport(id);
       if (digest === undefined) {
@@ -232,12 +231,10 @@ export class Verifier {
   /** Only current members count. */
   #judge(revision: number): Verdict & { readonly digests: ReadonlyMap<ServerId, StateDigest> } {
     const { members, configuration } = this.#host;
-    const { voters, witnesses } = configuration();
     const digests = new Map(
       [...(this.#rounds.get(revision) ?? [])].filter(([server]) => members.entry(server) !== null),
     );
-    const fullVoters = voters.filter((server) => !witnesses.includes(server));
-    return { digests, ...judgeDigests(digests, fullVoters) };
+    return { digests, ...judgeDigests(digests, configuration().voters) };
   }
 
   #compare(revision: number): void {
@@ -267,8 +264,7 @@ const closeScan = ({ snapshot }: Scan): Promise<void> =>
   snapshot.then((opened) => opened.close()).catch(() => undefined);
 
 function getOutcome(statuses: readonly ManagerResult['status'][]): Verification['outcome'] {
-  const full = statuses.filter((status) => status !== 'witness');
-  if (full.includes('diverged') || full.includes('disputed')) return 'mismatch';
-  if (full.length === 1) return 'notCompared';
-  return full.every((status) => status === 'agrees') ? 'consistent' : 'incomplete';
+  if (statuses.includes('diverged') || statuses.includes('disputed')) return 'mismatch';
+  if (statuses.length === 1) return 'notCompared';
+  return statuses.every((status) => status === 'agrees') ? 'consistent' : 'incomplete';
 }

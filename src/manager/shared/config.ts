@@ -21,8 +21,6 @@ export interface ManagerSettings {
   /** Peer addresses by manager name, which override those in the address book. */
   readonly reach?: ReadonlyMap<string, string>;
   readonly labels: { readonly [label: string]: string };
-  /** A witness votes and acknowledges, but holds no tasks (raft/README.md, witnesses). */
-  readonly witness: boolean;
   /** How long a manager must be silent before a new disk may take over its name. */
   readonly replaceAfterMs: number;
   readonly timing: Timing;
@@ -56,7 +54,7 @@ export interface BackupPlan {
 export interface ManagerConfig extends ManagerSettings {
   readonly clusterId: string;
   readonly serverId: ServerId;
-  /** The state size that fits this manager's heap. Absent if it sets no limit, like a witness. */
+  /** The state size that fits this manager's heap. Absent if it sets no limit. */
   readonly heapCapacityBytes?: number;
 }
 

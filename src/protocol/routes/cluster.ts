@@ -166,7 +166,6 @@ export const clusterRoutes = {
     role: 'admin',
     scoped: 'deny',
     stream: true,
-    summary:
-      'A backup of the cluster as one compressed file with checksums. Any manager but a witness has it',
+    summary: 'A backup of the cluster as one compressed file with checksums. Any manager has it',
   },
 } as const satisfies Record<string, Route>;

@@ -34,8 +34,7 @@ export class LeadershipChecker {
       return;
     }
     const running = managers.filter(({ replica }) => replica !== null);
-    // A witness may hold entries that only the stopped manager can supply.
-    const needed = plan.witness === 0 ? Math.floor(managers.length / 2) + 1 : managers.length;
+    const needed = Math.floor(managers.length / 2) + 1;
     if (running.length < needed || running.some(({ stopping }) => stopping)) {
       this.excuse();
       return;

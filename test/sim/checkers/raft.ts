@@ -5,7 +5,7 @@ import { isQuorum, plainConfiguration } from '../../../raft/membership.js';
 import type { Message } from '../../../raft/message.js';
 import type { StorageBatch } from '../../../storage/storage.js';
 import { fail } from '../failure.js';
-import { type DiskRecord, type Mark, getMark, sameContent } from '../tap.js';
+import { type DiskRecord, type Mark, getMark } from '../tap.js';
 
 /** The part of a manager's status that the checker needs. */
 export interface Observed {
@@ -62,15 +62,9 @@ export class RaftChecker {
     string,
     { readonly index: number; readonly configuration: Configuration }
   >();
-  /**
-   * The id of the witness, or 0 if there is none. A witness stores only the index and term of a
-   * data entry.
-   */
-  readonly #witness: number;
   #lastLeader = 0;
 
-  constructor(size: number, witness = 0) {
-    this.#witness = witness;
+  constructor(size: number) {
     this.#configuration = plainConfiguration(
       Array.from({ length: size }, (_, at) => (at + 1) as ServerId),
     );
@@ -161,29 +155,16 @@ export class RaftChecker {
             `manager ${id} writes entry ${mark.index} of term ${mark.term} while its durable term is ${view.hardState.term}`,
           );
         const before = view.lastTerm;
-        if (
-          (entry.kind === 'omitted' || entry.kind === 'command') &&
-          (entry.kind === 'omitted') !== (id === this.#witness)
-        )
-          fail(
-            'witness',
-            `manager ${id} writes entry ${mark.index} ${entry.kind === 'omitted' ? 'without' : 'with'} its data, although it is ${id === this.#witness ? 'a' : 'not a'} witness`,
-          );
         const key = `${mark.index}:${mark.term}`;
         const seen = this.#entries.get(key);
         if (seen === undefined) {
-          if (entry.kind === 'omitted')
-            fail(
-              'witness',
-              `manager ${id}, a witness, has entry ${mark.index} of term ${mark.term} before any full manager has it`,
-            );
           this.#entries.set(key, { hash: mark.hash, before });
           if (entry.kind === 'configuration')
             this.#appended.set(key, {
               index: entry.index,
               configuration: decodeConfiguration(entry.data),
             });
-        } else if (!sameContent(mark, seen))
+        } else if (mark.hash !== seen.hash)
           fail(
             'log matching',
             `two different entries at index ${mark.index} of term ${mark.term}; the second on manager ${id}`,
@@ -365,7 +346,7 @@ export class RaftChecker {
       const own = member.disk.durable?.at(index);
       const decided = this.committed[index - 1];
       if (own === undefined || decided === undefined) continue;
-      if (own.term !== decided.term || !sameContent(own, decided))
+      if (own.term !== decided.term || own.hash !== decided.hash)
         fail(
           checker,
           `manager ${member.id} has term ${own.term} at index ${index}, where term ${decided.term} was committed${own.term === decided.term ? ' with other content' : ''}`,
@@ -384,7 +365,7 @@ export class RaftChecker {
   #onQuorum(index: number): Mark | null {
     for (const candidate of this.#members.values()) {
       const mark = candidate.disk.durable?.at(index);
-      if (mark === undefined || mark.entry.kind === 'omitted') continue;
+      if (mark === undefined) continue;
       const holders: ServerId[] = [];
       for (const { id, disk } of this.#members.values())
         if (disk.durable?.holds(mark) === true || disk.lost.some((view) => view.holds(mark)))

@@ -14,8 +14,6 @@ export function checkState(
   replica: Replica,
 ): void {
   const { revision } = replica.state;
-  if (replica.isWitness && revision !== 0)
-    fail('replicas agree', `${endpoint} is a witness, but holds state at revision ${revision}`);
   const expected = oracle.digestsAt(revision);
   if (expected === undefined || revision === 0) return;
   stats.stateDigests++;
@@ -32,12 +30,12 @@ export function checkState(
  * tasks.
  */
 export async function checkDisk(
-  { oracle, plan, stats }: World,
-  { endpoint, config }: SimManager,
+  { oracle, stats }: World,
+  { endpoint }: SimManager,
   storage: Storage,
 ): Promise<void> {
   const applied = storage.recovered.applied.index;
-  const expected = config.serverId === plan.witness ? oracle.empty : oracle.digestsAt(applied);
+  const expected = oracle.digestsAt(applied);
   if (expected === undefined) return;
   const digest = new DiskDigest();
   // Scan in reverse, so that the meta record comes before the records of finished tasks.

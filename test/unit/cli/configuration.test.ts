@@ -221,7 +221,6 @@ t.test(
         newClusterId: null,
         joinTarget: { clusterId: 'c', addresses: [api] },
         bootstrapper: null,
-        witness: false,
       });
     const cases: readonly (readonly [string, RegExp])[] = [
       [

@@ -133,7 +133,6 @@ t.test(
     });
     const createTestBackup = async (name: string): Promise<AsyncIterator<Uint8Array>> => {
       const replica = {
-        isWitness: false,
         config: { clusterId: 'c', name: 'm1' },
         read: async () => {},
         flush: async () => {},
@@ -202,7 +201,6 @@ t.test(
     const plan = { everyMs: 3_600_000, keep: 2, directory };
     let fails = false;
     const replica = {
-      isWitness: false,
       leadership: null as object | null,
       config: { clusterId: 'c', name: 'm1' },
       read: async () => {

@@ -97,18 +97,17 @@ t.test(
           ? { kind: 'unreachable', sent: false, reason: 'gone' }
           : { kind: 'ok', response: responses[route] },
     } as unknown as Transport;
-    t.match(await createJoinIntent(call, 'http://m1', false, systemRandom), {
+    t.match(await createJoinIntent(call, 'http://m1', systemRandom), {
       joinTarget: { clusterId: 'c', addresses: ['http://m1', 'http://m2'] },
-      witness: false,
     });
     delete responses['listManagers'];
     t.same(
-      (await createJoinIntent(call, 'http://m1', true, systemRandom)).joinTarget,
+      (await createJoinIntent(call, 'http://m1', systemRandom)).joinTarget,
       { clusterId: 'c', addresses: ['http://m1'] },
       'without a leader there is no list',
     );
     Object.assign(responses, { getManager: { name: 'm1', clusterId: null } });
-    await t.rejects(createJoinIntent(call, 'http://m1', false, systemRandom), {
+    await t.rejects(createJoinIntent(call, 'http://m1', systemRandom), {
       code: 'notBootstrapped',
     });
   },

@@ -193,17 +193,15 @@ const has = ({ replica }: VirtualManager, id: string): boolean =>
 const submitLarge = (sim: VirtualCluster, id: string): Promise<unknown> =>
   sim.submit(sim.leader, { id, run: { type: 'exec', argv: ['x'.repeat(10_000)] } });
 
-t.test('the disk of a manager or witness that is down does not count', async (t) => {
-  for (const witnesses of [[], [3]]) {
-    const sim = await VirtualCluster.open({ managers: 3, witnesses });
-    const [short, down] = followersOf(sim);
-    short.freeBytes = 0.4 * GB;
-    await sim.elapse(3000);
-    t.equal(await sim.codeOf(sim.submit(sim.leader)), 'ok');
-    sim.crash(down);
-    await sim.elapse(5000);
-    t.equal(await sim.codeOf(sim.submit(sim.leader)), 'storageNearlyFull');
-  }
+t.test('the disk of a manager that is down does not count', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const [short, down] = followersOf(sim);
+  short.freeBytes = 0.4 * GB;
+  await sim.elapse(3000);
+  t.equal(await sim.codeOf(sim.submit(sim.leader)), 'ok');
+  sim.crash(down);
+  await sim.elapse(5000);
+  t.equal(await sim.codeOf(sim.submit(sim.leader)), 'storageNearlyFull');
 });
 
 t.test('a disk outside the best quorum does not slow down submits', async (t) => {

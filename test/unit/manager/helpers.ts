@@ -49,7 +49,6 @@ export interface VirtualManager {
 
 export interface VirtualClusterOptions {
   readonly managers?: number;
-  readonly witnesses?: readonly number[];
   readonly timing?: Partial<Timing>;
   readonly limits?: Partial<Limits>;
   readonly raft?: Partial<RaftOptions>;
@@ -99,8 +98,8 @@ export class VirtualCluster {
   constructor(options: VirtualClusterOptions = {}) {
     this.#options = options;
     this.random = new SimRandom(options.seed ?? 1);
-    const { managers = 1, witnesses = [] } = options;
-    this.#founded = founded(managers, { witnesses });
+    const { managers = 1 } = options;
+    this.#founded = founded(managers);
     for (let id = 1; id <= managers; id += 1) this.managers.push(this.#build(id));
   }
 

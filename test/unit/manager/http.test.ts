@@ -70,7 +70,6 @@ t.test(
           peer: 'm4:7201',
           api: 'http://m4:7101',
           labels: {},
-          witness: false,
         },
         moveManager: { peer: 'm4:7201', api: 'http://m4:7101' },
         setRecoveryKey: { publicKey: 'abc=' },

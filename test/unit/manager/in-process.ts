@@ -215,7 +215,7 @@ export class InProcessCluster {
   }
 }
 
-/** Starts a leader, a follower and a witness with TLS. The last two join with a token. */
+/** Starts a leader and two followers with TLS. The last two join with a token. */
 export async function startTlsCluster(t: Owner, flags: ManagerOptions = {}, clock = systemClock) {
   const cluster = await InProcessCluster.create(t, 1, { tls: true, ...flags });
   const closing = cluster.closing.bind(cluster);
@@ -225,15 +225,15 @@ export async function startTlsCluster(t: Owner, flags: ManagerOptions = {}, cloc
   const managerToken = (await admin.createToken({ name: 'managers', role: 'manager' })).token;
   const withToken = (token: string): Transport => closing(createHttpTransport({ token }));
 
-  async function joinManager(isWitness = false): Promise<RunningManager> {
+  async function joinManager(): Promise<RunningManager> {
     const id = await cluster.add();
     await prepareDirectory(
       cluster.directoryOf(id),
-      await createJoinIntent(withToken(managerToken), m1.apiAddress, isWitness, systemRandom),
+      await createJoinIntent(withToken(managerToken), m1.apiAddress, systemRandom),
     );
     return cluster.start(id, {}, { clock, token: () => managerToken });
   }
-  const managers = [m1, await joinManager(), await joinManager(true)];
+  const managers = [m1, await joinManager(), await joinManager()];
   await until(() => m1.replica.status().configuration.voters.length === 3, 'three voters');
 
   return {

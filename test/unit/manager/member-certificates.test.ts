@@ -1,5 +1,5 @@
 /**
- * Certificates follow membership: a leader, a follower and a witness with TLS, and real workers.
+ * Certificates follow membership: a leader and two followers with TLS, and real workers.
  * The tests share the cluster.
  */
 import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
@@ -159,19 +159,19 @@ t.test('a token obtains no certificate for a stranger, nor for a member', async 
 t.test(
   'a manager acts neither as a user nor as another manager, and its join is audited',
   async (t) => {
-    const witness = withKeys(getKeys('m3'));
+    const third = withKeys(getKeys('m3'));
     for (const header of [
       forge('admin', null),
       forge('admin', '3'),
       forge('manager', null),
       forge('worker', null),
     ])
-      t.equal(await results(witness, 'whoAmI', null, header), 'tokenInvalid');
+      t.equal(await results(third, 'whoAmI', null, header), 'tokenInvalid');
     t.equal(
-      await results(witness, 'issueCertificate', request('manager', '2'), forge('manager', '2')),
+      await results(third, 'issueCertificate', request('manager', '2'), forge('manager', '2')),
       'permissionDenied',
     );
-    const own = await witness.call(
+    const own = await third.call(
       m1.apiAddress,
       'whoAmI',
       { params: {}, query: {}, body: null },

@@ -37,7 +37,6 @@ const request = (name: string, more: Partial<JoinRequest> = {}): JoinRequest => 
   peer: `${name}:7201`,
   api: `http://${name}:7101`,
   labels: {},
-  witness: false,
   ...more,
 });
 const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
@@ -60,9 +59,6 @@ const configuration = (
   more: Partial<Configuration> = {},
 ): Configuration => ({
   ...plainConfiguration(ids(...voters)),
-  witnesses: of.managers
-    .filter(({ id, witness }) => witness && voters.includes(id))
-    .map(({ id }) => id),
   book: encodeAddressBook(of),
   ...more,
 });
@@ -123,13 +119,6 @@ t.test(
       null,
       'a demoted manager is not promoted',
     );
-    const small = book([entry(1), entry(2), entry(3, { witness: true })]);
-    t.match(reconcile(configuration([1], small, { learners: ids(2) }), facts()), {
-      voters: [1, 2, 3],
-      witnesses: [3],
-    });
-    const thin = book([entry(1), entry(2, { witness: true }), entry(3, { witness: true })]);
-    t.equal(reconcile(configuration([1], thin), facts()), null, 'never a majority of witnesses');
     t.equal(
       reconcile(configuration([1, 2, 3], three, { outgoing: ids(1) }), facts()),
       null,
@@ -337,11 +326,6 @@ t.test(
     t.match(checkOkToStop({ ...now, outgoing: ids(1) }, 'm1', facts()), {
       reason: 'membershipChangeInProgress',
     });
-    const witnessed = configuration(
-      [1, 2, 3],
-      book([entry(1), entry(2), entry(3, { witness: true })]),
-    );
-    t.equal(checkOkToStop(witnessed, 'm1', facts()), null);
   },
 );
 

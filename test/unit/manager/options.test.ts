@@ -21,7 +21,6 @@ t.test('valid options are turned into settings', async (t) => {
     listen: { peer: { host: '127.0.0.1', port: 7201 }, api: { host: '127.0.0.1', port: 7101 } },
     reach: new Map(),
     labels: {},
-    witness: false,
     replaceAfterMs: 60_000,
     timing: DEFAULT_TIMING,
     limits: DEFAULT_LIMITS,
@@ -186,10 +185,6 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
     ],
     [{ maxTaskBytes: '999999999999999999' }, /^--max-task-bytes/],
     [{ maxBodyBytes: '2048' }, /^--max-body-bytes 2048 must be at least --max-task-bytes/],
-    [
-      { initialCluster: [], witness: true },
-      /^--witness needs --initial-cluster.*quorate join ADDRESS --witness/,
-    ],
     [{ backupEvery: '1h' }, /^--backup-every and --backup-to belong together/],
     [{ backupKeep: '3' }, /^--backup-every and --backup-to belong together/],
     [{ backupEvery: '60', backupTo: 'b' }, /^--backup-every "60": expected a duration/],

@@ -365,7 +365,6 @@ t.test('JSON size estimates, id generation and log size tracking work', async (t
     voters: [],
     outgoing: null,
     learners: [],
-    witnesses: [],
     next: null,
     book: '',
   };

@@ -7,11 +7,10 @@ import t from '../../exact-tap.js';
 import { Readiness } from '../../../src/manager/replica/readiness.js';
 import { VirtualCluster, type VirtualManager } from './helpers.js';
 
-async function open(witnesses: number[] = []) {
+async function open() {
   const writeMs = new Map<number, number>();
   const sim = await VirtualCluster.open({
     managers: 3,
-    witnesses,
     writeMs: (id) => writeMs.get(id) ?? 1,
     raft: { maxAppendBytes: 200, maxInflightCount: 1 },
   });
@@ -43,16 +42,11 @@ async function restoreSnapshot(sim: VirtualCluster, manager: VirtualManager): Pr
   await sim.until(() => manager.replica.repair !== null, 'the repair begins');
 }
 
-t.test(
-  'in a healthy cluster every manager is ready and may stop, also with a witness',
-  async (t) => {
-    for (const witnesses of [[], [3]]) {
-      const { sim, mayStop, problemOf } = await open(witnesses);
-      for (const manager of sim.managers)
-        t.same([await problemOf(manager), (await mayStop(manager)).ok], [null, true]);
-    }
-  },
-);
+t.test('in a healthy cluster every manager is ready and may stop', async (t) => {
+  const { sim, mayStop, problemOf } = await open();
+  for (const manager of sim.managers)
+    t.same([await problemOf(manager), (await mayStop(manager)).ok], [null, true]);
+});
 
 t.test(
   'a follower whose sync hangs is not ready, and no other manager may stop or leave',

@@ -29,7 +29,7 @@ class Side {
   readonly snapshots: Snapshots;
   readonly storage: Storage;
 
-  constructor(id: number, storage: Storage, transport: PeerTransport, witness = false) {
+  constructor(id: number, storage: Storage, transport: PeerTransport) {
     this.storage = storage;
     this.snapshots = new Snapshots({
       hasSpace: () => true,
@@ -40,7 +40,6 @@ class Side {
       logger: { log: () => {}, child: () => ({}) as never },
       self: serverId(id),
       getName: (server) => `m${server}`,
-      witness,
       now: () => ({
         alive: true,
         term: this.term,
@@ -157,7 +156,7 @@ t.test(
     let stream = 0;
     for (const breakAfter of [3, 2, 1, Number.POSITIVE_INFINITY]) {
       link.breakAfter = breakAfter;
-      from.snapshots.send(serverId(2), from.term, false);
+      from.snapshots.send(serverId(2), from.term);
       // Later writes do not change the snapshot.
       await from.storage.write(
         batch({ state: [put('t/0000', `later ${stream}`)], applied: meta(41 + stream, 4) }),
@@ -183,38 +182,13 @@ t.test(
 );
 
 t.test(
-  "a witness is sent only the metadata, and witnesses and full managers reject each other's snapshots",
-  async (t) => {
-    const { from, to, link } = await pair(t);
-    const { storage } = to;
-    from.snapshots.send(serverId(2), from.term, true);
-    await ended(from, 1);
-    t.same([from.sent, to.installed], [[false], []], 'a full manager rejects an empty state');
-    link.to = new Side(2, storage, new Link(), true);
-    from.snapshots.send(serverId(2), from.term, false);
-    from.clock.jump(10_000);
-    await ended(from, 2);
-    t.same([from.sent, link.to.installed], [[false, false], []], 'a witness rejects the data');
-    t.same(await state(storage), {});
-    from.snapshots.send(serverId(2), from.term, true);
-    from.clock.jump(10_000);
-    await ended(from, 3);
-    t.same([from.sent.at(-1), link.to.installed], [true, [meta(40, 4)]]);
-    t.same(link.streams.at(-1), [0, 1], 'nothing between the first chunk and the last');
-    await storage.write(batch({ hardState: hard(4, 0, 40), snapshot: meta(40, 4) }));
-    t.same(await state(storage), {});
-    await from.snapshots.close();
-  },
-);
-
-t.test(
   'a transfer starts over after a timeout, a new leader, a damaged chunk or a restart of the receiver',
   async (t) => {
     const { from, to, link } = await pair(t);
     const again = async (breakAfter: number): Promise<number[]> => {
       link.breakAfter = breakAfter;
       from.clock.jump(10_000);
-      from.snapshots.send(serverId(2), from.term, false);
+      from.snapshots.send(serverId(2), from.term);
       from.clock.jump(10_000);
       await ended(from, link.streams.length === 0 ? 1 : from.sent.length + 1);
       return link.streams.at(-1) as number[];
@@ -264,8 +238,8 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
   const pauses: number[] = [];
   for (let count = 1; count <= 9; count += 1) {
     const startedAt = from.clock.nowMs();
-    from.snapshots.send(serverId(2), from.term, false);
-    from.snapshots.send(serverId(2), from.term, false);
+    from.snapshots.send(serverId(2), from.term);
+    from.snapshots.send(serverId(2), from.term);
     while (from.sent.length < count) {
       await new Promise((done) => setTimeout(done, 1));
       // Opening the first snapshot takes real disk time, so the clock advances only during
@@ -279,7 +253,7 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
     const pause = pauses[at + 1] as number;
     t.ok(pause >= ms && pause <= ms + 60, `pause ${at + 1}: ${pause} ms`);
   }
-  from.snapshots.send(serverId(2), term(9), false);
+  from.snapshots.send(serverId(2), term(9));
   from.term = term(9);
   await from.snapshots.close();
 });
@@ -306,7 +280,7 @@ t.test(
       }),
     });
     const side = new Side(1, broken, link);
-    side.snapshots.send(serverId(2), side.term, false);
+    side.snapshots.send(serverId(2), side.term);
     await ended(side, 1);
     t.match(side.failed, [{ code: 'storageDamaged' }]);
   },

@@ -46,8 +46,6 @@ t.test(
     write(14);
     t.match(writer.compaction(false), { index: 6, configuration: later });
     t.equal(write(14), undefined);
-    apply(15, 15, 'omitted', new Uint8Array(0));
-    t.match(write(15), { index: 15 }, 'the index of a witness advances too');
     writer.replaced({ index: logIndex(20), term: term(1), configuration: begin });
     apply(21, 21, 'command', new Uint8Array(9));
     t.match(

@@ -1,4 +1,4 @@
-/** Scoped tokens, on a real leader, follower and witness with TLS. */
+/** Scoped tokens, on a real leader and two followers with TLS. */
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { containing } from '../../pattern.js';

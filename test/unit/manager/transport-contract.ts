@@ -43,7 +43,6 @@ const META: SnapshotMeta = {
     voters: [A, B, C],
     outgoing: null,
     learners: [],
-    witnesses: [],
     next: null,
     book: '',
   },

@@ -183,26 +183,21 @@ t.test('the managers compare by themselves, and a failover does not postpone tha
   t.same(getDiverged(sim), [odd.id]);
 });
 
-for (const [name, witnesses] of [
-  ['three different digests', []],
-  ['two managers and a witness', [3]],
-] as const)
-  t.test(`without a majority there is an alert, and all keep serving: ${name}`, async (t) => {
-    const sim = await VirtualCluster.open({ managers: 3, witnesses });
-    const full = sim.managers.filter(({ replica }) => !replica.isWitness);
-    t.equal((await verify(sim)).outcome, 'consistent');
-    for (const manager of full) plantRule(manager, manager.id);
-    await sim.wait(sim.submit(sim.leader, { id: 'a' }));
-    const result = await verify(sim);
-    await sim.elapse(1500);
-    t.match(result, { outcome: 'mismatch', differingKinds: ['t'] });
-    t.same(getDiverged(sim), []);
-    for (const manager of full) {
-      t.equal(getStatus(result, manager), 'disputed');
-      t.ok(manager.replica.verifier.hasMismatch);
-      t.equal(await sim.codeOf(sim.call(manager, 'getTask', { params: { id: 'a' } })), 'ok');
-    }
-  });
+t.test('without a majority there is an alert, and all keep serving', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  t.equal((await verify(sim)).outcome, 'consistent');
+  for (const manager of sim.managers) plantRule(manager, manager.id);
+  await sim.wait(sim.submit(sim.leader, { id: 'a' }));
+  const result = await verify(sim);
+  await sim.elapse(1500);
+  t.match(result, { outcome: 'mismatch', differingKinds: ['t'] });
+  t.same(getDiverged(sim), []);
+  for (const manager of sim.managers) {
+    t.equal(getStatus(result, manager), 'disputed');
+    t.ok(manager.replica.verifier.hasMismatch);
+    t.equal(await sim.codeOf(sim.call(manager, 'getTask', { params: { id: 'a' } })), 'ok');
+  }
+});
 
 t.test('a follower that lags is judged when it reaches the revision', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });

@@ -3,7 +3,6 @@ import {
   type IndexedConfiguration,
   decodeConfiguration,
   isVoter,
-  isWitness,
   sameConfiguration,
   type Entry,
   type Message,
@@ -15,14 +14,6 @@ import {
 import type { Disk, Network, Server } from './network.js';
 
 const sign = (one: Entry): string => `${one.term}:${one.kind}:${Buffer.from(one.data).toString()}`;
-/** A witness's placeholder for an entry that it received in a snapshot. */
-export const NOTHING = '';
-/** Whether two entries agree, given that either may be a witness's copy without data. */
-const agree = (a: string, b: string): boolean =>
-  a === b ||
-  (a.includes(':omitted:')
-    ? a === b.replace(/:command:.*$/s, ':omitted:')
-    : b.includes(':omitted:') && agree(b, a));
 
 /**
  * Checks the properties of figure 3, and this package's own guarantees, over the whole history of a
@@ -69,16 +60,11 @@ export class Checker {
       const known = this.#entries.get(key);
       const [after = before, what = sign(one)] =
         known === undefined ? [] : (known as [typeof before, string]);
-      if (after !== before || !agree(what, sign(one)))
+      if (after !== before || what !== sign(one))
         this.#fail(
           `log matching: ${key} is "${what}" after ${after} and "${sign(one)}" after ${before}`,
         );
-      if (one.kind === 'omitted' && !server.witness)
-        this.#fail(`server ${server.id} is no witness and holds an entry without data: ${key}`);
-      if (one.kind === 'command' && server.witness)
-        this.#fail(`witness ${server.id} holds data: ${key}`);
-      if (known === undefined || one.kind !== 'omitted')
-        this.#entries.set(key, [before, sign(one)]);
+      this.#entries.set(key, [before, sign(one)]);
     }
   }
 
@@ -116,35 +102,11 @@ export class Checker {
       this.#fail(`server ${server.id} asks for votes in a term that is not durable`);
     const { lost } = this.#network.at(message.to);
     if (
-      message.type === 'appendRequest' &&
-      message.entries.some((one) => one.kind === 'command') &&
-      isWitness(server.raft.status().configuration, message.to)
-    )
-      this.#fail(`server ${server.id} sends data to witness ${message.to}`);
-    if (message.type === 'appendRequest' && this.#network.at(message.to).witness)
-      this.#mayReachWitness(server, message.entries.at(-1)?.index ?? 0);
-    if (
       message.type === 'heartbeat' &&
       lost.length === 0 &&
       message.commit > this.#network.at(message.to).expectedDisk.last
     )
       this.#fail('a heartbeat names a commit index beyond what its receiver holds');
-  }
-
-  /**
-   * An entry sent to a witness must be committed, or durable on a full voter. Otherwise the witness
-   * could block every election.
-   */
-  #mayReachWitness(server: Server, index: number): void {
-    if (index <= server.raft.commit) return;
-    const { voters, outgoing } = server.raft.status().configuration;
-    for (const list of outgoing === null ? [voters] : [voters, outgoing]) {
-      const full = this.#network.servers.filter((one) => list.includes(one.id) && !one.witness);
-      if (!full.some((one) => one.disk.last >= index))
-        this.#fail(
-          `server ${server.id} sends a witness ${index}, durable on nobody else of ${list.join()}`,
-        );
-    }
   }
 
   applied(server: Server, one: Entry): void {
@@ -154,14 +116,14 @@ export class Checker {
       this.#on &&
       (server.disk.last < one.index ||
         (server.disk.at(one.index) !== undefined &&
-          !agree(sign(server.disk.at(one.index) as Entry), sign(one))))
+          sign(server.disk.at(one.index) as Entry) !== sign(one)))
     ) {
       this.#fail(`server ${server.id} applies ${one.index}, which is not durable on it`);
     }
     server.machine.push(sign(one));
     if (one.kind === 'configuration') this.#configures(one);
     const known = this.committed[one.index - 1];
-    if (known !== undefined && !agree(known, sign(one)))
+    if (known !== undefined && known !== sign(one))
       this.#fail(`state machine safety: ${one.index} is "${known}" and "${sign(one)}"`);
     const rejected = this.#network.ended.get(`${server.id}/${one.index}/${one.term}`);
     if (rejected === 'superseded')
@@ -234,8 +196,6 @@ export class Checker {
       this.#fail(
         `server ${server.id} leads, and the newest configuration in its log leaves it out`,
       );
-    if (server.witness && status.role !== 'follower')
-      this.#fail(`witness ${server.id} is ${status.role}`);
     if (
       raft.isLeader &&
       server.expectedDisk.configurations.filter((one) => one.index > raft.commit).length > 1
@@ -288,7 +248,7 @@ export class Checker {
     }
     const holds = (disk: Disk): boolean =>
       disk.base.index >= index ||
-      (disk.at(index) !== undefined && agree(sign(disk.at(index) as Entry), sign(one)));
+      (disk.at(index) !== undefined && sign(disk.at(index) as Entry) === sign(one));
     const holders = this.#network.servers.filter(
       ({ disk, lost }) => holds(disk) || lost.some(holds),
     );
@@ -298,10 +258,6 @@ export class Checker {
       if (this.#on && held.length * 2 <= list.length)
         this.#fail(
           `server ${server.id} commits ${index}, durable on ${held.length} of ${list.join()}`,
-        );
-      if (this.#on && held.every((holder) => holder.witness))
-        this.#fail(
-          `server ${server.id} commits ${index}, whose data nobody of ${list.join()} holds`,
         );
     }
     this.committed.push(sign(one));

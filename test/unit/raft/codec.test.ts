@@ -26,14 +26,13 @@ const data = fc.oneof(
   fc.uint8Array({ maxLength: 40 }),
   fc.integer({ min: 1000, max: 3000 }).map((length) => new Uint8Array(length).fill(length & 255)),
 );
-const kind = fc.constantFrom('noop', 'command', 'configuration', 'omitted');
+const kind = fc.constantFrom('noop', 'command', 'configuration');
 const positive = number.map((value) => Math.max(1, value));
 const list = fc.array(server, { maxLength: 8 });
 const configuration = fc.record({
   voters: list,
   outgoing: fc.option(list, { nil: null }),
   learners: list,
-  witnesses: list,
   next: fc.option(fc.record({ voters: list, learners: list }), { nil: null }),
   book: fc.oneof(fc.constant(''), fc.string({ maxLength: 40, unit: 'grapheme' })),
 }) as unknown as fc.Arbitrary<Configuration>;
@@ -264,7 +263,6 @@ t.test(
           voters: Array.from({ length: 70_000 }, (_, at) => (at + 1) as never),
           outgoing: null,
           learners: [],
-          witnesses: [],
           next: null,
           book: '',
         }),

@@ -50,8 +50,7 @@ const ROLES: readonly (() => Solo)[] = [
     new Solo({
       eager: true,
       log: [1],
-      witness: true,
-      configuration: { ...of(1, 2, 3), witnesses: ids(1) },
+      configuration: { ...of(2, 3), learners: ids(1) },
     }),
   () => {
     const solo = new Solo({ eager: true, log: [1] });
@@ -278,7 +277,7 @@ t.test('the core refuses an incomplete initial state, and names the missing part
         `${name}: ${typeof junk}`,
       );
   }
-  for (const name of ['configurations', 'witness'])
+  for (const name of ['configurations'])
     t.throws(start({ ...whole, [name]: 7 }), {
       name: 'RangeError',
       message: new RegExp(`\\b${name}\\b`),

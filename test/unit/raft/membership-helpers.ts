@@ -33,7 +33,6 @@ export const configurationEntry = (
 export const target = (...servers: number[]) => ({
   voters: ids(...servers),
   learners: [],
-  witnesses: [],
 });
 export const appendEntries = (
   solo: Solo,
@@ -57,7 +56,7 @@ export function withLearner(t: Test): Solo {
   t.match(
     solo.step({
       type: 'changeMembership',
-      target: { voters: ids(1, 2, 3), learners: ids(4), witnesses: [] },
+      target: { voters: ids(1, 2, 3), learners: ids(4) },
     }),
     { code: 'proposed', first: 2 },
   );

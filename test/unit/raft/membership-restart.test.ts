@@ -192,7 +192,7 @@ t.test('an invalid or undecodable configuration crashes no server', (t) => {
   const solo = new Solo({ id: 2, eager: true, log: [1] });
   const bad: Entry[] = [
     configurationEntry(2, 1, of()),
-    configurationEntry(2, 1, { ...of(1, 2), witnesses: ids(2, 1) }),
+    configurationEntry(2, 1, { ...of(1, 2), learners: ids(2) }),
     { ...configurationEntry(2, 1, of(1)), data: text('no') },
     { ...configurationEntry(2, 1, of(1)), data: encodeConfiguration(of(1)).subarray(1) },
   ];
@@ -216,11 +216,9 @@ t.test('configurations written by an older version are read correctly', (t) => {
   const full: Configuration = {
     ...of(1, 2, 5),
     learners: ids(4),
-    witnesses: ids(5),
     next: { voters: ids(1, 4, 5), learners: ids(2) },
   };
   t.same(decodeConfiguration(encodeConfiguration(full)), full);
-  t.throws(() => decodeConfiguration(Uint8Array.from([16, 0, 0, 0, 0])), { code: 'range' });
-  t.throws(() => decodeConfiguration(Uint8Array.from([2, 0, 0, 0, 0, 0, 0])), { code: 'range' });
+  t.throws(() => decodeConfiguration(Uint8Array.from([8, 0, 0, 0, 0])), { code: 'range' });
   t.end();
 });

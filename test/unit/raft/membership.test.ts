@@ -239,7 +239,7 @@ t.test(
     t.equal(
       solo.step({
         type: 'changeMembership',
-        target: { voters: ids(1, 2, 3), learners: ids(4, 5), witnesses: [] },
+        target: { voters: ids(1, 2, 3), learners: ids(4, 5) },
       }).code,
       'proposed',
     );
@@ -250,7 +250,7 @@ t.test(
     t.equal(
       solo.step({
         type: 'changeMembership',
-        target: { voters: ids(3, 1, 2), learners: ids(5), witnesses: [] },
+        target: { voters: ids(3, 1, 2), learners: ids(5) },
       }).code,
       'proposed',
     );
@@ -267,7 +267,6 @@ t.test('the address book is part of every configuration, and can change on its o
       target: {
         voters: ids(...voters),
         learners: voters.includes(4) ? [] : ids(4),
-        witnesses: [],
         book,
       },
     });
@@ -303,7 +302,7 @@ t.test('a new address book does not cancel a change that waits for its new voter
   t.equal(
     solo.step({
       type: 'changeMembership',
-      target: { voters: ids(1, 2, 3, 4), learners: [], witnesses: [], book: 'new' },
+      target: { voters: ids(1, 2, 3, 4), learners: [], book: 'new' },
     }).code,
     'proposed',
   );
@@ -323,11 +322,9 @@ t.test(
     const leader = Solo.leading({ eager: true });
     const { lastIndex } = leader.raft;
     for (const [bad, why] of [
-      [{ voters: ids(1, 1), learners: [], witnesses: [] }, /twice/],
-      [{ voters: ids(1, 2), learners: ids(2), witnesses: [] }, /both voter and learner/],
-      [{ voters: ids(1, 2), learners: [], witnesses: ids(3) }, /must be a voter/],
-      [{ voters: ids(1, 2), learners: [], witnesses: ids(1, 2) }, /data/],
-      [{ voters: ids(1, 2), learners: ids(0), witnesses: [] }, /lists of server ids/],
+      [{ voters: ids(1, 1), learners: [] }, /twice/],
+      [{ voters: ids(1, 2), learners: ids(2) }, /both voter and learner/],
+      [{ voters: ids(1, 2), learners: ids(0) }, /lists of server ids/],
     ] as const) {
       t.match(leader.step({ type: 'changeMembership', target: bad }), {
         code: 'rejected',

@@ -22,7 +22,7 @@ import {
   type WriteSeq,
   DEFAULT_OPTIONS,
 } from '../../../raft/index.js';
-import { Checker, NOTHING } from './checker.js';
+import { Checker } from './checker.js';
 
 /**
  * Raft cores on an in-memory network. The test controls every message, write, tick and crash, and a
@@ -39,7 +39,6 @@ export const voters = (count: number): Configuration => ({
   voters: Array.from({ length: count }, (_, at) => sid(at + 1)),
   outgoing: null,
   learners: [],
-  witnesses: [],
   next: null,
   book: '',
 });
@@ -143,14 +142,12 @@ export class Server {
   up = true;
   orders: WriteRequest[] = [];
   machine: Machine = [];
-  readonly witness: boolean;
   readonly effects: Effects = createEffects();
-  constructor(id: ServerId, disk: Disk, raft: Raft, witness: boolean) {
+  constructor(id: ServerId, disk: Disk, raft: Raft) {
     this.id = id;
     this.disk = disk;
     this.expectedDisk = new Disk(disk.base.configuration);
     this.raft = raft;
-    this.witness = witness;
   }
 }
 
@@ -175,8 +172,6 @@ export interface NetworkSettings {
    * The initial configuration. Servers that it omits start with an empty disk and wait to be added.
    */
   configuration?: Configuration;
-  /** Servers that are witnesses, or will be when they are added. */
-  witnesses?: readonly number[];
   lazyDisk?: boolean;
   checked?: boolean;
 }
@@ -207,16 +202,15 @@ export class Network {
     this.configuration = configuration;
     this.checker = new Checker(this, settings.checked ?? true);
     for (let id = 1; id <= settings.count; id += 1) {
-      const witness = settings.witnesses?.includes(id) ?? false;
       const disk = new Disk(
         members(configuration).includes(sid(id)) ? configuration : UNKNOWN_CLUSTER,
       );
-      this.servers.push(new Server(sid(id), disk, this.#boot(sid(id), disk, witness), witness));
+      this.servers.push(new Server(sid(id), disk, this.#boot(sid(id), disk)));
     }
   }
 
   /** `tailCount`: how many of the newest entries the restart finds in memory. */
-  #boot(id: ServerId, disk: Disk, witness: boolean, tailCount = Number.MAX_SAFE_INTEGER): Raft {
+  #boot(id: ServerId, disk: Disk, tailCount = Number.MAX_SAFE_INTEGER): Raft {
     this.#seed += 1;
     const last = disk.entries[disk.entries.length - 1];
     return new Raft(
@@ -227,7 +221,6 @@ export class Network {
         lastIndex: disk.last,
         lastTerm: last?.term ?? disk.base.term,
         configurations: disk.configurations,
-        witness,
         tail: disk.entries.slice(-Math.min(Math.max(1, tailCount), disk.entries.length || 1)),
         applied: disk.base.index,
         seed: this.#seed * 7919,
@@ -281,15 +274,13 @@ export class Network {
       }
       for (const peer of effects.snapshots) {
         const { base, machine } = server.disk;
-        // A witness gets only the metadata.
-        const sent = peer.witness ? machine.map(() => NOTHING) : machine;
         this.wire.push({
           type: 'state',
           from: server.id,
           to: peer.to,
           term: peer.term,
           meta: base,
-          machine: sent,
+          machine,
         });
       }
       if (last !== undefined) raft.step({ type: 'applied', index: last.index });
@@ -352,7 +343,7 @@ export class Network {
     server.expectedDisk.machine = disk.machine;
     server.expectedDisk.entries = [...disk.entries];
     server.machine = [...disk.machine];
-    server.raft = this.#boot(server.id, disk, server.witness, tailCount);
+    server.raft = this.#boot(server.id, disk, tailCount);
     server.up = true;
     this.checker.restarted(server);
     this.turn(server);
@@ -495,18 +486,12 @@ export class Network {
     this.cut.clear();
   }
 
-  change(
-    id: number,
-    voters: readonly number[],
-    learners: readonly number[] = [],
-    witnesses: readonly number[] = [],
-  ): StepResult {
+  change(id: number, voters: readonly number[], learners: readonly number[] = []): StepResult {
     return this.step(id, {
       type: 'changeMembership',
       target: {
         voters: voters.map(sid),
         learners: learners.map(sid),
-        witnesses: witnesses.map(sid),
       },
     });
   }

@@ -1,5 +1,5 @@
 import t from '../../exact-tap.js';
-import type { Configuration, RaftOptions } from '../../../raft/index.js';
+import type { RaftOptions } from '../../../raft/index.js';
 import { Network, type NetworkSettings, Prng, sid, voters } from './network.js';
 
 /**
@@ -44,19 +44,12 @@ const NOTHING: Story = {
   transfers: 0,
 };
 
-/**
- * Four full servers and two witnesses, of which three are initial members. A removed server keeps
- * running, and may be added again.
- */
-const MOVING = {
-  count: 6,
-  witnesses: [5, 6],
-  configurations: [voters(3), { ...voters(2), voters: [1, 2, 5].map(sid), witnesses: [sid(5)] }],
-};
+/** Six servers, of which three are initial members. A removed one keeps running, and may return. */
+const MOVING_COUNT = 6;
 
 function run(seed: number, settings: NetworkSettings, steps: number): Story {
   const { count } = settings;
-  const moving = settings.witnesses !== undefined;
+  const moving = count === MOVING_COUNT;
   const random = new Prng(seed);
   const net = new Network({ ...settings, seed, options: SMALL, lazyDisk: true });
   const story: Story = { ...NOTHING };
@@ -157,8 +150,7 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
   net.tick((SMALL.electionTicks as number) * 3);
   const { configuration } = leader.raft.status();
   for (const server of net.servers) {
-    if (server.witness || ![...configuration.voters, ...configuration.learners].includes(server.id))
-      continue;
+    if (![...configuration.voters, ...configuration.learners].includes(server.id)) continue;
     if (server.machine.join('|') !== leader.machine.join('|'))
       throw new Error(
         `seed ${seed}: server ${server.id} did not come to agree: ${server.machine.length} of ${leader.machine.length}`,
@@ -180,14 +172,12 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
 function change(net: Network, leader: number, random: Prng): boolean {
   const pick = (from: readonly number[], percent: number): number[] =>
     from.filter(() => random.chance(percent));
-  const full = [1, 2, 3, 4];
-  const chosen = pick(full, 70);
-  const witnesses = pick([5, 6], 35);
+  const chosen = [...pick([1, 2, 3, 4], 70), ...pick([5, 6], 35)];
   const learners = pick(
-    full.filter((server) => !chosen.includes(server)),
+    [1, 2, 3, 4].filter((server) => !chosen.includes(server)),
     40,
   );
-  return net.change(leader, [...chosen, ...witnesses], learners, witnesses).code === 'proposed';
+  return net.change(leader, chosen, learners).code === 'proposed';
 }
 
 t.test('figure 3 holds after every step of a random run, and a healed cluster converges', (t) => {
@@ -197,13 +187,8 @@ t.test('figure 3 holds after every step of a random run, and a healed cluster co
   for (let seed = first; seed < first + runs; seed += 1) {
     let story: Story;
     try {
-      const { configurations, ...moving } = MOVING;
       if (seed % 2 === 0)
-        story = run(
-          seed,
-          { ...moving, configuration: configurations[(seed / 2) % 2] as Configuration },
-          6000,
-        );
+        story = run(seed, { count: MOVING_COUNT, configuration: voters(3) }, 6000);
       else story = run(seed, { count: seed % 5 === 0 ? 5 : seed % 7 === 0 ? 1 : 3 }, 2500);
     } catch (error) {
       t.fail(`seed ${seed}: ${(error as Error).stack}`);

@@ -10,7 +10,6 @@ interface Way {
   readonly name: string;
   /** The initial members: voters, then learners. */
   readonly before: readonly [readonly number[], readonly number[]];
-  readonly witnesses?: readonly number[];
   /** The target membership, given the leader and another voter. */
   readonly to: (leader: number, other: number) => readonly [readonly number[], readonly number[]];
 }
@@ -186,12 +185,10 @@ t.test(
     for (const [role, configuration] of [
       ['voter', voters(4)],
       ['learner', { ...voters(3), learners: ids(4) }],
-      ['witness', { ...voters(4), witnesses: ids(4) }],
     ] as const) {
       const net = new Network({
         count: 5,
         configuration,
-        witnesses: role === 'witness' ? [4] : [],
       });
       const leader = net.elect();
       net.tick(T);

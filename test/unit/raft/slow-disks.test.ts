@@ -69,13 +69,12 @@ t.test('a leader applies ahead of its disk only within a limited size', async (t
   t.equal(solo.raft.state.delivered, 6);
 });
 
-t.test('a report that the leader is down needs a majority, and does not end a lease', async (t) => {
-  for (const [reporters, leaseTicks, leader] of [
-    [[2], 0, 1],
-    [[2, 3], 0, 2],
-    [[2, 3], 5, 1],
+t.test('a report that the leader is down needs a majority', async (t) => {
+  for (const [reporters, leader] of [
+    [[2], 1],
+    [[2, 3], 2],
   ] as const) {
-    const net = new Network({ count: 3, options: { leaseTicks } });
+    const net = new Network({ count: 3 });
     for (const id of [1, 2, 3]) net.isolate(id);
     net.tick(OPTIONS.electionTicks);
     net.heal();
@@ -84,7 +83,7 @@ t.test('a report that the leader is down needs a majority, and does not end a le
     for (const id of reporters) net.step(id, { type: 'down', server: sid(1) });
     net.step(2, { type: 'campaign' });
     net.settle();
-    t.equal(net.leader()?.id, leader, `reported by ${reporters}, lease of ${leaseTicks} ticks`);
+    t.equal(net.leader()?.id, leader, `reported by ${reporters}`);
   }
 });
 

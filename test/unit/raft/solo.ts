@@ -39,7 +39,6 @@ export interface SoloStart {
   tail?: number;
   options?: Partial<RaftOptions>;
   seed?: number;
-  witness?: boolean;
   /** Writes complete immediately. */
   eager?: boolean;
 }
@@ -65,7 +64,6 @@ export function initOf(start: SoloStart): RaftInit {
     lastIndex: last?.index ?? ix(base.index),
     lastTerm,
     configurations: [],
-    witness: start.witness ?? false,
     tail: start.tail === undefined ? entries : entries.slice(entries.length - start.tail),
     applied: ix(start.applied ?? base.index),
     seed: start.seed ?? 42,

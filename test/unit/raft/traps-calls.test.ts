@@ -237,7 +237,7 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
     const solo =
       seed % 3 === 0
         ? Solo.leading({ eager: true })
-        : new Solo({ log: [1, 1, 2], commit: seed % 4, eager: true, witness: seed % 4 === 1 });
+        : new Solo({ log: [1, 1, 2], commit: seed % 4, eager: true });
     for (let at = 0; at < 200; at += 1) {
       const prevIndex = pick();
       const list = (): ReturnType<typeof sid>[] =>
@@ -246,7 +246,6 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
         voters: list(),
         outgoing: random.chance(80) ? null : list(),
         learners: random.chance(80) ? [] : list(),
-        witnesses: random.chance(80) ? [] : list(),
         next: random.chance(80) ? null : { voters: list(), learners: list() },
         book: random.chance(80) ? '' : 'book',
       });
@@ -258,7 +257,7 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
             kind: 'configuration',
             data: random.chance(80) ? encodeConfiguration(configuration()) : one.data,
           };
-        return { ...one, kind: 'omitted' };
+        return { ...one, kind: 'noop' };
       };
       const entries = Array.from({ length: random.below(3) }, (_, place) =>
         kinds(entry(random.chance(90) ? prevIndex + 1 + place : pick(), pick())),

@@ -236,7 +236,7 @@ t.test(
       solo.accept(3, 53);
       solo.refuse(2, 52, 10, 1);
       solo.drain();
-      t.same(solo.snapshots, [{ to: 2, term: 2, witness: false }]);
+      t.same(solo.snapshots, [{ to: 2, term: 2 }]);
       t.match(solo.raft.status().progress[0], { state: 'snapshot' });
       return solo;
     };
@@ -550,7 +550,7 @@ t.test(
           says(one(new Uint8Array(0)), one(new Uint8Array(size - 1))),
         );
     }
-    for (const kind of ['noop', 'configuration', 'omitted'] as const)
+    for (const kind of ['noop', 'configuration'] as const)
       many.push(says(one(new Uint8Array(0), kind)));
     for (const term of [2, 2 ** 32, 2 ** 32 + 1, 2 ** 33, 2 ** 51])
       many.push(says(one(new Uint8Array(0), 'command', term)));

@@ -66,7 +66,6 @@ function firstBootAndIdentity(check: Check): void {
       voters: [serverId(7)],
       outgoing: null,
       learners: [],
-      witnesses: [],
       next: null,
       book: '',
     };

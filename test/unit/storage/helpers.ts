@@ -15,7 +15,6 @@ export const CONFIGURATION: Configuration = {
   voters: [serverId(1), serverId(2), serverId(3)],
   outgoing: null,
   learners: [],
-  witnesses: [],
   next: null,
   book: '',
 };

@@ -24,8 +24,6 @@ export interface LocalClusterOptions {
   readonly directory: string;
   /** Why this cluster has no TLS and no tokens. By default it has both, as in production. */
   readonly plainText?: string;
-  /** The server ids of the witnesses. */
-  readonly witnesses?: readonly number[];
   /** More flags for each manager. */
   readonly managerArgs?: readonly string[];
   readonly workerArgs?: readonly string[];
@@ -162,12 +160,11 @@ export class LocalCluster {
 
   /** `main`: the command line of another build, this once. */
   startManager(serverId: number, main?: string): Child {
-    const { witnesses = [], managerArgs: more = [] } = this.#options;
+    const { managerArgs: more = [] } = this.#options;
     const portOf = this.#portOf;
     const portTo = portOf === null ? undefined : (to: number): number => portOf(serverId, to);
     const args = [
       ...managerArgs(this.places, serverId, portTo),
-      ...(witnesses.includes(serverId) ? ['--witness'] : []),
       ...this.tlsArgs('manager'),
       ...more,
     ];
@@ -265,8 +262,7 @@ export class LocalCluster {
     for (;;) {
       await this.leader();
       const { open, managers } = await this.client.listManagers();
-      if (open && managers.every(({ role }) => ['leader', 'voter', 'witness'].includes(role)))
-        return;
+      if (open && managers.every(({ role }) => ['leader', 'voter'].includes(role))) return;
       this.assertNobodyDied();
       if (systemClock.nowMs() > until)
         throw new Error(

@@ -1,7 +1,6 @@
 import type { Socket } from 'node:net';
 import type { Role, Token } from '../../../model/access.js';
 import type { Clock, Timer } from '../../../clock.js';
-import type { Transport } from '../../../protocol/transport.js';
 import { TOKEN_HINT, QuorateError } from '../../../protocol/errors.js';
 import type { RequiredRole, Route } from '../../../protocol/routes/route.js';
 import { parseToken } from '../../../protocol/token.js';
@@ -13,13 +12,10 @@ import { hasSecret } from '../../keys/token.js';
 import type { Replica } from '../../replica/replica.js';
 import { CertificateVerifier } from './client-certificate.js';
 import { allows, ANONYMOUS, type Caller, outOfScope, permissionDenied } from './roles.js';
-import { NO_INPUT, fromProblem } from '../../shared/calls.js';
 import type { NodeId } from '../../../model/ids.js';
 
 export interface AuthorizerOptions {
   readonly replica: Replica;
-  /** For a witness, which has no tokens and must ask the leader. */
-  readonly call: Transport;
   readonly clock: Clock;
   /** The token in this manager's data directory (keys/console.ts). */
   readonly console: Token;
@@ -35,17 +31,12 @@ export type AccessRule = Pick<Route, 'role' | 'scoped' | 'path'> & { readonly me
 interface CacheEntry {
   readonly caller: Caller;
   readonly token: Token;
-  /** How long a witness can use the response of the leader. null for a token from the state. */
-  readonly deadline: number | null;
 }
 
 /** After this long without a leader, a manager may not know that a token was revoked. */
 const LEADERLESS_MS = 10_000;
 const CHECK_INTERVAL_MS = 1000;
 const MAX_CACHED_TOKENS = 10_000;
-/** How long a witness uses a response of the leader. */
-const CACHE_TTL_MS = 3000;
-const LEADER_TIMEOUT_MS = 2000;
 
 /** Decides which caller may use a route. PERF: a token is hashed only at its first request. */
 export class Authorizer {
@@ -76,7 +67,7 @@ export class Authorizer {
     return this.#known.has(socket);
   }
 
-  /** Returns the caller. Throws a QuorateError, or rejects with it after a remote lookup. */
+  /** Returns the caller. Throws a QuorateError, or rejects with it after reading the latest state. */
   admit(
     rule: AccessRule,
     authorization: string | undefined,
@@ -174,7 +165,7 @@ export class Authorizer {
   #lookUp(authorization: string): Caller | null {
     const found = this.#cache.get(authorization);
     if (found !== undefined) {
-      if (this.#isValid(found)) return found.caller;
+      if (this.#isValid(found.token)) return found.caller;
       this.#cache.delete(authorization);
     }
     const login = parseLogin(authorization);
@@ -184,7 +175,7 @@ export class Authorizer {
     const token =
       parsed.id === console.id ? console : this.#options.replica.state.access.tokens.get(parsed.id);
     if (token === undefined || !hasSecret(token, parsed)) return null;
-    return this.#addToCache(authorization, token, null);
+    return this.#addToCache(authorization, token);
   }
 
   /** Returns null if the login or its token has ended. */
@@ -208,14 +199,13 @@ export class Authorizer {
     };
   }
 
-  #isValid({ token, deadline }: CacheEntry): boolean {
-    const { clock, console, replica } = this.#options;
+  #isValid(token: Token): boolean {
+    const { console, replica } = this.#options;
     if (token.expiresAt !== null && token.expiresAt <= replica.dateMs()) return false;
-    if (deadline !== null) return clock.nowMs() < deadline;
     return token === console || replica.state.access.tokens.get(token.id)?.hash === token.hash;
   }
 
-  #addToCache(authorization: string, token: Token, deadline: number | null): Caller | null {
+  #addToCache(authorization: string, token: Token): Caller | null {
     const caller: Caller = {
       name: token.name,
       role: token.role,
@@ -224,11 +214,10 @@ export class Authorizer {
       queues: token.queues,
       authorization,
     };
-    const entry: CacheEntry = { caller, token, deadline };
-    if (!this.#isValid(entry)) return null;
+    if (!this.#isValid(token)) return null;
     if (this.#cache.size >= MAX_CACHED_TOKENS) this.#cache.clear();
-    this.#cache.set(authorization, entry);
-    return entry.caller;
+    this.#cache.set(authorization, { caller, token });
+    return caller;
   }
 
   #parse(authorization: string): NonNullable<ReturnType<typeof parseToken>> {
@@ -249,7 +238,6 @@ export class Authorizer {
   /** An unknown token may be new, so the manager first reads the latest state. */
   async #lookUpLatest(authorization: string): Promise<Caller> {
     const { replica } = this.#options;
-    if (replica.isWitness) return this.#lookUpOnLeader(authorization);
     await replica.read();
     const caller = this.#lookUp(authorization);
     if (caller !== null) return caller;
@@ -266,41 +254,6 @@ export class Authorizer {
         100,
       );
     throw invalidToken(id, role);
-  }
-
-  async #lookUpOnLeader(authorization: string): Promise<Caller> {
-    const { replica, call, clock } = this.#options;
-    const { leader } = replica;
-    if (leader === null) throw replica.noLeader();
-    const result = await call.call(leader.api, 'whoAmI', NO_INPUT, {
-      timeoutMs: LEADER_TIMEOUT_MS,
-      forwarded: true,
-      authorization,
-    });
-    if (result.kind === 'unreachable')
-      throw new QuorateError(
-        'noLeader',
-        `manager ${leader.name} leads, but did not respond whether this token is valid (${result.reason})`,
-        200,
-      );
-    if (result.kind === 'rejected') throw fromProblem(result.problem);
-    const { name, role, queues } = result.response;
-    const id = parseLogin(authorization)?.tokenId ?? this.#parse(authorization).id;
-    if (role === null)
-      throw new QuorateError(
-        'tokenInvalid',
-        `manager ${leader.name} leads, but does not check tokens: start all managers with --tokens`,
-      );
-    const token: Token = {
-      id,
-      name,
-      role,
-      hash: '',
-      createdAt: 0,
-      expiresAt: null,
-      ...(queues && { queues }),
-    };
-    return this.#addToCache(authorization, token, clock.nowMs() + CACHE_TTL_MS) ?? ANONYMOUS;
   }
 }
 

@@ -6,7 +6,6 @@ import { ownsNode } from '../../../cluster/commands/node-owners.js';
 import type { CertificateAuthority } from '../../../model/access.js';
 import { nodeId } from '../../../model/ids.js';
 import type { Clock } from '../../../clock.js';
-import type { Transport } from '../../../protocol/transport.js';
 import { parseCertificateSubject } from '../../../protocol/certificate-subject.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { formatValidityError } from '../../keys/certificate-time.js';
@@ -15,7 +14,6 @@ import type { Keyring } from '../../keys/keyring.js';
 import { wasRemoved } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from './roles.js';
-import { NO_INPUT } from '../../shared/calls.js';
 
 /** PERF: parsed once per connection. Its validity can change, so that is not cached. */
 interface PeerCertificate {
@@ -31,19 +29,13 @@ interface PeerCertificate {
 interface VerifierOptions {
   readonly replica: Replica;
   readonly ring: Keyring | null;
-  readonly call: Transport;
   readonly clock: Clock;
 }
-
-/** How long a witness relies on the leader's confirmation of a worker. */
-const CONFIRMATION_MS = 3000;
-const LEADER_TIMEOUT_MS = 2000;
 
 /** A certificate is valid while its CA is trusted, its dates fit, and its holder is a member. */
 export class CertificateVerifier {
   readonly #options: VerifierOptions;
   readonly #certificates = new WeakMap<Socket, PeerCertificate | null>();
-  readonly #confirmedUntil = new WeakMap<Caller, number>();
 
   constructor(options: VerifierOptions) {
     this.#options = options;
@@ -89,10 +81,7 @@ export class CertificateVerifier {
       this.#isTrusted(certificate)
         ? (this.#checkMember(holder) ?? this.#checkMember(caller) ?? checkForwarder(holder, caller))
         : this.#untrusted();
-    const error = check();
-    if (error === null)
-      return replica.isWitness && caller.role === 'worker' ? this.#confirm(caller) : caller;
-    if (replica.isWitness) throw error;
+    if (check() === null) return caller;
     // The member or the CA may be newer than this manager's state.
     return replica.read().then(() => {
       const confirmed = check();
@@ -132,7 +121,7 @@ export class CertificateVerifier {
     if (boundTo === null) return null;
     const { replica } = this.#options;
     if (role === 'worker')
-      return replica.isWitness || ownsNode(replica.state, nodeId(boundTo), { tokenId: token, key })
+      return ownsNode(replica.state, nodeId(boundTo), { tokenId: token, key })
         ? null
         : certificateRevoked(boundTo);
     const id = serverId(Number(boundTo));
@@ -142,30 +131,6 @@ export class CertificateVerifier {
       'certificateUntrusted',
       `${name} ${status} the cluster, so its certificate is not valid: run quorate join --rejoin`,
     );
-  }
-
-  /** A witness has no state, so it asks the leader whether the worker still owns its node. */
-  async #confirm(caller: Caller): Promise<Caller> {
-    const { replica, call, clock } = this.#options;
-    if (clock.nowMs() < (this.#confirmedUntil.get(caller) ?? 0)) return caller;
-    const { leader } = replica;
-    if (leader === null || leader.id === replica.config.serverId) throw replica.noLeader();
-    const options = {
-      timeoutMs: LEADER_TIMEOUT_MS,
-      forwarded: true,
-      authorization: caller.authorization,
-    };
-    const result = await call.call(leader.api, 'whoAmI', NO_INPUT, options);
-    if (result.kind === 'rejected' && result.problem.code === 'certificateRevoked')
-      throw new QuorateError(result.problem.code, result.problem.detail);
-    if (result.kind !== 'ok')
-      throw new QuorateError(
-        'noLeader',
-        `manager ${leader.name} leads, but did not confirm the certificate of ${caller.name}`,
-        200,
-      );
-    this.#confirmedUntil.set(caller, clock.nowMs() + CONFIRMATION_MS);
-    return caller;
   }
 }
 
@@ -199,7 +164,7 @@ export const certificateRevoked = (node: string): QuorateError =>
     `the certificate of node ${node} is no longer valid: its join token was revoked, or the node was removed or has a new worker. Join again with a valid token`,
   );
 
-/** The CAs in the state. A witness and a new cluster have none there, and use the keyring's. */
+/** The CAs in the state. A new cluster has none there yet, and uses the keyring's. */
 export const getTrustedCas = (
   replica: Replica,
   keyring: Keyring | null | undefined,

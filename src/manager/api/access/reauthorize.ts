@@ -1,25 +1,25 @@
 import type { Clock, Timer } from '../../../clock.js';
 
 const INTERVAL_MS = 1000;
+const BATCH_SIZE = 500;
 const BATCH_PAUSE_MS = 50;
 
 /**
  * Calls `check` about once a second for each open stream or connection, until the returned timer is
  * cancelled. `check` authorizes its item like a new request, ends it if that fails, and never
- * rejects. An item has at most one check in progress. Between batches of `batchSize` checks, the
+ * rejects. An item has at most one check in progress. Between batches of BATCH_SIZE checks, the
  * sweep pauses.
  */
 export function reauthorizePeriodically<Item>(
   clock: Clock,
   open: ReadonlySet<Item>,
   check: (item: Item) => Promise<void>,
-  batchSize = 500,
 ): Timer {
   const inProgress = new Set<Item>();
   let remaining: Item[] = [];
   const sweep = (): void => {
     if (remaining.length === 0) remaining = [...open];
-    for (const item of remaining.splice(-batchSize)) {
+    for (const item of remaining.splice(-BATCH_SIZE)) {
       if (!open.has(item) || inProgress.has(item)) continue;
       inProgress.add(item);
       void check(item).then(() => inProgress.delete(item));

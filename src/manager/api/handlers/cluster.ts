@@ -1,4 +1,3 @@
-import { isWitness } from '../../../../raft/membership.js';
 import { describeTrouble } from '../../../cluster/queries/trouble.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { raiseVersion } from '../../../cluster/commands/versions.js';
@@ -6,7 +5,6 @@ import type { ClusterState, TaskCounts } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { RequestInput } from '../../../protocol/http.js';
 import type { Verification } from '../../../protocol/schemas/managers.js';
 import type {
   ClusterVersionView,
@@ -15,8 +13,7 @@ import type {
 } from '../../../protocol/schemas/cluster.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
-import { type CallContext, implement } from '../api.js';
-import { forward } from './forward.js';
+import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { describePause, listPauses } from './pauses.js';
@@ -26,9 +23,6 @@ import { getStateLimit } from '../../../model/settings.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 import { inScope, type Scope } from '../../../model/scope.js';
 import { describeUnresponsive } from './overview/alerts.js';
-
-/** How long a witness waits for the leader. Short: `quorate status` asks every manager. */
-const VIEW_TIMEOUT_MS = 2000;
 
 export function clusterHandlers(options: HandlersOptions) {
   const { replica } = options;
@@ -42,10 +36,7 @@ export function clusterHandlers(options: HandlersOptions) {
       };
     },
 
-    getCluster: async (input, context) =>
-      replica.isWitness
-        ? witnessView(options, input, context)
-        : clusterView(options, context.caller?.queues),
+    getCluster: async (_input, { caller }) => clusterView(options, caller?.queues),
 
     startVerification: async (_input, { caller }) => {
       const outcome = await proposeOrThrow(replica, { type: 'verify' }, caller);
@@ -136,36 +127,10 @@ const versionView = ({
   next: next === null ? null : { number: next.number, at: toWallTime(clockSegments, next.at) },
 });
 
-/** The view of a witness. Tasks and nodes come from the leader, so this fails without one. */
-async function witnessView(
-  options: HandlersOptions,
-  input: RequestInput<'getCluster'>,
-  context: CallContext,
-): Promise<ClusterView> {
-  const { tasks, nodes, paused, revision, warnings, clusterVersion, clusterName } = await forward(
-    options,
-    'getCluster',
-    input,
-    context,
-    VIEW_TIMEOUT_MS,
-  );
-  const own = clusterView(options, context.caller?.queues);
-  return {
-    ...own,
-    ...(clusterName === undefined ? null : { clusterName }),
-    tasks,
-    nodes,
-    paused,
-    revision,
-    warnings: [...new Set([...own.warnings, ...warnings])],
-    clusterVersion,
-  };
-}
-
-/** repairing: a follower that does not vote now. witness: a manager that never leads. */
+/** repairing: a follower that does not vote now. */
 function getRole(replica: Replica, status: RaftStatus): string {
   if (replica.verifier.divergence !== null) return 'diverged';
-  return replica.repair !== null ? 'repairing' : replica.isWitness ? 'witness' : status.role;
+  return replica.repair !== null ? 'repairing' : status.role;
 }
 
 export function clusterView(
@@ -180,13 +145,7 @@ export function clusterView(
     const progress = status.progress.find(({ server }) => server === member.id);
     const self = member.id === config.serverId;
     const other = (): string =>
-      isWitness(status.configuration, member.id)
-        ? 'witness'
-        : status.leader === 0
-          ? 'unknown'
-          : member.id === status.leader
-            ? 'leader'
-            : 'follower';
+      status.leader === 0 ? 'unknown' : member.id === status.leader ? 'leader' : 'follower';
     const role = self ? getRole(replica, status) : other();
     return {
       serverId: member.id,

@@ -2,7 +2,7 @@ import { type EventLogFilter, EventTail, positionSince } from '../../../cluster/
 import { type Event, isBefore, type EventPosition } from '../../../model/event.js';
 import { toClusterTime } from '../../../model/dates.js';
 import type { EventLine, EventsEnd, EventView } from '../../../protocol/events.js';
-import { CompactedError, QuorateError } from '../../../protocol/errors.js';
+import { CompactedError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
@@ -82,11 +82,6 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
 
   return implement({
     watchEvents: async ({ query }, { caller = null, signal }) => {
-      if (replica.isWitness)
-        throw new QuorateError(
-          'noLeader',
-          'this manager is a witness, which has no event log: ask another one',
-        );
       // After this, the stream has every event that was committed before the request.
       await replica.read();
       return lines(findStart(replica, query, cursor), toEventFilter(query), query, caller, signal);

@@ -20,7 +20,6 @@ export async function forward<Name extends JsonRoute>(
   name: Name,
   input: RequestInput<Name>,
   context: CallContext,
-  timeoutMs = config.timing.writeTimeoutMs,
 ): Promise<ResponseOf<Name>> {
   if (replica.isStopping) throw stoppingError();
   const { leader } = replica;
@@ -30,7 +29,7 @@ export async function forward<Name extends JsonRoute>(
   // A long poll: the leader can take this long to respond.
   const waitMs = requireDuration('wait', (input.query as { wait?: number | string }).wait);
   const result = await call.call(leader.api, name, input, {
-    timeoutMs: timeoutMs + waitMs,
+    timeoutMs: config.timing.writeTimeoutMs + waitMs,
     forwarded: true,
     authorization: context.caller?.authorization ?? null,
     // The leader must not wait for a caller that is gone. Writes continue.

@@ -3,7 +3,6 @@ import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
 import { type JsonRoute, routes } from '../../../protocol/routes.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { divergedError } from '../../replica/errors.js';
-import type { Replica } from '../../replica/replica.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import { createBackup } from '../../backup/create.js';
 import { calendarHandlers } from './calendar.js';
@@ -78,21 +77,8 @@ function handleOrForward<Name extends JsonRoute>(
     const { divergence } = replica.verifier;
     if (divergence !== null && where !== 'local') return Promise.reject(divergedError(divergence));
     const stale = (input.query as { readonly consistency?: string }).consistency === 'stale';
-    return isHandledLocally(where, stale, replica)
+    return where !== 'leader' || stale || replica.isLeader || replica.isStopping
       ? handle(input, context)
       : forward(options, name, input, context);
   };
-}
-
-function isHandledLocally(where: Route['where'], stale: boolean, replica: Replica): boolean {
-  // A witness has no state, not even a stale one.
-  if (stale) return !replica.isWitness;
-  switch (where) {
-    case 'leader':
-      return replica.isLeader || replica.isStopping;
-    case 'any':
-      return !replica.isWitness;
-    case 'local':
-      return true;
-  }
 }

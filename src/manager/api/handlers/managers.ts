@@ -125,11 +125,6 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
 
     transferLeadership: async ({ params }, context) => {
       const entry = requireManager(params.id);
-      if (entry.witness)
-        throw new QuorateError(
-          'invalidRequest',
-          `${entry.name} is a witness: it stores no tasks, so it never leads`,
-        );
       await record('transferLeadership', params.id, context);
       if (!(await replica.transferTo(entry.id)))
         throw new QuorateError(
@@ -183,6 +178,5 @@ function getRole(
   if (!hasJoined(entry)) return 'expected';
   if (managers.some(({ replaces }) => replaces === entry.id)) return 'replaced';
   if (entry.id === self) return 'leader';
-  if (entry.witness) return 'witness';
   return voters.includes(entry.id) ? 'voter' : 'learner';
 }

@@ -53,7 +53,6 @@ export interface GatewayOptions {
     signal: AbortSignal,
     caller: Caller | null,
   ) => Promise<AsyncIterable<AssignmentUpdate>>;
-  readonly isWitness?: boolean;
   readonly workerRequests: WorkerRequests;
   readonly limits: { readonly maxBodyBytes: number; readonly maxWorkers: number };
   readonly clock: Clock;
@@ -71,8 +70,6 @@ const INVITATION_TTL_MS = 250;
 const WAITING_REPORT_MS = 250;
 /** Heartbeats are gathered for this long. A follower passes them on in one message. */
 const HEARTBEAT_BATCH_MS = 100;
-/** A witness asks the leader about each worker: at most 200 idle connections per second. */
-const WITNESS_BATCH_SIZE = 10;
 
 /** Who may keep a connection open. Each call on it must also pass the rule of its route. */
 export const CONNECT_RULE: AccessRule = {
@@ -150,11 +147,8 @@ export class WorkerGateway {
     this.#options = options;
     this.#clock = options.clock;
     this.#log = new LimitedLog(options.logger, options.clock);
-    this.#reauthorization = reauthorizePeriodically(
-      this.#clock,
-      this.#connections,
-      (connection) => this.#recheck(connection),
-      options.isWitness === true ? WITNESS_BATCH_SIZE : undefined,
+    this.#reauthorization = reauthorizePeriodically(this.#clock, this.#connections, (connection) =>
+      this.#recheck(connection),
     );
     this.#pollTimer = this.#clock.after(LEADER_POLL_MS, () => this.#pollLeader());
   }
@@ -323,7 +317,6 @@ export class WorkerGateway {
     }
     if (typeof ack === 'number') confirm(connection, ack);
     requireOwnNode(connection.peer.caller, heartbeat.nodeId);
-    if (this.#options.isWitness === true) void this.#recheck(connection);
     const isFirst = this.#heartbeats.size === 0;
     this.#heartbeats.set(connection, heartbeat);
     if (!isFirst) return;

@@ -14,7 +14,6 @@ import { fromProblem } from '../../shared/calls.js';
 
 /** The gateway's dependencies other than the API handlers. */
 export interface GatewaySource {
-  readonly isWitness: boolean;
   readonly work: WorkQueue;
   /** Throws a QuorateError if the worker belongs elsewhere. */
   checkCluster(cluster: ClusterRef): void;
@@ -35,7 +34,6 @@ export function createGatewaySource(
   options: Pick<HandlersOptions, 'retire' | 'ring'> = {},
 ): GatewaySource {
   return {
-    isWitness: replica.isWitness,
     work: replica.work,
     checkCluster: (cluster) => checkWorkerCluster({ replica, ...options }, cluster),
     leader: () => {

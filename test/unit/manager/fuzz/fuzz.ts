@@ -1,4 +1,4 @@
-/** Sends hostile input to a leader, a follower and a witness by every way in, and restarts them. */
+/** Sends hostile input to a leader and two followers by every way in, and restarts them. */
 import type { Test } from '../../../exact-tap.js';
 import { createTrust } from '../../../../src/client/trust.js';
 import { systemClock } from '../../../../src/clock.js';

@@ -1,7 +1,6 @@
 import {
   type Configuration,
   decodeConfiguration,
-  isWitness,
   type Message,
   sameConfiguration,
   UNKNOWN_CLUSTER,
@@ -25,16 +24,15 @@ import {
  * Everything else is prose, and is kept. The output lists the messages sent, the reads that ended,
  * and each server that changed.
  *
- *     servers N [slow disks] [one entry an append] [leases]
+ *     servers N [slow disks] [one entry an append]
  *                                    with slow disks, a write completes only on `persist`
- *     servers N of which S S S [learner S] [witness S]
+ *     servers N of which S S S [learner S]
  *                                    the others have an empty disk and wait to be added
  *     disk S term T log T T T ...    the initial disk of S: its term, and the terms of its entries
  *     campaign S                     the election timer of S expires
  *     silence S S receives nothing for an election timeout, but does not campaign
- *     change S to S S S [learner S] [witness S]
- *                                    the target membership: voters, some of them witnesses, and
- *                                      learners
+ *     change S to S S S [learner S]
+ *                                    the target membership: voters and learners
  *     propose S a b    read S N      commands; a linearizable read with a number
  *     transfer S [S] S transfers leadership, to the given server or to one that it picks
  *     deliver S>S | all the oldest message from one to the other, or all until none is left
@@ -183,19 +181,10 @@ class Stage {
   #begin(count: number, line: string): void {
     const options = {
       ...(line.includes('one entry an append') ? { maxAppendBytes: 1 } : {}),
-      ...(line.includes('leases') ? { leaseTicks: 7 } : {}),
     };
-    const begin = line.includes('of which') ? { ...UNKNOWN_CLUSTER, ...listsOf(line) } : null;
-    const settings =
-      begin === null
-        ? {}
-        : {
-            configuration: {
-              ...begin,
-              witnesses: begin.witnesses.filter((one) => begin.voters.includes(one)),
-            },
-            witnesses: begin.witnesses,
-          };
+    const settings = line.includes('of which')
+      ? { configuration: { ...UNKNOWN_CLUSTER, ...listsOf(line) } }
+      : {};
     const network = new Network({
       count,
       options,
@@ -275,8 +264,8 @@ class Stage {
   }
 }
 
-/** The servers listed after "to" or "of which", "learner" and "witness". */
-function listsOf(line: string): Pick<Configuration, 'voters' | 'learners' | 'witnesses'> {
+/** The servers listed after "to" or "of which", and after "learner". */
+function listsOf(line: string): Pick<Configuration, 'voters' | 'learners'> {
   const after = (word: string): Configuration['voters'] =>
     (line.match(new RegExp(`${word}((?: \\d+)+)`))?.[1] ?? '')
       .split(' ')
@@ -285,7 +274,6 @@ function listsOf(line: string): Pick<Configuration, 'voters' | 'learners' | 'wit
   return {
     voters: after('to|of which'.split('|').find((word) => line.includes(` ${word} `)) ?? 'to'),
     learners: after('learner'),
-    witnesses: after('witness'),
   };
 }
 
@@ -296,13 +284,12 @@ function showEntry(one: {
 }): string {
   if (one.kind === 'configuration')
     return `${one.term}.${showConfiguration(decodeConfiguration(one.data))}`;
-  return `${one.term}.${one.kind === 'command' ? getText(one.data) : one.kind === 'omitted' ? '-' : one.kind}`;
+  return `${one.term}.${one.kind === 'command' ? getText(one.data) : one.kind}`;
 }
 
-/** {1 2 3 -> 1 2 4} is a joint configuration, and 3w is a witness. */
+/** {1 2 3 -> 1 2 4} is a joint configuration. */
 function showConfiguration(one: Configuration): string {
-  const list = (servers: Configuration['voters']): string =>
-    servers.map((server) => `${server}${isWitness(one, server) ? 'w' : ''}`).join(' ');
+  const list = (servers: Configuration['voters']): string => servers.join(' ');
   const learners = one.learners.length === 0 ? '' : `, learner ${list(one.learners)}`;
   const next =
     one.next === null

@@ -33,6 +33,7 @@ import type { WaitOptions } from './wait.js';
 import { isSharedTask } from './join.js';
 import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
 import { Workflow, type WorkflowOptions } from './workflow.js';
+import { SCHEDULE_ROWS } from '../model/options/schedule.js';
 
 /**
  * Wraps the submit of each task, which has its id by then. `next` submits the task or a changed
@@ -226,11 +227,9 @@ export class QuorateClient<
     input: InputOf<HandlerMap, Name>,
     options: ScheduleOptions,
   ): Promise<ScheduleView> {
-    const { cron, timeZone, every, at, overlap, catchUp, startWithin, ...task } = options;
-    const trigger = { cron, timeZone, every, at, overlap, catchUp, startWithin };
-    const args = Object.fromEntries(
-      Object.entries(trigger).filter(([, value]) => value !== undefined),
-    ) as Omit<ScheduleBody, 'id' | 'task' | 'workflow'>;
+    const given = Object.entries(options).filter(([, value]) => value !== undefined);
+    const args = Object.fromEntries(given.filter(([name]) => Object.hasOwn(SCHEDULE_ROWS, name)));
+    const task = Object.fromEntries(given.filter(([name]) => !Object.hasOwn(SCHEDULE_ROWS, name)));
     return this.upsertSchedule({
       id,
       ...args,

@@ -99,3 +99,5 @@ export const describeEvent = ({ type, action }: EventView): string =>
   type === 'manager.changed'
     ? action.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
     : (EVENT_TEXT[type] ?? type);
+
+export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);

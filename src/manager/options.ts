@@ -18,7 +18,7 @@ import {
   type ManagerSettings,
   type Timing,
 } from './shared/config.js';
-import { parseDurationMs } from '../protocol/durations.js';
+import { parseDurationMs } from '../model/durations.js';
 import { parseBytes } from '../protocol/sizes.js';
 import { isLoopback } from './api/http/host-check.js';
 import { readPem } from './keys/pem-files.js';

@@ -3,7 +3,6 @@
  * before it asks for a renewal, and the leader from after it has revoked the lease.
  */
 
-export const MIN_LEASE_DURATION_MS = 1000;
 export const MAX_LEASE_DURATION_MS = 600_000;
 
 /** How much faster than a worker's clock the leader's may run. */

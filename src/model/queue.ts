@@ -1,6 +1,6 @@
-import type { TaskSpecOptions } from './model.js';
 import type { ClusterTime } from './time.js';
 import type { TaskKind } from './kind.js';
+import { DEFAULTABLE_ROWS, QUEUE_PATCH } from './options/queue.js';
 
 /** The queue of programs and containers that name none. */
 export const DEFAULT_QUEUE = 'default';
@@ -25,13 +25,12 @@ export const schedulingQueueOf = (
 export const toSchedulingQueue = (kind: TaskKind, queue: string): string =>
   kind === 'job' ? queue : `${kind} ${queue}`;
 
+/** The settings of a queue that was never configured. Their rows are in options/queue.ts. */
+export const QUEUE_SETTINGS = QUEUE_PATCH.default;
+export type QueueSettings = typeof QUEUE_SETTINGS;
+
 /** A token bucket: any interval of t milliseconds has at most burst + t x max / per starts. */
-export interface RateLimit {
-  readonly max: number;
-  /** Milliseconds. */
-  readonly per: number;
-  readonly burst: number;
-}
+export type RateLimit = NonNullable<QueueSettings['rateLimit']>;
 
 /** A rate limit as a worker gets it. `key` is `QUEUE` or `QUEUE/GROUP`. */
 export interface KeyedRateLimit extends RateLimit {
@@ -39,49 +38,19 @@ export interface KeyedRateLimit extends RateLimit {
 }
 
 /** Limits on the starts of a queue or a group. null means no limit. */
-export interface StartLimits {
-  /** The most attempts that are on nodes at one time. */
-  readonly concurrency: number | null;
-  readonly rateLimit: RateLimit | null;
-}
-export const NO_LIMITS: StartLimits = { concurrency: null, rateLimit: null };
+export type StartLimits = QueueSettings['perGroup'];
+export const NO_LIMITS: StartLimits = QUEUE_SETTINGS.perGroup;
 
-/** The task options for which a queue can have defaults. Stored masks rely on this order. */
-export const DEFAULTABLE_OPTIONS = [
-  'priority',
-  'maxAttempts',
-  'backoff',
-  'timeout',
-  'stopTimeout',
-  'logRetention',
-  'resources',
-] as const;
-export type DefaultableOption = (typeof DEFAULTABLE_OPTIONS)[number];
-export type QueueDefaults = Partial<Pick<TaskSpecOptions, DefaultableOption>>;
+export type QueueDefaults = QueueSettings['defaults'];
+export type DefaultableOption = keyof QueueDefaults;
+const versionOf = (name: DefaultableOption): number => DEFAULTABLE_ROWS[name].since ?? 1;
+/** Stored masks have a bit for each, in this order. So options of later versions come last. */
+export const DEFAULTABLE_OPTIONS: readonly DefaultableOption[] = (
+  Object.keys(DEFAULTABLE_ROWS) as DefaultableOption[]
+).sort((a, b) => versionOf(a) - versionOf(b));
 
 /** Milliseconds for which finished tasks are kept, by outcome. null: the managers' retention. */
-export interface QueueRetention {
-  readonly succeeded: number | null;
-  readonly failed: number | null;
-  readonly cancelled: number | null;
-}
-
-/** The settings of a queue that was never configured. */
-export const QUEUE_SETTINGS = {
-  ...NO_LIMITS,
-  /** Limits for each group. Tasks without a group are exempt. */
-  perGroup: NO_LIMITS,
-  /** A task starts only after all earlier tasks of its group have finished. */
-  ordered: false,
-  /** Submits are rejected while this many tasks are pending, due or not. */
-  maxPending: null as number | null,
-  /** Its share of the slots, relative to other queues with tasks of the same priority. */
-  weight: 1,
-  retention: { succeeded: null, failed: null, cancelled: null } as QueueRetention,
-  /** Options of tasks that are submitted without them. */
-  defaults: {} as QueueDefaults,
-};
-export type QueueSettings = Readonly<typeof QUEUE_SETTINGS>;
+export type QueueRetention = QueueSettings['retention'];
 
 /** Whether a queue rejects submits because of `maxPending`. */
 export const isFull = (queue: {

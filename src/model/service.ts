@@ -2,9 +2,9 @@ import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
 import type { Constraint, Mount, TaskTemplate, InstanceSpec } from './model.js';
 import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
+import { SERVICE_ROWS } from './options/service.js';
 
 export const MAX_SERVICES = 1000;
-export const MAX_REPLICAS = 10_000;
 /** Valid as a DNS label, and as a name in Traefik. */
 export const SERVICE_ID_PATTERN = '^[A-Za-z0-9][A-Za-z0-9-]{0,62}$';
 /** No `_`: the name becomes part of an environment variable's name, where `_` replaces `-`. */
@@ -58,17 +58,7 @@ export interface InstanceStatus {
   readonly ports: { readonly [name: string]: number };
 }
 
-export const DEFAULT_UPDATE = {
-  /** How many instances may exist beyond `replicas`. Those on draining nodes do not count. */
-  maxSurge: 1,
-  /** How many fewer than `replicas` an update may leave available. */
-  maxUnavailable: 0,
-  /** A new instance is available once it has been healthy for this many milliseconds. */
-  minHealthyTime: 10_000,
-  healthyDeadline: 60_000,
-  /** An update is rolled back when more of its instances have failed. */
-  maxFailures: 1,
-};
+export const DEFAULT_UPDATE = SERVICE_ROWS.update.default;
 
 /** The first mount to which only one instance at a time may write, if there is one. */
 export const findSingleWriterMount = ({ run }: Pick<TaskTemplate, 'run'>): Mount | undefined =>

@@ -1,5 +1,8 @@
-import type { AttemptResult, NodeSpec, TaskSpecOptions } from './model.js';
+import type { AttemptResult, NodeSpec } from './model.js';
 import type { ClusterTime } from './time.js';
+import { versionsOf } from './options/option.js';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
+import { TASK_ROWS } from './options/task.js';
 
 /**
  * The cluster version limits what may be written to the log and the records. It is part of the
@@ -10,15 +13,20 @@ import type { ClusterTime } from './time.js';
 export interface Versions {
   /** Version n came with releases[n - 1]. The last is the newest that this build knows. */
   readonly releases: readonly string[];
-  /** Fields of the tables in model.ts that came later than version 1, and with which version. */
-  readonly options: { readonly [Name in keyof TaskSpecOptions]?: number };
+  /** The options of tasks that came later than version 1, by path, and with which version. */
+  readonly options: { readonly [path: string]: number };
+  /** The same for the fields of two tables in model.ts. */
   readonly nodeSpecs: { readonly [Name in keyof NodeSpec]?: number };
   readonly results: { readonly [Name in keyof AttemptResult]?: number };
 }
 
 export const VERSIONS: Versions = {
   releases: ['0.2.0'],
-  options: {},
+  options: {
+    ...versionsOf(TASK_ROWS),
+    ...versionsOf(PROGRAM_ROWS, 'run.'),
+    ...versionsOf(CONTAINER_ROWS, 'run.'),
+  },
   nodeSpecs: {},
   results: {},
 };

@@ -10,7 +10,6 @@ import * as cluster from './schemas/cluster.js';
 import * as common from './schemas/common.js';
 import * as node from './schemas/nodes.js';
 import * as runs from './schemas/run.js';
-import * as option from './schemas/task-options.js';
 import * as task from './schemas/tasks.js';
 import * as stream from './schemas/streams.js';
 import * as worker from './schemas/workers.js';
@@ -31,7 +30,6 @@ const EXPORTS = {
   ...schedule,
   ...common,
   ...runs,
-  ...option,
   ...task,
   ...node,
   ...cluster,

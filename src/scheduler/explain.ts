@@ -26,7 +26,7 @@ import {
   findObstacles,
   findQuarantineObstacle,
 } from './filters.js';
-import { formatDuration } from '../protocol/durations.js';
+import { formatDuration } from '../model/durations.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
 import { isJob } from '../model/kind.js';

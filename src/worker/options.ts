@@ -3,7 +3,7 @@ import { checkOptions } from '../client/check-options.js';
 import type { Clock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
 import type { ExternalLogger, Logger } from '../logger.js';
-import { parseDurationMs } from '../protocol/durations.js';
+import { parseDurationMs } from '../model/durations.js';
 import type { Handlers } from '../protocol/handlers.js';
 import type { Random } from '../random.js';
 import type { Executors } from './task/attempts.js';

@@ -10,7 +10,7 @@ import {
   withClient,
 } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
-import { formatExactDuration } from '../../protocol/durations.js';
+import { formatExactDuration } from '../../model/durations.js';
 import {
   formatCount,
   formatDuration,
@@ -20,8 +20,11 @@ import {
   printStderr,
 } from '../lib/output.js';
 import { formatOldest, formatQueues, formatState, formatPercent } from '../lib/queue-table.js';
-import { parseDurationFlag, parseId, parseInteger, parseJson } from '../lib/parse.js';
+import { parseId } from '../lib/parse.js';
 import { formatFields, formatTable } from '../lib/table.js';
+import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/option-flags.js';
+import { QUEUE_ROWS } from '../../model/options/queue.js';
+import { formatOptions } from '../../model/options/option.js';
 
 interface Flags extends ClusterFlags {
   readonly history?: ThroughputRange;
@@ -29,57 +32,8 @@ interface Flags extends ClusterFlags {
 
 const MAX_HISTORY_CALLS = 1000;
 
-type Parse = (text: string, flag: string) => unknown;
-const parseCount: Parse = (text, flag) => parseInteger(text, flag, 1, 1e9);
-
-function parseRateLimit(text: string, flag: string): unknown {
-  const [, max, per, burst = max] = /^(\d+)\/([^,]+)(?:,burst=(\d+))?$/.exec(text) ?? [];
-  if (per === undefined)
-    throw new UsageError(`${flag} ${text}: write it as 100/1m, or as 100/1m,burst=10`);
-  return {
-    max: Number(max),
-    per: parseDurationFlag(per.replace(/^(?=[a-z])/, '1'), flag),
-    burst: Number(burst),
-  };
-}
-
-/** The flag, description and parser of each setting. */
-const SETTING_FLAGS: Record<string, readonly [string, string, Parse]> = {
-  concurrency: ['--concurrency <n>', 'the most attempts at one time', parseCount],
-  rateLimit: [
-    '--rate-limit <rate>',
-    'starts per period: 100/1m or 100/1m,burst=10',
-    parseRateLimit,
-  ],
-  'perGroup.concurrency': ['--group-concurrency <n>', 'the concurrency of each group', parseCount],
-  'perGroup.rateLimit': ['--group-rate-limit <rate>', 'the rate of each group', parseRateLimit],
-  ordered: ['--ordered [boolean]', 'run the tasks of each group one by one, in order', parseJson],
-  maxPending: ['--max-pending <n>', 'reject submits at this many pending tasks', parseCount],
-  weight: ['--weight <number>', 'its share of the slots (default: 1)', parseJson],
-  ...Object.fromEntries(
-    ['succeeded', 'failed', 'cancelled'].map((outcome) => [
-      `retention.${outcome}`,
-      [
-        `--retention-${outcome} <duration>`,
-        `how long ${outcome} tasks are kept`,
-        parseDurationFlag,
-      ],
-    ]),
-  ),
-  defaults: ['--defaults <json>', `options of its tasks: '{"timeout":"30s"}'`, parseJson],
-};
-
-function parseSettings(flags: Record<string, unknown>): QueueOptions {
-  const settings: Record<string, unknown> = {};
-  for (const [path, [flag, , parse]] of Object.entries(SETTING_FLAGS)) {
-    const option = new Option(flag);
-    const text = flags[option.attributeName()];
-    if (text === undefined) continue;
-    const value = text === 'none' ? null : parse(String(text), option.long as string);
-    const [name = '', field] = path.split('.');
-    settings[name] =
-      field === undefined ? value : { ...(settings[name] as object), [field]: value };
-  }
+function parseSettings(flags: FlagValues): QueueOptions {
+  const settings = parseFlags(QUEUE_ROWS, flags, true);
   if (Object.keys(settings).length === 0)
     throw new UsageError('no setting to change: give one, such as --concurrency 10');
   return settings;
@@ -91,7 +45,7 @@ export function command(): Command {
     'Change the given settings of a queue. The value "none" removes a setting.',
     (client, name, flags) => client.updateQueue(name, parseSettings(flags)),
   );
-  for (const [flag, description] of Object.values(SETTING_FLAGS)) set.option(flag, description);
+  addFlags(set, listFlags(QUEUE_ROWS), true);
   const toggle = (action: 'pause' | 'resume', description: string): Command =>
     subcommand(action, description, (client, name) =>
       client[action](name).then(() => client.getQueue(name)),
@@ -155,7 +109,7 @@ const formatLimits = ({
 }: QueueView['settings']['perGroup']): string =>
   [
     concurrency && `concurrency ${concurrency}`,
-    rate && `${rate.max} per ${formatExactDuration(rate.per)}, burst ${rate.burst}`,
+    rate && QUEUE_ROWS.rateLimit.format(rate, formatTime),
   ]
     .filter(Boolean)
     .join('; ') || '-';
@@ -201,7 +155,17 @@ async function showHistory(
 }
 
 function show(queue: QueueView, { json }: ClusterFlags): void {
-  const { settings } = queue;
+  const {
+    concurrency,
+    rateLimit,
+    perGroup,
+    ordered,
+    maxPending,
+    weight,
+    retention,
+    defaults,
+    ...others
+  } = queue.settings;
   if (json === true) printJson(queue);
   else
     print(
@@ -214,13 +178,14 @@ function show(queue: QueueView, { json }: ClusterFlags): void {
         ['held back by', queue.bottleneck?.detail ?? '-'],
         ...formatRecent(queue),
         ['groups', formatCount(queue.groups)],
-        ['limits', formatLimits(settings)],
-        ['per group', formatLimits(settings.perGroup)],
-        ['ordered', settings.ordered ? 'yes' : 'no'],
-        ['max pending', String(settings.maxPending ?? '-')],
-        ['weight', String(settings.weight)],
-        ['retention', formatEach(settings.retention, formatExactDuration, null)],
-        ['defaults', JSON.stringify(settings.defaults)],
+        ['limits', formatLimits({ concurrency, rateLimit })],
+        ['per group', formatLimits(perGroup)],
+        ['ordered', ordered ? 'yes' : 'no'],
+        ['max pending', String(maxPending ?? '-')],
+        ['weight', String(weight)],
+        ['retention', formatEach(retention, formatExactDuration, null)],
+        ['defaults', JSON.stringify(defaults)],
+        ...formatOptions(QUEUE_ROWS, others, formatTime),
       ]),
     );
 }

@@ -1,6 +1,6 @@
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import type { ScheduleBody, ScheduleView } from '../../protocol/schemas/schedules.js';
+import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -25,8 +25,11 @@ import { parseId } from '../lib/parse.js';
 import { formatFields, formatTable } from '../lib/table.js';
 import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../lib/task-flags.js';
 import { clusterNowMs } from '../lib/date.js';
-import { TIME_OPTION_NAMES } from '../../model/model.js';
 import { readWorkflowFile } from '../lib/workflow-file.js';
+import { addFlags, listFlags, parseFlags, rejectFlags } from '../lib/option-flags.js';
+import { having } from '../../model/options/option.js';
+import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
+import { TASK_ROWS } from '../../model/options/task.js';
 
 export function command(): Command {
   const schedules = createListCommand('schedules', 'List schedules, show one, or change them.')
@@ -100,17 +103,10 @@ export function command(): Command {
 
 interface AddFlags extends TaskFlags {
   readonly file?: string;
-  readonly cron?: string;
-  readonly timeZone?: string;
-  readonly every?: string;
-  readonly at?: string;
-  readonly startWithin?: string;
-  readonly overlap?: NonNullable<ScheduleBody['overlap']>;
-  readonly catchUp?: NonNullable<ScheduleBody['catchUp']>;
 }
 
 /** Flags that make no sense for a schedule, because it has many tasks. */
-const SINGLE_TASK_FLAGS = ['id', ...TIME_OPTION_NAMES] as const;
+const SINGLE_TASK_FLAGS = [{ name: '--id', key: 'id' }, ...listFlags(having(TASK_ROWS, 'time'))];
 
 function add(): Command {
   const subcommand = createClusterCommand(
@@ -120,34 +116,11 @@ function add(): Command {
     .usage('[options] <id> [-- COMMAND ARGS...]')
     .argument('<id>', 'the id of the schedule; the ids of its tasks begin with it')
     .argument('[command...]', 'the command and its arguments, after --')
-    .option(
-      '--cron <pattern>',
-      "'30 2 * * 1-5' is half past two, Monday to Friday; also @daily, or six fields with the second first",
-    )
-    .option('--time-zone <name>', 'the time zone of --cron, such as Europe/Berlin (default: UTC)')
-    .option('--every <duration>', 'the interval between due times: 90s, 15m')
-    .option(
-      '--start-within <duration>',
-      'a run expires if it has not started this long after its due time',
-    )
-    .option('--file <path>', 'start this workflow (YAML or JSON) instead of a task')
-    .option('--at <time>', 'once: 2026-12-24T18:00:00+01:00')
-    .addOption(
-      new Option(
-        '--overlap <what>',
-        'what happens at a due time while the previous task is not finished: allow both (default), skip the new one, or replace the previous one',
-      ).choices(['allow', 'skip', 'replace']),
-    )
-    .addOption(
-      new Option(
-        '--catch-up <which>',
-        'which missed due times are made up for: the latest, if it is less than an hour ago (default), or all',
-      ).choices(['latest', 'all']),
-    );
-  addTaskOptions(subcommand);
+    .option('--file <path>', 'start this workflow (YAML or JSON) instead of a task');
+  addTaskOptions(addFlags(subcommand, listFlags(SCHEDULE_ROWS)));
   const trailingArgCount = countTrailingArgs(subcommand);
   for (const option of subcommand.options)
-    if (SINGLE_TASK_FLAGS.some((name) => name === option.attributeName())) option.hideHelp();
+    if (SINGLE_TASK_FLAGS.some(({ name }) => name === option.long)) option.hideHelp();
   return subcommand.action(
     async (scheduleId: string, argv: string[], flags: AddFlags, self: Command) => {
       const before = self.args.length - trailingArgCount();
@@ -155,32 +128,23 @@ function add(): Command {
         throw new UsageError(
           `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
         );
+      const options = parseFlags(SCHEDULE_ROWS, flags);
       // Without a trigger `schedules` has parsed the arguments itself, including --. The manager
       // reports what is missing.
-      if (before > 1 && (flags.cron ?? flags.every ?? flags.at) !== undefined)
+      if (before > 1 && (options.cron ?? options.every ?? options.at) !== undefined)
         throw new UsageError(
           `${JSON.stringify(argv[0])} comes before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
         );
-      for (const name of SINGLE_TASK_FLAGS)
-        if (flags[name] !== undefined)
-          throw new UsageError(
-            `${subcommand.options.find((option) => option.attributeName() === name)?.long} is for one task, and a schedule has many`,
-          );
-      const { cron, timeZone, every, at, overlap, catchUp, startWithin } = flags;
+      rejectFlags(SINGLE_TASK_FLAGS, flags, 'is for one task, and a schedule has many');
       const { id: _id, ...what } =
         flags.file === undefined
           ? buildTaskRequest(flags, argv, () => '')
           : await readWorkflowFile(flags.file, flags, argv);
-      const trigger = Object.fromEntries(
-        Object.entries({ cron, timeZone, every, at, overlap, catchUp, startWithin }).filter(
-          ([, value]) => value !== undefined,
-        ),
-      );
       const common = mergeFlags(self);
       await withClient(common, async (client) => {
         const schedule = await client.upsertSchedule({
           id: parseId(scheduleId, 'schedule'),
-          ...trigger,
+          ...options,
           ...('run' in what ? { task: what } : { workflow: what }),
         });
         if (common.json === true) printJson(schedule);

@@ -15,6 +15,7 @@ import { type Column, formatFields, formatTable } from './table.js';
 import { formatErrorLine, sanitize, shellQuote } from './text.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { formatErrorChain } from '../../model/error-text.js';
+import { formatOtherOptions, TASK_ROWS } from '../../model/options/task.js';
 
 /** Formats tasks and nodes for people. */
 
@@ -77,19 +78,6 @@ function formatStopNote(task: TaskView): string {
   return task.deadlineMissed ? ' (deadline missed)' : '';
 }
 
-interface ConstraintView {
-  readonly label: string;
-  readonly operator: string;
-  readonly values?: readonly string[];
-}
-
-export function formatConstraint(constraint: unknown): string {
-  const { label, operator, values } = constraint as ConstraintView;
-  if (operator === 'exists') return label;
-  if (operator === 'notExists') return `!${label}`;
-  return `${label} ${operator === 'in' ? 'in' : 'notin'} ${sanitize((values ?? []).join(','))}`;
-}
-
 const formatResources = (resources: TaskView['resources']): string =>
   `${pluralize(resources.cpuMillis / 1000, 'core')}, ${formatMemory(resources.memoryMiB)}, ${resources.slots} slot${resources.slots === 1 ? '' : 's'}`;
 
@@ -105,6 +93,17 @@ export function formatDependencies(dependsOn: NonNullable<TaskView['dependsOn']>
 }
 
 const limit = (ms: number): string => (ms === 0 ? 'none' : formatDuration(ms));
+
+/** The options that have a line even with their default. */
+const SHOWN_OPTIONS = [
+  'queue',
+  'group',
+  'priority',
+  'maxAttempts',
+  'resources',
+  'constraints',
+  'timeout',
+];
 
 export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   const rows: [string, string][] = [
@@ -127,28 +126,16 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   if (task.workflowId !== undefined) rows.push(['workflow', task.workflowId]);
   if (task.dependsOn !== undefined) rows.push(['depends on', formatDependencies(task.dependsOn)]);
   if (task.causedBy !== undefined) rows.push(['caused by', task.causedBy]);
-  if (task.placement !== 'auto') rows.push(['placement', task.placement]);
-  const devices = Object.entries(task.devices).map(([kind, count]) => `${count} ${kind}`);
-  if (devices.length > 0) rows.push(['devices', devices.join(', ')]);
-  if (task.secrets.length > 0) rows.push(['secrets', task.secrets.join(', ')]);
   rows.push(
-    [
-      'constraints',
-      task.constraints.length === 0 ? 'none' : task.constraints.map(formatConstraint).join('; '),
-    ],
+    ['constraints', sanitize(TASK_ROWS.constraints.format(task.constraints, formatTime)) || 'none'],
     ['timeout', limit(task.timeout)],
     [
       'submitted',
       `${formatTime(task.submittedAt)} (${formatDuration(wallMs - task.submittedAt)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
     ],
   );
-  if (task.exclusive) rows.push(['exclusive', `lease of ${formatDuration(task.leaseDuration)}`]);
-  if (task.runAt > 0) rows.push(['run at', formatTime(task.runAt)]);
-  if (task.delay > 0) rows.push(['delay', formatDuration(task.delay)]);
-  if (task.logRetention > 0)
-    rows.push(['log', `kept on its node for ${formatDuration(task.logRetention)}`]);
-  if (task.startDeadline > 0) rows.push(['start deadline', formatTime(task.startDeadline)]);
-  if (task.deadline > 0) rows.push(['deadline', formatTime(task.deadline)]);
+  for (const [label, text] of formatOtherOptions(task, formatTime, SHOWN_OPTIONS))
+    rows.push([label, sanitize(text)]);
   const dueAt = Math.max(
     task.runAt,
     task.delay === 0 ? 0 : task.submittedAt + task.delay,

@@ -101,7 +101,7 @@ export const colorizeState = (state: string): string => {
   return style === undefined ? state : colorize(process.stdout, style, state);
 };
 
-export { formatDuration } from '../../protocol/durations.js';
+export { formatDuration } from '../../model/durations.js';
 
 /** Formats an integer as 1,234,567. Intl takes longer to load than most commands take to run. */
 export const formatCount = (value: number): string =>

@@ -5,7 +5,7 @@ import {
   isId,
   SECRET_NAME_PATTERN,
 } from '../../model/ids.js';
-import { parseDurationMs } from '../../protocol/durations.js';
+import { parseDurationMs } from '../../model/durations.js';
 import { parseBytes } from '../../protocol/sizes.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { UsageError } from './exit.js';
@@ -50,10 +50,10 @@ export function parseInteger(text: string, flag: string, min: number, max: numbe
   return value;
 }
 
-export function parseFraction(text: string, flag: string): number {
-  const value = /^\d*\.?\d+$/.test(text) ? Number(text) : Number.NaN;
-  if (!(value >= 0 && value <= 1))
-    throw new UsageError(`${flag} ${text}: not a share from 0 to 1, such as 0.5`);
+export function parseNumber(text: string, flag: string, min: number, max: number): number {
+  const value = /^-?\d*\.?\d+(e[+-]?\d+)?$/i.test(text) ? Number(text) : Number.NaN;
+  if (!(value >= min && value <= max))
+    throw new UsageError(`${flag} ${text}: not a number from ${min} to ${max}`);
   return value;
 }
 

@@ -2,10 +2,10 @@ import { readFileSync } from 'node:fs';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
 import { UsageError } from './exit.js';
-import { parseId, parsePairs } from './parse.js';
+import { parseId } from './parse.js';
 import {
-  programOptions,
-  SINGLE_TASK_FLAGS,
+  commandDefaults,
+  rejectSingleTaskFlags,
   type TaskFlags,
   taskDefaults,
   withCommandDefaults,
@@ -23,10 +23,7 @@ export async function readWorkflowFile(
   argv: readonly string[],
 ): Promise<WorkflowRequest> {
   if (argv.length > 0) throw new UsageError('--file and a command were given: name one of them');
-  const { id: _, ...forOneTask } = { ...SINGLE_TASK_FLAGS, array: '--array', unique: '--unique' };
-  for (const [name, flag] of Object.entries(forOneTask))
-    if (flags[name as keyof typeof forOneTask] !== undefined)
-      throw new UsageError(`${flag} is for one task: with --file, set it in the file`);
+  rejectSingleTaskFlags(flags, ['array', 'unique'], 'the file');
   const workflow = (await parseFile(path)) as WorkflowRequest | null;
   if (!Array.isArray(workflow?.tasks))
     throw new UsageError(
@@ -34,11 +31,11 @@ export async function readWorkflowFile(
       'invalidRequest',
     );
   const { dependsOn, labels, ...defaults } = taskDefaults(flags);
-  const commandDefaults = { env: parsePairs(flags.env ?? [], '--env'), ...programOptions(flags) };
+  const runDefaults = commandDefaults(flags);
   const toRun = (run: unknown): TaskRequest['run'] =>
     withCommandDefaults(
       Array.isArray(run) ? { type: 'exec', argv: run } : (run as TaskRequest['run']),
-      commandDefaults,
+      runDefaults,
     );
   return {
     ...workflow,

@@ -1,5 +1,6 @@
 import type { Json, StoredRun } from '../../model/model.js';
 import { RawNumber } from '../../model/json-numbers.js';
+import { EMPTY_MAP, sortedKeys } from '../../model/options/types.js';
 
 /**
  * The deepest nesting that may enter the log. JSON.parse takes any depth, but JSON.stringify
@@ -74,22 +75,9 @@ export function sameStrings(a: readonly string[], b: readonly string[]): boolean
   return true;
 }
 
-/** Sorts the keys. Uses fromEntries, because assignment would lose a key __proto__. */
-export const sortedKeys = <Value>(map: {
-  readonly [key: string]: Value;
-}): { readonly [key: string]: Value } =>
-  Object.fromEntries(
-    Object.keys(map)
-      .sort()
-      .map((key) => [key, map[key] as Value]),
-  );
-
 export const sortedStrings = (map: {
   readonly [key: string]: string;
 }): { readonly [key: string]: string } =>
-  Object.keys(map).length === 0 ? NO_STRINGS : sortedKeys(map);
-
-/** Shared, because a million empty objects take 56 MB. */
-export const NO_STRINGS: { readonly [key: string]: string } = Object.freeze({});
+  Object.keys(map).length === 0 ? EMPTY_MAP : sortedKeys(map);
 
 const isArray = (value: Json): value is readonly Json[] => Array.isArray(value);

@@ -1,7 +1,6 @@
 import { asBuffer, CodecError } from './bytes.js';
 import { pickFields, type PackedFields, packFields, sameFields } from './fields.js';
 import type { TaskId } from '../../model/ids.js';
-import { NO_STRINGS } from './json.js';
 import {
   type AttemptOutcome,
   type AttemptResult,
@@ -21,6 +20,7 @@ import {
 } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { formatInput, parseInput } from './payload.js';
+import { EMPTY_MAP } from '../../model/options/types.js';
 
 /**
  * The encoding of specs and results, which batches and records share: JSON values in a fixed order
@@ -194,7 +194,7 @@ function unpackRun(packed: PackedRun, readInput: () => string): StoredRun {
   return {
     type: 'exec',
     argv,
-    env: env === 0 ? NO_STRINGS : env,
+    env: env === 0 ? EMPTY_MAP : env,
     cwd,
     ...(options === 0 ? null : options),
   };

@@ -5,7 +5,7 @@ import { streakDueAt } from '../state/health.js';
 import type { Command, HeldAttempt, Outcome } from '../../model/command.js';
 import { type NodeId, type Session, session, parseWorkerId } from '../../model/ids.js';
 import { pickFields } from '../codec/fields.js';
-import { sameJson, sortedKeys, sortedStrings } from '../codec/json.js';
+import { sameJson, sortedStrings } from '../codec/json.js';
 import { createNodeEntry } from '../state/entries.js';
 import { addLabels, removeLabels } from '../state/labels.js';
 import { type Json, NODE_SPEC, type NodeSpec, type Node } from '../../model/model.js';
@@ -15,6 +15,7 @@ import { loseTasks, type LossCause } from './quarantine.js';
 import { abandonAttempt, requestStop } from './tasks.js';
 import { nodeBytes } from '../state/sizes.js';
 import { checkNodeSpace } from '../state/usage.js';
+import { sortedKeys } from '../../model/options/types.js';
 
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 

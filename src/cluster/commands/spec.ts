@@ -1,29 +1,16 @@
 import type { TaskId } from '../../model/ids.js';
 import { CodecError } from '../codec/bytes.js';
-import { assignFields, pickFields, nonDefaultFields, sameFields } from '../codec/fields.js';
+import { nonDefaultFields, sameFields } from '../codec/fields.js';
 import { queueOf } from '../../model/queue.js';
 import { getExplicitMask } from './queue-defaults.js';
-import {
-  validateJson,
-  NO_STRINGS,
-  sameJson,
-  sameStrings,
-  sortedKeys,
-  sortedStrings,
-} from '../codec/json.js';
+import { validateJson, sameJson, sameStrings } from '../codec/json.js';
 import {
   BLANK_SPEC,
-  type Constraint,
   CONTAINER_OPTIONS,
   type ContainerOptions,
   type Json,
-  type Mount,
-  NO_DEVICES,
-  NO_HEADERS,
-  NO_SECRETS,
   PROGRAM_OPTIONS,
   type ProgramOptions,
-  type Resources,
   type StoredInput,
   type StoredRun,
   TASK_OPTIONS,
@@ -36,101 +23,63 @@ import {
 import { parsePayload, stringifyJson } from '../../model/json-numbers.js';
 import { readInput } from '../state/payloads.js';
 import type { ApplyContext } from '../state/state.js';
+import { type Inputs, storeOptions, type TimeParser } from '../../model/options/option.js';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../model/options/run.js';
+import { REQUEST_ROWS } from '../../model/options/task.js';
 
 /** The same shape as TaskRequest in src/protocol, which this folder may not import. */
-export interface SpecRequest
-  extends Partial<
-    Omit<TaskSpecOptions, 'backoff' | 'resources' | 'constraints' | 'submittedBy' | 'tokenId'>
-  > {
+export interface SpecRequest extends Inputs<typeof REQUEST_ROWS> {
   readonly run:
-    | (Partial<ProgramOptions> & {
-        readonly type: 'exec';
-        readonly argv: readonly string[];
-        readonly env?: { readonly [name: string]: string };
-        readonly cwd?: string;
-      })
-    | (Partial<Omit<ContainerOptions, 'mounts'>> & {
-        readonly type: 'container';
-        readonly image: string;
-        readonly mounts?: readonly (Pick<Mount, 'source' | 'target'> & {
-          readonly readOnly?: boolean;
-          readonly shared?: boolean;
-        })[];
-      })
+    | (Inputs<typeof PROGRAM_ROWS> & { readonly type: 'exec'; readonly argv: readonly string[] })
+    | (Inputs<typeof CONTAINER_ROWS> & { readonly type: 'container'; readonly image: string })
     | { readonly type: 'handler'; readonly name: string; readonly input?: unknown };
-  readonly backoff?: Partial<TaskSpecOptions['backoff']>;
-  readonly resources?: { readonly [Name in keyof Resources]?: number };
-  readonly constraints?: readonly {
-    readonly label: string;
-    readonly operator: Constraint['operator'];
-    readonly values?: readonly string[];
-  }[];
 }
 
-/** Fills in a validated request's defaults. Throws CodecError `unwritable` for non-JSON input. */
+/**
+ * Converts a validated request, and fills in its defaults. Without `parseTime`, its points in time
+ * are cluster times already. Throws CodecError `unwritable` for non-JSON input.
+ */
 export function specFromRequest(
   request: SpecRequest,
   id: TaskId,
   submittedBy = '',
   tokenId = '',
+  parseTime: TimeParser = Number,
 ): JobSpec {
-  const { backoff, resources, constraints, devices, secrets } = request;
-  const blank: Mutable<JobSpec> = { ...BLANK_SPEC, id, run: runFromRequest(request.run) };
-  const spec = assignFields<TaskSpecOptions, Mutable<JobSpec>>(
-    blank,
-    TASK_OPTIONS,
-    request as Partial<TaskSpecOptions>,
-  );
+  const blank: Mutable<JobSpec> = {
+    ...BLANK_SPEC,
+    id,
+    run: runFromRequest(request.run, parseTime),
+  };
+  const spec = storeOptions(blank, REQUEST_ROWS, request, parseTime);
   if (spec.queue !== '' && spec.queue === queueOf({ run: spec.run })) spec.queue = '';
   spec.submittedBy = submittedBy;
   spec.tokenId = tokenId;
-  if (backoff !== undefined) spec.backoff = pickFields(TASK_OPTIONS.backoff, backoff);
-  if (resources !== undefined) spec.resources = pickFields(TASK_OPTIONS.resources, resources);
-  if (constraints !== undefined)
-    spec.constraints = constraints.map(({ label, operator, values }) => ({
-      label,
-      operator,
-      values: values ?? [],
-    }));
-  if (devices !== undefined)
-    spec.devices = Object.keys(devices).length === 0 ? NO_DEVICES : sortedKeys(devices);
-  if (secrets !== undefined)
-    spec.secrets = secrets.length === 0 ? NO_SECRETS : [...new Set(secrets)].sort();
-  if (request.headers !== undefined && Object.keys(request.headers).length === 0)
-    spec.headers = NO_HEADERS;
   spec.explicitMask = getExplicitMask(request, spec);
   return spec;
 }
 
 type Mutable<T> = { -readonly [Name in keyof T]: T[Name] };
 
-function runFromRequest(run: SpecRequest['run']): JobRun {
+function runFromRequest(run: SpecRequest['run'], parseTime: TimeParser): JobRun {
   if (run.type === 'handler')
     return { type: 'handler', name: run.name, inputText: serializeInput(run.input) };
   if (run.type === 'container') {
-    const { env = CONTAINER_OPTIONS.env, mounts = CONTAINER_OPTIONS.mounts } = run;
-    const requested = {
-      ...run,
-      env: sortedStrings(env),
-      mounts: mounts.map(({ source, target, readOnly = false, shared }) => ({
-        source,
-        target,
-        readOnly,
-        ...(shared && { shared }),
-      })),
-    };
-    return {
-      type: 'container',
-      image: run.image,
-      ...nonDefaultFields<ContainerOptions>(CONTAINER_OPTIONS, requested),
-    };
+    const options = storeOptions({}, CONTAINER_ROWS, run, parseTime);
+    return { type: 'container', image: run.image, ...nonDefaultFields(CONTAINER_OPTIONS, options) };
   }
+  const options = storeOptions(
+    { env: PROGRAM_ROWS.env.default, cwd: null },
+    PROGRAM_ROWS,
+    run,
+    parseTime,
+  );
   return {
     type: 'exec',
     argv: run.argv,
-    env: run.env === undefined ? NO_STRINGS : sortedStrings(run.env),
-    cwd: run.cwd ?? null,
-    ...nonDefaultFields<ProgramOptions>(PROGRAM_OPTIONS, run),
+    env: options.env,
+    cwd: options.cwd,
+    ...nonDefaultFields<ProgramOptions>(PROGRAM_OPTIONS, options as object),
   };
 }
 

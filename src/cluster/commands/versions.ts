@@ -2,7 +2,7 @@ import { sameJson } from '../codec/json.js';
 import type { ApplyContext } from '../state/state.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Command, Outcome } from '../../model/command.js';
-import { type Json, TASK_OPTIONS, type TaskSpecOptions } from '../../model/model.js';
+import { type Json, TASK_OPTIONS } from '../../model/model.js';
 import type { ClusterVersion, Versions } from '../../model/versions.js';
 
 /** Sets or cancels the next version. */
@@ -69,20 +69,23 @@ export interface GatedOption {
   readonly version: number;
 }
 
-/** Returns null if the task may be written. */
+const valueAt = (from: object, path: string) =>
+  path
+    .split('.')
+    .reduce((value, name) => value?.[name as keyof object], from as object | undefined) as
+    | Json
+    | undefined;
+
+/** Returns null if the task or the settings may be written. */
 export function findGatedOption(
-  task: { readonly [Name in keyof TaskSpecOptions]?: unknown },
+  request: object,
   number: number,
-  { options }: Versions,
+  { options }: Pick<Versions, 'options'>,
 ): GatedOption | null {
   for (const option in options) {
-    const name = option as keyof TaskSpecOptions;
-    const version = options[name] as number;
-    if (
-      version > number &&
-      task[name] !== undefined &&
-      !sameJson(task[name] as Json, TASK_OPTIONS[name] as Json)
-    )
+    const version = options[option] as number;
+    const value = version > number ? valueAt(request, option) : undefined;
+    if (value !== undefined && !sameJson(value, valueAt(TASK_OPTIONS, option) ?? null))
       return { option, version };
   }
   return null;

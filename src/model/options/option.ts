@@ -163,7 +163,7 @@ export const defaultsOf = <Table extends Rows>(
  */
 
 /** The first problem that the schemas of the rows cannot find, or null. */
-export function checkOptions(rows: Rows, request: object, parseTime: TimeParser): Problem | null {
+export function findProblem(rows: Rows, request: object, parseTime: TimeParser): Problem | null {
   for (const name in request) {
     const row = rows[name];
     if (row?.check === undefined) continue;

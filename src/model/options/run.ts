@@ -91,7 +91,8 @@ export const CONTAINER_ROWS = {
   }),
   entrypoint: option(WORDS, {
     default: null,
-    description: 'Replaces the entry point of the image, and drops its command. Empty for none',
+    description:
+      "Replaces the image's entry point (with none, if it is empty), and drops its command",
     syntax: 'entrypoint',
   }),
   mounts: option(
@@ -148,3 +149,5 @@ export const CONTAINER_ROWS = {
     syntax: 'signal',
   }),
 };
+
+export const RUN_ROWS = { exec: PROGRAM_ROWS, container: CONTAINER_ROWS };

@@ -1,6 +1,13 @@
-/** The options of a task. */
+/** The options of a task. README.md says how to add one. */
 import { DEVICE_KIND_PATTERN, SECRET_NAME_PATTERN } from '../ids.js';
-import { having, lacking, option } from './option.js';
+import {
+  formatOptions,
+  having,
+  lacking,
+  option,
+  type TimeFormatter,
+  type Values,
+} from './option.js';
 import {
   adjust,
   boolean,
@@ -20,6 +27,9 @@ import {
   text,
   time,
 } from './types.js';
+import { formatExactDuration } from '../durations.js';
+import { MAX_LEASE_DURATION_MS } from '../lease.js';
+import { RUN_ROWS } from './run.js';
 
 const LABEL_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$';
 export const LABEL = text({ minLength: 1, maxLength: 128, pattern: LABEL_PATTERN });
@@ -53,6 +63,16 @@ export const CONSTRAINT = object({
   values: option(list(LABEL_VALUE, 64), { default: [], description: 'For in and notIn' }),
 });
 
+/** `zone in a,b; !spot`, as --constraint takes them. */
+const formatConstraints = (constraints: readonly Values<typeof CONSTRAINT.fields>[]): string =>
+  constraints
+    .map(({ label, operator, values }) => {
+      if (operator === 'exists') return label;
+      if (operator === 'notExists') return `!${label}`;
+      return `${label} ${operator.toLowerCase()} ${values.join(',')}`;
+    })
+    .join('; ');
+
 const BACKOFF = object({
   delay: option(duration({ max: '1d' }), {
     default: '1s',
@@ -61,7 +81,8 @@ const BACKOFF = object({
   }),
   maxDelay: option(duration({ max: '60d' }), {
     default: '1m',
-    description: 'The longest wait between attempts. Up to the first wait, it makes all the same',
+    description:
+      'The longest wait between attempts. If it is not longer than the first wait, all waits are the same',
     defaultText: '1m, or 60 times the first wait if that is more',
     flag: 'max-backoff',
   }),
@@ -158,13 +179,16 @@ export const TASK_ROWS = {
     see: 'worker.md#memory-and-processor-time',
     traits: ['placement', 'queueDefault'],
   }),
-  constraints: option(list(CONSTRAINT, 32), {
-    default: [],
-    description: 'On which nodes it may run. All must match',
-    flag: 'constraint',
-    syntax: 'constraint',
-    traits: ['placement', 'service'],
-  }),
+  constraints: option(
+    { ...list(CONSTRAINT, 32), format: formatConstraints },
+    {
+      default: [],
+      description: 'Rules that a node must all match to run it',
+      flag: 'constraint',
+      syntax: 'constraint',
+      traits: ['placement', 'service'],
+    },
+  ),
   devices: option(adjust(map(DEVICE_KIND_PATTERN, integer(1, 10_000), 64), sortedKeys), {
     default: {},
     description: 'How many devices of each kind, such as gpu, it needs for itself',
@@ -195,7 +219,7 @@ export const TASK_ROWS = {
     placeholder: 'strategy',
     traits: ['placement'],
   }),
-  runAt: option(time, { default: 0, description: 'The earliest start, or 0 for at once' }),
+  runAt: option(time, { default: 0, description: 'The earliest start', defaultText: '0, at once' }),
   // A delay is often computed from a date, which may have passed.
   delay: option(duration({ max: '36500d', allowsNegative: true }), {
     default: 0,
@@ -203,11 +227,13 @@ export const TASK_ROWS = {
   }),
   startDeadline: option(time, {
     default: 0,
-    description: 'It fails if it has not started by then. 0 means no limit',
+    defaultText: '0, no limit',
+    description: 'The time by which it must have started, or else it fails',
   }),
   deadline: option(time, {
     default: 0,
-    description: 'It is stopped and fails if it has not finished by then. 0 means no limit',
+    defaultText: '0, no limit',
+    description: 'The time by which it must have finished, or else it is stopped and fails',
   }),
   unique: option(nullable(shorthand(UNIQUE, 'key')), {
     default: null,
@@ -220,7 +246,7 @@ export const TASK_ROWS = {
     see: 'exclusive.md',
     traits: ['service'],
   }),
-  leaseDuration: option(duration({ min: '1s', max: '10m' }), {
+  leaseDuration: option(duration({ min: '1s', max: formatExactDuration(MAX_LEASE_DURATION_MS) }), {
     default: '10s',
     description: 'How long an exclusive attempt may run without reaching a quorum',
     traits: ['service'],
@@ -258,3 +284,17 @@ export const TASK_ROWS = {
 /** The options that a request can give. */
 export const REQUEST_ROWS = lacking(TASK_ROWS, 'readOnly');
 export const WORKER_ROWS = having(TASK_ROWS, 'toWorker');
+
+/** Labels and texts for the options of a task and its run that differ from their defaults. */
+export function formatOtherOptions(
+  task: { readonly run: unknown },
+  formatTime: TimeFormatter,
+  alreadyShown: readonly string[],
+): [label: string, text: string][] {
+  const run = task.run as { readonly type: string };
+  const runRows = RUN_ROWS[run.type as keyof typeof RUN_ROWS] ?? {};
+  return [
+    ...formatOptions(runRows, run, formatTime, ['command', 'entrypoint', ...alreadyShown]),
+    ...formatOptions(REQUEST_ROWS, task, formatTime, alreadyShown),
+  ];
+}

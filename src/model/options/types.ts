@@ -3,7 +3,7 @@ import { formatExactDuration, toMilliseconds } from '../durations.js';
 import { ID_PATTERN } from '../ids.js';
 import type { ClusterTime } from '../time.js';
 import {
-  checkOptions,
+  findProblem,
   documentRow,
   formatOptions,
   type InputOf,
@@ -97,6 +97,9 @@ export function duration(bounds: {
 /** 9999-12-31T23:59:59.999Z */
 const YEAR_9999_MS = 253_402_300_799_999;
 
+export const TIME_ADVICE =
+  'give milliseconds since 1970 (seconds are too few), or a time with its offset, like 2026-12-24T18:00:00+01:00';
+
 /** A date, stored as a time of the cluster. 0 means none. */
 export const time: ValueType<number | string, ClusterTime, 'time'> = {
   schema: numberOrText({ minimum: 0, maximum: YEAR_9999_MS }),
@@ -105,12 +108,7 @@ export const time: ValueType<number | string, ClusterTime, 'time'> = {
   syntax: 'time',
   traits: ['time'],
   check: (value, parseTime) =>
-    Number.isNaN(parseTime(value))
-      ? invalid(
-          value,
-          'a valid time: give milliseconds since 1970 (seconds are too few), or a time with its offset, like 2026-12-24T18:00:00+01:00',
-        )
-      : null,
+    Number.isNaN(parseTime(value)) ? invalid(value, `a valid time: ${TIME_ADVICE}`) : null,
   toStored: (value, parseTime) => parseTime(value),
   format: (value, formatTime) => formatTime(value),
 };
@@ -211,7 +209,7 @@ export function object<Fields extends Rows>(
     },
     viewSchema: { type: 'object', required: names, properties: mapRows(fields, viewSchemaOf) },
     fields,
-    check: (value, parseTime) => checkOptions(fields, value, parseTime),
+    check: (value, parseTime) => findProblem(fields, value, parseTime),
     toStored: (value, parseTime) => storeOptions({ ...defaults }, fields, value, parseTime),
     format: (value, formatTime) =>
       formatOptions(fields, value, formatTime)
@@ -254,26 +252,6 @@ export const adjust = <Input, Stored>(
   ...type,
   toStored: (value, parseTime) => change(type.toStored(value, parseTime), value),
 });
-
-/** Changes to some of these options. null restores a default. */
-export type Patch<Table extends Rows> = {
-  -readonly [Name in keyof Table]?: InputOf<Table[Name]> | null;
-};
-
-/**
- * Settings that are changed field by field. Only the given fields are converted, and null is kept,
- * for the command that merges them. `Stored` is the section after that merge.
- */
-export function section<Fields extends Rows, Stored = Values<Fields>>(
-  fields: Fields,
-): ValueType<Patch<Fields>, Stored> {
-  const changes = mapRows(fields, (row) => ({ ...row, ...nullable(row) }));
-  return {
-    ...(object(changes) as ValueType<Patch<Fields>, never>),
-    fields,
-    toStored: (value, parseTime) => storeOptions({}, changes, value, parseTime) as Stored,
-  } as ValueType<Patch<Fields>, Stored>;
-}
 
 /** Sorts the keys. Uses fromEntries, because assignment would lose a key __proto__. */
 export const sortedKeys = <Value>(entries: MapOf<Value>): MapOf<Value> =>

@@ -6,7 +6,10 @@ import {
   SECRET_NAME_PATTERN,
 } from '../../model/ids.js';
 import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../../model/scope.js';
-import { type DurationField, MAX_DURATIONS, toMilliseconds } from '../durations.js';
+import type { Resources } from '../../model/model.js';
+import { LABEL, RESOURCES, TASK_ROWS } from '../../model/options/task.js';
+import { duration, time } from '../../model/options/types.js';
+import { mapRows } from '../../model/options/option.js';
 
 export const closed = { additionalProperties: false } as const;
 export const Id = Type.String({ pattern: ID_PATTERN, maxLength: 128 });
@@ -18,39 +21,29 @@ export const QueuePatterns = Type.Unsafe<readonly string[]>(
       'The queues and handlers to which it is limited: names, or prefixes like billing-*',
   }),
 );
-export const Label = Type.String({
-  minLength: 1,
-  maxLength: 128,
-  pattern: '^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$',
-});
-export const LabelValue = Type.String({ maxLength: 256 });
-export const Labels = Type.Record(Label, LabelValue, { maxProperties: 64, ...closed });
-/** 9999-12-31T23:59:59.999Z */
-const YEAR_9999_MS = 253_402_300_799_999;
-/** The schema checks a number; the handler checks a string (handlers/task-options.ts). */
-export const Duration = (field: DurationField, description: string) =>
-  Type.Union(
-    [
-      Type.Number({
-        // A delay is often computed from a date, which may have passed.
-        ...(field === 'delay' ? {} : { minimum: 0 }),
-        maximum: toMilliseconds(MAX_DURATIONS[field]),
-      }),
-      Type.String({ maxLength: 64 }),
-    ],
-    {
-      description: `${description}: milliseconds, or a string like 30s or 1h30m. At most ${MAX_DURATIONS[field]}`,
-    },
-  );
+export const Label = Type.Unsafe<string>(LABEL.schema);
+export const Labels = Type.Unsafe<Record<string, string>>(TASK_ROWS.labels.schema);
 
-export const ResourcesSchema = Type.Object(
-  {
-    cpuMillis: Type.Integer({ minimum: 0, maximum: 10_000_000 }),
-    memoryMiB: Type.Integer({ minimum: 0, maximum: 100_000_000 }),
-    slots: Type.Integer({ minimum: 0, maximum: 100_000 }),
-  },
-  closed,
-);
+/** The durations that are arguments of a request. Those that are stored have rows. */
+export const REQUEST_DURATIONS = {
+  deadline: duration({ max: '365d' }),
+  olderThan: duration({ max: '36500d' }),
+  ttl: duration({ max: '36500d' }),
+  wait: duration({ max: '60s' }),
+};
+export type DurationField = keyof typeof REQUEST_DURATIONS;
+const describe = ({ schema, hint }: Pick<typeof time, 'schema' | 'hint'>, description: string) =>
+  Type.Unsafe<number | string>({ ...schema, description: `${description}. ${hint}` });
+/** The schema checks a number. The handler checks a string, with `requireDuration`. */
+export const Duration = (field: DurationField, description: string) =>
+  describe(REQUEST_DURATIONS[field], description);
+export const Time = (description: string) => describe(time, description);
+
+export const ResourcesSchema = Type.Unsafe<Resources>({
+  ...RESOURCES.schema,
+  required: Object.keys(RESOURCES.fields),
+  properties: mapRows(RESOURCES.fields, (row) => row.schema),
+});
 export const SecretName = Type.String({ pattern: SECRET_NAME_PATTERN });
 export const DeviceIds = Type.Record(
   Type.String({ pattern: DEVICE_KIND_PATTERN }),
@@ -59,13 +52,6 @@ export const DeviceIds = Type.Record(
   ),
   { maxProperties: 64, ...closed },
 );
-
-export type SchemasOf<Table> = { readonly [Name in keyof Table]: Type.TSchema };
-
-export const Time = (description: string) =>
-  Type.Union([Type.Number({ minimum: 0, maximum: YEAR_9999_MS }), Type.String({ maxLength: 64 })], {
-    description: `${description}: milliseconds since 1970, or an ISO 8601 time with its offset, like 2026-12-24T18:00:00+01:00`,
-  });
 
 export const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 

@@ -1,19 +1,12 @@
 import { type Static, Type } from 'typebox';
 import { ID_PATTERN } from '../../model/ids.js';
 import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
-import { Duration, Time, closed } from './common.js';
+import { closed } from './common.js';
 import { RUN_OUTCOMES } from '../../model/schedule.js';
 import { omitTimeOptions } from '../../model/model.js';
 import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.js';
-
-const OverlapSchema = Type.Enum(['allow', 'skip', 'replace'], {
-  description:
-    'What happens at a due time while the previous task is not finished. allow: both run. skip: the new one is skipped. replace: the previous one is cancelled, and the new one runs when it has finished',
-});
-const CatchUpSchema = Type.Enum(['latest', 'all'], {
-  description:
-    'Which missed due times are caught up. latest: the newest of the last hour. all: the oldest 100',
-});
+import { SCHEDULE_ROWS, SCHEDULED_TASK_ROWS } from '../../model/options/schedule.js';
+import { requestFields, viewFields } from './options.js';
 
 /** The options of a task, without those that make sense for a single task only. */
 const ScheduledTaskSchema = Type.Object(
@@ -27,29 +20,7 @@ export const ScheduleBodySchema = Type.Object(
   {
     /** Shorter than the id of a task, because the ids of its tasks begin with it. */
     id: Type.String({ pattern: ID_PATTERN, maxLength: 96 }),
-    cron: Type.Optional(
-      Type.String({
-        maxLength: 256,
-        description:
-          'Five fields: minute, hour, day of the month, month, day of the week. Or six with the second first, or a macro such as @daily',
-      }),
-    ),
-    timeZone: Type.Optional(
-      Type.String({
-        maxLength: 64,
-        description: 'The time zone for cron, such as Europe/Berlin (default: UTC)',
-      }),
-    ),
-    every: Type.Optional(Duration('every', 'The interval between due times, at least 1s')),
-    at: Type.Optional(Time('The only due time')),
-    overlap: Type.Optional(OverlapSchema),
-    catchUp: Type.Optional(CatchUpSchema),
-    startWithin: Type.Optional(
-      Duration(
-        'startWithin',
-        'A run expires if it has not started this long after its due time; at least 1s',
-      ),
-    ),
+    ...requestFields(SCHEDULE_ROWS),
     task: Type.Optional(ScheduledTaskSchema),
     workflow: Type.Optional(WorkflowDefinitionSchema),
   },
@@ -77,13 +48,9 @@ const TimeOrNull = Type.Union([Type.Number(), Type.Null()]);
 /** Times are milliseconds since 1970. */
 export const ScheduleViewSchema = Type.Object({
   id: Type.String(),
-  cron: Type.Union([Type.String(), Type.Null()]),
-  timeZone: Type.Union([Type.String(), Type.Null()]),
-  every: Type.Union([Type.Integer({ description: 'Milliseconds' }), Type.Null()]),
+  ...viewFields(SCHEDULE_ROWS),
   at: TimeOrNull,
-  overlap: OverlapSchema,
-  catchUp: CatchUpSchema,
-  startWithin: Type.Union([Type.Integer({ description: 'Milliseconds' }), Type.Null()]),
+  timeZone: Type.Union([Type.String(), Type.Null()]),
   paused: Type.Boolean(),
   failing: Type.Boolean({
     description: 'Its last task failed, or none has succeeded for more than three due times',
@@ -119,21 +86,14 @@ export const ScheduleViewSchema = Type.Object({
       },
     ),
   ),
-  task: Type.Object(
-    (({ id: _id, run, submittedBy, tokenId, ...rest }) => ({
-      run,
-      submittedBy,
-      tokenId,
-      dependsOn: Type.Optional(Type.Array(DependencyViewSchema)),
-      array: Type.Optional(WorkflowViewSchema.properties.array),
-      ...(Object.fromEntries(
-        Object.entries(rest).filter(([name]) => name in ScheduledTaskSchema.properties),
-      ) as Pick<
-        typeof rest,
-        Extract<keyof typeof rest, keyof typeof ScheduledTaskSchema.properties>
-      >),
-    }))(TaskViewFields),
-  ),
+  task: Type.Object({
+    run: TaskViewFields.run,
+    submittedBy: TaskViewFields.submittedBy,
+    tokenId: TaskViewFields.tokenId,
+    dependsOn: Type.Optional(Type.Array(DependencyViewSchema)),
+    array: Type.Optional(WorkflowViewSchema.properties.array),
+    ...viewFields(SCHEDULED_TASK_ROWS),
+  }),
 });
 /**
  * A schedule and its recent runs. Durations are milliseconds, and times are milliseconds since

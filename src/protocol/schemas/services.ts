@@ -2,7 +2,6 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { ID_PATTERN } from '../../model/ids.js';
 import {
   INSTANCE_STATES,
-  MAX_REPLICAS,
   MAX_SERVICES,
   PATH_PREFIX_PATTERN,
   PORT_NAME_PATTERN,
@@ -13,9 +12,15 @@ import {
 import { MAX_IMAGE_CHARS } from '../image-name.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
-import { ContainerSchemas } from './run.js';
-import { Duration, Id, Label, Nullable, closed } from './common.js';
-import { OptionSchemas } from './task-options.js';
+import { Id, Label, Nullable, closed } from './common.js';
+import {
+  CHECK_ROWS,
+  INSTANCE_ROWS,
+  INSTANCE_RUN_ROWS,
+  MAX_REPLICAS,
+  SERVICE_ROWS,
+} from '../../model/options/service.js';
+import { requestFields } from './options.js';
 
 const MAX_PORTS = 16;
 
@@ -30,10 +35,9 @@ const Names = Type.Array(Type.String({ minLength: 1, maxLength: 128 }), {
   maxItems: 32,
 });
 const Words = (description: string) =>
-  Type.Array(Type.String({ maxLength: 32_768 }), { minItems: 1, maxItems: 4096, description });
-
-const { constraints, devices, secrets, labels, stopTimeout, logRetention, leaseDuration } =
-  OptionSchemas;
+  Type.Unsafe<readonly string[]>(
+    Type.Array(Type.String({ maxLength: 32_768 }), { minItems: 1, maxItems: 4096, description }),
+  );
 
 export const ServiceDefinitionSchema = Optional(
   {
@@ -42,7 +46,9 @@ export const ServiceDefinitionSchema = Optional(
       maxLength: MAX_IMAGE_CHARS,
       description: 'Runs containers of this image. Without it, `command` is a program of the node',
     }),
-    ...ContainerSchemas,
+    ...requestFields(INSTANCE_RUN_ROWS),
+    ...requestFields(INSTANCE_ROWS),
+    ...requestFields(SERVICE_ROWS),
     command: Words('The program and its arguments, or the command of the container'),
     replicas: Count(0, MAX_REPLICAS, 'How many instances. Default: as many as now, at first 1'),
     mode: Type.Enum(['replicated', 'global'], {
@@ -75,38 +81,11 @@ export const ServiceDefinitionSchema = Optional(
         tcp: Type.Literal(true, { description: 'The port must accept a connection' }),
         command: Words('Must end with exit code 0. Runs in the container, if there is one'),
         port: Type.String({ pattern: PORT_NAME_PATTERN, description: 'Default: the first port' }),
-        interval: Duration('service', 'The time between checks (default: 5s)'),
-        timeout: Duration('service', 'How long one check may take (default: 2s)'),
-        failureThreshold: Count(1, 100, 'Failures in a row that make it unhealthy. Default: 3'),
+        ...requestFields(CHECK_ROWS),
       },
-      'One of http, tcp and command. Default: tcp if there is a port, else none',
+      SERVICE_ROWS.healthCheck.description,
     ),
     spreadBy: { ...Label, description: 'A label of nodes, such as zone' } as typeof Label,
-    update: Optional(
-      {
-        maxSurge: Count(
-          0,
-          MAX_REPLICAS,
-          'Instances beyond `replicas`. Default: 1, or 0 with a writable mount that is not shared',
-        ),
-        maxUnavailable: Count(0, MAX_REPLICAS, 'Default: 0, or 1 if maxSurge is 0'),
-        minHealthyTime: Duration(
-          'service',
-          'How long a new instance must be healthy (default: 10s)',
-        ),
-        healthyDeadline: Duration(
-          'service',
-          'How long it may take to become healthy (default: 1m)',
-        ),
-        maxFailures: Count(0, MAX_REPLICAS, 'More failed instances roll back. Default: 1'),
-      },
-      'How instances are replaced',
-    ),
-    shutdownDelay: Duration(
-      'service',
-      'The time between unlisting an instance and signalling it (default: 10s with ports, else 0)',
-    ),
-    exclusive: Type.Boolean({ description: 'Its one instance never overlaps with another' }),
     route: Type.Object(
       {
         host: Type.Optional(
@@ -144,13 +123,6 @@ export const ServiceDefinitionSchema = Optional(
       pattern: ID_PATTERN,
       description: 'The queue of its instances, for the scopes of tokens. Default: its name',
     }),
-    constraints,
-    devices,
-    secrets,
-    labels,
-    stopTimeout,
-    logRetention,
-    leaseDuration,
   },
   'Programs or containers that are kept running',
 );

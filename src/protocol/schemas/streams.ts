@@ -5,6 +5,8 @@ import { Nullable, ResourcesSchema } from './common.js';
 import { RunSchema } from './run.js';
 import { TaskViewFields } from './tasks.js';
 import type { Assignment } from './workers.js';
+import { viewFields } from './options.js';
+import { WORKER_ROWS } from '../../model/options/task.js';
 
 const task = TaskViewFields;
 const [program, container, handler] = RunSchema.anyOf;
@@ -23,10 +25,7 @@ export const AssignmentSchema = Type.Object({
   }),
   attempt: Type.Integer(),
   run: AssignedRunSchema,
-  timeout: Type.Integer({ description: 'Milliseconds, or 0 for no limit' }),
-  stopTimeout: task.stopTimeout,
-  maxAttempts: task.maxAttempts,
-  logRetention: task.logRetention,
+  ...viewFields(WORKER_ROWS),
   resources: Type.Optional(ResourcesSchema),
   rateLimits: Type.Optional(
     Type.Array(

@@ -4,8 +4,11 @@ import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
 import { Duration, Id, Nullable, Time, closed } from './common.js';
 import { RunSchema } from './run.js';
-import { OptionSchemas, OptionViewSchemas } from './task-options.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
+import { requestFields, viewFields } from './options.js';
+import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
+
+export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);
 
 const ConditionSchema = Type.Enum(['succeeded', 'failed', 'finished']);
 export const DependsOn = Type.Array(
@@ -45,7 +48,7 @@ export const TaskRequestSchema = Type.Object(
   {
     id: Type.Optional(Id),
     run: RunSchema,
-    ...Type.Partial(Type.Object(OptionSchemas)).properties,
+    ...requestFields(REQUEST_ROWS),
     dependsOn: Type.Optional(DependsOn),
     array: Type.Optional(ArrayRangeSchema),
   },
@@ -59,7 +62,7 @@ export type TaskRequest = Static<typeof TaskRequestSchema>;
 
 export const TaskUpdateSchema = Type.Object(
   {
-    priority: Type.Optional(OptionSchemas.priority),
+    priority: Type.Optional(Type.Unsafe<number>(TASK_ROWS.priority.schema)),
     runAt: Type.Optional(Time('Replaces runAt, delay and the current backoff. `now`, or a time')),
   },
   closed,
@@ -201,7 +204,7 @@ export const TaskViewFields = {
   kind: TaskKindSchema,
   pendingReason: PendingReasonSchema,
   run: Type.Unknown(),
-  ...OptionViewSchemas,
+  ...viewFields(TASK_ROWS),
   attempt: Type.Integer(),
   epoch: Type.Integer(),
   nodeId: Nullable(Type.String()),

@@ -1,6 +1,5 @@
 import t from '../../exact-tap.js';
 import {
-  formatConstraint,
   formatLabels,
   formatRun,
   formatTaskDetail,
@@ -27,6 +26,7 @@ import {
   TaskRequestSchema,
   type TaskView,
 } from '../../../src/protocol/schemas/tasks.js';
+import { TASK_ROWS } from '../../../src/model/options/task.js';
 
 const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);
 
@@ -194,7 +194,7 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
   t.notMatch(detail, control, JSON.stringify(detail));
   t.match(
     detail,
-    /error {8}Error: .*red\n {13} {4}at one\n {13} {4}at two\n/,
+    /error {9}Error: .*red\n {14} {4}at one\n {14} {4}at two\n/,
     'a stack is kept, each line below the first',
   );
   t.match(detail, /run +printf '.*red' 'a b'\n/);
@@ -202,7 +202,16 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
   t.notMatch(formatTaskState({ ...hostile, state: 'running' }), control);
   t.notMatch(formatTaskState({ ...hostile, state: 'pending' }), control);
   t.notMatch(formatError(new Error(clear)), control);
-  t.notMatch(formatConstraint({ label: 'zone', operator: 'in', values: [clear] }), control);
+  t.notMatch(
+    formatTaskDetail(
+      task({
+        constraints: [{ label: 'zone', operator: 'in', values: [clear] }],
+        labels: { zone: clear },
+      }),
+      NOW_MS,
+    ),
+    control,
+  );
   t.notMatch(formatLabels({ zone: clear }), control);
   const why = { code: 'constraint', detail: `zone is ${clear}` };
   const explanation = {
@@ -262,13 +271,16 @@ t.test('tasks are formatted for people', async (t) => {
     "[alpine:3] echo 'a b'",
   );
   t.equal(formatRun({ type: 'handler', name: 'resize', input: { w: 1 } }), 'resize {"w":1}');
-  t.strictSame(
-    [
-      { label: 'z', operator: 'notIn', values: ['a'] },
-      { label: 'g', operator: 'exists', values: [] },
-      { label: 'g', operator: 'notExists', values: [] },
-    ].map(formatConstraint),
-    ['z notin a', 'g', '!g'],
+  t.equal(
+    TASK_ROWS.constraints.format(
+      [
+        { label: 'z', operator: 'notIn', values: ['a'] },
+        { label: 'g', operator: 'exists', values: [] },
+        { label: 'g', operator: 'notExists', values: [] },
+      ],
+      String,
+    ),
+    'z notin a; g; !g',
   );
   t.equal(
     formatTaskTable([task()], NOW_MS),

@@ -19,6 +19,7 @@ import {
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
 } from '../../../src/model/model.js';
+import { REQUEST_ROWS, TASK_ROWS } from '../../../src/model/options/task.js';
 
 for (const table of [
   TASK_OPTIONS,
@@ -37,11 +38,17 @@ for (const table of [PLACEMENT_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, BLANK_SPEC
 for (const table of [TIME_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, BLANK_SPEC])
   Object.assign(table, { remindAt: 0 });
 (TIME_OPTION_NAMES as string[]).push('remindAt');
+Object.assign(REQUEST_ROWS, {
+  probe: TASK_ROWS.group,
+  rack: TASK_ROWS.group,
+  remindAt: TASK_ROWS.runAt,
+});
 
 // Imported only now, because some modules copy the tables when they load.
 const { Cluster, handler, readInline, register, submit } = await import('./helpers.js');
 const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');
-const { parseTaskOptions } = await import('../../../src/manager/api/handlers/task-options.js');
+const { specFromRequest } = await import('../../../src/cluster/commands/spec.js');
+const { toClusterTime } = await import('../../../src/model/dates.js');
 const { markTask } = await import('../../../src/cluster/state/dirty-set.js');
 const { nodeId, taskId } = await import('../../../src/model/ids.js');
 const { toAssignment, findTask, nodeView, taskView } = await import(
@@ -147,14 +154,12 @@ t.test(
   async (t) => {
     const c = new Cluster();
     const request = { remindAt: 2e12 };
-    const submitNow = () =>
-      submit(
-        'a',
-        parseTaskOptions(
-          { ...request, run: { type: 'handler' } } as never,
-          c.state.clockSegments,
-        ) as object,
-      );
+    const submitNow = () => ({
+      type: 'submit' as const,
+      task: specFromRequest({ run: handler, ...request }, taskId('a'), '', '', (date) =>
+        toClusterTime(c.state.clockSegments, Number(date)),
+      ),
+    });
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
     c.one(submitNow(), 'submitted');
     const task = c.state.tasks.get(taskId('a')) as TaskEntry;

@@ -167,7 +167,7 @@ t.test(
 t.test('the backoff is constant if its maximum is no larger than its first value', async (t) => {
   const c = new Cluster();
   c.register('n');
-  c.submit('a', { backoff: { delay: 120_000 }, maxAttempts: 9 });
+  c.submit('a', { backoff: { delay: 120_000, maxDelay: 60_000 }, maxAttempts: 9 });
   for (let attempt = 1; attempt <= 3; attempt++) {
     c.place();
     c.report('a', 'failed');

@@ -24,9 +24,9 @@ t.test('both notations give the same task, and an invalid one names its field', 
     for (const [id, option] of Object.entries(options(text)))
       await t.rejects(submit('a', option), {
         code: 'invalidRequest',
-        message: containing(`${id} is "${text}"`),
+        message: containing(`${id}: "${text}" is not`),
       });
-  await t.rejects(submit('a', { stopTimeout: '61m' }), /1h at most/);
+  await t.rejects(submit('a', { stopTimeout: '61m' }), /at most 1h/);
   for (const [id, option] of Object.entries(options('30s'))) await submit(id, option);
   for (const [id, option] of Object.entries(options(30_000))) {
     t.match(await get(id), option);

@@ -503,7 +503,7 @@ t.test(
       [{ ...handler, constraints: [{ label: 'zone', operator: 'notExists' }] }, null],
       [
         { ...handler, runAt: 1_790_000_000 },
-        /runAt is 1790000000: give milliseconds since 1970 \(seconds are too few\)/,
+        /runAt: 1790000000 is not a valid time: give milliseconds since 1970 \(seconds are too few\)/,
       ],
       ...[
         '2026-12-24T18:00:00',
@@ -515,17 +515,20 @@ t.test(
         '1969-12-24T18:00:00Z',
       ].map((runAt): [object, RegExp] => [
         { ...handler, runAt },
-        /runAt is .* or a time with its offset/,
+        /runAt: .* or a time with its offset/,
       ]),
-      [{ ...handler, delay: '90' }, /delay is "90": give milliseconds, or a text like 90s/],
-      [{ ...handler, delay: `${'9'.repeat(60)}d` }, /delay is "9+d": .* 36500d at most/],
+      [
+        { ...handler, delay: '90' },
+        /delay: "90" is not a valid duration: give milliseconds, or a text like 90s/,
+      ],
+      [{ ...handler, delay: `${'9'.repeat(60)}d` }, /delay: "9+d" .* at most 36500d/],
       [{ ...handler, delay: '1h30m' }, null],
       [
         { ...handler, unique: { key: 'k', ttl: 'soon' } },
-        /unique\.ttl is "soon": give milliseconds/,
+        /unique\.ttl: "soon" is not a valid duration: give milliseconds/,
       ],
-      [{ ...handler, startDeadline: 'soon' }, /startDeadline is "soon": give/],
-      [{ ...handler, deadline: 1 }, /deadline is 1: give/],
+      [{ ...handler, startDeadline: 'soon' }, /startDeadline: "soon" is not a valid time/],
+      [{ ...handler, deadline: 1 }, /deadline: 1 is not a valid time/],
       [
         { ...handler, runAt: 1_790_000_000_000, startDeadline: 1_790_000_000_000 },
         /startDeadline is not after runAt/,

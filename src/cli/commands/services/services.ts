@@ -3,7 +3,6 @@ import type { Client } from '../../../client/client.js';
 import { sleep, systemClock } from '../../../clock.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
-import { MAX_REPLICAS } from '../../../model/service.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -24,6 +23,7 @@ import {
   parseRolloutFlags,
   type RolloutFlags,
 } from './rollout.js';
+import { MAX_REPLICAS } from '../../../model/options/service.js';
 
 export const command = (): Command =>
   createListCommand(

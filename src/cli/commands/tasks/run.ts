@@ -56,7 +56,7 @@ export const command = (): Command =>
       '\nCtrl-C cancels the task, unless it is shared with another caller; a second one exits at once.\nExample: quorate run --timeout 1m -- sha256sum /etc/hostname',
     )
     .action(async (argv: string[], flags: Flags) => {
-      const taskFlags = { ...flags, maxAttempts: flags.maxAttempts ?? String(ATTEMPTS) };
+      const taskFlags = { ...flags, maxAttempts: flags['maxAttempts'] ?? String(ATTEMPTS) };
       const request =
         flags.file === undefined
           ? buildTaskRequest(taskFlags, argv, uuidv7, 'run')

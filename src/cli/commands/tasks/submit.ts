@@ -2,9 +2,8 @@ import { createReadStream } from 'node:fs';
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import { TasksRejectedError } from '../../../client/errors.js';
-import { pickFields } from '../../../cluster/codec/fields.js';
 import { HIDDEN } from '../../../model/access.js';
-import { type ExecRun, TASK_OPTIONS, type TaskSpecOptions } from '../../../model/model.js';
+import type { ExecRun } from '../../../model/model.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import {
@@ -26,13 +25,13 @@ import {
   print,
   printJson,
 } from '../../lib/output.js';
-import { parseId, parsePairs } from '../../lib/parse.js';
+import { parseId } from '../../lib/parse.js';
 import {
   addTaskOptions,
+  commandDefaults,
+  rejectSingleTaskFlags,
   type CommandDefaults,
-  SINGLE_TASK_FLAGS,
   withCommandDefaults,
-  programOptions,
   type TaskFlags,
   taskDefaults,
   buildTaskRequest,
@@ -43,6 +42,7 @@ import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import type { WorkflowRequest } from '../../../protocol/schemas/workflows.js';
 import { isWorkflowFile, readWorkflowFile } from '../../lib/workflow-file.js';
 import { followWorkflow } from '../../lib/workflow-progress.js';
+import { REQUEST_ROWS } from '../../../model/options/task.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
   file?: string;
@@ -81,9 +81,7 @@ export const command = (): Command =>
       if (flags.file === undefined) return submitOne(buildTaskRequest(flags, argv, uuidv7), flags);
       if (isWorkflowFile(flags.file))
         return submitWorkflow(await readWorkflowFile(flags.file, flags, argv), flags);
-      for (const [name, flag] of Object.entries(SINGLE_TASK_FLAGS))
-        if (flags[name as keyof typeof SINGLE_TASK_FLAGS] !== undefined)
-          throw new UsageError(`${flag} is for one task: with --file, set it in each line`);
+      rejectSingleTaskFlags(flags, ['id'], 'each line');
       continueOnOutputError('submitted tasks stay, and the rest continues');
       if (argv.length > 0)
         throw new UsageError('--file and a command were given: name one of them');
@@ -194,7 +192,7 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
         for await (const batch of readBatches(
           path,
           taskDefaults(flags),
-          { env: parsePairs(flags.env ?? [], '--env'), ...programOptions(flags) },
+          commandDefaults(flags),
           tally,
           rejectLine,
         )) {
@@ -263,7 +261,7 @@ async function* decodeStream(source: AsyncIterable<Buffer>): AsyncGenerator<stri
 async function* readBatches(
   path: string,
   defaults: Omit<TaskRequest, 'run' | 'id'>,
-  commandDefaults: CommandDefaults,
+  runDefaults: CommandDefaults,
   tally: Tally,
   rejectLine: (line: number, error: unknown) => void,
 ): AsyncGenerator<Line[]> {
@@ -272,7 +270,7 @@ async function* readBatches(
   for await (const { number, text } of readLines(path)) {
     tally.read += 1;
     try {
-      batch.push({ number, task: parseTaskLine(text ?? '', defaults, commandDefaults) });
+      batch.push({ number, task: parseTaskLine(text ?? '', defaults, runDefaults) });
       bytes += text?.length ?? 0;
     } catch (error) {
       rejectLine(number, error);
@@ -290,7 +288,7 @@ async function* readBatches(
 export function parseTaskLine(
   text: string,
   defaults: Omit<TaskRequest, 'run' | 'id'>,
-  commandDefaults: CommandDefaults = { env: {} },
+  runDefaults: CommandDefaults = {},
 ): IdentifiedRequest {
   let value: unknown;
   try {
@@ -305,7 +303,7 @@ export function parseTaskLine(
     );
   }
   const task = 'submittedRevision' in value ? toRequest(value as TaskView) : (value as TaskRequest);
-  const run = withCommandDefaults(task.run, commandDefaults);
+  const run = withCommandDefaults(task.run, runDefaults);
   const merged =
     task.backoff?.constructor === Object
       ? { backoff: { ...defaults.backoff, ...task.backoff } }
@@ -321,11 +319,7 @@ export function parseTaskLine(
 
 /** Turns a line of `quorate tasks --json` back into the request, without the results. */
 function toRequest(view: TaskView): TaskRequest {
-  const {
-    submittedBy: _name,
-    tokenId: _id,
-    ...options
-  } = pickFields<TaskSpecOptions>(TASK_OPTIONS, view as TaskSpecOptions);
+  const options = Object.entries(view).filter(([name]) => Object.hasOwn(REQUEST_ROWS, name));
   const { cwd, ...run } = view.run as ExecRun;
   if (view.kind === 'instance')
     throw new UsageError(`${view.id} is an instance: apply its service`, 'invalidRequest');
@@ -337,7 +331,7 @@ function toRequest(view: TaskView): TaskRequest {
       'invalidRequest',
     );
   return {
-    ...options,
+    ...Object.fromEntries(options),
     id: view.id,
     ...(view.dependsOn && { dependsOn: view.dependsOn }),
     run: { ...run, ...(cwd == null ? {} : { cwd }) },

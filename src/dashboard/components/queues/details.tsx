@@ -1,9 +1,11 @@
 import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.js';
-import { formatExactDuration } from '../../../protocol/durations.js';
+import { formatExactDuration } from '../../../model/durations.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 import { linkTo } from '../../router.js';
-import { count, duration, pluralize } from '../../text.js';
+import { capitalize, formatDateTime, count, duration, pluralize } from '../../text.js';
 import { Section } from '../common.js';
+import { formatOptions } from '../../../model/options/option.js';
+import { QUEUE_ROWS } from '../../../model/options/queue.js';
 
 const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   clusterPaused: 'No task starts until the cluster is resumed.',
@@ -129,23 +131,40 @@ const formatRate = (rate: RateLimit | null): string =>
     : `${count(rate.max)} per ${formatExactDuration(rate.per)}, burst ${count(rate.burst)}`;
 
 export function Settings({ queue: { settings } }: { readonly queue: QueueView }) {
-  const retention = Object.entries(settings.retention).flatMap(([outcome, ms]) =>
+  const {
+    concurrency,
+    rateLimit,
+    perGroup,
+    ordered,
+    maxPending,
+    weight,
+    retention: kept,
+    defaults: usual,
+    ...others
+  } = settings;
+  const retention = Object.entries(kept).flatMap(([outcome, ms]) =>
     ms === null ? [] : `${outcome} ${formatExactDuration(ms)}`,
   );
-  const defaults = Object.entries(settings.defaults).map(
+  const defaults = Object.entries(usual).map(
     ([option, value]) => `${option} ${JSON.stringify(value)}`,
   );
   const rows = {
-    Concurrency: formatLimit(settings.concurrency),
-    Rate: formatRate(settings.rateLimit),
-    'Concurrency of a group': settings.ordered
+    Concurrency: formatLimit(concurrency),
+    Rate: formatRate(rateLimit),
+    'Concurrency of a group': ordered
       ? 'one at a time, in order'
-      : formatLimit(settings.perGroup.concurrency),
-    'Rate of a group': formatRate(settings.perGroup.rateLimit),
-    'Max pending': formatLimit(settings.maxPending),
-    Weight: String(settings.weight),
+      : formatLimit(perGroup.concurrency),
+    'Rate of a group': formatRate(perGroup.rateLimit),
+    'Max pending': formatLimit(maxPending),
+    Weight: String(weight),
     Retention: retention.join(', ') || 'that of the cluster',
     'Defaults of tasks': defaults.join(', ') || 'none',
+    ...Object.fromEntries(
+      formatOptions(QUEUE_ROWS, others, formatDateTime).map(([label, text]) => [
+        capitalize(label),
+        text,
+      ]),
+    ),
   };
   return (
     <Section title="Settings">

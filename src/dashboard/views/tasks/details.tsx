@@ -3,9 +3,10 @@ import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, Section, TaskLink } from '../../components/common.js';
 import { FactList } from '../../components/fact-list.js';
 import { linkTo } from '../../router.js';
-import { count, duration, formatDateTime, memory, pluralize } from '../../text.js';
+import { capitalize, count, duration, formatDateTime, memory, pluralize } from '../../text.js';
 import { dueAt, handlerOf, isDelayed, isWorkflow, runOf } from './facts.js';
 import type { Filter } from './filter.js';
+import { formatOtherOptions } from '../../../model/options/task.js';
 
 const MAX_DEPENDENCIES_SHOWN = 20;
 
@@ -78,8 +79,6 @@ function getTimes(task: TaskView): Row[] {
     ],
     ['Retried', formatOptionalTime(task.retriedAt)],
     ['Due', isDelayed(task) && formatDateTime(dueAt(task))],
-    ['Start deadline', formatOptionalTime(task.startDeadline)],
-    ['Deadline', formatOptionalTime(task.deadline)],
     [
       'Ended',
       finishedAt && (
@@ -92,6 +91,21 @@ function getTimes(task: TaskView): Row[] {
     ['Ended with', result?.signal ?? (exitCode !== null && `exit code ${exitCode}`)],
   ];
 }
+
+/** The options that have rows of their own on the page. */
+const SHOWN_OPTIONS = [
+  'queue',
+  'group',
+  'unique',
+  'labels',
+  'cwd',
+  'env',
+  'resources',
+  'devices',
+  'priority',
+  'timeout',
+  'maxAttempts',
+];
 
 function getOptions(task: TaskView): Row[] {
   const { resources, devices, priority, timeout } = task;
@@ -108,10 +122,12 @@ function getOptions(task: TaskView): Row[] {
     ['Directory', 'cwd' in run && run.cwd],
     // Only the names, because a screen is often seen by others.
     ['Environment', 'env' in run && Object.keys(run.env ?? {}).join(', ')],
-    ['Secrets', task.secrets.join(', ')],
     ['Resources', needs.filter(Boolean).join(', ')],
     ['Priority', priority],
     ['Time limit', timeout > 0 && duration(timeout)],
+    ...formatOtherOptions(task, formatDateTime, SHOWN_OPTIONS).map(
+      ([label, text]): Row => [capitalize(label), text],
+    ),
   ];
 }
 

@@ -1,7 +1,7 @@
 import { isFingerprint } from '../../../model/error-groups.js';
 import { isId } from '../../../model/ids.js';
 import { PENDING_FILTERS } from '../../../model/queue.js';
-import { parseDurationMs } from '../../../protocol/durations.js';
+import { parseDurationMs } from '../../../model/durations.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Query } from '../../router.js';
 import { clusterNow } from '../../text.js';

@@ -1,21 +1,17 @@
 import { listQueueNames } from '../../../cluster/queries/queues.js';
 import type { Command } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import type { DefaultableOption, QueuePatch } from '../../../model/queue.js';
-import { MAX_DURATIONS, toMilliseconds } from '../../../protocol/durations.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import type { QueuePatch } from '../../../model/queue.js';
 import type { QueueOptions } from '../../../protocol/schemas/queues.js';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import { type ApiHandlers, type CallContext, implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership } from './reads.js';
-import { toTaskSpec } from './submit.js';
-import { validateTaskOptions } from './task-options.js';
+import { parseOptions } from './task-options.js';
 import { inScope } from '../../../model/scope.js';
 import { requireQueueInScope } from '../access/roles.js';
+import { QUEUE_CHANGES } from '../../../model/options/queue.js';
 
 const CURSOR_PREFIX = 'q:';
 const COMMAND_BYTES = 1024;
@@ -60,62 +56,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
   });
 }
 
-/** Converts durations, and checks what the schema cannot. Throws QuorateError invalidRequest. */
+/** Checks and converts the settings of a request. Throws QuorateError. */
 export function toPatch(replica: Replica, options: QueueOptions): QueuePatch {
-  const { perGroup, retention, defaults } = options;
-  return {
-    ...parseLimits(options, ''),
-    ...(perGroup && { perGroup: parseLimits(perGroup, 'perGroup.') }),
-    ...(retention && {
-      retention: mapGiven(retention, (name, value) =>
-        parseDuration(`retention.${name}`, value, 0, MAX_DURATIONS.retention),
-      ),
-    }),
-    ...(defaults && {
-      defaults: mapGiven<DefaultableOption, unknown>(defaults, (name, value) =>
-        parseDefault(replica, name, value),
-      ),
-    }),
-  } as QueuePatch;
-}
-
-/** Maps the fields that are not null. */
-const mapGiven = <Name extends string, Value>(
-  fields: { readonly [Key in Name]?: Value | null },
-  parse: (name: Name, value: Value) => unknown,
-): object =>
-  Object.fromEntries(
-    Object.entries(fields).map(([name, value]) => [
-      name,
-      value === null ? null : parse(name as Name, value as Value),
-    ]),
-  );
-
-function parseLimits(limits: Pick<QueueOptions, 'rateLimit'>, path: string): object {
-  if (limits.rateLimit == null) return limits;
-  const { max, burst = max } = limits.rateLimit;
-  const per = parseDuration(
-    `${path}rateLimit.per`,
-    limits.rateLimit.per,
-    1,
-    MAX_DURATIONS['rateLimit.per'],
-  );
-  return { ...limits, rateLimit: { max, per, burst } };
-}
-
-function parseDuration(field: string, value: number | string, minMs: number, max: string): number {
-  const ms = toMilliseconds(value);
-  if (ms >= minMs && ms <= toMilliseconds(max)) return ms;
-  throw new QuorateError(
-    'invalidRequest',
-    `${field} is ${JSON.stringify(value)}: give milliseconds, or a text like 90s, 10m or 1h30m, from ${minMs}ms to ${max}`,
-  );
-}
-
-/** A default is checked and stored like the option of a task. */
-function parseDefault(replica: Replica, name: DefaultableOption, value: unknown): unknown {
-  const request: TaskRequest = { run: { type: 'handler', name: '' }, [name]: value };
-  const error = validateTaskOptions(request);
-  if (error !== null) throw new QuorateError('invalidRequest', `defaults.${error}`);
-  return toTaskSpec(replica, request, '' as TaskId, null)[name];
+  return parseOptions(replica, QUEUE_CHANGES, options);
 }

@@ -22,7 +22,7 @@ import { type Caller, redactFor } from '../access/roles.js';
 import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
-import { parseUnique, requireDuration, TIME_TEXT, timeMs } from './task-options.js';
+import { parseOptions, timeMs } from './task-options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
@@ -32,10 +32,15 @@ import { canSee } from '../../../model/scope.js';
 import { type TaskSpec, TIME_OPTION_NAMES } from '../../../model/model.js';
 import { workflowOf } from '../../../model/workflow.js';
 import { toWorkflowSpec } from './workflows/workflow-spec.js';
+import type { Values } from '../../../model/options/option.js';
+import { SCHEDULE_ROWS } from '../../../model/options/schedule.js';
+import { TASK_ROWS } from '../../../model/options/task.js';
+import { TIME_ADVICE } from '../../../model/options/types.js';
 
 /** How many due times are shown for a single schedule. */
 const UPCOMING_COUNT = 5;
-const MIN_INTERVAL_MS = 1000;
+/** The least time that a run must have to start in. */
+const MIN_START_MS = 1000;
 /** An upsert is repeated if the schedule was removed meanwhile. */
 const MAX_TRIES = 5;
 
@@ -131,13 +136,20 @@ export async function parseSchedule(
   caller: Caller | null,
 ): Promise<{ schedule: ScheduleSpec; bytes: number }> {
   const id = scheduleId(body.id);
-  const trigger = parseTrigger(body);
-  const { overlap = 'allow', catchUp = 'latest' } = body;
+  const options = parseOptions(replica, SCHEDULE_ROWS, body, 'schedule.');
+  const trigger = parseTrigger(replica, options);
+  const { overlap = SCHEDULE_ROWS.overlap.default, catchUp = SCHEDULE_ROWS.catchUp.default } =
+    options;
   const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
   const { task, bytes } = await toScheduledTask(deps, body, caller);
   if (task.kind === 'workflow' && body.startWithin !== undefined)
     throw invalidField('startWithin', 'a workflow or array cannot expire: remove it');
-  const startWithin = parseStartWithin(body, task.delay);
+  const startWithin = options.startWithin ?? 0;
+  if (startWithin > 0 && startWithin < task.delay + MIN_START_MS)
+    throw invalidField(
+      'startWithin',
+      `${JSON.stringify(body.startWithin)} leaves no time to start: give at least a second more than the task's delay`,
+    );
   return { schedule: { id, trigger, overlap, catchUp, startWithin, task }, bytes };
 }
 
@@ -163,28 +175,21 @@ function checkTrigger<Value>(work: () => Value): Value {
   }
 }
 
-function parseStartWithin(body: ScheduleBody, delayMs: number): number {
-  if (body.startWithin === undefined) return 0;
-  const startWithin = requireDuration('startWithin', body.startWithin);
-  if (startWithin < delayMs + MIN_INTERVAL_MS)
-    throw invalidField(
-      'startWithin',
-      `${JSON.stringify(body.startWithin)} leaves no time to start: give at least a second more than the task's delay`,
-    );
-  return startWithin;
-}
-
 /** Also reads `CRON_TZ=ZONE PATTERN` and `@every DURATION`, which Go programs use. */
-function parseCron(cron: string, timeZone: string | undefined): Trigger {
+function parseCron(replica: Replica, cron: string, timeZone: string | undefined): Trigger {
   const [, zone = timeZone, pattern = cron] = /^(?:CRON_)?TZ=(\S+)\s+(.*)$/.exec(cron) ?? [];
   if (timeZone !== undefined && zone !== timeZone)
     throw invalidField('timeZone', `it differs from ${zone} in the pattern: give only one of them`);
   const every = /^@every\s+(.*)$/.exec(pattern)?.[1];
-  if (every !== undefined) return parseTrigger({ every });
-  return { type: 'cron', pattern, timeZone: zone ?? 'UTC' };
+  if (every !== undefined)
+    return parseTrigger(replica, parseOptions(replica, SCHEDULE_ROWS, { every }, 'schedule.'));
+  return { type: 'cron', pattern, timeZone: zone ?? SCHEDULE_ROWS.timeZone.default };
 }
 
-function parseTrigger({ cron, timeZone, every, at }: Partial<ScheduleBody>): Trigger {
+function parseTrigger(
+  replica: Replica,
+  { cron, timeZone, every, at }: Partial<Values<typeof SCHEDULE_ROWS>>,
+): Trigger {
   const count = [cron, every, at].filter((item) => item !== undefined).length;
   if (count !== 1)
     throw invalidField(
@@ -196,20 +201,10 @@ function parseTrigger({ cron, timeZone, every, at }: Partial<ScheduleBody>): Tri
       'timeZone',
       'it can only be used with cron, because intervals and single times do not depend on a time zone',
     );
-  if (cron !== undefined) return parseCron(cron.trim(), timeZone);
-  if (every !== undefined) {
-    const everyMs = requireDuration('every', every);
-    if (!(everyMs >= MIN_INTERVAL_MS))
-      throw invalidField(
-        'every',
-        `${JSON.stringify(every)} is not an interval of a second or more`,
-      );
-    return { type: 'every', everyMs };
-  }
-  const atMs = timeMs(at as number | string);
-  if (!(atMs > 0))
-    throw invalidField('at', `${JSON.stringify(at)} is not a valid time: ${TIME_TEXT}`);
-  return { type: 'once', at: atMs };
+  if (cron != null) return parseCron(replica, cron.trim(), timeZone);
+  if (every != null) return { type: 'every', everyMs: every };
+  if (!at) throw invalidField('at', `0 is not a valid time: ${TIME_ADVICE}`);
+  return { type: 'once', at: at as number };
 }
 
 /** Returns the first due time of a new trigger, or null if the trigger has not changed. */
@@ -254,7 +249,11 @@ async function toScheduledTask(
           `task ${member.id} has ${name}, which would be the same time in every run: remove it, or use delay or timeout`,
         );
   const { unique = null, ...definition } = withScheduleOptions(body, workflow);
-  const options = { id: runId, maxBytes: deps.maxTaskBytes, unique: parseUnique(unique) };
+  const options = {
+    id: runId,
+    maxBytes: deps.maxTaskBytes,
+    unique: TASK_ROWS.unique.toStored(unique, timeMs),
+  };
   const { spec, bytes } = await toWorkflowSpec(deps, definition, options, caller);
   return { task: { ...spec, id: '' as TaskId }, bytes };
 }

@@ -2,7 +2,6 @@ import type { CommandOf, Outcome, Rejection as CommandRejection } from '../../..
 import { type TaskId, taskId } from '../../../model/ids.js';
 import { withCompressedInput } from '../../../cluster/codec/payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
-import type { SpecRequest } from '../../../cluster/commands/spec.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
 import { FINISHED, NO_RESULT, type TaskSpec } from '../../../model/model.js';
 import { findTask } from '../../../cluster/queries/views.js';
@@ -18,7 +17,7 @@ import { type Caller, checkRunPermission } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
 import { formatTooEarly } from './errors.js';
 import type { TaskIds } from './task-ids.js';
-import { parseTaskOptions, validateTaskOptions } from './task-options.js';
+import { timeMs, validateTaskOptions } from './task-options.js';
 import { countTasks } from '../../../model/workflow.js';
 import {
   countOrderedSteps,
@@ -30,6 +29,7 @@ import {
 } from './workflows/links.js';
 import { requireSuccess } from './outcomes.js';
 import { type Proposal, describeRejection, STATE_FULL_RETRY_MS } from './rejections.js';
+import { toClusterTime } from '../../../model/dates.js';
 
 /** The levels of the request around the input. */
 const REQUEST_LEVELS = 2;
@@ -212,12 +212,8 @@ export const toTaskSpec = (
   id: TaskId,
   caller: Caller | null,
 ): TaskSpec => {
-  const options = parseTaskOptions(request, state.clockSegments);
-  const spec = specFromRequest(
-    (options === null ? request : { ...request, ...options }) as SpecRequest,
-    id,
-    caller?.name,
-    caller?.token,
+  const spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
+    time === 0 ? 0 : toClusterTime(state.clockSegments, timeMs(time)),
   );
   return hasLinks(request) ? withLinks(spec, request, caller) : spec;
 };

@@ -20,11 +20,12 @@ import { awaitResults, submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
-import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
+import { requireDuration, timeMs } from './task-options.js';
 import { canSee, inScope } from '../../../model/scope.js';
 import { getCause } from '../../../model/workflow.js';
 import { visitDependents } from './workflows/cascades.js';
 import type { Command } from '../../../model/command.js';
+import { TIME_ADVICE } from '../../../model/options/types.js';
 
 /** `2026-12-24 17:00:00` */
 const formatTime = (at: WallTime): string =>
@@ -160,7 +161,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (Number.isNaN(dateMs))
         throw new QuorateError(
           'invalidRequest',
-          `body.runAt is ${JSON.stringify(runAt)}: ${TIME_TEXT}, or now`,
+          `body.runAt is ${JSON.stringify(runAt)}: ${TIME_ADVICE}, or now`,
         );
       const task = replica.state.tasks.get(toTaskId(id));
       if (task?.spec.kind === 'workflow' && canSee(caller?.queues, task.spec))

@@ -4,7 +4,7 @@ import type { ClusterState } from '../../../cluster/state/state.js';
 import type { RateLimit, StartLimits } from '../../../model/queue.js';
 import { rateOpensAt } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { formatDuration, formatExactDuration } from '../../../protocol/durations.js';
+import { formatDuration, formatExactDuration } from '../../../model/durations.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 
 /** A rate limit that binds is open from each refill to the next start. It counts for this long. */

@@ -1,5 +1,5 @@
 import { isFull } from '../../../../model/queue.js';
-import { formatDuration } from '../../../../protocol/durations.js';
+import { formatDuration } from '../../../../model/durations.js';
 import type { Overview, QueueSummary } from '../../../../protocol/schemas/overview.js';
 import type { QueueView } from '../../../../protocol/schemas/queues.js';
 

@@ -1,14 +1,8 @@
 import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
 import type { TaskId } from '../../../../model/ids.js';
-import {
-  CONTAINER_OPTIONS,
-  type Mount,
-  TASK_OPTIONS,
-  type TaskSpecOptions,
-} from '../../../../model/model.js';
+import { type Mount, TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
 import { inScope } from '../../../../model/scope.js';
 import {
-  DEFAULT_UPDATE,
   findSingleWriterMount,
   type HealthCheck,
   type InstanceTemplate,
@@ -19,7 +13,6 @@ import {
   type ServiceSettings,
   withoutSurge,
 } from '../../../../model/service.js';
-import { MAX_DURATIONS, toMilliseconds } from '../../../../protocol/durations.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
@@ -27,17 +20,23 @@ import { parseBytes } from '../../../../protocol/sizes.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { toTaskSpec, validateTask } from '../submit.js';
+import { parseOptions } from '../task-options.js';
+import {
+  CHECK_ROWS,
+  INSTANCE_PROGRAM_ROWS,
+  INSTANCE_ROWS,
+  INSTANCE_RUN_ROWS,
+  SERVICE_ROWS,
+} from '../../../../model/options/service.js';
+import { CONTAINER_ROWS } from '../../../../model/options/run.js';
 
 /* Converts between the definition of a service in a request, and what is stored. */
 
 /** Each instance has a copy of it. */
 const MAX_TEMPLATE_BYTES = 64 << 10;
-const DEFAULT_CHECK = { interval: 5000, timeout: 2000, failureThreshold: 3 };
-const MIN_CHECK_MS = 100;
-/** Traefik polls every 5 s by default, and applies a change within 2 s. */
-const DEFAULT_SHUTDOWN_DELAY_MS = 10_000;
 const MAX_MEMORY_MIB = 100_000_000;
-const PROGRAM_FIELDS: readonly string[] = ['command', 'env', 'cwd', 'stopSignal'];
+const TASK_FIELDS = Object.keys(INSTANCE_ROWS);
+const RUN_FIELDS = Object.keys(INSTANCE_RUN_ROWS);
 
 export interface ParsedService {
   readonly settings: ServiceSettings;
@@ -47,20 +46,6 @@ export interface ParsedService {
 /** Its message begins with the field, relative to the service. */
 const invalid = (field: string, text: string): QuorateError =>
   new QuorateError('invalidRequest', `${field}: ${text}`);
-
-function parseDuration(
-  field: string,
-  value: number | string | undefined,
-  fallback: number,
-  min = 0,
-) {
-  const ms = toMilliseconds(value ?? fallback);
-  if (ms >= min && ms <= toMilliseconds(MAX_DURATIONS.service)) return ms;
-  throw invalid(
-    field,
-    `${JSON.stringify(value)} is not a duration from ${min}ms to ${MAX_DURATIONS.service}: write it like 500ms, 30s or 5m`,
-  );
-}
 
 /** Fills in the defaults, and checks what the schema cannot. Throws QuorateError. */
 export function parseService(
@@ -73,6 +58,7 @@ export function parseService(
   // Another team's service gives no defaults, which an error could show. Its command is rejected.
   const existing = found && inScope(caller?.queues, found.queue) ? found : undefined;
   const { queue = existing?.queue ?? id, route = null, spreadBy = null } = definition;
+  const options = parseOptions(replica, SERVICE_ROWS, definition);
   const ports = parsePorts(definition);
   if (route !== null) {
     requirePort(ports, route.port, 'route');
@@ -80,17 +66,18 @@ export function parseService(
   }
   if (spreadBy !== null && definition.mode === 'global')
     throw invalid('spreadBy', 'a global service runs on every matching node: remove it');
-  const defaultDelayMs = ports.length > 0 && !definition.exclusive ? DEFAULT_SHUTDOWN_DELAY_MS : 0;
+  const defaultDelayMs =
+    ports.length > 0 && !definition.exclusive ? SERVICE_ROWS.shutdownDelay.default : 0;
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
   const task = parseTask(replica, id, queue, definition, caller);
-  const update = parseUpdate(definition, findSingleWriterMount(task));
+  const update = parseUpdate(definition, options.update, findSingleWriterMount(task));
   return {
     settings: { id, queue, replicas, spreadBy, update, route },
     template: {
       task,
       ports,
-      healthCheck: parseHealthCheck(definition, ports),
-      shutdownDelay: parseDuration('shutdownDelay', definition.shutdownDelay, defaultDelayMs),
+      healthCheck: parseHealthCheck(definition, options.healthCheck, ports),
+      shutdownDelay: options.shutdownDelay ?? defaultDelayMs,
     },
   };
 }
@@ -127,7 +114,8 @@ function parseReplicas({ mode, replicas, exclusive }: ServiceDefinition, existin
 
 function parseUpdate(
   { update = {}, exclusive }: ServiceDefinition,
-  singleWriterMount: Mount | undefined,
+  parsed = SERVICE_ROWS.update.default,
+  singleWriterMount?: Mount,
 ): ServiceSettings['update'] {
   if (singleWriterMount !== undefined && (update.maxSurge || update.maxUnavailable === 0))
     throw invalid(
@@ -140,24 +128,15 @@ function parseUpdate(
       'an exclusive instance stops before its replacement starts: remove it',
     );
   const {
-    maxSurge = exclusive || singleWriterMount ? 0 : DEFAULT_UPDATE.maxSurge,
-    maxUnavailable = maxSurge === 0 ? 1 : DEFAULT_UPDATE.maxUnavailable,
-    maxFailures = DEFAULT_UPDATE.maxFailures,
+    maxSurge = exclusive || singleWriterMount ? 0 : parsed.maxSurge,
+    maxUnavailable = maxSurge === 0 ? 1 : parsed.maxUnavailable,
   } = update;
   if (maxSurge + maxUnavailable === 0)
     throw invalid(
       'update.maxUnavailable',
       'with a maxSurge of 0 no update could begin: give 1 or more',
     );
-  const duration = (name: 'minHealthyTime' | 'healthyDeadline', min: number): number =>
-    parseDuration(`update.${name}`, update[name], DEFAULT_UPDATE[name], min);
-  return {
-    maxSurge,
-    maxUnavailable,
-    minHealthyTime: duration('minHealthyTime', 0),
-    healthyDeadline: duration('healthyDeadline', MIN_CHECK_MS),
-    maxFailures,
-  };
+  return { ...parsed, maxSurge, maxUnavailable };
 }
 
 function parsePorts({ ports = [], image, network }: ServiceDefinition): Port[] {
@@ -193,19 +172,13 @@ function requirePort(ports: readonly Port[], name: string | undefined, section: 
 
 function parseHealthCheck(
   { healthCheck }: ServiceDefinition,
+  timing = SERVICE_ROWS.healthCheck.default,
   ports: readonly Port[],
 ): HealthCheck | null {
   if (healthCheck === undefined && ports.length === 0) return null;
-  const { http, tcp, command, port, ...rest } = healthCheck ?? {};
+  const { http, tcp, command, port } = healthCheck ?? {};
   if ([http, tcp, command].filter((kind) => kind !== undefined).length > 1)
     throw invalid('healthCheck', 'give only one of http, tcp and command');
-  const duration = (name: 'interval' | 'timeout'): number =>
-    parseDuration(`healthCheck.${name}`, rest[name], DEFAULT_CHECK[name], MIN_CHECK_MS);
-  const timing = {
-    interval: duration('interval'),
-    timeout: duration('timeout'),
-    failureThreshold: rest.failureThreshold ?? DEFAULT_CHECK.failureThreshold,
-  };
   if (command === undefined) {
     const target = { ...timing, port: requirePort(ports, port, 'healthCheck') };
     return http === undefined
@@ -221,26 +194,19 @@ function parseHealthCheck(
 const pick = (from: object, names: readonly string[]): object =>
   Object.fromEntries(Object.entries(from).filter(([name]) => names.includes(name)));
 
-/** The options that a definition and a task write alike. */
-const TASK_FIELDS = [
-  'constraints',
-  'devices',
-  'secrets',
-  'labels',
-  'stopTimeout',
-  'logRetention',
-  'exclusive',
-  'leaseDuration',
-] as const satisfies readonly (keyof ServiceDefinition & keyof TaskSpecOptions)[];
-
 function parseRun(definition: ServiceDefinition): TaskRequest['run'] {
   const { image } = definition;
-  const options: ServiceDefinition = pick(definition, Object.keys(CONTAINER_OPTIONS));
+  const options: ServiceDefinition = pick(definition, RUN_FIELDS);
+  const [rows, advice] =
+    image === undefined
+      ? [INSTANCE_PROGRAM_ROWS, 'it is for containers: add an image, or remove it']
+      : [CONTAINER_ROWS, 'it is for programs: remove it, or the image'];
+  const other = Object.keys(options).find((name) => name !== 'command' && !(name in rows));
+  if (image === undefined && options.command === undefined)
+    throw invalid('command', 'give a command, an image, or both');
+  if (other !== undefined) throw invalid(other, advice);
   if (image !== undefined) return { ...options, type: 'container', image };
-  const { command: argv, ...rest } = options;
-  if (argv === undefined) throw invalid('command', 'give a command, an image, or both');
-  const other = Object.keys(options).find((name) => !PROGRAM_FIELDS.includes(name));
-  if (other !== undefined) throw invalid(other, 'it is for containers: add an image, or remove it');
+  const { command: argv = [], ...rest } = options;
   return { ...rest, type: 'exec', argv };
 }
 
@@ -283,12 +249,9 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
   const { queue, replicas, spreadBy, update, route } = settings;
   const { task, ports, healthCheck, shutdownDelay } = template;
   const { run, resources } = task;
-  const runs =
-    run.type === 'exec'
-      ? { command: run.argv, env: run.env, cwd: run.cwd, stopSignal: run.stopSignal }
-      : pick(run, ['image', ...Object.keys(CONTAINER_OPTIONS)]);
   const fields = {
-    ...runs,
+    ...(run.type === 'exec' && { command: run.argv }),
+    ...pick(run, ['image', ...RUN_FIELDS]),
     ...(replicas === null ? { mode: 'global' } : { replicas }),
     resources: resources && {
       cpu: resources.cpuMillis / 1000,
@@ -302,7 +265,7 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
         : healthCheck.type === 'http'
           ? { http: healthCheck.path, port: healthCheck.port }
           : { tcp: true, port: healthCheck.port }),
-      ...pick(healthCheck, Object.keys(DEFAULT_CHECK)),
+      ...pick(healthCheck, Object.keys(CHECK_ROWS)),
     },
     spreadBy,
     // A rollback can bring back a mount, but leaves the settings.

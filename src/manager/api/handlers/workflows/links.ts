@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto';
-import { sortedKeys } from '../../../../cluster/codec/json.js';
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/workflows.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
@@ -26,6 +25,7 @@ import {
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
+import { sortedKeys } from '../../../../model/options/types.js';
 
 /** `dependsOn` and `array` of a request. */
 

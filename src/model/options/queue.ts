@@ -1,0 +1,128 @@
+/** The settings of a queue. */
+import { formatExactDuration } from '../durations.js';
+import {
+  defaultsOf,
+  having,
+  type InputOf,
+  mapRows,
+  option,
+  type Row,
+  type Rows,
+  storeOptions,
+  type Values,
+} from './option.js';
+import { TASK_ROWS } from './task.js';
+import {
+  adjust,
+  boolean,
+  duration,
+  integer,
+  nullable,
+  number,
+  object,
+  viewSchemaOf,
+} from './types.js';
+
+/** Changes to some of these settings. null restores a default. */
+export type Patch<Table extends Rows> = {
+  -readonly [Name in keyof Table]?: InputOf<Table[Name]> | null;
+};
+
+/** The same rows, which also accept null. */
+const orNull = (rows: Rows): Rows => mapRows(rows, (row) => ({ ...row, ...nullable(row) }));
+
+/**
+ * Settings that are changed field by field. Only the given fields are converted, and null is kept,
+ * for the command that merges them. `unset` is the value of the section before any change.
+ */
+function section<Fields extends Rows, Stored extends object>(
+  fields: Fields,
+  unset: Stored,
+  details: Pick<Row, 'description' | 'flag' | 'syntax'>,
+): Row<Patch<Fields>, Stored, Stored, never> {
+  const changes = orNull(fields);
+  return {
+    ...(object(changes) as Pick<Row, 'schema' | 'check' | 'format'>),
+    viewSchema: {
+      type: 'object',
+      required: Object.keys(unset),
+      properties: mapRows(fields, viewSchemaOf),
+    },
+    toStored: (value, parseTime) => storeOptions({} as Stored, changes, value, parseTime),
+    fields,
+    default: unset,
+    traits: [],
+    ...details,
+  };
+}
+
+const COUNT = integer(1, 1_000_000);
+
+const RATE = object({
+  max: option(COUNT, { description: 'Starts in each period' }),
+  per: option(duration({ min: '1ms', max: '31d' }), { description: 'The period' }),
+  burst: option(COUNT, { default: 0, description: 'The most starts at once', defaultText: 'max' }),
+});
+
+const limits = (whose: string) => ({
+  concurrency: option(COUNT, {
+    default: null,
+    description: `The most attempts of ${whose} at one time, in the whole cluster`,
+  }),
+  rateLimit: option(
+    {
+      ...adjust(RATE, (rate) => ({ ...rate, burst: rate.burst || rate.max })),
+      format: ({ max, per, burst }: Values<typeof RATE.fields>) =>
+        `${max} per ${formatExactDuration(per)}, burst ${burst}`,
+    },
+    { default: null, description: `The most starts of ${whose} in a period`, syntax: 'rate' },
+  ),
+});
+const GROUP_ROWS = limits('each group');
+
+const retention = (outcome: string) =>
+  option(duration({ max: '36500d' }), {
+    default: null,
+    description: `How long ${outcome} tasks are kept`,
+    defaultText: "the managers' retention",
+  });
+const RETENTION_ROWS = {
+  succeeded: retention('succeeded'),
+  failed: retention('failed'),
+  cancelled: retention('cancelled'),
+};
+
+export const DEFAULTABLE_ROWS = having(TASK_ROWS, 'queueDefault');
+
+export const QUEUE_ROWS = {
+  ...limits('the queue'),
+  perGroup: section(GROUP_ROWS, defaultsOf(GROUP_ROWS), {
+    description: 'Limits for each group. Tasks without a group are exempt',
+    flag: 'group',
+  }),
+  ordered: option(boolean, {
+    default: false,
+    description: 'A task starts only after all earlier tasks of its group have finished',
+  }),
+  maxPending: option(integer(1, 1e9), {
+    default: null,
+    description: 'Submits are rejected with queueFull while this many tasks are pending',
+  }),
+  weight: option(number(0.001, 1000), {
+    default: 1,
+    description: 'Its share of the slots, relative to other queues with tasks of the same priority',
+  }),
+  retention: section(RETENTION_ROWS, defaultsOf(RETENTION_ROWS), {
+    description: 'How long finished tasks are kept, by outcome',
+  }),
+  defaults: section(DEFAULTABLE_ROWS, {} as Partial<Values<typeof DEFAULTABLE_ROWS>>, {
+    description: 'Options for tasks that are submitted without them, such as {"timeout":"30s"}',
+    syntax: 'json',
+  }),
+};
+
+/** All settings, as a request changes them. */
+export const QUEUE_PATCH = section(QUEUE_ROWS, defaultsOf(QUEUE_ROWS), {
+  description: 'The settings of a queue',
+});
+export const QUEUE_CHANGES = orNull(QUEUE_ROWS);

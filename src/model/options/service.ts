@@ -1,0 +1,62 @@
+/** The options of a service's updates and health checks, and those that it shares with tasks. */
+import { having, option } from './option.js';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from './run.js';
+import { TASK_ROWS } from './task.js';
+import { duration, integer, object } from './types.js';
+
+export const MAX_REPLICAS = 10_000;
+const INSTANCES = integer(0, MAX_REPLICAS);
+const CHECK_DURATION = duration({ min: '100ms', max: '1h' });
+
+export const UPDATE_ROWS = {
+  maxSurge: option(INSTANCES, {
+    default: 1,
+    description: 'How many instances may exist beyond `replicas`, without those on draining nodes',
+    defaultText: '1, or 0 if it is exclusive or has a writable mount that is not shared',
+  }),
+  maxUnavailable: option(INSTANCES, {
+    default: 0,
+    description: 'How many fewer than `replicas` an update may leave available',
+    defaultText: '0, or 1 if maxSurge is 0',
+  }),
+  minHealthyTime: option(duration({ max: '1h' }), {
+    default: '10s',
+    description: 'How long a new instance must be healthy before it counts as available',
+  }),
+  healthyDeadline: option(CHECK_DURATION, {
+    default: '1m',
+    description: 'How long a new instance may take to become healthy',
+  }),
+  maxFailures: option(INSTANCES, {
+    default: 1,
+    description: 'An update is rolled back when more of its instances have failed',
+  }),
+};
+
+export const CHECK_ROWS = {
+  interval: option(CHECK_DURATION, { default: '5s', description: 'The time between checks' }),
+  timeout: option(CHECK_DURATION, { default: '2s', description: 'How long one check may take' }),
+  failureThreshold: option(integer(1, 100), {
+    default: 3,
+    description: 'How many failures in a row make an instance unhealthy',
+  }),
+};
+
+export const SERVICE_ROWS = {
+  update: option(object(UPDATE_ROWS), { default: {}, description: 'How instances are replaced' }),
+  healthCheck: option(object(CHECK_ROWS), {
+    default: {},
+    description: 'One of http, tcp and command. Default: tcp if there is a port, else none',
+  }),
+  // Traefik polls every 5 s by default, and applies a change within 2 s.
+  shutdownDelay: option(duration({ max: '1h' }), {
+    default: '10s',
+    description: 'The time between unlisting an instance and signalling it',
+    defaultText: '10s if it has ports and is not exclusive, else 0',
+  }),
+};
+
+/** The options of a task, of a program and of either kind of run that a service accepts. */
+export const INSTANCE_ROWS = having(TASK_ROWS, 'service');
+export const INSTANCE_PROGRAM_ROWS = having(PROGRAM_ROWS, 'service');
+export const INSTANCE_RUN_ROWS = { ...INSTANCE_PROGRAM_ROWS, ...CONTAINER_ROWS };

@@ -3,7 +3,7 @@ import type { Entry } from '../../raft/entry.js';
 import { asBuffer } from '../../src/cluster/codec/bytes.js';
 import { EventTail } from '../../src/cluster/queries/events.js';
 import { liveRecords } from '../../src/cluster/state/dirty-set.js';
-import { COMPARED_RANGES, kindOfKey, readLogical } from '../../src/cluster/state/logical.js';
+import { COMPARED_RANGES, kindOfKey } from '../../src/cluster/state/logical.js';
 import { payloadStorageBytes, stateBytes } from '../../src/cluster/state/usage.js';
 import { DigestBuilder } from '../../src/manager/replica/digest.js';
 import { StateMachine } from '../../src/manager/replica/state-machine.js';
@@ -12,6 +12,7 @@ import type { Storage } from '../../storage/storage.js';
 import { checkInvariants } from '../invariants.js';
 import { ManualClock } from '../manual-clock.js';
 import type { SimRandom } from '../sim/random.js';
+import { readLogical } from '../../src/cluster/state/entities.js';
 
 type Records = Iterable<readonly [key: string, value: Uint8Array]>;
 

@@ -1,5 +1,4 @@
-import type { Instance, Service } from '../../model/service.js';
-import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
+import type { CertificateAuthority, Token } from '../../model/access.js';
 import type { ClockSegment } from '../../model/dates.js';
 import { encodeVersioned, parseVersioned } from './bytes.js';
 import {
@@ -9,24 +8,13 @@ import {
   untouchedPackText,
 } from './submitted-pack.js';
 import type { EventPosition } from '../../model/event.js';
-import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from '../../model/ids.js';
+import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { Schedule } from '../../model/schedule.js';
-import type { GroupRecord, QueueRecord } from '../../model/queue.js';
-import { pickFields, sameFields } from './fields.js';
-import {
-  TASKS_PER_UNFINISHED_PACK,
-  type RetainedKey,
-  type Node,
-  NODE_SPEC,
-  type Task,
-  type TaskState,
-  type FinishedState,
-} from '../../model/model.js';
+import { sameFields } from './fields.js';
+import { TASKS_PER_UNFINISHED_PACK, type Task, type TaskState, type FinishedState } from '../../model/model.js';
 import type { ClusterVersion } from '../../model/versions.js';
 import { decodeTask, encodeTask } from './task-record.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
-import type { WorkflowRecord } from '../../model/workflow.js';
 import type { TaskKind } from '../../model/kind.js';
 
 /**
@@ -36,25 +24,10 @@ import type { TaskKind } from '../../model/kind.js';
 export const RECORD_VERSION = 14;
 
 // Keys of records. 16 hex digits sort like the numbers.
-const formatSeq = (seq: number): string => seq.toString(16).padStart(16, '0');
+export const formatSeq = (seq: number): string => seq.toString(16).padStart(16, '0');
 export const META_KEY = 'm';
 /** Tokens and CAs. Missing in a cluster without tokens. */
 export const ACCESS_KEY = 'a';
-/** Paused queues. Missing while nothing is paused. */
-export const PAUSED_KEY = 'p';
-/** The key of a unique key that stays taken after its task has finished. */
-export const retainedKeyKey = (queuedSeq: number): string => `u/${formatSeq(queuedSeq)}`;
-export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
-/** The key of the changing part of an unfinished workflow. */
-export const workflowKey = (id: TaskId): string => `g/${id}`;
-export const serviceKey = (id: string): string => `v/${id}`;
-export const instanceKey = (id: TaskId): string => `vi/${id}`;
-export const queueKey = (name: string): string => `q/${name}`;
-/** A group may be any text, so it is encoded. */
-export const groupKey = (queue: string, group: string): string =>
-  `qg/${queue}/${Buffer.from(group, 'utf16le').toString('base64url')}`;
-export const nodeKey = (id: NodeId): string => `n/${id}`;
-export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
 /** The first queuedSeq of a task's group, which is one pack, plus one for each large task. */
 export const groupStart = (queuedSeq: number): number =>
   queuedSeq - (queuedSeq % TASKS_PER_UNFINISHED_PACK);
@@ -81,12 +54,11 @@ export interface KeyRange {
   readonly gte: string;
   readonly lt: string;
 }
-export const UNFINISHED_RANGE: KeyRange = { gte: 't/', lt: 't0' };
-export const NODE_RANGE: KeyRange = { gte: 'n/', lt: 'n0' };
-export const NODE_OWNER_RANGE: KeyRange = { gte: 'o/', lt: 'o0' };
-export const PAYLOAD_RANGE: KeyRange = { gte: 'i/', lt: 'i0' };
-export const WORKFLOW_RANGE: KeyRange = { gte: 'g/', lt: 'g0' };
-export const FINISHED_RANGE: KeyRange = { gte: 'f/', lt: 'f0' };
+/** The keys that begin with this prefix and a slash. The character after the slash is 0. */
+export const rangeOf = (prefix: string): KeyRange => ({ gte: `${prefix}/`, lt: `${prefix}0` });
+export const UNFINISHED_RANGE = rangeOf('t');
+export const PAYLOAD_RANGE = rangeOf('i');
+export const FINISHED_RANGE = rangeOf('f');
 
 /** Sets or, with a null value, deletes one record. The same shape as in storage/storage.ts. */
 export interface RecordChange {
@@ -221,35 +193,12 @@ function headerBytes(value: Uint8Array): Uint8Array {
 }
 
 /** PERF: Buffer.from is five times as fast as TextEncoder for short texts (Node 20). */
-const encodeRecord = (value: unknown): Uint8Array =>
+export const encodeRecord = (value: unknown): Uint8Array =>
   Buffer.from(String.fromCharCode(RECORD_VERSION) + JSON.stringify(value), 'utf8');
 
-/** The value of `n/<id>`. The resources in use are not stored: they follow from the tasks. */
-export function encodeNode(node: Node): Uint8Array {
-  const { id, state, draining, incarnation, session, registeredAt, updatedAt, revision } = node;
-  return encodeRecord({
-    id,
-    ...pickFields(NODE_SPEC, node),
-    queues: node.queues,
-    state,
-    draining,
-    drainDeadline: node.drainDeadline,
-    streaks: node.streaks,
-    incarnation,
-    session,
-    registeredAt,
-    updatedAt,
-    revision,
-  } satisfies Node);
-}
-
-export const decodeNode = (value: Uint8Array): Node =>
-  parseVersioned(value, RECORD_VERSION, 'node record') as Node;
-
-/** The value of `o/<id>`. */
-export const encodeNodeOwner = (owner: NodeOwner): Uint8Array => encodeRecord(owner);
-export const decodeNodeOwner = (value: Uint8Array): NodeOwner =>
-  parseVersioned(value, RECORD_VERSION, 'record of a node owner') as NodeOwner;
+/** `kind` names the record in a CodecError. */
+export const decodeRecord = <Value>(value: Uint8Array, kind: string): Value =>
+  parseVersioned(value, RECORD_VERSION, `record of ${kind}`) as Value;
 
 /** The value of `m`: counters and other single values. */
 export interface Meta {
@@ -302,66 +251,6 @@ export function encodeMeta(meta: Meta): Uint8Array {
 
 export const decodeMeta = (value: Uint8Array): Meta =>
   parseVersioned(value, RECORD_VERSION, 'meta record') as Meta;
-
-/** The value of `p`: names of paused queues, and since when. */
-export const encodePaused = (paused: ReadonlyMap<string, number>): Uint8Array =>
-  encodeRecord([...paused]);
-export const decodePaused = (value: Uint8Array): [string, number][] =>
-  parseVersioned(value, RECORD_VERSION, 'record of pauses') as [string, number][];
-
-/** The value of `u/`. */
-export const encodeRetainedKey = ({
-  key,
-  kind,
-  handler,
-  expiresAt,
-  taskId,
-  queuedSeq,
-  state,
-  submittedRevision,
-}: RetainedKey): Uint8Array =>
-  encodeRecord({
-    key,
-    kind,
-    handler,
-    expiresAt,
-    taskId,
-    queuedSeq,
-    state,
-    submittedRevision,
-  } satisfies RetainedKey);
-export const decodeRetainedKey = (value: Uint8Array): RetainedKey =>
-  parseVersioned(value, RECORD_VERSION, 'record of a unique key') as RetainedKey;
-
-/** The value of `q/`. */
-export const encodeQueue = (queue: QueueRecord): Uint8Array => encodeRecord(queue);
-export const decodeQueue = (value: Uint8Array): QueueRecord =>
-  parseVersioned(value, RECORD_VERSION, 'record of a queue') as QueueRecord;
-
-/** The value of `qg/`. */
-export const encodeGroup = (group: GroupRecord): Uint8Array => encodeRecord(group);
-export const decodeGroup = (value: Uint8Array): GroupRecord =>
-  parseVersioned(value, RECORD_VERSION, 'record of a group') as GroupRecord;
-
-/** The value of `g/`. */
-export const encodeWorkflow = (record: WorkflowRecord): Uint8Array => encodeRecord(record);
-export const decodeWorkflow = (value: Uint8Array): WorkflowRecord =>
-  parseVersioned(value, RECORD_VERSION, 'record of a workflow') as WorkflowRecord;
-
-/** The value of `s/`. */
-export const encodeSchedule = (schedule: Schedule): Uint8Array => encodeRecord(schedule);
-export const decodeSchedule = (value: Uint8Array): Schedule =>
-  parseVersioned(value, RECORD_VERSION, 'record of a schedule') as Schedule;
-
-/** The value of `v/`. */
-export const encodeService = (service: Service): Uint8Array => encodeRecord(service);
-export const decodeService = (value: Uint8Array): Service =>
-  parseVersioned(value, RECORD_VERSION, 'record of a service') as Service;
-
-/** The value of `vi/`. */
-export const encodeInstance = (instance: Instance): Uint8Array => encodeRecord(instance);
-export const decodeInstance = (value: Uint8Array): Instance =>
-  parseVersioned(value, RECORD_VERSION, 'record of an instance') as Instance;
 
 /** The value of `a`. */
 export interface AccessRecord {

@@ -1,13 +1,12 @@
 import { pickFields } from '../codec/fields.js';
 import { payloadBytes } from '../codec/payload.js';
 import * as codec from '../codec/records.js';
-import type { KeyRange, RecordChange } from '../codec/records.js';
 import { invariant } from '../../model/invariant.js';
-import { NEW_TASK, type Task, type TaskStatus } from '../../model/model.js';
-import { completeSchedule } from '../../model/schedule.js';
+import { NEW_TASK, type Task, type TaskStatus, type Node, type RetainedKey, NODE_SPEC } from '../../model/model.js';
+import { completeSchedule, type Schedule } from '../../model/schedule.js';
 import { toTaskEntry, createNodeEntry } from './entries.js';
 import { restoreFinished, takeFinished } from './finished.js';
-import { getOrCreateGroup } from './queues/groups.js';
+import { getOrCreateGroup, toGroupId } from './queues/groups.js';
 import { addQueueUsage, getOrCreateQueue, joinQueue, toQueueRecord } from './queues/queue-table.js';
 import { addUsage } from './fit.js';
 import { addLabels } from './labels.js';
@@ -16,36 +15,50 @@ import type { ClusterState, TaskEntry } from './state.js';
 import { FinishedPack } from './finished-pack.js';
 import { enqueueUnlessBlocked, settleLinkedTasks } from './unique-keys.js';
 import { nodeBytes, taskBytes } from './sizes.js';
+import { collection, singleton, onlyKey, type EntityKind, type Loader } from './entity-kind.js';
+import type { NodeOwner } from '../../model/access.js';
+import { DEFAULT_SETTINGS } from '../../model/settings.js';
+import { type QueueRecord, type GroupRecord, QUEUE_SETTINGS } from '../../model/queue.js';
+import type { WorkflowRecord } from '../../model/workflow.js';
+import type { Service, Instance } from '../../model/service.js';
+import { CodecError } from '../codec/bytes.js';
+import { omitDefaults, toLogicalSchedule, toLogicalTask, readFinishedSlots, toCanonicalJson } from './logical.js';
 
-/** How one kind of entity is written and restored. */
-interface EntityKind {
-  /** The keys that a restart reads. */
-  readonly range: KeyRange;
-  /** The records that changed since the last call. */
-  takeDirty(state: ClusterState): RecordChange[];
-  /** The records of all entities in memory. Equal states give equal records. */
-  records(state: ClusterState): RecordChange[];
-  loader(state: ClusterState): Loader;
-}
+export const NODES = collection<Node>({
+  prefix: 'n',
+  dirty: ({ dirty }) => dirty.nodes,
+  entries: ({ nodes }) => nodes,
+  // The resources in use are not stored: they follow from the tasks.
+  toStored(node) {
+    const { id, queues, state, draining, drainDeadline, streaks, incarnation, session } = node;
+    const { registeredAt, updatedAt, revision } = node;
+    return { id, ...pickFields(NODE_SPEC, node), queues, state, draining, drainDeadline, streaks, incarnation, session, registeredAt, updatedAt, revision };
+  },
+  load({ nodes, labels, usage, health }, stored) {
+    const node = createNodeEntry(stored, stored.state);
+    nodes.set(node.id, node);
+    addLabels(labels, node);
+    health.update(node, []);
+    usage.nodeBytes += nodeBytes(node);
+  },
+  logical: (node) => [omitDefaults(NODE_SPEC, node)],
+});
 
-export interface Loader {
-  /** Called for each record of the range, in order of key. Throws CodecError. */
-  add(value: Uint8Array, key: string): void;
-  /** Called after the records of all kinds were added. */
-  finish?(): void;
-}
-
-const onlyKey = (key: string): KeyRange => ({ gte: key, lt: `${key}/` });
+export const NODE_OWNERS = collection<NodeOwner>({
+  prefix: 'o',
+  dirty: ({ dirty }) => dirty.nodeOwners,
+  entries: ({ access }) => access.nodeOwners,
+  load: ({ access }, owner) => access.nodeOwners.set(owner.nodeId, owner),
+});
 
 /** Everything that is stored, in restore order. A new kind of entity needs only a row here. */
 export const ENTITY_KINDS: readonly EntityKind[] = [
-  singleton(codec.ACCESS_KEY, 'access', {
-    encode: ({ access }) =>
-      access.tokens.size + access.cas.length === 0 && access.recoveryKey === null
-        ? null
-        : codec.encodeAccess({ ...access, tokens: [...access.tokens.values()] }),
-    load({ access }, value) {
-      const { tokens, ...rest } = codec.decodeAccess(value);
+  singleton<codec.AccessRecord>({
+    key: codec.ACCESS_KEY,
+    flag: 'access',
+    toStored: ({ access: { tokens, cas, recoveryKey } }) =>
+      tokens.size + cas.length === 0 && recoveryKey === null ? null : { tokens: [...tokens.values()], cas, recoveryKey },
+    load({ access }, { tokens, ...rest }) {
       for (const token of tokens) access.tokens.set(token.id, token);
       Object.assign(access, rest);
     },
@@ -55,6 +68,10 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     takeDirty: ({ recorder, dirty }) => recorder.take(dirty.writeSeq),
     records: () => [],
     loader: ({ recorder }) => ({ add: (value) => recorder.restore(codec.decodeEventLog(value)) }),
+    logical(value) {
+      const { all, users, timelineStart } = codec.decodeEventLog(value);
+      return [[all.end, users.end, timelineStart]];
+    },
   },
   {
     range: onlyKey(codec.META_KEY),
@@ -78,34 +95,23 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
           state.recorder.all.beginAt({ revision: state.revision + 1, index: 0 });
       },
     }),
+    logical(value) {
+      const { settings = DEFAULT_SETTINGS, ...meta } = codec.decodeMeta(value);
+      return [[meta, omitDefaults(DEFAULT_SETTINGS, settings)]];
+    },
   },
-  collection(codec.NODE_RANGE, codec.nodeKey, codec.encodeNode, {
-    dirty: ({ dirty }) => dirty.nodes,
-    entries: ({ nodes }) => nodes,
-    load({ nodes, labels, usage, health }, value) {
-      const stored = codec.decodeNode(value);
-      const node = createNodeEntry(stored, stored.state);
-      nodes.set(node.id, node);
-      addLabels(labels, node);
-      health.update(node, []);
-      usage.nodeBytes += nodeBytes(node);
+  NODES,
+  NODE_OWNERS,
+  singleton<[queue: string, sinceMs: number][]>({
+    key: 'p',
+    flag: 'paused',
+    toStored: ({ paused }) => (paused.size === 0 ? null : [...paused]),
+    load({ paused }, stored) {
+      for (const [name, sinceMs] of stored) paused.set(name, sinceMs);
     },
   }),
-  collection(codec.NODE_OWNER_RANGE, codec.nodeOwnerKey, codec.encodeNodeOwner, {
-    dirty: ({ dirty }) => dirty.nodeOwners,
-    entries: ({ access }) => access.nodeOwners,
-    load({ access }, value) {
-      const owner = codec.decodeNodeOwner(value);
-      access.nodeOwners.set(owner.nodeId, owner);
-    },
-  }),
-  singleton(codec.PAUSED_KEY, 'paused', {
-    encode: ({ paused }) => (paused.size === 0 ? null : codec.encodePaused(paused)),
-    load({ paused }, value) {
-      for (const [name, sinceMs] of codec.decodePaused(value)) paused.set(name, sinceMs);
-    },
-  }),
-  collection({ gte: 'q/', lt: 'q0' }, codec.queueKey, codec.encodeQueue, {
+  collection<QueueRecord>({
+    prefix: 'q',
     dirty: ({ queues }) => queues.dirty,
     *entries({ queues }) {
       for (const queue of queues.byName.values()) {
@@ -113,41 +119,45 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
         if (record !== null) yield [queue.name, record];
       }
     },
-    load({ queues }, value) {
-      const { name, settings, ...fields } = codec.decodeQueue(value);
+    load({ queues }, { name, settings, ...fields }) {
       const queue = Object.assign(getOrCreateQueue(queues, name), fields);
       if (settings !== null) queue.settings = pickFields(queue.settings, settings);
       queues.touched.add(queue);
     },
+    logical: ({ settings, ...queue }) => [queue, settings && omitDefaults(QUEUE_SETTINGS, settings)],
   }),
-  collection({ gte: 'qg/', lt: 'qg0' }, (key: string) => key, codec.encodeGroup, {
+  collection<GroupRecord>({
+    prefix: 'qg',
     dirty: ({ queues }) => queues.dirtyGroups,
     *entries({ queues }) {
       for (const [queue, { groups }] of queues.byName)
         for (const { name, bucket } of groups.values())
-          if (bucket !== null) yield [codec.groupKey(queue, name), { queue, name, bucket }];
+          if (bucket !== null) yield [toGroupId(queue, name), { queue, name, bucket }];
     },
-    load({ queues }, value) {
-      const { queue, name, bucket } = codec.decodeGroup(value);
+    load({ queues }, { queue, name, bucket }) {
       getOrCreateGroup(queues, getOrCreateQueue(queues, queue), name).bucket = bucket;
     },
   }),
-  collection({ gte: 's/', lt: 's0' }, codec.scheduleKey, codec.encodeSchedule, {
+  collection<Schedule>({
+    prefix: 's',
     dirty: ({ schedules }) => schedules.dirty,
-    entries: ({ schedules }) =>
-      Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
-    load: ({ schedules }, value) => schedules.put(completeSchedule(codec.decodeSchedule(value))),
+    entries: ({ schedules }) => Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
+    load: ({ schedules }, schedule) => schedules.put(completeSchedule(schedule)),
+    logical: toLogicalSchedule,
   }),
-  collection(codec.WORKFLOW_RANGE, codec.workflowKey, codec.encodeWorkflow, {
+  // The changing part of an unfinished workflow.
+  collection<WorkflowRecord>({
+    prefix: 'g',
     dirty: ({ graph }) => graph.dirty,
     entries: ({ graph }) => Array.from(graph.workflows, ([id, { record }]) => [id, record]),
-    load: ({ graph }, value) => graph.restoreWorkflow(codec.decodeWorkflow(value)),
+    load: ({ graph }, record) => graph.restoreWorkflow(record),
   }),
   {
     range: codec.UNFINISHED_RANGE,
     takeDirty: ({ tasks }) => tasks.takeDirty(),
     records: ({ tasks }) => tasks.records(),
     loader: taskLoader,
+    logical: (value) => codec.decodePack(value).map(toLogicalTask),
   },
   {
     range: codec.FINISHED_RANGE,
@@ -164,76 +174,46 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
         settleLinkedTasks(state, Number.POSITIVE_INFINITY);
       },
     }),
+    logical: readFinishedSlots,
   },
-  collection({ gte: 'u/', lt: 'u0' }, codec.retainedKeyKey, codec.encodeRetainedKey, {
+  // A unique key that stays taken after its task has finished.
+  collection<RetainedKey, number>({
+    prefix: 'u',
     dirty: ({ uniqueKeys }) => uniqueKeys.dirty,
-    entries: ({ uniqueKeys }) =>
-      uniqueKeys.retained.map((retained) => [retained.queuedSeq, retained]),
-    load: ({ uniqueKeys }, value) => uniqueKeys.retain(codec.decodeRetainedKey(value)),
+    entries: ({ uniqueKeys }) => uniqueKeys.retained.map((retained) => [retained.queuedSeq, retained]),
+    toStored: ({ key, kind, handler, expiresAt, taskId, queuedSeq, state, submittedRevision }) => ({ key, kind, handler, expiresAt, taskId, queuedSeq, state, submittedRevision }),
+    load: ({ uniqueKeys }, retained) => uniqueKeys.retain(retained),
   }),
-  collection({ gte: 'v/', lt: 'v0' }, codec.serviceKey, codec.encodeService, {
+  collection<Service>({
+    prefix: 'v',
     dirty: ({ services }) => services.dirty,
     entries: ({ services }) => services.byId,
-    load: ({ services }, value) => services.put(codec.decodeService(value)),
+    load: ({ services }, service) => services.put(service),
   }),
-  collection({ gte: 'vi/', lt: 'vi0' }, codec.instanceKey, codec.encodeInstance, {
+  collection<Instance>({
+    prefix: 'vi',
     dirty: ({ services }) => services.dirtyInstances,
     entries: ({ services }) => services.instances,
-    load: ({ services }, value) => services.putInstance(codec.decodeInstance(value)),
+    load: ({ services }, instance) => services.putInstance(instance),
   }),
 ];
 
-type Load = (state: ClusterState, value: Uint8Array) => void;
+/** The kind that has this key, or undefined for a payload or a pack of events. */
+export const findEntityKind = (key: string): EntityKind | undefined =>
+  ENTITY_KINDS.find(({ range }) => key >= range.gte && key < range.lt);
 
-/** One record, written when its flag in `state.dirty` is set. A null from `encode` deletes it. */
-function singleton(
-  key: string,
-  flag: 'access' | 'paused',
-  { encode, load }: { encode(state: ClusterState): Uint8Array | null; load: Load },
-): EntityKind {
-  return {
-    range: onlyKey(key),
-    takeDirty(state) {
-      if (!state.dirty[flag]) return [];
-      state.dirty[flag] = false;
-      return [{ key, value: encode(state) }];
-    },
-    records: (state) => [{ key, value: encode(state) }].filter(({ value }) => value !== null),
-    loader: (state) => ({ add: (value) => load(state, value) }),
-  };
-}
-
-interface Collection<Id, Entity> {
-  /** The entities to write or, with null, to delete. */
-  dirty(state: ClusterState): Map<Id, Entity | null>;
-  entries(state: ClusterState): Iterable<[Id, Entity]>;
-  load: Load;
-}
-
-/** A kind with one record for each entity. */
-function collection<Id, Entity>(
-  range: KeyRange,
-  toKey: (id: Id) => string,
-  encode: (entity: Entity) => Uint8Array,
-  kind: Collection<Id, Entity>,
-): EntityKind {
-  const toRecord = ([id, entity]: [Id, Entity | null]): RecordChange => ({
-    key: toKey(id),
-    value: entity === null ? null : encode(entity),
-  });
-  return {
-    range,
-    takeDirty(state) {
-      const records = Array.from(kind.dirty(state), toRecord);
-      kind.dirty(state).clear();
-      return records;
-    },
-    records: (state) => Array.from(kind.entries(state), toRecord),
-    loader: (state) => ({
-      add: (value) => kind.load(state, value),
-      finish: () => kind.dirty(state).clear(),
-    }),
-  };
+/**
+ * The entities of a record as canonical texts (logical.ts). Returns null if it is not JSON or cannot
+ * be decoded: then its bytes are its content.
+ */
+export function readLogical(key: string, value: Uint8Array, clusterVersion: number): string[] | null {
+  try {
+    const entities = findEntityKind(key)?.logical?.(value, key, clusterVersion);
+    return (entities ?? [[key, codec.decodeRecord(value, key)]]).map(toCanonicalJson);
+  } catch (error) {
+    if (error instanceof CodecError) return null;
+    throw error;
+  }
 }
 
 /** Loads a group at a time: tasks are enqueued in order, but its large ones are stored last. */

@@ -3,13 +3,7 @@ import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raf
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { fillDirectory } from '../../../storage/fill.js';
 import { PeerStore } from '../../../storage/peer-book.js';
-import {
-  ACCESS_KEY,
-  decodeNode,
-  NODE_OWNER_RANGE,
-  NODE_RANGE,
-  RECORD_VERSION,
-} from '../../cluster/codec/records.js';
+import { ACCESS_KEY, RECORD_VERSION } from '../../cluster/codec/records.js';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { Command } from '../../model/command.js';
 import { getNewestVersion, VERSIONS } from '../../model/versions.js';
@@ -25,6 +19,7 @@ import { createTimelineEntries } from './timeline.js';
 import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
 import { ensureEmptyDirectory } from './prepare.js';
+import { findEntityKind, NODES, NODE_OWNERS } from '../../cluster/state/entities.js';
 
 /** Server ids to skip: some may have been assigned since the backup, and ids are never reused. */
 const ID_STEP = 1000;
@@ -107,10 +102,10 @@ export async function restore(
   }
   /** Also collects the commands for each node. */
   const filter = (key: string, value: Uint8Array): boolean => {
-    if (key === ACCESS_KEY || (key >= NODE_OWNER_RANGE.gte && key < NODE_OWNER_RANGE.lt))
-      return !isIndependent;
-    if (key < NODE_RANGE.gte || key >= NODE_RANGE.lt) return true;
-    const { id, session, state } = decodeNode(value);
+    const kind = findEntityKind(key);
+    if (key === ACCESS_KEY || kind === NODE_OWNERS) return !isIndependent;
+    if (kind !== NODES) return true;
+    const { id, session, state } = NODES.decode(value);
     // Its attempts belong to the old timeline. A worker that comes back registers again.
     if (state !== 'lost')
       commands.push({ type: 'loseNode', nodeId: id, session, reason: LOST_REASON });

@@ -3,14 +3,7 @@ import t from '../../exact-tap.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import type { CodecError } from '../../../src/cluster/codec/bytes.js';
-import {
-  decodeTaskIds,
-  decodeMeta,
-  decodeNode,
-  encodeUnfinishedPack,
-  decodeFinishedHeader,
-  decodePack,
-} from '../../../src/cluster/codec/records.js';
+import { decodeTaskIds, decodeMeta, encodeUnfinishedPack, decodeFinishedHeader, decodePack } from '../../../src/cluster/codec/records.js';
 import type { CommandBatch, Command } from '../../../src/model/command.js';
 import { epoch, nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import { validateJson } from '../../../src/cluster/codec/json.js';
@@ -19,6 +12,7 @@ import { StateRestorer } from '../../../src/cluster/state/restore.js';
 import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { bare, handler, item, register, submit, readInline } from './helpers.js';
+import { NODES } from '../../../src/cluster/state/entities.js';
 
 const NASTY = [
   '',
@@ -167,7 +161,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
       }
     }
     if (key.startsWith('n/'))
-      t.same(decodeNode(value as Uint8Array).labels, { zone: NASTY.join('') });
+      t.same(NODES.decode(value as Uint8Array).labels, { zone: NASTY.join('') });
     if (key === 'm')
       t.match(decodeMeta(value as Uint8Array), { revision: 2, epoch: 1, counts: { succeeded: 1 } });
   }

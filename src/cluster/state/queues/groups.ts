@@ -1,7 +1,6 @@
 import type { Task } from '../../../model/model.js';
 import type { RateBucket } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { groupKey } from '../../codec/records.js';
 import type { GroupEntry, Lane, QueueEntry, Queues, TaskEntry, TurnRank } from '../entries.js';
 import { Heap, setHeapIndex } from '../heap.js';
 import { rateOpensAt } from '../../../model/rate.js';
@@ -55,7 +54,7 @@ export function setGroupBucket(queues: Queues, group: GroupEntry, bucket: RateBu
   if (group.bucket === bucket) return;
   group.bucket = bucket;
   const { name, queue } = group;
-  queues.dirtyGroups.set(groupKey(queue.name, name), bucket && { queue: queue.name, name, bucket });
+  queues.dirtyGroups.set(toGroupId(queue.name, name), bucket && { queue: queue.name, name, bucket });
 }
 
 /** Adds an unfinished task to its group. */
@@ -173,3 +172,7 @@ export function dropGroup(queues: Queues, group: GroupEntry): void {
   queues.bytes -= groupBytes(name);
   if (queue.groups.size === 0) queues.touched.add(queue);
 }
+
+/** The id of a group's record. A group may be any text, so it is encoded. */
+export const toGroupId = (queue: string, group: string): string =>
+  `${queue}/${Buffer.from(group, 'utf16le').toString('base64url')}`;

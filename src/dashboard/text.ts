@@ -1,4 +1,3 @@
-import { ROLES, type Role } from '../model/access.js';
 import type { EventView } from '../protocol/events.js';
 import { stringifyJson } from '../model/json-numbers.js';
 
@@ -70,12 +69,6 @@ export function formatRun(run: unknown): string {
       .join(' ');
   return input === undefined || input === null ? name : `${name} ${stringifyJson(input)}`;
 }
-
-/** The roles of people. Each includes the ones before it. */
-const USER_ROLES: readonly Role[] = ROLES.slice(0, ROLES.indexOf('admin') + 1);
-/** `role` is null if the managers require no tokens. */
-export const hasRole = (role: Role | null, need: Role): boolean =>
-  role === null || USER_ROLES.indexOf(role) >= USER_ROLES.indexOf(need);
 
 const EVENT_TEXT: { readonly [type: string]: string } = {
   'task.failed': 'failed',

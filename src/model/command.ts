@@ -8,6 +8,7 @@ import type { QueuePatch } from './queue.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
 import type { ClusterVersion } from './versions.js';
 import type { ClusterSettings } from './settings.js';
+import type { Restrictions } from './permissions.js';
 
 /**
  * A change of the cluster in the log. One log entry has a CommandBatch. `apply` checks each
@@ -20,11 +21,7 @@ import type { ClusterSettings } from './settings.js';
  * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
  * `scope` has the queues to which the caller is limited.
  */
-export type Command = CommandBody & {
-  readonly actor?: string;
-  readonly handlersOnly?: true;
-  readonly scope?: readonly string[];
-};
+export type Command = CommandBody & Restrictions & { readonly actor?: string };
 
 type CommandBody =
   | { readonly type: 'submit'; readonly task: TaskSpec }

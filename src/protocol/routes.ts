@@ -8,6 +8,7 @@ import { serviceRoutes } from './routes/services.js';
 import { taskRoutes } from './routes/tasks.js';
 import { workflowRoutes } from './routes/workflows.js';
 import type { Route } from './routes/route.js';
+import { allows, type Rights } from '../model/permissions.js';
 
 /** The routes of each resource, which is also their tag in OpenAPI. */
 export const RESOURCES = {
@@ -45,6 +46,13 @@ export type RouteWith<Flag extends keyof Route> = {
 }[RouteName];
 /** The routes that respond with a JSON value, not with a stream. */
 export type JsonRoute = Exclude<RouteName, RouteWith<'stream'>>;
+
+/** Whether a manager lets the caller in, whatever the request says. `rights` is null if tokens are off. */
+export function mayCall(rights: Rights | null, name: RouteName): boolean {
+  if (rights === null) return true;
+  const { role, scoped }: Route = routes[name];
+  return allows(rights.role, role) && (rights.queues === undefined || scoped !== 'deny');
+}
 
 export const listRoutesWith = <Flag extends keyof Route>(flag: Flag): RouteWith<Flag>[] =>
   (Object.keys(routes) as RouteWith<Flag>[]).filter((name) => flag in routes[name]);

@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { type LogIndex, plus } from '../../raft/ids.js';
 import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
 import { decodeMeta, META_KEY } from '../../src/cluster/codec/records.js';
-import { allows } from '../../src/manager/api/access/roles.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { type JsonRoute, routes } from '../../src/protocol/routes.js';
 import { SimRandom } from '../sim/random.js';
@@ -10,6 +9,7 @@ import { requestViolation } from '../sim/validation.js';
 import { VirtualCluster, type VirtualManager } from '../unit/manager/helpers.js';
 import { CALLS, type Call, Draw, type Scene } from './calls.js';
 import { Replicas } from './replicas.js';
+import { allows } from '../../src/model/permissions.js';
 
 /** What runs have reached, so that a test can tell that they do not only collect rejections. */
 export class Coverage {

@@ -11,7 +11,12 @@ import type { EventPosition } from '../../model/event.js';
 import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { sameFields } from './fields.js';
-import { TASKS_PER_UNFINISHED_PACK, type Task, type TaskState, type FinishedState } from '../../model/model.js';
+import {
+  TASKS_PER_UNFINISHED_PACK,
+  type Task,
+  type TaskState,
+  type FinishedState,
+} from '../../model/model.js';
 import type { ClusterVersion } from '../../model/versions.js';
 import { decodeTask, encodeTask } from './task-record.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';

@@ -1,9 +1,10 @@
 import type { Command, CommandOf, Rejection, Subject } from '../../model/command.js';
 import { scheduleId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
-import { canSee, findOutOfScope, inScope, runsOnlyHandlers } from '../../model/scope.js';
+import { canSee, inScope } from '../../model/scope.js';
 import { findTask } from '../queries/views.js';
 import type { ApplyContext } from '../state/state.js';
+import { checkRestrictions } from '../../model/permissions.js';
 
 /*
  * The checks of a command's `scope` and `handlersOnly`, which the rows of table.ts name. Each returns
@@ -38,14 +39,16 @@ export function checkSchedule(
 }
 
 function checkRun(
-  { scope, handlersOnly }: Command,
+  command: Command,
   spec: TaskSpec,
   kind: 'task' | 'schedule',
   id: string,
 ): Rejection | null {
-  const subject = findOutOfScope(scope, spec);
-  if (subject !== null) return outOfScope(subject);
-  return handlersOnly && !runsOnlyHandlers(spec) ? { code: 'permissionDenied', kind, id } : null;
+  const denial = checkRestrictions(command, spec);
+  if (denial === null) return null;
+  return denial.code === 'scope'
+    ? outOfScope(denial.subject)
+    : { code: 'permissionDenied', kind, id };
 }
 
 export function checkService(

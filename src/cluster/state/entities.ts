@@ -1,8 +1,16 @@
 import { pickFields } from '../codec/fields.js';
 import { payloadBytes } from '../codec/payload.js';
 import * as codec from '../codec/records.js';
+import type { KeyRange, RecordChange } from '../codec/records.js';
 import { invariant } from '../../model/invariant.js';
-import { NEW_TASK, type Task, type TaskStatus, type Node, type RetainedKey, NODE_SPEC } from '../../model/model.js';
+import {
+  NEW_TASK,
+  type Task,
+  type TaskStatus,
+  type Node,
+  type RetainedKey,
+  NODE_SPEC,
+} from '../../model/model.js';
 import { completeSchedule, type Schedule } from '../../model/schedule.js';
 import { toTaskEntry, createNodeEntry } from './entries.js';
 import { restoreFinished, takeFinished } from './finished.js';
@@ -15,14 +23,45 @@ import type { ClusterState, TaskEntry } from './state.js';
 import { FinishedPack } from './finished-pack.js';
 import { enqueueUnlessBlocked, settleLinkedTasks } from './unique-keys.js';
 import { nodeBytes, taskBytes } from './sizes.js';
-import { collection, singleton, onlyKey, type EntityKind, type Loader } from './entity-kind.js';
 import type { NodeOwner } from '../../model/access.js';
 import { DEFAULT_SETTINGS } from '../../model/settings.js';
 import { type QueueRecord, type GroupRecord, QUEUE_SETTINGS } from '../../model/queue.js';
 import type { WorkflowRecord } from '../../model/workflow.js';
 import type { Service, Instance } from '../../model/service.js';
 import { CodecError } from '../codec/bytes.js';
-import { omitDefaults, toLogicalSchedule, toLogicalTask, readFinishedSlots, toCanonicalJson } from './logical.js';
+import {
+  omitDefaults,
+  toLogicalSchedule,
+  toLogicalTask,
+  readFinishedSlots,
+  toCanonicalJson,
+} from './logical.js';
+
+/** How one kind of entity is written, restored and compared. */
+export interface EntityKind {
+  /** Its keys, which a restart reads. */
+  readonly range: KeyRange;
+  /** The records that changed since the last call. */
+  takeDirty(state: ClusterState): RecordChange[];
+  /** The records of all entities in memory. Equal states give equal records. */
+  records(state: ClusterState): RecordChange[];
+  loader(state: ClusterState): Loader;
+  /**
+   * The entities of a record for the digest, as JSON values that include what identifies them. Needed
+   * if its bytes may differ between replicas, because it is packed or spells out defaults. The
+   * result for a released cluster version must never change.
+   */
+  readonly logical?: (value: Uint8Array, key: string, clusterVersion: number) => unknown[];
+}
+
+export interface Loader {
+  /** Called for each record of the range, in order of key. Throws CodecError. */
+  add(value: Uint8Array, key: string): void;
+  /** Called after the records of all kinds were added. */
+  finish?(): void;
+}
+
+const onlyKey = (key: string): KeyRange => ({ gte: key, lt: `${key}/` });
 
 export const NODES = collection<Node>({
   prefix: 'n',
@@ -32,7 +71,20 @@ export const NODES = collection<Node>({
   toStored(node) {
     const { id, queues, state, draining, drainDeadline, streaks, incarnation, session } = node;
     const { registeredAt, updatedAt, revision } = node;
-    return { id, ...pickFields(NODE_SPEC, node), queues, state, draining, drainDeadline, streaks, incarnation, session, registeredAt, updatedAt, revision };
+    return {
+      id,
+      ...pickFields(NODE_SPEC, node),
+      queues,
+      state,
+      draining,
+      drainDeadline,
+      streaks,
+      incarnation,
+      session,
+      registeredAt,
+      updatedAt,
+      revision,
+    };
   },
   load({ nodes, labels, usage, health }, stored) {
     const node = createNodeEntry(stored, stored.state);
@@ -57,7 +109,9 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     key: codec.ACCESS_KEY,
     flag: 'access',
     toStored: ({ access: { tokens, cas, recoveryKey } }) =>
-      tokens.size + cas.length === 0 && recoveryKey === null ? null : { tokens: [...tokens.values()], cas, recoveryKey },
+      tokens.size + cas.length === 0 && recoveryKey === null
+        ? null
+        : { tokens: [...tokens.values()], cas, recoveryKey },
     load({ access }, { tokens, ...rest }) {
       for (const token of tokens) access.tokens.set(token.id, token);
       Object.assign(access, rest);
@@ -124,7 +178,10 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       if (settings !== null) queue.settings = pickFields(queue.settings, settings);
       queues.touched.add(queue);
     },
-    logical: ({ settings, ...queue }) => [queue, settings && omitDefaults(QUEUE_SETTINGS, settings)],
+    logical: ({ settings, ...queue }) => [
+      queue,
+      settings && omitDefaults(QUEUE_SETTINGS, settings),
+    ],
   }),
   collection<GroupRecord>({
     prefix: 'qg',
@@ -141,7 +198,8 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<Schedule>({
     prefix: 's',
     dirty: ({ schedules }) => schedules.dirty,
-    entries: ({ schedules }) => Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
+    entries: ({ schedules }) =>
+      Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
     load: ({ schedules }, schedule) => schedules.put(completeSchedule(schedule)),
     logical: toLogicalSchedule,
   }),
@@ -180,8 +238,18 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection<RetainedKey, number>({
     prefix: 'u',
     dirty: ({ uniqueKeys }) => uniqueKeys.dirty,
-    entries: ({ uniqueKeys }) => uniqueKeys.retained.map((retained) => [retained.queuedSeq, retained]),
-    toStored: ({ key, kind, handler, expiresAt, taskId, queuedSeq, state, submittedRevision }) => ({ key, kind, handler, expiresAt, taskId, queuedSeq, state, submittedRevision }),
+    entries: ({ uniqueKeys }) =>
+      uniqueKeys.retained.map((retained) => [retained.queuedSeq, retained]),
+    toStored: ({ key, kind, handler, expiresAt, taskId, queuedSeq, state, submittedRevision }) => ({
+      key,
+      kind,
+      handler,
+      expiresAt,
+      taskId,
+      queuedSeq,
+      state,
+      submittedRevision,
+    }),
     load: ({ uniqueKeys }, retained) => uniqueKeys.retain(retained),
   }),
   collection<Service>({
@@ -206,7 +274,11 @@ export const findEntityKind = (key: string): EntityKind | undefined =>
  * The entities of a record as canonical texts (logical.ts). Returns null if it is not JSON or cannot
  * be decoded: then its bytes are its content.
  */
-export function readLogical(key: string, value: Uint8Array, clusterVersion: number): string[] | null {
+export function readLogical(
+  key: string,
+  value: Uint8Array,
+  clusterVersion: number,
+): string[] | null {
   try {
     const entities = findEntityKind(key)?.logical?.(value, key, clusterVersion);
     return (entities ?? [[key, codec.decodeRecord(value, key)]]).map(toCanonicalJson);
@@ -214,6 +286,75 @@ export function readLogical(key: string, value: Uint8Array, clusterVersion: numb
     if (error instanceof CodecError) return null;
     throw error;
   }
+}
+
+interface Singleton<Stored> {
+  readonly key: string;
+  /** The flag in `state.dirty` that asks for a write. */
+  readonly flag: 'access' | 'paused';
+  /** What is stored as JSON. null deletes the record. */
+  toStored(state: ClusterState): Stored | null;
+  load(state: ClusterState, stored: Stored): void;
+}
+
+/** A kind with one record. */
+function singleton<Stored>({ key, flag, toStored, load }: Singleton<Stored>): EntityKind {
+  const toRecord = (state: ClusterState): RecordChange => {
+    const stored = toStored(state);
+    return { key, value: stored === null ? null : codec.encodeRecord(stored) };
+  };
+  return {
+    range: onlyKey(key),
+    takeDirty(state) {
+      if (!state.dirty[flag]) return [];
+      state.dirty[flag] = false;
+      return [toRecord(state)];
+    },
+    records: (state) => [toRecord(state)].filter(({ value }) => value !== null),
+    loader: (state) => ({ add: (value) => load(state, codec.decodeRecord(value, key)) }),
+  };
+}
+
+interface Collection<Id, Entity> {
+  /** The keys are PREFIX/ID. */
+  readonly prefix: string;
+  /** The entities to write or, with null, to delete. */
+  dirty(state: ClusterState): Map<Id, Entity | null>;
+  entries(state: ClusterState): Iterable<[Id, Entity]>;
+  /** What is stored as JSON, if the entity in memory has more fields. */
+  toStored?(entity: Entity): Entity;
+  load(state: ClusterState, stored: Entity): void;
+  /** As in EntityKind, for one entity. */
+  logical?(stored: Entity, clusterVersion: number): unknown[];
+}
+
+/** A kind with one record for each entity. A number as id is written so that the keys sort by it. */
+function collection<Entity, Id extends string | number = string>(
+  kind: Collection<Id, Entity>,
+): EntityKind & { decode(value: Uint8Array): Entity } {
+  const { prefix, toStored = (entity) => entity, logical } = kind;
+  const decode = (value: Uint8Array): Entity => codec.decodeRecord(value, `${prefix}/`);
+  const toRecord = ([id, entity]: [Id, Entity | null]): RecordChange => ({
+    key: `${prefix}/${typeof id === 'number' ? codec.formatSeq(id) : id}`,
+    value: entity === null ? null : codec.encodeRecord(toStored(entity)),
+  });
+  return {
+    range: codec.rangeOf(prefix),
+    decode,
+    takeDirty(state) {
+      const records = Array.from(kind.dirty(state), toRecord);
+      kind.dirty(state).clear();
+      return records;
+    },
+    records: (state) => Array.from(kind.entries(state), toRecord),
+    loader: (state) => ({
+      add: (value) => kind.load(state, decode(value)),
+      finish: () => kind.dirty(state).clear(),
+    }),
+    ...(logical && {
+      logical: (value, key, clusterVersion) => [[key, ...logical(decode(value), clusterVersion)]],
+    }),
+  };
 }
 
 /** Loads a group at a time: tasks are enqueued in order, but its large ones are stored last. */

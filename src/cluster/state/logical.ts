@@ -1,5 +1,12 @@
 import { RawNumber } from '../../model/json-numbers.js';
-import { BLANK_SPEC, BLANK_TASK, type Json, NEW_ATTEMPT, NO_RESULT, type Task } from '../../model/model.js';
+import {
+  BLANK_SPEC,
+  BLANK_TASK,
+  type Json,
+  NEW_ATTEMPT,
+  NO_RESULT,
+  type Task,
+} from '../../model/model.js';
 import { completeSchedule, NEW_SCHEDULE, type Schedule } from '../../model/schedule.js';
 import { sameJson } from '../codec/json.js';
 import * as codec from '../codec/records.js';

@@ -1,8 +1,7 @@
 import { invariant } from '../../model/invariant.js';
-import { ENTITY_KINDS } from './entities.js';
+import { ENTITY_KINDS, type Loader } from './entities.js';
 import { indexQueues } from './queues/queue-table.js';
 import { type ClusterState, createState } from './state.js';
-import type { Loader } from './entity-kind.js';
 
 /** The records that a restart reads, in this order. */
 export const RESTORE_RANGES = ENTITY_KINDS.map(({ range }) => range);

@@ -7,9 +7,10 @@ import { pluralize } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { Group } from './failures/group.js';
 import { useErrorGroups } from './failures/search.js';
-import { type Caller, findRunDenial, RETRY } from './tasks/actions.js';
+import { RETRY, describeRunDenial } from './tasks/actions.js';
 import { BulkDialog } from './tasks/bulk-dialog.js';
 import { FILTER_TITLES, type Filter, findFilterError } from './tasks/filter.js';
+import type { Caller } from '../rights.js';
 
 const DEFAULT_SINCE = '1d';
 const ANY_TIME = 'any';
@@ -112,7 +113,7 @@ function FilterForm({ filter }: { readonly filter: Filter }) {
 function canRetry(caller: Caller, { kind, what, queues }: ErrorGroup): boolean {
   if (kind === null || kind === 'instance') return false;
   const run = kind === 'handler' ? { type: kind, name: what } : { type: kind };
-  return queues.some(({ name }) => findRunDenial(caller, name, run) === null);
+  return queues.some(({ name }) => describeRunDenial(caller, name, run) === null);
 }
 
 function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: Caller }) {

@@ -4,16 +4,16 @@ import { FactList } from '../components/fact-list.js';
 import { Meter } from '../components/meter.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { hasRole } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { NodeActions } from './nodes/actions.js';
 import { Labels, listUsage, NodeState } from './nodes/facts.js';
 import { Notices } from './nodes/notices.js';
 import { LastFailures, RunningWork } from './nodes/work.js';
+import { can } from '../rights.js';
 
 const MAX_HANDLERS = 30;
 
-export function Node({ id, role }: DetailProps) {
+export function Node({ id, role, scope }: DetailProps) {
   const { response, error, refresh } = useQuery('getNode', { params: { id } }, 2000);
   const isGone = error?.code === 'nodeNotFound';
   const node = isGone ? null : response;
@@ -22,7 +22,9 @@ export function Node({ id, role }: DetailProps) {
       <div class="node-heading">
         <h1>{id}</h1>
         {node !== null && <NodeState node={node} />}
-        {node !== null && hasRole(role, 'operate') && <NodeActions node={node} done={refresh} />}
+        {node !== null && can({ role, scope }, 'drainNode') && (
+          <NodeActions node={node} done={refresh} />
+        )}
       </div>
       {isGone ? (
         <p>

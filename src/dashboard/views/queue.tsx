@@ -18,8 +18,9 @@ import {
 import { FinishedTasks } from '../components/throughput.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { count, duration, hasRole } from '../text.js';
+import { count, duration } from '../text.js';
 import type { DetailProps } from '../view-props.js';
+import { can } from '../rights.js';
 
 const POLL_MS = 2000;
 
@@ -40,7 +41,7 @@ function QueueInScope({ id, role, scope, query }: DetailProps) {
       <div class="title queue-title">
         <h1>{id}</h1>
         {queue !== null && <QueueStatus queue={queue} />}
-        {queue !== null && hasRole(role, 'operate') && (
+        {queue !== null && can({ role, scope }, 'updateQueue') && (
           <QueueActions queue={queue} onChange={refresh} onEdit={() => setEditing(true)} />
         )}
       </div>

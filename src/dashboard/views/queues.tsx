@@ -5,8 +5,9 @@ import { BusiestQueues, NoQueues } from '../components/queues/busiest.js';
 import { QueueTable } from '../components/queues/table.js';
 import { useAction, useQuery } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
-import { count, hasRole } from '../text.js';
+import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
+import { can } from '../rights.js';
 
 const PAGE_SIZE = 50;
 const POLL_MS = 2000;
@@ -24,7 +25,7 @@ export function Queues(props: ViewProps) {
     refreshOverview();
   };
   const resume = useAction(onChange);
-  const canOperate = hasRole(role, 'operate');
+  const canOperate = can({ role, scope }, 'updateQueue');
   const hasPages = cursor !== undefined || response?.cursor != null;
   return (
     <>

@@ -31,7 +31,7 @@ export function Schedule(props: DetailProps) {
         {schedule !== null && (
           <>
             <ScheduleState schedule={schedule} />
-            <ScheduleActions schedule={schedule} caller={props} done={refresh} />
+            <ScheduleActions schedule={schedule} done={refresh} />
           </>
         )}
       </div>

@@ -89,7 +89,7 @@ export function Schedules(props: ViewProps) {
                   {schedule.next[0] !== undefined && <Due at={schedule.next[0]} />}
                 </td>
                 <td>
-                  <ScheduleActions schedule={schedule} caller={props} done={refresh} />
+                  <ScheduleActions schedule={schedule} done={refresh} />
                 </td>
               </tr>
             ))}

@@ -10,8 +10,9 @@ import { Rollout } from '../components/service/rollout.js';
 import { Health } from '../components/service/status.js';
 import { useAction, useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { count, formatDateTime, hasRole } from '../text.js';
+import { count, formatDateTime } from '../text.js';
 import type { DetailProps } from '../view-props.js';
+import { can } from '../rights.js';
 
 const POLL_MS = 2000;
 const MAX_INSTANCES = 50;
@@ -34,7 +35,7 @@ export function Service({ id, role, scope }: DetailProps) {
         {error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />}
       </>
     );
-  const act = hasRole(role, 'execute') && service.state !== 'removing' ? action : null;
+  const act = can({ role, scope }, 'scaleService') && service.state !== 'removing' ? action : null;
   return (
     <>
       <div class="title">

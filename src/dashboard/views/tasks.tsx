@@ -4,12 +4,12 @@ import { ErrorMessage } from '../components/common.js';
 import { linkTo } from '../router.js';
 import { formatDateTime, pluralize } from '../text.js';
 import type { ViewProps } from '../view-props.js';
-import type { Caller } from './tasks/actions.js';
 import { FilterForm, StateTabs } from './tasks/filter-form.js';
 import { type Filter, findFilterError, readFilter } from './tasks/filter.js';
 import { type TaskList, useTaskList } from './tasks/search.js';
 import { isEmpty, NO_SELECTION, SelectionBar } from './tasks/selection.js';
 import { TaskTable } from './tasks/table.js';
+import type { Caller } from '../rights.js';
 
 export function Tasks({ query, role, scope }: ViewProps) {
   const address = linkTo(['tasks'], query);

@@ -1,4 +1,4 @@
-import type { Role } from '../../model/access.js';
+import type { RequiredRole } from '../../model/permissions.js';
 
 /**
  * A route of the API. Paths appear only in this folder. The schemas of requests and responses are in
@@ -40,4 +40,3 @@ export interface Route {
 }
 
 export type ScopePolicy = 'deny' | 'filter' | 'allow';
-export type RequiredRole = Role | 'anybody' | 'known' | 'certificate';

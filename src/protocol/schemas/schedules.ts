@@ -52,6 +52,7 @@ export const ScheduleViewSchema = Type.Object({
   at: TimeOrNull,
   timeZone: Type.Union([Type.String(), Type.Null()]),
   paused: Type.Boolean(),
+  canChange: Type.Boolean({ description: 'Whether the caller may change, pause and run it' }),
   failing: Type.Boolean({
     description: 'Its last task failed, or none has succeeded for more than three due times',
   }),

@@ -252,6 +252,9 @@ const TaskLinksSchema = Type.Partial(
     workflowId: Type.String({ description: 'The workflow or array to which it belongs' }),
     serviceId: Type.String({ description: 'The service of which it is an instance' }),
     scheduleId: Type.String({ description: 'The schedule of which it is a run' }),
+    canChange: Type.Boolean({
+      description: 'For a workflow or array: whether the caller may cancel and retry it',
+    }),
     causedBy: Type.String({ description: 'The root cause, if it ended because of another task' }),
   }),
 );

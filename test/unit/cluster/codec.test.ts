@@ -3,7 +3,13 @@ import t from '../../exact-tap.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import type { CodecError } from '../../../src/cluster/codec/bytes.js';
-import { decodeTaskIds, decodeMeta, encodeUnfinishedPack, decodeFinishedHeader, decodePack } from '../../../src/cluster/codec/records.js';
+import {
+  decodeTaskIds,
+  decodeMeta,
+  encodeUnfinishedPack,
+  decodeFinishedHeader,
+  decodePack,
+} from '../../../src/cluster/codec/records.js';
 import type { CommandBatch, Command } from '../../../src/model/command.js';
 import { epoch, nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import { validateJson } from '../../../src/cluster/codec/json.js';

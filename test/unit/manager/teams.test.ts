@@ -8,7 +8,7 @@ import { liveRecords } from '../../../src/cluster/state/dirty-set.js';
 import { silentLogger } from '../../../src/logger.js';
 import { loginHeader } from '../../../src/protocol/token.js';
 import type { Role } from '../../../src/model/access.js';
-import { type JsonRoute, type RouteName, routes } from '../../../src/protocol/routes.js';
+import { type JsonRoute, type RouteName, routes, mayCall } from '../../../src/protocol/routes.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { Worker } from '../../../src/worker/index.js';
 import { fetchWith } from '../../e2e/http.js';
@@ -17,6 +17,7 @@ import { ALLOWED_ROLES } from './route-roles.js';
 import { startTlsCluster } from './in-process.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
 import { systemClock } from '../../../src/clock.js';
+import { findDenial } from '../../../src/model/permissions.js';
 
 t.setTimeout(300_000);
 
@@ -494,4 +495,57 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
   await apply(admin, undefined, '3');
   await deployer.rollbackService(service, 2);
   t.equal(await getRouters(), undefined, 'a rollback brings back no route that was taken away');
+});
+
+t.test('what the dashboard offers a token is what the manager lets it do', async (t) => {
+  const queue = 'billing-offers';
+  const runs = {
+    own: handler('billing-echo'),
+    foreign: handler(FOREIGN),
+    program: { type: 'exec', argv: ['true'] as string[] },
+  } as const;
+  const allowed = { read: [], submit: ['own'], execute: ['own', 'program'] };
+  const succeeds = (call: Promise<unknown>): Promise<boolean> =>
+    call.then(
+      () => true,
+      (error) => (error.code === DENIED.code ? false : Promise.reject(error)),
+    );
+  for (const role of ['read', 'submit', 'execute'] as const) {
+    const client = closing(
+      new QuorateClient({
+        managers: [m1.apiAddress],
+        token: await createToken(`offers-${role}`, role),
+      }),
+    );
+    const rights = await client.whoAmI();
+    t.equal(mayCall(rights, 'listNodes'), await succeeds(client.listNodes()));
+    for (const [name, run] of Object.entries(runs)) {
+      const id = `offer-${role}-${name}`;
+      const task = { run, queue, delay: '1h' };
+      const tasks = [{ id: 'a', ...task }];
+      await admin.submit({ id, ...task });
+      await admin.submitWorkflow({ id: `${id}-w`, tasks });
+      await admin.upsertSchedule({ id, every: '1h', workflow: { tasks } });
+      const offered = [
+        findDenial(rights, { queue, run }) === null,
+        (await client.getTask(`${id}-w`)).canChange,
+        (await client.getSchedule(id)).canChange,
+      ];
+      const done = [
+        await succeeds(client.cancel(id)),
+        await succeeds(client.cancel(`${id}-w`)),
+        await succeeds(client.pauseSchedule(id)),
+      ];
+      const expected = Array(3).fill((allowed[role] as string[]).includes(name));
+      t.strictSame({ offered, done }, { offered: expected, done: expected }, id);
+    }
+  }
+});
+
+t.test('a repeated change is recorded under the name of its subject', async (t) => {
+  for (let times = 0; times < 2; times++)
+    await admin.schedule('twice', 'billing-echo', 1, { every: '1h' });
+  const ids: string[] = [];
+  for await (const { id } of admin.audit({ action: 'upsertSchedule' })) ids.push(id);
+  t.strictSame(ids.slice(0, 2), ['twice', 'twice']);
 });

@@ -8,12 +8,13 @@ import { ANONYMOUS } from '../../../src/manager/api/access/roles.js';
 import { admitRequests } from '../../../src/manager/api/http/admission.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import type { Problem } from '../../../src/protocol/errors.js';
-import type { RequiredRole, Route } from '../../../src/protocol/routes/route.js';
+import type { Route } from '../../../src/protocol/routes/route.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import { ALLOWED_ROLES, SCOPED_ROUTES } from './route-roles.js';
 import { sendRequest } from './http-helpers.js';
 import { until } from './process-helpers.js';
 import { CALL_MS, EMPTY_INPUT, InProcessCluster } from './in-process.js';
+import type { RequiredRole } from '../../../src/model/permissions.js';
 
 t.setTimeout(300_000);
 

@@ -54,7 +54,10 @@ export function setGroupBucket(queues: Queues, group: GroupEntry, bucket: RateBu
   if (group.bucket === bucket) return;
   group.bucket = bucket;
   const { name, queue } = group;
-  queues.dirtyGroups.set(toGroupId(queue.name, name), bucket && { queue: queue.name, name, bucket });
+  queues.dirtyGroups.set(
+    toGroupId(queue.name, name),
+    bucket && { queue: queue.name, name, bucket },
+  );
 }
 
 /** Adds an unfinished task to its group. */

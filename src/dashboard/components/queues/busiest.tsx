@@ -1,8 +1,9 @@
 import { linkTo } from '../../router.js';
-import { count, hasRole } from '../../text.js';
+import { count } from '../../text.js';
 import type { ViewProps } from '../../view-props.js';
 import { Section } from '../common.js';
 import { QueueTable } from './table.js';
+import { can } from '../../rights.js';
 
 export const NoQueues = () => <p class="quiet">None yet. A submit creates its queue.</p>;
 
@@ -11,6 +12,7 @@ export function BusiestQueues({
   title,
   overview: { queues },
   role,
+  scope,
   refreshOverview,
 }: ViewProps & { readonly title: string }) {
   const { listed, total } = queues;
@@ -26,7 +28,7 @@ export function BusiestQueues({
       ) : (
         <QueueTable
           queues={listed.toSorted((a, b) => (a.name < b.name ? -1 : 1))}
-          canOperate={hasRole(role, 'operate')}
+          canOperate={can({ role, scope }, 'updateQueue')}
           onChange={refreshOverview}
         />
       )}

@@ -1,13 +1,10 @@
-import { findOutOfScope } from '../../../model/scope.js';
 import type { RetriedTask, TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
-import { hasRole } from '../../text.js';
-import type { ViewProps } from '../../view-props.js';
-import { isDelayed, runOf } from './facts.js';
+import { isDelayed, runOf, isWorkflow } from './facts.js';
 import type { Filter } from './filter.js';
 import { isJob } from '../../../model/kind.js';
-
-export type Caller = Pick<ViewProps, 'role' | 'scope'>;
+import { findDenial } from '../../../model/permissions.js';
+import { toRights, type Caller } from '../../rights.js';
 
 /** Something that the user can do with one task or with many. */
 export interface TaskAction {
@@ -57,27 +54,29 @@ export const CANCEL: TaskAction = {
   call: (id) => cancelTask(id, false),
 };
 
-/** Why cluster/commands/permissions.ts would not let the token change the task, or null. */
-export const findDenial = (caller: Caller, task: TaskView): string | null =>
-  findRunDenial(caller, task.queue, runOf(task));
+/** Why the manager would not let the token change the task, or null. */
+export function describeDenial(caller: Caller, task: TaskView): string | null {
+  if (!isWorkflow(task)) return describeRunDenial(caller, task.queue, runOf(task));
+  return task.canChange === true ? null : 'Your token cannot change the tasks of this workflow.';
+}
 
 /** The same for any task of this queue that runs this. */
-export function findRunDenial(
-  { role, scope }: Caller,
+export function describeRunDenial(
+  caller: Caller,
   queue: string,
   run: { readonly type: string; readonly name?: string },
 ): string | null {
-  if (!hasRole(role, 'submit')) return 'Your token can only read.';
-  // The view of a workflow does not say what its tasks run, so the manager decides.
-  if (run.type === 'workflow') return null;
-  if (run.type !== 'handler' && !hasRole(role, 'operate'))
-    return 'Your token cannot change programs and containers.';
-  const subject = findOutOfScope(scope, { queue, run });
-  return subject && `Your token cannot change this task: it is not for ${subject}.`;
+  const denial = findDenial(toRights(caller), { queue, run });
+  if (denial === null) return null;
+  if (denial.code === 'scope')
+    return `Your token cannot change this task: it is not for ${denial.subject}.`;
+  return denial.needs === 'submit'
+    ? 'Your token can only read.'
+    : 'Your token cannot change programs and containers.';
 }
 
 export const canApply = (action: TaskAction, caller: Caller, task: TaskView): boolean =>
-  action.appliesTo(task) && findDenial(caller, task) === null;
+  action.appliesTo(task) && describeDenial(caller, task) === null;
 
 /** The parts of the filter's matches to which the action can apply. */
 export const narrow = (action: TaskAction, filter: Filter): Filter[] =>

@@ -2,7 +2,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { ErrorMessage, TaskLink } from '../../components/common.js';
 import { count, pluralize } from '../../text.js';
-import { CANCEL, type Caller, canApply, RUN_NOW, type TaskAction } from './actions.js';
+import { CANCEL, canApply, RUN_NOW, type TaskAction } from './actions.js';
 import {
   applyToAll,
   findTargets,
@@ -13,6 +13,7 @@ import {
   toTarget,
 } from './bulk.js';
 import { FILTER_TITLES, type Filter, type FilterName } from './filter.js';
+import type { Caller } from '../../rights.js';
 
 type Step =
   | { readonly name: 'search'; readonly found: number; readonly error: string | null }

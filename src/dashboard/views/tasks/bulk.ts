@@ -1,8 +1,9 @@
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import type { ApiError } from '../../api.js';
-import { type Caller, canApply, narrow, type TaskAction } from './actions.js';
+import { canApply, narrow, type TaskAction } from './actions.js';
 import type { Filter } from './filter.js';
 import { scanTasks, sleep } from './search.js';
+import type { Caller } from '../../rights.js';
 
 /** The most tasks of one bulk action. */
 export const MAX_TARGETS = 100_000;

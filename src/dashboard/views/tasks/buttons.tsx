@@ -4,7 +4,8 @@ import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
 import { useAction } from '../../hooks.js';
 import { pluralize } from '../../text.js';
-import { CANCEL, type Caller, cancelTask, findDenial, RETRY, RUN_NOW } from './actions.js';
+import { CANCEL, cancelTask, RETRY, RUN_NOW, describeDenial } from './actions.js';
+import type { Caller } from '../../rights.js';
 
 /** The actions on the page of a task, or why the token has none. */
 export function TaskButtons({
@@ -25,7 +26,7 @@ export function TaskButtons({
     await callApi('retryTask', { params: { id }, query: { dependents: 'retry' } });
     setDependents(0);
   };
-  const denial = findDenial(caller, task);
+  const denial = describeDenial(caller, task);
   if (denial !== null)
     return task.state === 'succeeded' ? null : <small class="buttons">{denial}</small>;
   return (

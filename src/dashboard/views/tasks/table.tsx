@@ -5,10 +5,11 @@ import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, ErrorMessage, State, TaskLink } from '../../components/common.js';
 import { useAction } from '../../hooks.js';
 import { linkTo } from '../../router.js';
-import { duration, formatDateTime, formatRun, hasRole } from '../../text.js';
-import { type Caller, canApply, RUN_NOW } from './actions.js';
+import { duration, formatDateTime, formatRun } from '../../text.js';
+import { canApply, RUN_NOW } from './actions.js';
 import { describeWait, dueAt, errorOf, isDelayed, isWorkflow } from './facts.js';
 import type { Selection } from './selection.js';
+import { can, type Caller } from '../../rights.js';
 
 const MAX_RUN_CHARS = 200;
 
@@ -28,7 +29,7 @@ export function TaskTable({
   const ids = tasks.map(({ id }) => id);
   const selected = selection === 'all' ? new Set(ids) : selection;
   const isFull = selected.size === ids.length;
-  const canSelect = hasRole(caller.role, 'submit');
+  const canSelect = can(caller, 'cancelTask');
   const lastToggled = useRef('');
   /** With `isRange`, all rows from the last toggled one follow. */
   const toggle = (id: string, isRange: boolean): void => {

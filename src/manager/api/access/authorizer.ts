@@ -2,7 +2,7 @@ import type { Socket } from 'node:net';
 import type { Role, Token } from '../../../model/access.js';
 import type { Clock, Timer } from '../../../clock.js';
 import { TOKEN_HINT, QuorateError } from '../../../protocol/errors.js';
-import type { RequiredRole, Route } from '../../../protocol/routes/route.js';
+import type { Route } from '../../../protocol/routes/route.js';
 import { parseToken } from '../../../protocol/token.js';
 import type { Keyring } from '../../keys/keyring.js';
 import { hasJoined } from '../../members/address-book.js';
@@ -11,8 +11,9 @@ import { clusterDigest } from '../../../client/fetch-ca.js';
 import { hasSecret } from '../../keys/token.js';
 import type { Replica } from '../../replica/replica.js';
 import { CertificateVerifier } from './client-certificate.js';
-import { allows, ANONYMOUS, type Caller, outOfScope, permissionDenied } from './roles.js';
+import { ANONYMOUS, type Caller, outOfScope, permissionDenied } from './roles.js';
 import type { NodeId } from '../../../model/ids.js';
+import { allows, type RequiredRole } from '../../../model/permissions.js';
 
 export interface AuthorizerOptions {
   readonly replica: Replica;

@@ -1,23 +1,19 @@
 import type { TaskSnapshot } from '../../../cluster/queries/views.js';
-import { HIDDEN, type Role } from '../../../model/access.js';
+import { HIDDEN } from '../../../model/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { RequiredRole } from '../../../protocol/routes/route.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
-import { findOutOfScope, type Scope, inScope } from '../../../model/scope.js';
+import { inScope } from '../../../model/scope.js';
+import { type Rights, findDenial, type RequiredRole } from '../../../model/permissions.js';
 
-export interface Caller {
+export interface Caller extends Rights {
   /** The name of the token, or the owner of the certificate. */
   readonly name: string;
-  /** null for a caller without a token. */
-  readonly role: Role | null;
   /** The node id or server id in its certificate. Null for a caller with a token. */
   readonly boundTo: string | null;
   /** The id of its token, or of the one that obtained its certificate. Empty if none. */
   readonly token: string;
   /** The fingerprint of the key in its certificate. Absent for a caller with a token. */
   readonly key?: string;
-  /** The queues of its token, if that is limited. */
-  readonly queues?: Scope;
   /** The header with which a follower forwards its call to the leader. */
   readonly authorization: string | null;
 }
@@ -30,26 +26,12 @@ export const ANONYMOUS: Caller = {
   authorization: null,
 };
 
-/** The roles of people. Each includes all roles before it. */
-const USER_ROLES: readonly Role[] = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin'];
-
-export function allows(role: Role | null, requiredRole: RequiredRole): boolean {
-  if (requiredRole === 'anybody') return true;
-  if (role === null) return false;
-  if (requiredRole === 'known' || role === 'admin' || role === requiredRole) return true;
-  if (requiredRole === 'certificate') return role === 'worker' || role === 'manager';
-  // Managers forward the calls of workers.
-  if (requiredRole === 'worker') return role === 'manager';
-  const rank = USER_ROLES.indexOf(requiredRole);
-  return rank >= 0 && USER_ROLES.indexOf(role) >= rank;
-}
-
-/** Why the caller may not submit this, or null. Programs can do all that their worker can. */
+/** Why the caller may not submit this, or null. */
 export function checkRunPermission(request: TaskRequest, caller: Caller | null): string | null {
   if (caller === null) return null;
-  const subject = findOutOfScope(caller.queues, request);
-  if (subject !== null) return outOfScope(caller, subject).message;
-  if (request.run.type === 'handler' || allows(caller.role, 'execute')) return null;
+  const denial = findDenial(caller, request);
+  if (denial === null) return null;
+  if (denial.code === 'scope') return outOfScope(caller, denial.subject).message;
   return `token ${caller.name} has the role ${caller.role}, which submits tasks for handlers; programs and containers need execute`;
 }
 

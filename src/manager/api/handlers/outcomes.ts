@@ -4,6 +4,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import { type Proposal, toError } from './rejections.js';
+import { getRestrictions } from '../../../model/permissions.js';
 
 /** The name of the caller in the event log. */
 export const getActor = (caller: Caller | null | undefined): string =>
@@ -12,8 +13,7 @@ export const getActor = (caller: Caller | null | undefined): string =>
 /** The command with the caller's name and restrictions. */
 export const withCaller = (command: Command, caller: Caller | null | undefined): Command => ({
   ...command,
-  ...(caller?.role === 'submit' && { handlersOnly: true }),
-  ...(caller?.queues && { scope: caller.queues }),
+  ...(caller && getRestrictions(caller)),
   actor: getActor(caller),
 });
 

@@ -36,6 +36,7 @@ import type { Values } from '../../../model/options/option.js';
 import { SCHEDULE_ROWS } from '../../../model/options/schedule.js';
 import { TASK_ROWS } from '../../../model/options/task.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
+import { findDenial } from '../../../model/permissions.js';
 
 /** How many due times are shown for a single schedule. */
 const UPCOMING_COUNT = 5;
@@ -304,6 +305,7 @@ function toView(
     catchUp,
     startWithin: schedule.startWithin || null,
     paused,
+    canChange: findDenial(caller ?? null, task) === null,
     failing: isFailing(schedule),
     lastSucceededAt: lastSucceededAt === null ? null : toWallTime(clockSegments, lastSucceededAt),
     recentOutcomes: [...schedule.recentOutcomes],

@@ -3,7 +3,7 @@ import { FINISHED } from '../../../model/model.js';
 import { matchesPendingFilter, type PendingReason } from '../../../model/queue.js';
 import { toWallTime, toClusterTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
-import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
+import { type TaskSnapshot, taskView, findTask } from '../../../cluster/queries/views.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
 import { explain } from '../../../scheduler/explain.js';
@@ -26,6 +26,7 @@ import { getCause } from '../../../model/workflow.js';
 import { visitDependents } from './workflows/cascades.js';
 import type { Command } from '../../../model/command.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
+import { findDenial } from '../../../model/permissions.js';
 
 /** `2026-12-24 17:00:00` */
 const formatTime = (at: WallTime): string =>
@@ -49,6 +50,10 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     const { clockSegments } = replica.state;
     const view = taskWithDates(redactFor(caller, snapshot), clockSegments) as TaskView;
     if (view.state === 'pending') view.pendingReason = getPendingReason(view.id);
+    // The view does not say what the members run, so only the manager can apply the rule.
+    const workflow =
+      view.kind === 'workflow' && findTask(replica.state, toTaskId(view.id), replica.finished);
+    if (workflow) view.canChange = findDenial(caller ?? null, workflow.spec) === null;
     return view;
   };
   const getView = (caller: Caller | null | undefined, id: string): TaskView =>

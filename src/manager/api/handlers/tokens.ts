@@ -4,7 +4,6 @@ import type { TokenView } from '../../../protocol/schemas/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
-import { allows } from '../access/roles.js';
 import { implement } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { newestCaFingerprint } from './certificates.js';
@@ -12,6 +11,7 @@ import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
+import { allows } from '../../../model/permissions.js';
 
 export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions) {
   return implement({

@@ -1,8 +1,9 @@
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
-import type { RequiredRole, Route } from '../../../protocol/routes/route.js';
+import type { Route } from '../../../protocol/routes/route.js';
 import { type RouteName, routes } from '../../../protocol/routes.js';
 import type { AccessRule, Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
+import type { RequiredRole } from '../../../model/permissions.js';
 
 type Admitted = FastifyRequest & {
   caller: Caller | null;

@@ -24,7 +24,7 @@ import type {
 } from '../../../../protocol/schemas/services.js';
 import { fitInstances } from '../../../../scheduler/services/spread.js';
 import { measureJson } from '../../../shared/json-size.js';
-import { allows, type Caller, permissionDenied } from '../../access/roles.js';
+import { type Caller, permissionDenied } from '../../access/roles.js';
 import type { HandlersOptions } from '../options.js';
 import { withCaller, requireSuccess } from '../outcomes.js';
 import { toPatch } from '../queues.js';
@@ -34,6 +34,7 @@ import { type ParsedService, parseService, toDefinition } from './definition.js'
 import { diff } from './diff.js';
 import { describeNodeShortage } from './errors.js';
 import { describeRejection } from '../rejections.js';
+import { allows } from '../../../../model/permissions.js';
 
 type Change = ApplyResult['changes'][number];
 

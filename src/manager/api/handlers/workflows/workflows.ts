@@ -10,14 +10,14 @@ import {
 } from '../../../../cluster/queries/workflows.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import type { Task, TaskSpec } from '../../../../model/model.js';
-import { canSee, findOutOfScope, runsOnlyHandlers } from '../../../../model/scope.js';
+import type { Task } from '../../../../model/model.js';
+import { canSee } from '../../../../model/scope.js';
 import { MAX_WORKFLOW_BYTES } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { ownershipError, toWorkerCredential } from '../../access/node-owners.js';
-import { allows, type Caller, requireOwnNode } from '../../access/roles.js';
+import { type Caller, requireOwnNode } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import { formatCursor, invalidCursor, parseCursor } from '../cursors.js';
 import { createListSource, readTaskPage } from '../list-tasks.js';
@@ -29,6 +29,7 @@ import { TaskIds } from '../task-ids.js';
 import { requireDuration } from '../task-options.js';
 import { WorkflowGraphs } from './graphs.js';
 import { toWorkflowSpec } from './workflow-spec.js';
+import { findDenial } from '../../../../model/permissions.js';
 
 const MAX_RESULTS = 1000;
 const MAX_PAGE_BYTES = 1 << 20;
@@ -149,7 +150,7 @@ export function workflowHandlers(options: HandlersOptions) {
         if (replica.isReplacing) await replica.read();
       }
       const task = requireWorkflow(id, caller);
-      return { ...toView(task), canChange: canChange(caller ?? null, task.spec) };
+      return { ...toView(task), canChange: findDenial(caller ?? null, task.spec) === null };
     },
 
     getWorkflowGraph: async ({ params, query }, { caller }) => {
@@ -200,12 +201,6 @@ export function workflowHandlers(options: HandlersOptions) {
     },
   });
 }
-
-/** Predicts the check of cluster/commands/permissions.ts, which decides. */
-const canChange = (caller: Caller | null, spec: TaskSpec): boolean =>
-  caller === null ||
-  (allows(caller.role, runsOnlyHandlers(spec) ? 'submit' : 'execute') &&
-    findOutOfScope(caller.queues, spec) === null);
 
 function parsePosition(position: string | null): number[] {
   if (position === null) return [];

@@ -1,0 +1,11 @@
+import type { Rights } from '../model/permissions.js';
+import { mayCall, type RouteName } from '../protocol/routes.js';
+import type { ViewProps } from './view-props.js';
+
+export type Caller = Pick<ViewProps, 'role' | 'scope'>;
+
+export const toRights = ({ role, scope }: Caller): Rights | null =>
+  role === null ? null : { role, queues: scope };
+
+/** Whether to show a button that calls this route. */
+export const can = (caller: Caller, route: RouteName): boolean => mayCall(toRights(caller), route);

@@ -1,0 +1,64 @@
+import type { Role } from './access.js';
+import { findOutOfScope, runsOnlyHandlers, type Scope } from './scope.js';
+
+/* Who may do what. The API, `apply` and the dashboard all ask these functions. */
+
+/** The role that a route needs (protocol/routes/route.ts). */
+export type RequiredRole = Role | 'anybody' | 'known' | 'certificate';
+
+/** What a token allows. */
+export interface Rights {
+  /** null for a caller without a token. */
+  readonly role: Role | null;
+  /** The queues of its token, if that is limited. */
+  readonly queues?: Scope;
+}
+
+/** The part of the rights that a command carries into the log, because it depends on the target. */
+export interface Restrictions {
+  readonly handlersOnly?: true;
+  readonly scope?: readonly string[];
+}
+
+/** Why a caller may not submit or change something: the role that it needs, or what lies outside its queues. */
+export type Denial =
+  | { readonly code: 'role'; readonly needs: 'submit' | 'execute' }
+  | { readonly code: 'scope'; readonly subject: string };
+
+type Target = Parameters<typeof runsOnlyHandlers>[0];
+
+/** The roles of people. Each includes all roles before it. */
+const USER_ROLES: readonly Role[] = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin'];
+
+export function allows(role: Role | null, requiredRole: RequiredRole): boolean {
+  if (requiredRole === 'anybody') return true;
+  if (role === null) return false;
+  if (requiredRole === 'known' || role === 'admin' || role === requiredRole) return true;
+  if (requiredRole === 'certificate') return role === 'worker' || role === 'manager';
+  // Managers forward the calls of workers.
+  if (requiredRole === 'worker') return role === 'manager';
+  const rank = USER_ROLES.indexOf(requiredRole);
+  return rank >= 0 && USER_ROLES.indexOf(role) >= rank;
+}
+
+export const getRestrictions = ({ role, queues }: Rights): Restrictions => ({
+  ...(role === 'submit' && { handlersOnly: true }),
+  ...(queues && { scope: queues }),
+});
+
+/** Programs and containers need the role execute, because they can do all that their worker can. */
+export function checkRestrictions(
+  { scope, handlersOnly }: Restrictions,
+  task: Target,
+): Denial | null {
+  const subject = findOutOfScope(scope, task);
+  if (subject !== null) return { code: 'scope', subject };
+  return handlersOnly && !runsOnlyHandlers(task) ? { code: 'role', needs: 'execute' } : null;
+}
+
+/** Checks a submit or change of a task, workflow or schedule. `rights` is null if tokens are off. */
+export function findDenial(rights: Rights | null, task: Target): Denial | null {
+  if (rights === null) return null;
+  if (!allows(rights.role, 'submit')) return { code: 'role', needs: 'submit' };
+  return checkRestrictions(getRestrictions(rights), task);
+}

@@ -72,6 +72,15 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.match((await cluster.cli('services', 'logs', 'api')).stdout, /\| version 1\.10 starts/);
   });
 
+  await t.test('commands for tasks select instances only on request', async (t) => {
+    const cancel = async (...flags: string[]) =>
+      (await cluster.cli('cancel', '--state', 'running', ...flags)).stderr;
+    t.equal(await cancel(), '0 tasks cancelled, 0 rejected\n');
+    t.equal(await cancel('--kind', 'instance', '--dry-run'), '2 tasks would be cancelled\n');
+    t.equal(await cancel('--service', 'other', '--dry-run'), '0 tasks would be cancelled\n');
+    t.same(await ask(), ['1.10', '1.10']);
+  });
+
   await t.test('S1: a version that exits is rolled back, with its output', async (t) => {
     const before = await client.listEndpoints('api');
     t.match(await apply(`${api('1.10')}    queue: other`), {

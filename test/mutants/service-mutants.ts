@@ -29,6 +29,22 @@ export const SERVICES: readonly Mutant[] = [
     unit('a version that was applied without replicas'),
   ),
   mutant(
+    'instance-in-queue',
+    'instances use up the limits of the queue with the name of their service',
+    'src/model/queue.ts',
+    "kind === 'job' ? queue :",
+    "kind !== 'workflow' ? queue :",
+    unit('a service uses none of the limits of the queue with its name'),
+  ),
+  mutant(
+    'instance-behind-jobs',
+    'a backlog of jobs with a high priority starves a service',
+    'src/scheduler/order.ts',
+    'return a.hasInstances;',
+    'return b.hasInstances;',
+    unit('instances are placed before jobs of any priority'),
+  ),
+  mutant(
     'signal-before-unlisting',
     'an instance gets its signal while proxies may still list it',
     'src/worker/services/instance.ts',

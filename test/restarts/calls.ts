@@ -3,6 +3,7 @@ import type { BodyOf, RequestInput, ResponseOf } from '../../src/protocol/http.j
 import type { JsonRoute } from '../../src/protocol/routes.js';
 import type { Assignment } from '../../src/protocol/schemas/workers.js';
 import type { SimRandom } from '../sim/random.js';
+import { KIND_FILTERS } from '../../src/model/kind.js';
 
 /** What a call may know: only what clients and workers were told. */
 export interface Scene {
@@ -261,6 +262,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
     request: (_, draw) => ({
       body: {
         olderThan: draw.one(0, 3000),
+        kind: draw.one(...KIND_FILTERS),
         ...draw.some({ queue: draw.queue, state: () => draw.one('failed', 'succeeded') }, 0.3),
       },
     }),

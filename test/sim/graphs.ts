@@ -56,6 +56,7 @@ export class GraphWorkload {
     if (what === 'delete') return client.deleteTask(id);
     if (what === 'purge')
       return client.purgeTasks(0, {
+        kind: 'all',
         queue: QUEUE,
         ...(random.chance(0.7) && { state: 'succeeded' }),
       });

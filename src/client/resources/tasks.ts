@@ -297,7 +297,8 @@ export abstract class TaskClient<
 
   /**
    * Retries the failed tasks of an error group that match `filter`, one by one in the order of their
-   * submits. A task that the cluster refuses is listed in `rejected`, and the others continue.
+   * submits, each with the tasks that ended because of it. A task that the cluster refuses is listed
+   * in `rejected`, and the others continue.
    *
    * @throws QuorateError if the search fails, the token is refused, or no leader responds. A
    * repeated call continues with the tasks that are still failed.
@@ -321,7 +322,7 @@ export abstract class TaskClient<
     let progress = { total: found.size, retried: 0, rejected };
     for (const [id] of [...found].reverse().sort((a, b) => a[1] - b[1])) {
       try {
-        await this.retry(id);
+        await this.retry(id, { dependents: true });
         progress = { ...progress, retried: progress.retried + 1 };
       } catch (error) {
         if (!(error instanceof QuorateError) || !concernsOneTask(error.code)) throw error;

@@ -7,7 +7,7 @@ import { pluralize } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { Group } from './failures/group.js';
 import { useErrorGroups } from './failures/search.js';
-import { RETRY, describeRunDenial } from './tasks/actions.js';
+import { RETRY_GROUP, describeRunDenial } from './tasks/actions.js';
 import { BulkDialog } from './tasks/bulk-dialog.js';
 import { FILTER_TITLES, type Filter, findFilterError } from './tasks/filter.js';
 import type { Caller } from '../rights.js';
@@ -155,7 +155,7 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
       )}
       {retried !== null && (
         <BulkDialog
-          action={RETRY}
+          action={RETRY_GROUP}
           rows={null}
           filter={{ state: 'failed', ...filter, fingerprint: retried }}
           caller={caller}

@@ -367,7 +367,7 @@ t.test('a team gets the events of a workflow only if it may read it', async (t) 
   };
   t.strictSame(await read(team, 'flow-mixed'), []);
   const all = await read(admin, 'flow-own');
-  t.ok(['workflow.cancelled', 'task.removed', 'schedule.active'].every((x) => all.includes(x)));
+  t.ok(['workflow.cancelled', 'workflow.removed', 'schedule.active'].every((x) => all.includes(x)));
   t.strictSame(await read(team, 'flow-own'), all);
 });
 

@@ -213,6 +213,7 @@ t.test(
     await client.submit('results', undefined, { id: 'reader', dependsOn, delay: '3h' });
     await cluster.advance('2s');
     await client.deleteTask('b');
+    await client.purgeTasks(0, { kind: 'workflow' });
     await cluster.advance('2h');
     for (const id of ['b', 'array', 'array:2'])
       await t.rejects(client.getTask(id), { code: 'taskNotFound' });
@@ -228,6 +229,22 @@ t.test(
       t.equal(await client.run('step', { value: 6 }, { id }), 6, 'then they are gone');
   },
 );
+
+t.test('the retry of an error group also runs what ended because of it', async (t) => {
+  const { client, failing } = await start(t);
+  failing.add('flow:a');
+  const tasks = [
+    { id: 'a', run: step },
+    { id: 'b', run: step, dependsOn: ['a'] },
+  ];
+  await client.submitWorkflow({ id: 'flow', tasks });
+  t.equal((await client.waitFor('flow')).state, 'failed');
+  const { groups } = await client.listErrorGroups();
+  t.match(groups, [{ ids: ['flow:a'] }]);
+  failing.clear();
+  await client.retryErrorGroup(groups[0]?.fingerprint as string);
+  t.equal((await client.waitFor('flow')).state, 'succeeded');
+});
 
 for (const order of ['abc', 'cba', 'bca'])
   t.test(

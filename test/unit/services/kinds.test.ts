@@ -208,6 +208,22 @@ t.test('a short retention and a purge take only jobs', async (t) => {
   t.equal(await purge({ kind: 'all' }), 1);
 });
 
+t.test('a workflow is kept as long as the queues of its jobs keep theirs', async (t) => {
+  const { c, settle, end, setQueue } = await open();
+  const { taskRetentionMs } = c.sim.leader.config.limits;
+  await setQueue('archive', { retention: { failed: 2 * taskRetentionMs } });
+  const tasks = [
+    { id: 'a', run },
+    { id: 'b', run, queue: 'archive', maxAttempts: 1 },
+  ];
+  await c.call('submitWorkflow', { body: { id: 'flow', tasks } });
+  await settle();
+  await end('flow:a', 'succeeded');
+  await end('flow:b', 'failed');
+  const slot = c.state.finished.heads.flatMap(({ groups }) => groups).at(-1);
+  t.match(slot, { kind: 'workflow', heldUntil: (slot?.finishedAt ?? 0) + 2 * taskRetentionMs });
+});
+
 t.test('instances are placed before jobs of any priority', async (t) => {
   for (const slots of [1, 2]) {
     const { c, settle, submit, end, get } = await open(2);
@@ -219,6 +235,21 @@ t.test('instances are placed before jobs of any priority', async (t) => {
     await c.until('api', ({ counts }) => counts.healthy === 1);
     t.equal((await get('j3')).state, 'pending');
   }
+});
+
+t.test('an instance that no node can run is an alert of its service only', async (t) => {
+  const { c, settle, list } = await open();
+  await c.apply('api', { resources: { slots: 99 } });
+  await c.until('api', ({ counts }) => counts.total === 1);
+  await settle();
+  const { alerts, queues } = await c.call('getOverview');
+  t.same(
+    alerts.map(({ about }) => about),
+    ['services/api'],
+  );
+  t.match(queues, { total: 0, pending: { backlog: 0 } });
+  const [id] = await list({ serviceId: 'api' });
+  t.match(await c.call('explainTask', { params: { id } }), { pendingReason: 'noSuchNode', facts: [] });
 });
 
 t.test('no name or label makes a job anything else', async (t) => {

@@ -26,7 +26,6 @@ interface Flags
   limit: string;
   scan: string;
   retry?: boolean;
-  dependents?: boolean;
   dryRun?: boolean;
 }
 
@@ -44,8 +43,7 @@ export const command = (): Command =>
     .option('--until <time>', 'the same, until then')
     .option('--limit <n>', 'the maximum number of groups; 0 for all', '50')
     .option('--scan <n>', 'stop after about this many failed tasks; 0 for all', '20000')
-    .option('--retry', 'run all tasks of the group again that match the flags')
-    .option('--dependents', 'with --retry: also run the tasks again that ended because of them')
+    .option('--retry', 'run the matching tasks of the group again, and those that ended because of them')
     .option('--dry-run', 'with --retry: only list the tasks')
     .addHelpText(
       'after',
@@ -56,15 +54,13 @@ export const command = (): Command =>
         throw new UsageError('--retry needs the fingerprint of a group: see quorate failures');
       if (flags.dryRun === true && flags.retry !== true)
         throw new UsageError('--dry-run needs --retry');
-      if (flags.dependents === true && flags.retry !== true)
-        throw new UsageError('--dependents needs --retry');
       const filter = parseFilter(
         { ...flags, ...(fingerprint !== undefined && { fingerprint }) },
         clusterNowMs(),
       );
       await withClient(flags, async (client) => {
         if (flags.retry !== true) return list(client, filter, flags);
-        if ((await applyToMatches(client, { ...filter, state: 'failed' }, RETRY, flags)) === 0)
+        if ((await applyToMatches(client, { ...filter, state: 'failed' }, RETRY, { ...flags, dependents: true })) === 0)
           throw noSuchGroup(fingerprint as string);
       });
     });

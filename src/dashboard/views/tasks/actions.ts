@@ -29,6 +29,13 @@ export const RETRY: TaskAction = {
   call: (id) => callApi('retryTask', { params: { id } }),
 };
 
+/** No error group shows the tasks that ended because of a failure, so they are retried with it. */
+export const RETRY_GROUP: TaskAction = {
+  ...RETRY,
+  effect: 'They run again, with all their attempts. So do tasks that ended because of them.',
+  call: (id) => callApi('retryTask', { params: { id }, query: { dependents: 'retry' } }),
+};
+
 export const RUN_NOW: TaskAction = {
   name: 'Run now',
   done: 'made due',

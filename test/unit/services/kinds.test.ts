@@ -240,7 +240,7 @@ t.test('instances are placed before jobs of any priority', async (t) => {
 t.test('an instance that no node can run is an alert of its service only', async (t) => {
   const { c, settle, list } = await open();
   await c.apply('api', { resources: { slots: 99 } });
-  await c.until('api', ({ counts }) => counts.total === 1);
+  await c.until('api', ({ blocked }) => blocked !== null);
   await settle();
   const { alerts, queues } = await c.call('getOverview');
   t.same(

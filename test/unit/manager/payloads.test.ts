@@ -124,7 +124,8 @@ t.test('a purge frees the inputs of an array as soon as it cannot be retried', a
   };
   const cancel = (id: string) =>
     sim.wait(sim.call(leader, 'cancelTask', { params: { id }, body: {} }));
-  const purge = () => sim.wait(sim.call(leader, 'purgeTasks', { body: { olderThan: 0, kind: 'all' } }));
+  const purge = () =>
+    sim.wait(sim.call(leader, 'purgeTasks', { body: { olderThan: 0, kind: 'all' } }));
   const array = { id: 'a', run: runOf(3), array: { from: 1, to: 3 } };
   await sim.wait(sim.submit(leader, array));
   await cancel('a:1');

@@ -249,7 +249,10 @@ t.test('an instance that no node can run is an alert of its service only', async
   );
   t.match(queues, { total: 0, pending: { backlog: 0 } });
   const [id] = await list({ serviceId: 'api' });
-  t.match(await c.call('explainTask', { params: { id } }), { pendingReason: 'noSuchNode', facts: [] });
+  t.match(await c.call('explainTask', { params: { id } }), {
+    pendingReason: 'noSuchNode',
+    facts: [],
+  });
 });
 
 t.test('no name or label makes a job anything else', async (t) => {

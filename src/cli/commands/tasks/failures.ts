@@ -43,7 +43,10 @@ export const command = (): Command =>
     .option('--until <time>', 'the same, until then')
     .option('--limit <n>', 'the maximum number of groups; 0 for all', '50')
     .option('--scan <n>', 'stop after about this many failed tasks; 0 for all', '20000')
-    .option('--retry', 'run the matching tasks of the group again, and those that ended because of them')
+    .option(
+      '--retry',
+      'run the matching tasks of the group again, and those that ended because of them',
+    )
     .option('--dry-run', 'with --retry: only list the tasks')
     .addHelpText(
       'after',
@@ -60,7 +63,12 @@ export const command = (): Command =>
       );
       await withClient(flags, async (client) => {
         if (flags.retry !== true) return list(client, filter, flags);
-        if ((await applyToMatches(client, { ...filter, state: 'failed' }, RETRY, { ...flags, dependents: true })) === 0)
+        if (
+          (await applyToMatches(client, { ...filter, state: 'failed' }, RETRY, {
+            ...flags,
+            dependents: true,
+          })) === 0
+        )
           throw noSuchGroup(fingerprint as string);
       });
     });

@@ -60,8 +60,9 @@ build: $(DIST) $(DASHBOARD) ## compile to dist/
 demo: build ## hash node_modules on a cluster while its leader and a worker are killed
 	node dist/bench/demo/demo.js
 
-test: build ## run the quick tests (about 5 minutes; FILES='dist/test/unit/raft/*.test.js' selects files)
-	@$(RUN_TESTS) --test-concurrency=2 --test-timeout=900000 $(or $(FILES),dist/groups/*.test.js)
+# Three processes keep two cores busy, because many tests wait for timers and disks.
+test: build ## run the quick tests (about 3 minutes; FILES='dist/test/unit/raft/*.test.js' selects files)
+	@$(RUN_TESTS) --test-concurrency=3 --test-timeout=900000 $(or $(FILES),dist/groups/*.test.js)
 
 docs: build ## regenerate the reference pages in docs/
 	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/docs/*.test.js

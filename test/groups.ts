@@ -4,19 +4,22 @@ import { E2E_FILES } from './e2e-files.js';
 
 /**
  * Writes dist/groups, the files that `make test` and `npx tap` run. Each imports the tests of one
- * process. Loading tap costs more CPU than most unit tests, so the files of one folder of test/unit
- * share a process.
+ * process. Loading and warming up the code costs more CPU than most tests, so the files of one
+ * folder share a process.
  */
 
 const COMPILED = join(import.meta.dirname, '..');
 const GROUPS = join(COMPILED, 'groups');
 /**
- * These get a process of their own: tests that start programs or wait for signals, and those that
- * change tables or timers which others use.
+ * These get a process of their own: tests that start programs, wait for signals or replace their
+ * process, those that change tables or timers which others use, and those whose cluster runs as
+ * long as the process.
  */
 const ISOLATED = [
+  'test/e2e/full-disk.test.js',
   'test/unit/worker/',
   'test/unit/cluster/fields.test.js',
+  'test/unit/manager/teams.test.js',
   'test/unit/shell/clock.test.js',
 ];
 
@@ -28,7 +31,7 @@ const tests = readdirSync(join(COMPILED, 'test'), { recursive: true, encoding: '
 const getFolder = (name: string): string | undefined =>
   ISOLATED.some((path) => name.startsWith(path))
     ? undefined
-    : /^test\/unit\/(\w+)\//.exec(name)?.[1];
+    : /^test\/(?:unit\/)?(\w+)\//.exec(name)?.[1];
 
 rmSync(GROUPS, { recursive: true, force: true });
 mkdirSync(GROUPS);

@@ -1,12 +1,18 @@
-import { readdirSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { E2E_FILES } from '../e2e-files.js';
+import { packageRoot } from '../package-root.js';
 import type { Part } from './run.js';
 
 /** The timeout only catches hangs. */
 const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeout=900000'];
 
-const DASHBOARD_TEST = 'browser/demo.long.js';
+const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
+const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
+const RANDOM_CALL_TESTS = [
+  'dist/test/restarts/restarts.long.js',
+  'dist/test/unit/manager/fuzz.long.js',
+];
 
 const LONG = process.env['LONG'] === '1';
 /** Picks the smallest size that still finds bugs, or the full size before a release. */
@@ -102,9 +108,21 @@ export const PARTS: readonly Part[] = [
     env: { TAP_TIMEOUT: '400' },
   },
   {
+    name: 'slow-cases',
+    what: 'the test files of which `make test` runs only a part (test/slow.ts)',
+    args: [...TEST, '--test-concurrency=2', ...findFiles('.test.js').filter(hasSlowCases)],
+    env: { TAP_TIMEOUT: '400' },
+  },
+  {
+    name: 'random-calls',
+    what: 'random valid calls, after which no restart may show in the state, and random invalid ones, which may stop no manager',
+    args: [...TEST, '--test-concurrency=2', ...RANDOM_CALL_TESTS],
+    env: { TAP_TIMEOUT: '900' },
+  },
+  {
     name: 'traefik',
     what: 'services behind a real Traefik, as programs and as containers',
-    args: [...TEST, 'dist/test/e2e/traefik.long.js'],
+    args: [...TEST, TRAEFIK_TEST],
   },
   {
     name: 'leader-kills',
@@ -173,12 +191,12 @@ export const PARTS: readonly Part[] = [
   {
     name: 'dashboard',
     what: 'every view and action of the dashboard in Chromium, against the cluster of `quorate dev --demo`',
-    args: [...TEST, `dist/test/${DASHBOARD_TEST}`],
+    args: [...TEST, DASHBOARD_TEST],
   },
   {
     name: 'long-tests',
     what: 'every other test file whose name ends in .long.ts',
-    args: [...TEST, ...longTests()],
+    args: [...TEST, ...findFiles('.long.js').filter((file) => !hasOwnPart(file))],
     env: { ROUNDS: size(1, 12) },
   },
   {
@@ -209,9 +227,17 @@ export const PARTS: readonly Part[] = [
   },
 ];
 
-function longTests(): string[] {
-  const folder = join(import.meta.dirname, '..');
-  return readdirSync(folder, { recursive: true, encoding: 'utf8' })
-    .filter((name) => name.endsWith('.long.js') && name !== DASHBOARD_TEST)
-    .map((name) => join(folder, name));
+/** The compiled files with this ending, relative to the package folder. */
+function findFiles(ending: string): string[] {
+  return readdirSync(join(packageRoot(), 'dist/test'), { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith(ending))
+    .map((name) => `dist/test/${name}`);
+}
+
+function hasSlowCases(file: string): boolean {
+  return readFileSync(join(packageRoot(), file), 'utf8').includes("/slow.js';");
+}
+
+function hasOwnPart(file: string): boolean {
+  return [DASHBOARD_TEST, TRAEFIK_TEST, ...RANDOM_CALL_TESTS].includes(file);
 }

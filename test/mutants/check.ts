@@ -170,7 +170,7 @@ export function testTitles(): { readonly file: string; readonly name: string }[]
   return files.flatMap((file) =>
     [
       ...readFileSync(join(root, 'test', file), 'utf8').matchAll(
-        /^ {0,2}t\.test\(\s*(?:'((?:[^'\\]|\\.)*)'|"((?:[^"\\]|\\.)*)"|`([^`]*)`)/gm,
+        /^ {0,2}(?:t|slow)\.test\(\s*(?:'((?:[^'\\]|\\.)*)'|"((?:[^"\\]|\\.)*)"|`([^`]*)`)/gm,
       ),
     ].map((match) => ({
       file: join('test', file),

@@ -2,6 +2,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
+import { slow } from '../slow.js';
 import { packageRoot } from '../package-root.js';
 import { campaign, faultsOf } from './campaign.js';
 import { type Mutant, mutant, unit } from './mutant.js';
@@ -33,7 +34,7 @@ t.test('every mutant applies: its text occurs exactly once, and its checkers exi
   t.ok(MUTANTS.length >= 30, `${MUTANTS.length} mutants`);
 });
 
-t.test(
+slow.test(
   'a few mutants are killed by the checkers they name, and the same checkers are green without them',
   { timeout: 240_000 },
   async (t) => {
@@ -61,7 +62,7 @@ t.test(
   },
 );
 
-t.test(
+slow.test(
   'a mutant that no checker detects is reported as a survivor',
   { timeout: 120_000 },
   async (t) => {
@@ -114,7 +115,7 @@ t.test(
   },
 );
 
-t.test('a mutant that does not compile is reported as such', { timeout: 60_000 }, async (t) => {
+slow.test('a mutant that does not compile is reported as such', { timeout: 60_000 }, async (t) => {
   const broken = mutant(
     'broken',
     '',

@@ -3,6 +3,7 @@
  * Whole managers and workers, virtual time.
  */
 import t from '../exact-tap.js';
+import { isQuick } from '../slow.js';
 import { Scenario } from './story.js';
 
 t.setTimeout(0);
@@ -40,17 +41,18 @@ function msUntilItRunsElsewhere(
   });
 }
 
-const HALF_SECONDS = Array.from({ length: 14 }, (_, at) => at * 500);
+/** When the leader dies, after the worker. */
+const DELAYS_MS = isQuick ? [0, 3000, 5500] : Array.from({ length: 14 }, (_, at) => at * 500);
 
 t.test("a dead worker's task runs elsewhere within 10 s, whenever the leader dies", async (t) => {
-  for (const [at, atMs] of HALF_SECONDS.entries()) {
+  for (const [at, atMs] of DELAYS_MS.entries()) {
     const tookMs = await msUntilItRunsElsewhere(at + 1, 3, [atMs]);
     t.ok(tookMs < 10_000, `${tookMs} ms, with the leader dead ${atMs} ms after the worker`);
   }
 });
 
 t.test("a dead worker's task runs elsewhere within 18 s if two leaders die in a row", async (t) => {
-  for (const [at, atMs] of HALF_SECONDS.entries()) {
+  for (const [at, atMs] of DELAYS_MS.entries()) {
     const secondMs = at % 2 === 0 ? 5500 : 2500;
     const tookMs = await msUntilItRunsElsewhere(at + 1, 5, [atMs, secondMs]);
     t.ok(

@@ -3,6 +3,7 @@
  * skipped. Runs in virtual time.
  */
 import t from '../exact-tap.js';
+import { slow } from '../slow.js';
 import { type LogChunk, QuorateClient, type TaskView } from '../../src/client/index.js';
 import { fail } from './failure.js';
 import { Scenario } from './story.js';
@@ -95,7 +96,7 @@ function follow(seed: number): Promise<Seen> {
   });
 }
 
-t.test(
+slow.test(
   'following a log across crashes and broken connections delivers each byte once',
   async (t) => {
     let [faults, whole] = [0, 0];

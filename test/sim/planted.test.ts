@@ -1,4 +1,5 @@
 import t from '../exact-tap.js';
+import { slow } from '../slow.js';
 import type { StorageBatch, Storage } from '../../storage/storage.js';
 import type { Plan } from './profiles.js';
 import { runSeed } from './run.js';
@@ -243,7 +244,7 @@ const BUGS: readonly Bug[] = [
 ];
 
 for (const bug of BUGS) {
-  t.test(bug.what, { timeout: 120_000 }, async (t) => {
+  slow.test(bug.what, { timeout: 120_000 }, async (t) => {
     for (let seed = 1; seed <= 40; seed++) {
       const result = await runSeed(seed, {
         profile: bug.profile ?? 'storm',

@@ -1,5 +1,6 @@
 /** Services under the usual faults (checkers/services.ts). The load of tasks is light. */
 import t from '../exact-tap.js';
+import { slow } from '../slow.js';
 import type { ProfileName } from './profiles.js';
 import { runSeed } from './run.js';
 
@@ -9,7 +10,7 @@ const PROFILES: readonly ProfileName[] = ['quiet', 'workers', 'storm', 'crashes'
 const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
 const SEEDS = Number(process.env['SERVICE_SEEDS'] ?? 3);
 
-t.test('services keep their limits, and converge', async (t) => {
+slow.test('services keep their limits, and converge', async (t) => {
   const sums = { starts: 0, stops: 0, atMaxSurge: 0, atMaxUnavailable: 0, rollbacks: 0 };
   for (let seed = FIRST; seed < FIRST + SEEDS; seed++) {
     const profile = PROFILES[seed % PROFILES.length] as ProfileName;

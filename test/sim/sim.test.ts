@@ -1,4 +1,5 @@
 import t from '../exact-tap.js';
+import { slow, isQuick } from '../slow.js';
 import { type SnapshotStage, type Storage, StorageError } from '../../storage/storage.js';
 import { RunTotals, failureText, SOMETIMES } from './campaign.js';
 import { RaftChecker } from './checkers/raft.js';
@@ -17,7 +18,14 @@ const SEEDS = [
   { what: 'long', faultsMs: 5000, seeds: '1..2' },
 ];
 
-t.test(
+t.test('a few short seeds pass every checker', { timeout: 200_000 }, async (t) => {
+  for (const seed of getSeeds('25..28')) {
+    const result = await runSeed(seed, { faultsMs: 500 });
+    t.equal(result.failure && failureText(result, null, 500), null);
+  }
+});
+
+slow.test(
   'a campaign of seeds passes every checker and covers the common faults (P1, P3, P4)',
   { timeout: 580_000 },
   async (t) => {
@@ -63,11 +71,12 @@ t.test(
 );
 
 t.test('the same seed gives the same bytes', { timeout: 200_000 }, async (t) => {
-  for (const [seed, profile] of [
+  const cases = [
     [1, 'storm'],
     [3, 'disk'],
     [5, 'disks'],
-  ] as const) {
+  ] as const;
+  for (const [seed, profile] of isQuick ? cases.slice(0, 1) : cases) {
     const first = await runSeed(seed, { profile, faultsMs: 500 });
     const second = await runSeed(seed, { profile, faultsMs: 500 });
     t.equal(second.traceHash, first.traceHash, `${profile} ${seed}: ${first.events} events`);
@@ -77,7 +86,7 @@ t.test('the same seed gives the same bytes', { timeout: 200_000 }, async (t) => 
   }
 });
 
-t.test(
+slow.test(
   'three empty disks found one cluster; disk and membership faults lose nothing, and three managers vote in the end',
   { timeout: 200_000 },
   async (t) => {
@@ -107,7 +116,7 @@ t.test(
   },
 );
 
-t.test(
+slow.test(
   'a manager whose disk fails while it installs a snapshot stops itself',
   { timeout: 200_000 },
   async (t) => {
@@ -147,7 +156,7 @@ t.test(
   },
 );
 
-t.test(
+slow.test(
   'an interrupted snapshot stream resumes after the last chunk received',
   { timeout: 200_000 },
   async (t) => {
@@ -189,7 +198,7 @@ t.test(
   },
 );
 
-t.test(
+slow.test(
   'a fault that starts before the heal and takes effect after it does not fail the run',
   { timeout: 60_000 },
   async (t) => {

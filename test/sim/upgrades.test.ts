@@ -3,6 +3,7 @@
  * in virtual time.
  */
 import t from '../exact-tap.js';
+import { slow } from '../slow.js';
 import { type ClusterVersion, getNewestVersion } from '../../src/model/versions.js';
 import type { SimManager } from './box.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';
@@ -93,7 +94,7 @@ t.test(
   },
 );
 
-t.test(
+slow.test(
   'builds change during crashes and partitions: every build can read the log, and the cluster version eventually rises',
   async (t) => {
     const sums = { builds: 0, news: 0, newsRefused: 0 };

@@ -1,4 +1,5 @@
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { MAX_STEPS_PER_BATCH } from '../../../src/cluster/commands/workflows.js';
@@ -200,7 +201,7 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
   return starts;
 }
 
-t.test('random graphs keep their promises on every replica, whatever is purged', async (t) => {
+slow.test('random graphs keep their promises on every replica, whatever is purged', async (t) => {
   const totals: Record<string, number> = {};
   for (let seed = 1; seed <= Number(process.env['GRAPH_SEEDS'] ?? 8); seed++) {
     const [kept, purged] = [false, true].map((purges) => play(seed, purges, totals));

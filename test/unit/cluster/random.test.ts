@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from '../../exact-tap.js';
+import { isQuick } from '../../slow.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { type Event, isBefore } from '../../../src/model/event.js';
 import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
@@ -417,9 +418,10 @@ function run(turns: readonly Turn[]): void {
 }
 
 t.test('random histories keep every guarantee, with and without restarts', async (t) => {
+  const [numRuns, minTimes] = isQuick ? [50, 1] : [200, 20];
   fc.assert(fc.property(fc.array(turn, { minLength: 1, maxLength: 60, size: 'max' }), run), {
     seed: 20_240_611,
-    numRuns: 200,
+    numRuns,
   });
   const expected = [
     'submit submitted',
@@ -465,7 +467,7 @@ t.test('random histories keep every guarantee, with and without restarts', async
     'cancelled',
   ];
   for (const what of expected)
-    t.ok((seen.get(what) ?? 0) >= 20, `${what}: occurred ${seen.get(what) ?? 0} times`);
+    t.ok((seen.get(what) ?? 0) >= minTimes, `${what}: occurred ${seen.get(what) ?? 0} times`);
 });
 
 t.test('any command that decodes gets an outcome', async (t) => {

@@ -1,5 +1,6 @@
 /** Schedules on managers in virtual time. */
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { silentLogger } from '../../../src/logger.js';
 import { nextRun } from '../../../src/manager/cron/next-run.js';
 import { countRunsByHour } from '../../../src/manager/cron/calendar.js';
@@ -297,7 +298,7 @@ for (const [night, from, to] of [
   ['spring', '2027-03-28T00:00:40Z', '2027-03-28T02:10:00Z'],
   ['autumn', '2027-10-30T23:50:40Z', '2027-10-31T02:40:00Z'],
 ] as const) {
-  t.test(
+  slow.test(
     `each due time runs once, while a leader dies every minute during the clock change in ${night}`,
     async (t) => {
       const start = Date.parse(from);

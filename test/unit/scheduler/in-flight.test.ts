@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import type { Command, Outcome } from '../../../src/model/command.js';
 import { nodeId, session } from '../../../src/model/ids.js';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
@@ -233,7 +234,7 @@ t.test(
   },
 );
 
-t.test(
+slow.test(
   'random pipelines: right predictions are all accepted and fill as much as planning after each commit; wrong ones leave the state valid',
   async (t) => {
     let pairs = 0;

@@ -284,7 +284,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
 
   // Work of leaders. Each manager counts its own, so queries must sum over all managers.
-  const { leaderCounts } = replica;
+  const leaderCounts = replica.role.counts;
   counter(
     'tasks_finished_total',
     'Tasks that finished while this manager led, by outcome and handler',
@@ -386,7 +386,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     return blocks * bsize;
   });
   gauge('storage_nearly_full', '1 while the cluster rejects submits for lack of disk space', () =>
-    replica.disksNearlyFull ? 1 : 0,
+    replica.admission.disksNearlyFull ? 1 : 0,
   );
   gauge('storage_used_bytes', 'The size of the data directory, without the reserve file', () =>
     disk.usedBytes(),
@@ -401,7 +401,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     'clock_offset_seconds',
     "How far this machine's clock is ahead of the median of the managers' clocks; none while they do not agree",
     () => {
-      const { clockOffsetMs } = replica;
+      const { clockOffsetMs } = replica.monitor;
       return clockOffsetMs === null ? [] : clockOffsetMs / 1000;
     },
   );

@@ -98,7 +98,11 @@ export const LEADERSHIP: readonly Mutant[] = [
         find: 'this.#clock.soon(() => this.#deliver(firedAt));',
         replace: 'this.#deliver(firedAt);',
       },
-      { file: 'src/manager/replica/loop.ts', find: 'onStall(lateMs,', replace: 'onStall(0,' },
+      {
+        file: 'src/manager/replica/leader-role.ts',
+        find: 'onStall(lateMs,',
+        replace: 'onStall(0,',
+      },
     ],
     checkers: [unit('a busy leader reads pending heartbeats before it declares a node lost')],
   },

@@ -12,8 +12,8 @@ export const OVERLOAD: readonly Mutant[] = [
   mutant(
     'heartbeats-wait-for-sockets',
     'a leader sends no heartbeat while it reads thousands of sockets',
-    'src/manager/replica/loop.ts',
-    'this.step(HEARTBEAT_ROUND);',
+    'src/manager/replica/replica.ts',
+    'this.#step(HEARTBEAT_ROUND);',
     'void HEARTBEAT_ROUND;',
     unit('a leader sends heartbeats while a flood of messages'),
   ),

@@ -312,16 +312,16 @@ const manager: readonly Mutant[] = [
   mutant(
     'write-answered-before-commit',
     'a submit is acknowledged when it is in the log of the leader',
-    'src/manager/replica/loop.ts',
-    `    const outcome = this.proposals.add(commands, bytes, kind, this.#clock.nowMs());
-    this.wake();
+    'src/manager/replica/replica.ts',
+    `    const outcome = this.#parts.proposals.add(commands, bytes, kind, this.#clock.nowMs());
+    this.#wake();
     return outcome;
 `,
-    `    const outcome = this.proposals.add(commands, bytes, kind, this.#clock.nowMs());
-    this.wake();
+    `    const outcome = this.#parts.proposals.add(commands, bytes, kind, this.#clock.nowMs());
+    this.#wake();
     if (kind !== 'client' || commands[0]?.type !== 'submit') return outcome;
     outcome.catch(() => {});
-    return Promise.resolve(commands.map((command) => ({ code: 'submitted', taskId: command.task.id, state: 'pending', revision: this.machine.index + 1 })));
+    return Promise.resolve(commands.map((command) => ({ code: 'submitted', taskId: command.task.id, state: 'pending', revision: this.#machine.index + 1 })));
 `,
     unit('a write without a quorum is answered at its timeout'),
     sim('crashes', 10, 'acknowledged is never lost', 'idempotent submit', 'client', 'durability'),
@@ -346,8 +346,8 @@ const manager: readonly Mutant[] = [
     'leader-reads-alone',
     'a manager that believes it leads serves reads without confirming with its peers',
     'src/manager/replica/replica.ts',
-    '    const granted = this.#loop.reads.add(this.#clock.nowMs());\n',
-    '    if (this.#loop.isLeader) return Promise.resolve();\n    const granted = this.#loop.reads.add(this.#clock.nowMs());\n',
+    '    const granted = this.#parts.reads.add(this.#clock.nowMs());\n',
+    '    if (this.isLeader) return Promise.resolve();\n    const granted = this.#parts.reads.add(this.#clock.nowMs());\n',
     unit('a leader that was replaced while paused checks its leadership before it answers'),
     sim('pauses', 20, 'linearizable reads'),
     unit('a frozen leader that wakes up partitioned'),
@@ -355,18 +355,18 @@ const manager: readonly Mutant[] = [
   mutant(
     'queued-after-leadership',
     'writes that are not in the log yet get no response when leadership is lost',
-    'src/manager/replica/loop.ts',
-    'if (raft.isLeader || this.proposals.queued === 0) return;',
-    'if (this.proposals.queued >= 0) return;',
+    'src/manager/replica/leader-role.ts',
+    'if (raft.isLeader || proposals.queued === 0) return;',
+    'if (proposals.queued >= 0) return;',
     unit('proposals that are not yet in the log are rejected as soon as leadership is lost'),
   ),
   mutant(
     'handed-over-is-refused',
     'a write that waits for a transfer is refused as soon as leadership ends, before there is a new leader',
-    'src/manager/replica/loop.ts',
+    'src/manager/replica/leader-role.ts',
     `return outcome.code === 'busy' ||
           outcome.code === 'transferring' ||
-          this.#transfer.successor !== NO_SERVER
+          transfer.successor !== NO_SERVER
           ? 'busy'
           : 'rejected';`,
     "return outcome.code === 'busy' || outcome.code === 'transferring' ? 'busy' : 'rejected';",
@@ -449,17 +449,17 @@ const manager: readonly Mutant[] = [
   mutant(
     'queue-refused-between-leaders',
     'a write that waits for a leadership transfer is refused before a new leader is known',
-    'src/manager/replica/loop.ts',
-    'if (this.#transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)\n      this.proposals',
-    'if (this.proposals.queued > 0) this.proposals',
+    'src/manager/replica/leader-role.ts',
+    'if (transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)',
+    'if (proposals.queued > 0)',
     unit('a stopping leader first transfers leadership'),
   ),
   mutant(
     'stopping-takes-over',
     'a stopping manager accepts a leadership transfer, and exits after it has won',
-    'src/manager/replica/loop.ts',
-    "if (message.type !== 'timeoutNow' || this.phase === 'running')\n          this.step",
-    "if (message.type !== 'timeoutNow' || this.alive) this.step",
+    'src/manager/replica/parts.ts',
+    "message.type !== 'timeoutNow' || isRunning()",
+    "message.type !== 'timeoutNow' || isAlive()",
     unit('a stopping manager does not take over leadership'),
   ),
   mutant(

@@ -1,6 +1,7 @@
 import type { Effects } from '../../../raft/effects.js';
 import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { RaftEvent } from '../../../raft/event.js';
+import type { WriteSeq } from '../../../raft/ids.js';
 import { decodeConfiguration, type Raft } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
@@ -10,7 +11,7 @@ import type { MonotonicTime } from '../../model/time.js';
 import { type DiskSpace, safeWriteRate } from '../shared/disk-space.js';
 import type { Members } from '../members/members.js';
 import type { PeerTransport } from '../peers/transport.js';
-import type { GroupCommit } from './group-commit.js';
+import type { GroupCommit, StateWrite } from './group-commit.js';
 import type { LeaderRole } from './leader-role.js';
 import type { Proposals } from './proposals.js';
 import type { Reads } from './reads.js';
@@ -87,8 +88,26 @@ export class EffectRunner {
     }
   }
 
+  /** Reports a durable write to the core and to the parts that wait for it. */
+  onWritten(
+    seq: WriteSeq | null,
+    snapshot: SnapshotMeta | null,
+    state: StateWrite | null,
+    compacted: SnapshotMeta | null,
+  ): void {
+    const { machine, verifier, step, wake } = this.#options;
+    if (seq !== null) step({ type: 'persisted', seq });
+    if (state !== null) machine.writer.written(state);
+    if (state?.isCheckpoint === true) verifier.hashStoredState(state.applied.index);
+    // A snapshot that is being installed compacts the log further.
+    if (compacted !== null && machine.replacing === null)
+      step({ type: 'compacted', meta: compacted });
+    if (snapshot !== null) this.#loadSnapshot(snapshot);
+    wake();
+  }
+
   /** Loads an installed snapshot. Committed entries wait meanwhile. */
-  loadSnapshot(meta: SnapshotMeta): void {
+  #loadSnapshot(meta: SnapshotMeta): void {
     const { machine, members, proposals, reads, snapshots, waiters, logger, isAlive, wake, fail } =
       this.#options;
     machine.replace(meta).then(() => {

@@ -1,9 +1,9 @@
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Raft } from '../../../raft/index.js';
-import type { ServerId, Term } from '../../../raft/ids.js';
+import { NO_SERVER, type ServerId, type Term } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
-import type { ClusterState } from '../../cluster/state/state.js';
+import { encodeBatch } from '../../cluster/commands/command-batch.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { Logger } from '../../logger.js';
 import { HandoffCache } from '../leadership/handoff-cache.js';
@@ -16,10 +16,18 @@ import type { HandoffState, PeerTransport } from '../peers/transport.js';
 import type { ManagerConfig } from '../shared/config.js';
 import type { WorkQueue } from '../shared/work-queue.js';
 import type { ReplicaCounters } from './replica-stats.js';
-import type { CampaignReason, HandoverReason } from './leader-changes.js';
+import type { HandoverReason, LeaderChanges } from './leader-changes.js';
 import type { MachineMonitor } from './machine-monitor.js';
 import type { LeadershipHost } from '../leadership/controllers/controller.js';
 import type { InputReader } from '../../model/model.js';
+import type { ManagerEntry } from '../members/address-book.js';
+import { noLeaderError } from './errors.js';
+import type { LeadershipTransfer } from './leadership-transfer.js';
+import type { AppendResult, Proposals } from './proposals.js';
+import type { StateMachine } from './state-machine.js';
+import type { Verifier } from './verifier.js';
+import { isAtLeast } from '../shared/disk-space.js';
+import type { RaftEvent, StepResult } from '../../../raft/event.js';
 
 export interface LeaderRoleOptions {
   readonly config: ManagerConfig;
@@ -31,18 +39,31 @@ export interface LeaderRoleOptions {
   readonly monitor: MachineMonitor;
   readonly work: WorkQueue;
   readonly counters: ReplicaCounters;
-  readonly state: () => ClusterState;
+  readonly machine: StateMachine;
+  readonly proposals: Proposals;
+  readonly transfer: LeadershipTransfer;
+  readonly leader: () => ManagerEntry | null;
   readonly readInput: InputReader;
   readonly voters: () => readonly ServerId[];
   /** Proposes commands of the leader itself, which no limit rejects. */
   readonly propose: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
-  readonly handOver: (reason: HandoverReason) => void;
-  readonly campaignReason: () => CampaignReason;
+  readonly verifier: Verifier;
+  readonly leaderChanges: LeaderChanges;
+  readonly raft: () => Raft;
+  readonly isAlive: () => boolean;
+  readonly step: (event: RaftEvent) => StepResult;
+  readonly wake: () => void;
   readonly fail: (error: unknown) => void;
   /** Called with the lag that the leader reports, on the leader too. */
   readonly onLag: (lagMs: number) => void;
 }
 
+/** With more unstarted tasks than this, further submits cannot make anything finish sooner. */
+const MIN_BACKLOG_TASKS = 1000;
+/** If a tick is later than this, the delay does not count against the leases of nodes. */
+const MAX_JITTER_MS = 25;
+/** A longer gap between ticks is logged, and does not count against timeouts of tasks either. */
+const STALL_MS = 500;
 const UNFIT_TO_LEAD = { clockWrong: 'its clock is wrong', diskFull: 'its disk is nearly full' };
 
 /** Begins and ends the leaderships of this manager, and keeps what outlives them. */
@@ -54,6 +75,7 @@ export class LeaderRole {
   readonly #options: LeaderRoleOptions;
   readonly #host: LeadershipHost;
   #steppedDown = false;
+  #tickedAt: MonotonicTime = Number.POSITIVE_INFINITY;
 
   constructor(options: LeaderRoleOptions) {
     this.#options = options;
@@ -69,7 +91,7 @@ export class LeaderRole {
       logger,
       storage,
       get state() {
-        return options.state();
+        return options.machine.state;
       },
       readInput: options.readInput,
       workerDelayMs: () => options.work.delayMs('worker'),
@@ -96,22 +118,63 @@ export class LeaderRole {
   }
 
   begin(term: Term): void {
-    const { logger, counters, state, campaignReason } = this.#options;
+    const { logger, counters, machine, leaderChanges } = this.#options;
     this.leadership = new Leadership(this.#host, term, this.#handoffCache);
     counters.leaderships += 1;
     logger.log('info', 'this manager is the leader', {
-      reason: campaignReason(),
+      reason: leaderChanges.campaignReason,
       term,
-      revision: state().revision,
+      revision: machine.state.revision,
     });
   }
 
-  /** Ends a leadership that Raft has lost. `leaderApi` returns the new leader's address, if any. */
-  endIfLost(raft: Raft, leaderApi: () => string | null): void {
+  /** Appends queued commands to the log, if this manager leads. Returns whether it did. */
+  proposeQueued(raft: Raft): boolean {
+    const { proposals, transfer } = this.#options;
     const { leadership } = this;
-    if (leadership === null || (raft.isLeader && raft.term === leadership.term)) return;
-    this.leadership = null;
-    leadership.end({ type: 'end', reason: 'leadershipMoved', leader: leaderApi() });
+    if (leadership === null) return false;
+    return proposals.pack(
+      () => leadership.time.nowMs(),
+      encodeBatch,
+      (data): AppendResult => {
+        const outcome = raft.step({ type: 'propose', commands: [data] });
+        if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
+        // Commands wait during a transfer: proposed if it fails, rejected if it succeeds.
+        return outcome.code === 'busy' ||
+          outcome.code === 'transferring' ||
+          transfer.successor !== NO_SERVER
+          ? 'busy'
+          : 'rejected';
+      },
+      (commands, maxBytes) => leadership.completeBatch(commands, maxBytes),
+    );
+  }
+
+  /** Submits wait for committed entries, for assignments, and for reports that drain a backlog. */
+  holdsSubmits(): boolean {
+    const { machine, proposals } = this.#options;
+    const { leadership } = this;
+    if (leadership === null) return false;
+    return (
+      !machine.queued.isEmpty() ||
+      leadership.watches.hasUnsent ||
+      (proposals.pendingOfWorkers > 0 && machine.state.counts.pending > MIN_BACKLOG_TASKS)
+    );
+  }
+
+  /** Ends a leadership that Raft has lost, and rejects the commands that are not in the log. */
+  endIfLost(raft: Raft): void {
+    const { members, proposals, transfer, leader } = this.#options;
+    const { leadership } = this;
+    if (leadership !== null && !(raft.isLeader && raft.term === leadership.term)) {
+      this.leadership = null;
+      const next = leader() ?? members.entry(transfer.successor);
+      leadership.end({ type: 'end', reason: 'leadershipMoved', leader: next?.api ?? null });
+    }
+    if (raft.isLeader || proposals.queued === 0) return;
+    // During a transfer, callers wait until they can be redirected to the new leader.
+    if (transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)
+      proposals.rejectQueued(noLeaderError(leader()));
   }
 
   /** Takes a handoff state of the current leader, from which the next leadership here begins. */
@@ -129,16 +192,50 @@ export class LeaderRole {
 
   /** A follower extrapolates from the last time that a leader sent. */
   clusterMs(): ClusterTime {
-    const { state, clock } = this.#options;
+    const { machine, clock } = this.#options;
     return (
       this.leadership?.time.nowMs() ??
-      Math.max(state().nowMs, this.#handoffCache.clusterMs(clock.nowMs()) ?? 0)
+      Math.max(machine.state.nowMs, this.#handoffCache.clusterMs(clock.nowMs()) ?? 0)
     );
   }
 
   tick(nowMs: MonotonicTime): void {
     if (this.#options.monitor.isHealthy) this.#steppedDown = false;
     this.leadership?.tick(nowMs);
+  }
+
+  /** Called with each tick, so that this manager's own delays count against no node and no task. */
+  accountForDelay(nowMs: MonotonicTime, stalledMs: number): void {
+    const { config, counters, logger } = this.#options;
+    if (stalledMs > 0) {
+      counters.stalls += 1;
+      counters.stallMs += stalledMs;
+    }
+    // A leader that runs late is also slow to accept the connections of its workers.
+    const lateMs = nowMs - this.#tickedAt - config.timing.tickMs;
+    this.#tickedAt = nowMs;
+    if (stalledMs > STALL_MS) {
+      this.leadership?.onStall(stalledMs, nowMs);
+      logger.log('warn', 'the event loop was blocked, so this manager could not react', {
+        elapsedMs: Math.round(stalledMs),
+      });
+    } else if (lateMs > MAX_JITTER_MS) this.leadership?.liveness.onStall(lateMs, nowMs);
+  }
+
+  verifyIfDue(nowMs: MonotonicTime): void {
+    const { monitor, verifier, propose } = this.#options;
+    // A snapshot that is being hashed keeps deleted records on disk.
+    if (this.leadership === null || isAtLeast(monitor.diskLevel, 'short')) return;
+    if (verifier.takeDue(nowMs)) propose([{ type: 'verify' }], 32).catch(() => undefined);
+  }
+
+  /** Transfers leadership to `to` or the best successor. Resolves with whether it moved. */
+  async handOver(reason: HandoverReason, to: ServerId = NO_SERVER): Promise<boolean> {
+    const { leaderChanges, transfer, raft, step, isAlive, wake } = this.#options;
+    leaderChanges.expectHandover(reason);
+    const done = await transfer.run({ raft: raft(), step, alive: isAlive }, to);
+    wake();
+    return done;
   }
 
   #broadcastHandoff(handoff: HandoffState): void {
@@ -151,10 +248,10 @@ export class LeaderRole {
 
   /** Hands over only once until healthy again: if re-elected, there is no better leader. */
   #stepDown(reason: keyof typeof UNFIT_TO_LEAD): void {
-    const { voters, logger, handOver } = this.#options;
+    const { voters, logger } = this.#options;
     if (this.#steppedDown || voters().length === 1) return;
     this.#steppedDown = true;
     logger.log('warn', `this manager hands leadership over: ${UNFIT_TO_LEAD[reason]}`);
-    handOver(reason);
+    void this.handOver(reason);
   }
 }

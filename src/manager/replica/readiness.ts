@@ -74,7 +74,7 @@ export class Readiness {
   }
 
   async #sync(): Promise<void> {
-    const { disk } = this.#replica;
+    const disk = this.#replica.monitor.disk();
     // A failed write ends the process, which a probe must not cause.
     if (disk !== null && isAtLeast(getDiskLevel(disk), 'out')) return;
     if (this.#clock.nowMs() - this.#syncedAt < MIN_SYNC_INTERVAL_MS) return;

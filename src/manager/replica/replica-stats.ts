@@ -1,10 +1,11 @@
 import { dirtyCount } from '../../cluster/state/dirty-set.js';
-import type { WriteStats } from './group-commit.js';
+import type { GroupCommit, WriteStats } from './group-commit.js';
 import type { Leadership } from '../leadership/leadership.js';
 import type { Proposals, ProposalStats } from './proposals.js';
 import type { Reads } from './reads.js';
-import type { SnapshotStats } from './snapshots.js';
+import type { Snapshots, SnapshotStats } from './snapshots.js';
 import type { StateMachine } from './state-machine.js';
+import type { Waiters } from './waiters.js';
 import type { LeadershipStats } from '../leadership/controllers/controller.js';
 
 export interface ReplicaCounters {
@@ -50,25 +51,27 @@ export interface ReplicaStats extends ReplicaCounters {
   readonly leases: number;
 }
 
-export function collectStats(
-  counters: ReplicaCounters,
-  parts: {
-    readonly storage: WriteStats;
-    readonly proposals: Proposals;
-    readonly reads: Reads;
-    readonly snapshots: SnapshotStats;
-    readonly machine: StateMachine;
-    readonly waiters: number;
-    readonly leadership: Leadership | null;
-  },
-): ReplicaStats {
-  const { storage, proposals, reads, snapshots, machine, leadership } = parts;
+/** The parts of a replica that count something. */
+interface Counting {
+  readonly counters: ReplicaCounters;
+  readonly groupCommit: GroupCommit;
+  readonly proposals: Proposals;
+  readonly reads: Reads;
+  readonly snapshots: Snapshots;
+  readonly machine: StateMachine;
+  readonly waiters: Waiters;
+  readonly role: { readonly leadership: Leadership | null };
+}
+
+export function collectStats(parts: Counting): ReplicaStats {
+  const { counters, groupCommit, proposals, reads, snapshots, machine, waiters } = parts;
+  const { leadership } = parts.role;
   const dirty = dirtyCount(machine.state);
   return {
     ...counters,
-    storage: { ...storage },
+    storage: { ...groupCommit.stats },
     proposals: { ...proposals.stats },
-    snapshots: { ...snapshots },
+    snapshots: { ...snapshots.stats },
     leadership: leadership === null ? null : { ...leadership.stats },
     pendingCommands: proposals.pendingCommands,
     pendingBytes: proposals.pendingBytes,
@@ -79,7 +82,7 @@ export function collectStats(
     appliedIndex: machine.index,
     durableAppliedIndex: machine.writer.durable.index,
     dirtyRecords: dirty.unfinished + dirty.finished + dirty.nodes,
-    waiters: parts.waiters,
+    waiters: waiters.finished.size,
     watches: leadership === null ? 0 : leadership.watches.size,
     leases: leadership === null ? 0 : leadership.liveness.size,
   };

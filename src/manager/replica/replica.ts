@@ -1,211 +1,196 @@
-import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
+import type { Effects } from '../../../raft/effects.js';
+import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { type LogIndex, NO_SERVER, type ServerId } from '../../../raft/ids.js';
-import type { RaftStatus } from '../../../raft/index.js';
+import { createEffects, type Raft, type RaftStatus } from '../../../raft/index.js';
+import type { InstallSnapshot } from '../../../raft/message.js';
+import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import { type Clock, sleep } from '../../clock.js';
-import type { InputReader } from '../../model/model.js';
-import type { Command, Outcome } from '../../model/command.js';
+import { readInput } from '../../cluster/state/payloads.js';
 import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
-import { storedBytes, unexpandedBytes } from '../../cluster/state/usage.js';
+import type { Command, Outcome } from '../../model/command.js';
+import type { InputReader } from '../../model/model.js';
+import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
 import type { QuorateError } from '../../protocol/errors.js';
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
+import type { Leadership } from '../leadership/leadership.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
-import type { ManagerVersion } from '../members/versions.js';
-import type { ClusterTime, WallTime } from '../../model/time.js';
 import type { ManagerConfig } from '../shared/config.js';
-import { type DiskSpace, isAtLeast } from '../shared/disk-space.js';
-import type { Leadership } from '../leadership/leadership.js';
-import type { LeaderCounts } from '../leadership/leader-counts.js';
-import { Loop, type ReplicaOptions } from './loop.js';
+import { SLICE_MS, type WorkClass } from '../shared/work-queue.js';
+import {
+  bootstrappingError,
+  divergedError,
+  formatDivergence,
+  noLeaderError,
+  stoppingError,
+} from './errors.js';
+import { createCore, createParts, type Parts, type ReplicaOptions } from './parts.js';
 import type { ProposalClass } from './proposals.js';
-import type { LeaderChanges } from './leader-changes.js';
-import type { Membership } from './membership.js';
-import { bootstrappingError, nearlyFullError, noDiskSpaceError } from './errors.js';
-import { type ReplicaStats, collectStats } from './replica-stats.js';
-import type { PeerTransport } from '../peers/transport.js';
-import type { Verifier } from './verifier.js';
-import type { Waiters } from './waiters.js';
-import type { WorkClass, WorkQueue } from '../shared/work-queue.js';
-import { WritePacer } from './write-pacer.js';
-import { getRule } from '../../cluster/commands/table.js';
+import { collectStats, type ReplicaStats } from './replica-stats.js';
 
 const STOP_WAIT_MS = 1000;
+/** The maximum length of an iteration, so that timers and sockets are served too. */
+const MAX_ITERATION_MS = 2 * SLICE_MS;
+/** A read that nobody waits for: it sends heartbeats, and unlike a tick advances no timeout. */
+const HEARTBEAT_ROUND: RaftEvent = { type: 'read', context: 0 };
 
-/** The bytes stored for the workflows, arrays and runs of schedules that the commands start. */
-function getExpansionBytes({ schedules }: ClusterState, commands: readonly Command[]): number {
-  let bytes = 0;
-  for (const command of commands) {
-    const spec =
-      command.type === 'submit' && command.task.kind === 'workflow'
-        ? command.task
-        : command.type === 'triggerSchedule' && schedules.get(command.id)?.task;
-    if (spec) bytes += storedBytes(spec);
-  }
-  return bytes;
-}
-
-/** One manager's copy of the cluster state: the facade of `Loop` for the rest of the manager. */
+/**
+ * One manager's copy of the cluster state, and the loop that drives its Raft core. Events are
+ * stepped into the core as they arrive. An *iteration*, scheduled once after them, then proposes
+ * queued commands, executes the core's effects, and starts the next write. The simulation runs the
+ * same code: time, random numbers, disk and network come in through ports.
+ */
 export class Replica {
   readonly config: ManagerConfig;
-  readonly #storage: Storage;
-  readonly #transport: PeerTransport;
+  readonly members: Members;
+  /** Callers may only read from it. */
+  readonly storagePort: Storage;
+  /** All work for workers and clients takes its turn here. */
+  readonly work: Parts['work'];
+  readonly waiters: Parts['waiters'];
+  /** Changes the membership. Works on the leader only. */
+  readonly membership: Parts['membership'];
+  readonly verifier: Parts['verifier'];
+  readonly monitor: Parts['monitor'];
+  readonly admission: Parts['admission'];
+  readonly role: Parts['role'];
+  readonly leaderChanges: Parts['leaderChanges']['counts'];
+  readonly #options: ReplicaOptions;
   readonly #clock: Clock;
-  readonly #loop: Loop;
+  readonly #parts: Parts;
+  readonly #machine: Parts['machine'];
+  readonly #effects: Effects = createEffects();
+  /** diverged: takes no part in Raft and writes nothing, but still reports its status. */
+  #phase: 'new' | 'running' | 'diverged' | 'stopping' | 'stopped' | 'failed' = 'new';
+  #raft: Raft | null = null;
+  #iterationScheduled = false;
+  #iterating = false;
+  #heartbeatRoundAt: MonotonicTime = 0;
+  #compactionScheduled = false;
   #stopped: Promise<void> | null = null;
-  readonly #pacer: WritePacer;
 
   constructor(options: ReplicaOptions) {
-    this.#pacer = new WritePacer(options.clock);
-    this.config = options.config;
-    this.#storage = options.storage;
-    this.#transport = options.transport;
+    this.#options = options;
     this.#clock = options.clock;
-    this.#loop = new Loop(options);
+    this.config = options.config;
+    this.members = options.members;
+    this.storagePort = options.storage;
+    const parts = createParts(options, {
+      core: () => this.#core,
+      isAlive: () => this.#alive,
+      isRunning: () => this.#phase === 'running',
+      leader: () => this.leader,
+      readyIndex: () => this.#readyIndex,
+      readInput: this.readInput,
+      step: (event) => this.#step(event),
+      wake: () => this.#wake(),
+      tick: (ticks, nowMs, stalledMs) => this.#tick(ticks, nowMs, stalledMs),
+      sendOverdueHeartbeats: () => this.#sendOverdueHeartbeats(),
+      install: (message) => this.#install(message),
+      proposeInternal: (commands, bytes) => this.#enqueue(commands, bytes, 'internal'),
+      leaveService: (divergence) => this.#leaveService(divergence),
+      writeFailed: (error) => this.#writeFailed(error),
+      fail: (error) => this.#fail(error),
+    });
+    this.#parts = parts;
+    this.#machine = parts.machine;
+    this.work = parts.work;
+    this.waiters = parts.waiters;
+    this.membership = parts.membership;
+    this.verifier = parts.verifier;
+    this.monitor = parts.monitor;
+    this.admission = parts.admission;
+    this.role = parts.role;
+    this.leaderChanges = parts.leaderChanges.counts;
   }
 
   /** Loads the state and connects to the other managers. Rejects if the data is unusable. */
   async start(): Promise<void> {
-    const loop = this.#loop;
-    if (loop.phase !== 'new') throw new Error('this replica was started before; make a new one');
-    await loop.machine.restore();
-    loop.start();
-    await this.#transport.start(loop.transportEvents);
-    loop.ticker.start();
-    const { voters } = this.#storage.recovered.base.configuration;
+    if (this.#phase !== 'new') throw new Error('this replica was started before; make a new one');
+    await this.#machine.restore();
+    const { recovered } = this.storagePort;
+    this.#raft = createCore(this.#options);
+    this.members.learnCommitted(recovered.applied.index, recovered.applied.configuration);
+    this.members.learnAddresses(recovered.identity.serverId, this.config.at);
+    this.#phase = 'running';
+    this.#parts.repairLog.start(this.#raft, recovered.damage);
+    if (this.verifier.divergence !== null) this.#leaveService(this.verifier.divergence);
+    this.monitor.tick(this.#clock.nowMs());
+    await this.#options.transport.start(this.#parts.transportEvents);
+    this.#parts.ticker.start();
+    const { voters } = recovered.base.configuration;
     // The only voter need not wait for an election timeout.
-    if (voters.length === 1 && voters[0] === this.config.serverId) loop.step({ type: 'campaign' });
-    loop.wake();
-  }
-
-  /** All work for workers and clients takes its turn here. */
-  get work(): WorkQueue {
-    return this.#loop.work;
-  }
-
-  get waiters(): Waiters {
-    return this.#loop.waiters;
-  }
-
-  /** Callers may only read from it. */
-  get storagePort(): Storage {
-    return this.#storage;
+    if (voters.length === 1 && voters[0] === this.config.serverId) this.#step({ type: 'campaign' });
+    this.#wake();
   }
 
   get state(): ClusterState {
-    return this.#loop.machine.state;
+    return this.#machine.state;
   }
 
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
   get finished(): RecordLookup {
-    return this.#loop.machine.finished;
-  }
-
-  /** Reads the input of a task in `state`. Throws a QuorateError if this manager cannot now. */
-  get readInput(): InputReader {
-    return this.#loop.readInput;
+    return this.#machine.finished;
   }
 
   /** Null unless this manager leads and has applied all entries of earlier terms. */
   get leadership(): Leadership | null {
-    return this.#loop.role.leadership;
+    return this.role.leadership;
   }
 
-  /** Renews the leases of workers that are connected here. Without a leader no lease expires. */
-  routeHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void {
-    this.#loop.role.routeHeartbeats(heartbeats, this.#loop.leaderId);
+  get isLeader(): boolean {
+    return this.#alive && this.#raft?.isLeader === true;
+  }
+
+  /** Returns 0 if no leader is known. */
+  get leaderId(): ServerId {
+    return this.#raft === null || !this.#alive ? NO_SERVER : this.#raft.leader;
+  }
+
+  get leader(): ManagerEntry | null {
+    const entry = this.members.entry(this.leaderId);
+    // Until a move commits, the book has the old address, where another cluster may be running.
+    return entry?.id === this.config.serverId && entry.api !== this.config.at.api
+      ? { ...entry, ...this.config.at }
+      : entry;
   }
 
   /** The damage and the last index to restore during a repair. Null if the log is complete. */
   get repair(): { readonly until: LogIndex; readonly damage: string } | null {
-    if (!this.#loop.isRepairing) return null;
+    if (this.#raft?.isRepairing !== true) return null;
     return {
-      until: this.#loop.core.status().repairUntil,
-      damage: this.#storage.recovered.damage ?? 'acknowledged entries are missing',
+      until: this.#core.status().repairUntil,
+      damage: this.storagePort.recovered.damage ?? 'acknowledged entries are missing',
     };
   }
 
   /** Whether a snapshot is replacing the state, so memory and disk may differ. `read` waits. */
   get isReplacing(): boolean {
-    return this.#loop.machine.replacing !== null;
-  }
-
-  /** Unix time in milliseconds by the majority's clocks, as the local one may be wrong. */
-  dateMs(): WallTime {
-    return this.#loop.monitor.dateMs();
-  }
-
-  /** The current cluster time. Use it for ages: `state.nowMs` only advances with the log. */
-  clusterMs(): ClusterTime {
-    return this.#loop.role.clusterMs();
-  }
-
-  /** The free space of the data directory's disk; null if it is not known. */
-  get disk(): DiskSpace | null {
-    return this.#loop.monitor.disk();
-  }
-
-  get isLeader(): boolean {
-    return this.#loop.isLeader;
-  }
-
-  /** Counts over all leaderships of this process. */
-  get leaderCounts(): LeaderCounts {
-    return this.#loop.role.counts;
-  }
-
-  /** How far this clock is ahead of most managers'. Null if theirs disagree or are unknown. */
-  get clockOffsetMs(): number | null {
-    return this.#loop.monitor.clockOffsetMs;
-  }
-
-  /** Returns 0 if no leader is known. */
-  get leaderId(): ServerId {
-    return this.#loop.leaderId;
-  }
-
-  get leader(): ManagerEntry | null {
-    return this.#loop.leader;
-  }
-
-  get leaderChanges(): LeaderChanges['counts'] {
-    return this.#loop.leaderChanges.counts;
-  }
-
-  get members(): Members {
-    return this.#loop.members;
-  }
-
-  /** Changes the membership. Works on the leader only. */
-  get membership(): Membership {
-    return this.#loop.membership;
-  }
-
-  get verifier(): Verifier {
-    return this.#loop.verifier;
+    return this.#machine.replacing !== null;
   }
 
   /** Whether it has stopped serving for good, also because it has diverged. */
   get isStopping(): boolean {
-    const { phase } = this.#loop;
-    return phase !== 'new' && phase !== 'running';
+    return this.#phase !== 'new' && this.#phase !== 'running';
   }
 
   /** Whether it leads, has caught up, and has not stalled long enough for another election. */
   get leadershipConfirmed(): boolean {
     const { tickMs, electionTicks } = this.config.timing;
     return (
-      this.#loop.role.leadership !== null &&
-      this.#clock.nowMs() - this.#loop.ticker.lastTickAt < tickMs * electionTicks
+      this.role.leadership !== null &&
+      this.#clock.nowMs() - this.#parts.ticker.lastTickAt < tickMs * electionTicks
     );
   }
 
-  /** The newest cluster version that each manager knows. */
-  get versionsKnown(): readonly ManagerVersion[] {
-    return this.#loop.role.versionsKnown;
+  /** Whether this manager has stopped following the leader for lack of disk space. */
+  get isStalledByDisk(): boolean {
+    return !this.isLeader && (this.monitor.dropsEntries || this.#parts.snapshots.tooLarge);
   }
 
   status(): RaftStatus {
-    const status = this.#loop.core.status();
+    const status = this.#core.status();
     // The core has stood still since then, in whatever role it had.
     return this.verifier.divergence === null
       ? status
@@ -213,16 +198,44 @@ export class Replica {
   }
 
   get stats(): ReplicaStats {
-    const loop = this.#loop;
-    return collectStats(loop.counters, {
-      storage: loop.groupCommit.stats,
-      proposals: loop.proposals,
-      reads: loop.reads,
-      snapshots: loop.snapshots.stats,
-      machine: loop.machine,
-      waiters: loop.waiters.finished.size,
-      leadership: loop.role.leadership,
-    });
+    return collectStats(this.#parts);
+  }
+
+  /** Unix time in milliseconds by the majority's clocks, as the local one may be wrong. */
+  dateMs(): WallTime {
+    return this.monitor.dateMs();
+  }
+
+  /** The current cluster time. Use it for ages: `state.nowMs` only advances with the log. */
+  clusterMs(): ClusterTime {
+    return this.role.clusterMs();
+  }
+
+  /**
+   * Reads the input of a task in `state`. Throws a QuorateError if this manager cannot now.
+   * Damage is fatal, so that another manager takes over and the next start repairs it.
+   */
+  readonly readInput: InputReader = (input) => {
+    if (typeof input === 'string') return input;
+    const { state, finished, replacing } = this.#machine;
+    if (!this.#alive) throw stoppingError();
+    // Memory and disk belong to different states meanwhile.
+    if (replacing !== null) throw this.noLeader();
+    try {
+      return readInput(state, input, finished);
+    } catch (error) {
+      this.#fail(error);
+      throw stoppingError();
+    }
+  };
+
+  noLeader(): QuorateError {
+    return noLeaderError(this.leader);
+  }
+
+  /** Renews the leases of workers that are connected here. Without a leader no lease expires. */
+  routeHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void {
+    this.role.routeHeartbeats(heartbeats, this.leaderId);
   }
 
   /**
@@ -238,46 +251,15 @@ export class Replica {
   ): Promise<Outcome[]> {
     const { minVoters } = this.members.book;
     if (minVoters > 0) return Promise.reject(bootstrappingError(minVoters));
-    const grows = kind === 'client' && commands.some((command) => getRule(command).grows);
-    const expansion = grows ? getExpansionBytes(this.state, commands) : 0;
-    const send = (): Promise<Outcome[]> => {
-      const error = grows ? this.#checkDisks(expansion) : null;
-      return error === null ? this.#loop.propose(commands, bytes, kind) : Promise.reject(error);
-    };
-    const paced = grows ? this.#checkDisks(expansion) === null : commands[0]?.type === 'cancel';
-    const { writeRate } = this.#loop.monitor;
-    return (
-      (paced ? this.#pacer.admit(Math.max(bytes, expansion), writeRate)?.then(send) : null) ??
-      send()
-    );
-  }
-
-  /** Nothing stops an accepted array from expanding, so all of it must fit. */
-  #checkDisks(expansionBytes: number): QuorateError | null {
-    if (this.disksNearlyFull) return nearlyFullError();
-    if (expansionBytes === 0) return null;
-    const capacityBytes = this.#loop.monitor.capacityBytes - unexpandedBytes(this.state);
-    return expansionBytes > capacityBytes ? noDiskSpaceError(expansionBytes, capacityBytes) : null;
-  }
-
-  /** Whether the cluster rejects submits for lack of disk space. */
-  get disksNearlyFull(): boolean {
-    const { monitor } = this.#loop;
-    // A leader cannot fall behind, so its own disk always counts.
-    return isAtLeast(monitor.diskLevel, 'short') || (this.isLeader && monitor.isDiskAt('out'));
-  }
-
-  /** Whether this manager has stopped following the leader for lack of disk space. */
-  get isStalledByDisk(): boolean {
-    return !this.isLeader && (this.#loop.monitor.dropsEntries || this.#loop.snapshots.tooLarge);
+    return this.admission.admit(commands, bytes, kind, () => this.#enqueue(commands, bytes, kind));
   }
 
   /** A linearizable read barrier: resolves when all earlier commits are applied here. */
   async read(workClass: WorkClass = 'request'): Promise<void> {
     do {
-      if (this.#loop.phase !== 'running') throw this.#loop.notRunning();
-      const granted = this.#loop.reads.add(this.#clock.nowMs());
-      this.#loop.wake();
+      if (this.#phase !== 'running') throw this.#notRunning();
+      const granted = this.#parts.reads.add(this.#clock.nowMs());
+      this.#wake();
       await granted;
       // One round serves any number of readers, which must not all continue at once.
       await this.work.yield(workClass);
@@ -287,28 +269,27 @@ export class Replica {
   /** The last index a manager synced and applied while able to vote. Reported once a second. */
   getReadyIndex(server: ServerId): number {
     return server === this.config.serverId
-      ? this.#loop.readyIndex
-      : this.#loop.monitor.machines.getReadyIndex(server);
+      ? this.#readyIndex
+      : this.monitor.machines.getReadyIndex(server);
   }
 
   /** Proposes an entry without commands. `getReadyIndex` shows whether it arrived. */
   appendEmptyEntry(): void {
-    this.#loop.propose([], 0, 'internal').catch(() => undefined);
+    this.#enqueue([], 0, 'internal').catch(() => undefined);
   }
 
   /** Resolves when a new write is synced. Never settles if the disk hangs or fails. */
   syncDisk(): Promise<void> {
-    const synced = this.#loop.groupCommit.forceWrite();
-    this.#loop.wake();
+    const synced = this.#parts.groupCommit.forceWrite();
+    this.#wake();
     return synced;
   }
 
   /** Resolves when everything applied so far is in the persisted state. */
   flush(): Promise<void> {
-    if (this.#loop.phase !== 'running') return Promise.reject(this.#loop.notRunning());
-    const loop = this.#loop;
-    const written = loop.machine.writer.wait();
-    loop.wake();
+    if (this.#phase !== 'running') return Promise.reject(this.#notRunning());
+    const written = this.#machine.writer.wait();
+    this.#wake();
     return written;
   }
 
@@ -318,16 +299,14 @@ export class Replica {
    * meanwhile: writes wait, and are then rejected with noLeader.
    */
   async handOver(): Promise<boolean> {
-    if (this.#loop.phase !== 'running' || !this.#loop.isLeader) return true;
-    return this.#loop.handOver('shutdown');
+    if (this.#phase !== 'running' || !this.isLeader) return true;
+    return this.role.handOver('shutdown');
   }
 
   /** Hands leadership to the manager `to`. Resolves with whether that succeeded. */
   async transferTo(to: ServerId): Promise<boolean> {
     if (to === this.config.serverId) return this.isLeader;
-    return (
-      this.#loop.phase === 'running' && this.#loop.isLeader && this.#loop.handOver('transfer', to)
-    );
+    return this.#phase === 'running' && this.isLeader && this.role.handOver('transfer', to);
   }
 
   /** Hands leadership over, waits up to a second for commits, persists the state and closes. */
@@ -336,42 +315,260 @@ export class Replica {
     return this.#stopped;
   }
 
-  noLeader(): QuorateError {
-    return this.#loop.noLeader();
-  }
-
   async #shutDown(): Promise<void> {
-    const loop = this.#loop;
     await this.handOver();
-    if (loop.phase === 'running') {
-      loop.stopAccepting();
+    if (this.#phase === 'running') {
+      // Commands that are already in the log may still commit.
+      this.#phase = 'stopping';
+      this.#parts.failover.stop();
+      this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
+      this.waiters.wakeAll();
+      this.#parts.reads.rejectAll(stoppingError());
+      this.#parts.proposals.rejectQueued(stoppingError());
       await this.#drain();
     }
-    await loop.close();
-    await this.#storage.close();
+    if (this.#raft !== null) this.#parts.leaderChanges.leave(this.#raft, 'shutdown');
+    this.role.leadership = null;
+    if (this.#phase !== 'failed') this.#phase = 'stopped';
+    this.#parts.ticker.stop();
+    this.#rejectAll();
+    await Promise.all([this.verifier.close(), this.#parts.groupCommit.close()]);
+    await this.#options.transport.close();
+    await this.#parts.snapshots.close();
+    await this.storagePort.close();
   }
 
   /** Waits briefly for commits, then persists the state so that a restart replays no log. */
   async #drain(): Promise<void> {
     const clock = this.#clock;
-    const loop = this.#loop;
     const deadline = clock.nowMs() + STOP_WAIT_MS;
     while (
-      loop.alive &&
-      loop.proposals.batchesInFlight > 0 &&
-      loop.isLeader &&
+      this.#alive &&
+      this.#parts.proposals.batchesInFlight > 0 &&
+      this.isLeader &&
       clock.nowMs() < deadline
     )
       await sleep(clock, 5);
-    loop.machine.writer.writeSoon();
+    this.#machine.writer.writeSoon();
     while (
-      loop.alive &&
-      (loop.groupCommit.busy || !loop.machine.writer.clean) &&
+      this.#alive &&
+      (this.#parts.groupCommit.busy || !this.#machine.writer.clean) &&
       clock.nowMs() < deadline
     ) {
-      loop.wake();
+      this.#wake();
       // A real pause, because the iteration that starts the write needs the event loop.
       await sleep(clock, 1);
     }
+  }
+
+  get #core(): Raft {
+    if (this.#raft === null) throw new Error('the replica has not been started');
+    return this.#raft;
+  }
+
+  get #alive(): boolean {
+    return this.#phase === 'running' || this.#phase === 'stopping';
+  }
+
+  /** See MachineStatus. */
+  get #readyIndex(): number {
+    return this.#phase === 'running' && !this.#core.isRepairing && !this.monitor.isDiskAt('out')
+      ? Math.min(this.#machine.index, this.#core.durableIndex)
+      : 0;
+  }
+
+  /** The error for requests in any phase but `running`. */
+  #notRunning(): QuorateError {
+    const { divergence } = this.verifier;
+    return divergence === null ? stoppingError() : divergedError(divergence);
+  }
+
+  #enqueue(commands: readonly Command[], bytes: number, kind: ProposalClass): Promise<Outcome[]> {
+    if (this.#phase !== 'running') return Promise.reject(this.#notRunning());
+    if (!this.#core.isLeader) return Promise.reject(this.noLeader());
+    const outcome = this.#parts.proposals.add(commands, bytes, kind, this.#clock.nowMs());
+    this.#wake();
+    return outcome;
+  }
+
+  /** Steps an event into the Raft core. The next iteration executes its effects. */
+  #step(event: RaftEvent): StepResult {
+    if (!this.#alive || this.#raft === null) return { code: 'halted' };
+    try {
+      const outcome = this.#raft.step(event);
+      this.#parts.leaderChanges.observe(this.#raft, event);
+      this.#wake();
+      return outcome;
+    } catch (error) {
+      this.#fail(error);
+      return { code: 'halted' };
+    }
+  }
+
+  /** Schedules an iteration after the current work. */
+  #wake(): void {
+    if (this.#iterationScheduled || this.#iterating || !this.#alive) return;
+    this.#iterationScheduled = true;
+    this.#clock.soon(() => {
+      if (this.#iterationScheduled) this.#iterate();
+    });
+  }
+
+  #iterate(): void {
+    this.#iterationScheduled = false;
+    if (!this.#alive || this.#raft === null) return;
+    this.#iterating = true;
+    let more = false;
+    try {
+      more = this.#runIteration(this.#raft);
+    } catch (error) {
+      this.#fail(error);
+    } finally {
+      this.#iterating = false;
+    }
+    if (more) this.#wake();
+    this.#compactTasksSoon();
+    this.work.wake();
+  }
+
+  /** PERF: handles all input of one event loop iteration. Returns whether work remains. */
+  #runIteration(raft: Raft): boolean {
+    const startedAt = this.#clock.nowMs();
+    const { role, counters, reads, proposals, effectRunner, groupCommit } = this.#parts;
+    counters.iterations += 1;
+    reads.begin(startedAt, (context) => raft.step({ type: 'read', context }).code === 'ok');
+    let more = true;
+    while (more) {
+      const packed = role.proposeQueued(raft);
+      const drained = raft.drain(this.#effects, this.#machine.queued.isEmpty());
+      if (drained) effectRunner.run(raft, this.#effects);
+      const applied = effectRunner.applyQueued(raft, startedAt + MAX_ITERATION_MS);
+      this.#checkRole(raft);
+      role.leadership?.iterate();
+      more = packed || drained || applied || (role.leadership !== null && proposals.ready);
+      if (more && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
+    }
+    const updatesLeft = role.leadership?.sendAssignments() ?? false;
+    groupCommit.startWrite();
+    const encoded = this.#machine.writer.encodeSlice(this.#machine.state);
+    return more || updatesLeft || encoded;
+  }
+
+  /** No timer fires while the event loop reads sockets, and thousands may be readable. */
+  #sendOverdueHeartbeats(): void {
+    const { tickMs, heartbeatTicks } = this.config.timing;
+    const nowMs = this.#clock.nowMs();
+    const sentAt = Math.max(this.#parts.ticker.lastTickAt + tickMs, this.#heartbeatRoundAt);
+    if (nowMs - sentAt < heartbeatTicks * tickMs || !this.isLeader || this.#iterating) return;
+    this.#heartbeatRoundAt = nowMs;
+    this.#step(HEARTBEAT_ROUND);
+    try {
+      if (this.#core.drain(this.#effects, false))
+        this.#parts.effectRunner.run(this.#core, this.#effects);
+      this.#options.transport.flush();
+    } catch (error) {
+      this.#fail(error);
+    }
+  }
+
+  /** PERF: compacts tasks only after the responses of this iteration are sent. */
+  #compactTasksSoon(): void {
+    if (this.#compactionScheduled || !this.#machine.state.tasks.needsCompaction) return;
+    this.#compactionScheduled = true;
+    this.#clock.soon(() => {
+      this.#compactionScheduled = false;
+      try {
+        this.#machine.writer.compactTasks(this.#machine.state);
+      } catch (error) {
+        this.#fail(error);
+      }
+    });
+  }
+
+  #checkRole(raft: Raft): void {
+    this.#parts.repairLog.observe(raft);
+    this.role.endIfLost(raft);
+  }
+
+  /** Offers a fully staged snapshot to the core. Returns whether it will be installed. */
+  #install(message: InstallSnapshot): boolean {
+    this.#step({ type: 'message', message });
+    if (!this.#alive || this.#raft === null) return false;
+    this.#iterate();
+    return this.#machine.replacing?.index === message.snapshot.index;
+  }
+
+  #tick(ticks: number, nowMs: MonotonicTime, stalledMs: number): void {
+    if (this.#phase === 'diverged') {
+      this.monitor.tick(nowMs);
+      this.membership.tick();
+    }
+    if (!this.#alive) return;
+    this.#parts.leaderChanges.ticks.start();
+    this.role.accountForDelay(nowMs, stalledMs);
+    this.#parts.counters.ticks += ticks;
+    const graceTicks = this.#parts.heartbeatDelay.getGraceTicks(nowMs);
+    for (let count = 0; count < ticks; count += 1)
+      this.#step({ type: 'tick', stalled: stalledMs > 0, graceTicks });
+    if (this.#raft !== null) this.#checkRole(this.#raft);
+    this.monitor.tick(nowMs);
+    try {
+      this.role.tick(nowMs);
+    } catch (error) {
+      this.#fail(error);
+      return;
+    }
+    this.membership.tick();
+    this.role.verifyIfDue(nowMs);
+    this.#parts.proposals.expire(nowMs);
+    this.#parts.reads.expire(nowMs);
+    // Heartbeats must not wait for another pass over the sockets.
+    this.#iterate();
+  }
+
+  /** To Raft this looks like a crash. The stored state stays as it is, as evidence. */
+  #leaveService(divergence: Divergence): void {
+    if (!this.#alive) return;
+    this.#phase = 'diverged';
+    this.#options.logger.log('error', formatDivergence(divergence), { ...divergence });
+    this.#parts.failover.stop();
+    this.monitor.broadcastSoon();
+    this.#stopWork('diverged');
+  }
+
+  #stopWork(reason: 'diverged' | 'fatalError'): void {
+    if (this.#raft !== null) this.#parts.leaderChanges.leave(this.#raft, reason);
+    this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
+    this.role.leadership = null;
+    this.#rejectAll();
+    this.#parts.groupCommit.close().catch(() => undefined);
+    void this.verifier.close();
+  }
+
+  #rejectAll(): void {
+    const error = this.#notRunning();
+    this.#parts.proposals.rejectAll(error);
+    this.#parts.reads.rejectAll(error);
+    this.waiters.wakeAll();
+    this.#machine.writer.rejectAll(error);
+  }
+
+  #writeFailed(error: unknown): void {
+    if (this.#raft !== null && this.#alive) this.#raft.step({ type: 'writeFailed' });
+    this.#fail(error);
+  }
+
+  /** Stops at once after a fatal error. Sends and writes nothing more. */
+  #fail(cause: unknown): void {
+    if (!this.#alive) return;
+    const error = cause instanceof Error ? cause : new Error(String(cause));
+    this.#phase = 'failed';
+    this.#parts.ticker.stop();
+    this.#options.logger.log('error', 'this manager stops because of a fatal error', {
+      error: error.stack ?? error.message,
+    });
+    this.#stopWork('fatalError');
+    this.#options.transport.close().catch(() => undefined);
+    this.#options.onFatal(error);
   }
 }

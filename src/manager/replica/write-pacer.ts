@@ -1,14 +1,94 @@
 import { type Clock, sleep } from '../../clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
+import { getRule } from '../../cluster/commands/table.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { storedBytes, unexpandedBytes } from '../../cluster/state/usage.js';
+import type { Command, Outcome } from '../../model/command.js';
+import { isAtLeast } from '../shared/disk-space.js';
+import { nearlyFullError, noDiskSpaceError } from './errors.js';
+import type { MachineMonitor } from './machine-monitor.js';
+import type { ProposalClass } from './proposals.js';
+import type { StateMachine } from './state-machine.js';
 
 const BURST_MS = 500;
 const MAX_WAIT_MS = 4000;
 /** A follower may be this much faster than a leader with the same disk, so that it catches up. */
 const CATCH_UP_FACTOR = 1.5;
 
+/** Rejects or delays writes that the managers' disks have too little free space for. */
+export class WriteAdmission {
+  readonly #pacer: WritePacer;
+  readonly #monitor: MachineMonitor;
+  readonly #machine: StateMachine;
+  readonly #isLeader: () => boolean;
+
+  constructor(
+    clock: Clock,
+    monitor: MachineMonitor,
+    machine: StateMachine,
+    isLeader: () => boolean,
+  ) {
+    this.#pacer = new WritePacer(clock);
+    this.#monitor = monitor;
+    this.#machine = machine;
+    this.#isLeader = isLeader;
+  }
+
+  /** Calls `propose` when the disks allow it. Rejects with storageNearlyFull or overloaded. */
+  admit(
+    commands: readonly Command[],
+    bytes: number,
+    kind: ProposalClass,
+    propose: () => Promise<Outcome[]>,
+  ): Promise<Outcome[]> {
+    const grows = kind === 'client' && commands.some((command) => getRule(command).grows);
+    const expansion = grows ? getExpansionBytes(this.#machine.state, commands) : 0;
+    const send = (): Promise<Outcome[]> => {
+      const error = grows ? this.#checkDisks(expansion) : null;
+      return error === null ? propose() : Promise.reject(error);
+    };
+    const paced = grows ? this.#checkDisks(expansion) === null : commands[0]?.type === 'cancel';
+    const { writeRate } = this.#monitor;
+    return (
+      (paced ? this.#pacer.admit(Math.max(bytes, expansion), writeRate)?.then(send) : null) ??
+      send()
+    );
+  }
+
+  /** Nothing stops an accepted array from expanding, so all of it must fit. */
+  #checkDisks(expansionBytes: number): QuorateError | null {
+    if (this.disksNearlyFull) return nearlyFullError();
+    if (expansionBytes === 0) return null;
+    const capacityBytes = this.#monitor.capacityBytes - unexpandedBytes(this.#machine.state);
+    return expansionBytes > capacityBytes ? noDiskSpaceError(expansionBytes, capacityBytes) : null;
+  }
+
+  /** Whether the cluster rejects submits for lack of disk space. */
+  get disksNearlyFull(): boolean {
+    // A leader cannot fall behind, so its own disk always counts.
+    return (
+      isAtLeast(this.#monitor.diskLevel, 'short') ||
+      (this.#isLeader() && this.#monitor.isDiskAt('out'))
+    );
+  }
+}
+
+/** The bytes stored for the workflows, arrays and runs of schedules that the commands start. */
+function getExpansionBytes({ schedules }: ClusterState, commands: readonly Command[]): number {
+  let bytes = 0;
+  for (const command of commands) {
+    const spec =
+      command.type === 'submit' && command.task.kind === 'workflow'
+        ? command.task
+        : command.type === 'triggerSchedule' && schedules.get(command.id)?.task;
+    if (spec) bytes += storedBytes(spec);
+  }
+  return bytes;
+}
+
 /** Delays writes, in order, to the rate that the disks can take (shared/disk-space.ts). */
-export class WritePacer {
+class WritePacer {
   readonly #clock: Clock;
   /** When the admitted writes have used up their share of the rate. */
   #freeAt = Number.NEGATIVE_INFINITY;

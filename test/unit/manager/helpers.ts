@@ -9,7 +9,7 @@ import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
 import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
-import type { DivergenceStore } from '../../../src/manager/replica/loop.js';
+import type { DivergenceStore } from '../../../src/manager/replica/parts.js';
 import { Replica } from '../../../src/manager/replica/replica.js';
 import type {
   HandoffState,

@@ -43,20 +43,17 @@ t.test(
       'the others know it too',
     );
     t.same(
-      [...leader.replica.leaderCounts.ends.byHandler.values()],
+      [...leader.replica.role.counts.ends.byHandler.values()],
       [{ succeeded: 1, failed: 0, cancelled: 0 }],
     );
-    t.ok((await read(leader.replica.leaderCounts.runSeconds, 'sum')) >= 5, 'the run time');
-    for (const { replica } of others) t.equal(replica.leaderCounts.ends.byHandler.size, 0);
+    t.ok((await read(leader.replica.role.counts.runSeconds, 'sum')) >= 5, 'the run time');
+    for (const { replica } of others) t.equal(replica.role.counts.ends.byHandler.size, 0);
     await sim.until(
       () => leader.replica.state.counts.pending === 0,
       'the next one is given to the node',
     );
-    t.equal(await read(leader.replica.leaderCounts.waitSeconds, 'count'), 2);
-    t.ok(
-      (await read(leader.replica.leaderCounts.waitSeconds, 'sum')) >= 2,
-      'the wait time of both',
-    );
+    t.equal(await read(leader.replica.role.counts.waitSeconds, 'count'), 2);
+    t.ok((await read(leader.replica.role.counts.waitSeconds, 'sum')) >= 2, 'the wait time of both');
     t.equal(longestWaitSinceMs(state.queues, state.paused), null);
 
     const lags = () =>

@@ -69,7 +69,7 @@ export function clusterHandlers(options: HandlersOptions) {
     },
 
     finishUpgrade: async (_input, { caller }) => {
-      const known = replica.versionsKnown;
+      const known = replica.role.versionsKnown;
       const newest = Math.max(...known.map(({ version }) => version ?? 0));
       for (const { name, version, isConnected } of known) {
         if (version !== null && isConnected && version >= newest) continue;
@@ -195,7 +195,7 @@ export function clusterView(
     tasks,
     nodes,
     paused,
-    disk: replica.disk,
+    disk: replica.monitor.disk(),
     // The other warnings of a diverged manager would come from a wrong state.
     warnings: replica.verifier.divergence === null ? warnings : replica.verifier.warnings(),
     version,

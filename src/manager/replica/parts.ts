@@ -1,0 +1,370 @@
+import type { RaftEvent, StepResult } from '../../../raft/event.js';
+import type { InstallSnapshot } from '../../../raft/message.js';
+import { DEFAULT_OPTIONS, Raft, type RaftOptions } from '../../../raft/index.js';
+import type { Divergence } from '../../../storage/peer-book.js';
+import type { Storage } from '../../../storage/storage.js';
+import type { Clock } from '../../clock.js';
+import type { InputReader } from '../../model/model.js';
+import type { Command, Outcome } from '../../model/command.js';
+import type { Logger } from '../../logger.js';
+import type { Random } from '../../random.js';
+import type { ManagerConfig } from '../shared/config.js';
+import type { ManagerEntry } from '../members/address-book.js';
+import type { Members } from '../members/members.js';
+import { EffectRunner } from './effect-runner.js';
+import type { MonotonicTime } from '../../model/time.js';
+import { Failover } from './failover.js';
+import { HeartbeatDelay } from './heartbeat-delay.js';
+import { LeadershipTransfer } from './leadership-transfer.js';
+import { GroupCommit } from './group-commit.js';
+import { LeaderChanges } from './leader-changes.js';
+import { LeaderRole } from './leader-role.js';
+import { canStageSnapshot, type DiskSpace } from '../shared/disk-space.js';
+import { LimitedLog } from '../shared/log-limit.js';
+import { Proposals } from './proposals.js';
+import { Membership } from './membership.js';
+import { Reads } from './reads.js';
+import { createCounters } from './replica-stats.js';
+import { Snapshots } from './snapshots.js';
+import { MachineMonitor } from './machine-monitor.js';
+import { StateMachine } from './state-machine.js';
+import { Ticker } from './ticker.js';
+import { WorkQueue } from '../shared/work-queue.js';
+import { Verifier } from './verifier.js';
+import { Waiters } from './waiters.js';
+import type { PeerTransport, TransportEvents } from '../peers/transport.js';
+import { RepairLog } from './repair-log.js';
+import { WriteAdmission } from './write-pacer.js';
+
+/** Remembers that the state on this disk has diverged. */
+export interface DivergenceStore {
+  readonly divergence: Divergence | null;
+  /** Durable when it returns. Throws the error of the file system. */
+  saveDivergence(divergence: Divergence): void;
+}
+
+export interface ReplicaOptions {
+  readonly config: ManagerConfig;
+  readonly storage: Storage;
+  readonly transport: PeerTransport;
+  readonly members: Members;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  /** Called once after a failed write or a broken invariant. The process should exit. */
+  readonly onFatal: (error: Error) => void;
+  /** Overrides options of the Raft core that config does not set. */
+  readonly raft?: Partial<RaftOptions>;
+  /** The free space of the data directory's disk. Null or absent if unknown. */
+  readonly disk?: () => DiskSpace | null;
+  /** Absent if a divergence need not survive a restart. */
+  readonly divergenceStore?: DivergenceStore;
+  /** Passed to TaskStore. Set by tests. */
+  readonly hotTasks?: number;
+}
+
+/** What the parts may ask of their replica. No part calls it during its construction. */
+export interface PartsHost {
+  /** Throws before the start. */
+  readonly core: () => Raft;
+  /** Whether the replica takes part in Raft, which it still does while it is stopping. */
+  readonly isAlive: () => boolean;
+  /** False as soon as the replica is stopping. */
+  readonly isRunning: () => boolean;
+  readonly leader: () => ManagerEntry | null;
+  readonly readyIndex: () => number;
+  readonly readInput: InputReader;
+  readonly step: (event: RaftEvent) => StepResult;
+  readonly wake: () => void;
+  readonly tick: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void;
+  readonly sendOverdueHeartbeats: () => void;
+  readonly install: (message: InstallSnapshot) => boolean;
+  readonly proposeInternal: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
+  readonly leaveService: (divergence: Divergence) => void;
+  readonly writeFailed: (error: unknown) => void;
+  readonly fail: (error: unknown) => void;
+}
+
+export type Parts = Readonly<ReturnType<typeof createParts>>;
+
+/** Allows for syncs of 2 s: a write waits for the batch before it, then for its own. */
+const MAX_WRITE_MS = 5000;
+
+/** Creates the Raft core from the recovered storage. Throws if that is inconsistent. */
+export function createCore(options: ReplicaOptions): Raft {
+  const { timing } = options.config;
+  const { recovered } = options.storage;
+  const { electionTicks, heartbeatTicks } = timing;
+  // PERF: saves two messages each way per commit (bench/README.md); followers lag up to a tick.
+  const raftOptions: RaftOptions = {
+    ...DEFAULT_OPTIONS,
+    electionTicks,
+    heartbeatTicks,
+    commitWithTick: true,
+    // GroupCommit writes the state in one batch with all waiting entries.
+    applyBeforeDurable: true,
+    maxWriteTicks: Math.max(electionTicks, Math.ceil(MAX_WRITE_MS / timing.tickMs)),
+    ...options.raft,
+  };
+  return new Raft(
+    {
+      id: recovered.identity.serverId,
+      hardState: recovered.hardState,
+      snapshot: recovered.base,
+      lastIndex: recovered.lastIndex,
+      lastTerm: recovered.lastTerm,
+      tail: recovered.tail,
+      configurations: recovered.configurations,
+      applied: recovered.applied.index,
+      seed: options.random.uint32() * 0x20_0000 + (options.random.uint32() >>> 11), // 53 bits
+    },
+    raftOptions,
+  );
+}
+
+/** Creates the parts of a replica, and connects them with each other and with the transport. */
+export function createParts(options: ReplicaOptions, host: PartsHost) {
+  const { config, storage, transport, members, clock, random, logger } = options;
+  const { timing, limits } = config;
+  const { core, isAlive, isRunning, step, writeFailed, fail } = host;
+  const voters = () => core().status().configuration.voters;
+  const counters = createCounters();
+
+  const monitor: MachineMonitor = new MachineMonitor({
+    self: config.serverId,
+    clock,
+    logger,
+    disk: options.disk ?? (() => null),
+    heapCapacityBytes: config.heapCapacityBytes,
+    voters,
+    readyIndex: host.readyIndex,
+    snapshotTooLarge: () => snapshots.tooLarge,
+    verification: () => verifier.report,
+    broadcast: (status) => {
+      for (const { id } of members.managers)
+        if (id !== config.serverId) transport.sendMachineStatus(id, status);
+    },
+  });
+  const work = new WorkQueue(clock, {
+    serveConsensus: host.sendOverdueHeartbeats,
+    holdsSubmits: () => role.holdsSubmits(),
+  });
+  const waiters = new Waiters(clock, limits.maxWorkers);
+
+  const machine = new StateMachine(
+    storage,
+    clock,
+    random,
+    timing.flushIntervalMs,
+    limits.logRetentionBytes,
+    {
+      hotTasks: options.hotTasks,
+      eventRetention: config.eventRetention,
+      versions: members.versions.own,
+    },
+  );
+  members.versions.current = () => machine.state.version;
+  const ticker = new Ticker(clock, timing.tickMs, host.tick);
+
+  const leaderChanges = new LeaderChanges({
+    self: config.serverId,
+    tickMs: timing.tickMs,
+    clock,
+    logger,
+    members,
+    transport,
+  });
+  const failover = new Failover(clock, step);
+  const heartbeatDelay = new HeartbeatDelay(timing);
+
+  const transfer = new LeadershipTransfer(
+    clock,
+    logger,
+    counters,
+    2 * timing.electionTicks * timing.tickMs,
+  );
+  const groupCommit = new GroupCommit(storage, {
+    takeState: () => machine.takeWrite(),
+    takeCompaction: () => machine.takeCompaction(snapshots.sending),
+    writeStarted: () => leaderChanges.writes.start(),
+    written: (seq, snapshot, state, compacted) => {
+      leaderChanges.writes.end();
+      effectRunner.onWritten(seq, snapshot, state, compacted);
+    },
+    writeFailed,
+  });
+
+  const limitedLog = new LimitedLog(logger, clock);
+  const proposals = new Proposals(
+    {
+      maxCommands: limits.maxPendingCommands,
+      maxBytes: limits.maxPendingBytes,
+      timeoutMs: timing.writeTimeoutMs,
+    },
+    ({ message }) => limitedLog.log('unencodable', 'error', message),
+  );
+
+  const reads = new Reads(
+    Math.min(timing.writeTimeoutMs, 5000),
+    2 * timing.electionTicks * timing.tickMs,
+  );
+
+  const snapshots: Snapshots = new Snapshots({
+    storage,
+    transport,
+    clock,
+    logger,
+    self: config.serverId,
+    getName: (server) => members.getName(server),
+    now: () => ({
+      alive: isAlive(),
+      term: core().term,
+      commit: core().commit,
+      installing: machine.replacing !== null,
+    }),
+    sent: (to, ok) => {
+      step({ type: 'snapshotSent', to, ok });
+    },
+    install: host.install,
+    firstIndex: () => core().status().firstIndex,
+    diskFailed: writeFailed,
+    hasSpace: () => canStageSnapshot(monitor.disk()),
+    isTooLargeFor: (to) => monitor.machines.getStatus(to, clock.nowMs())?.snapshotTooLarge === true,
+  });
+
+  const membership = new Membership({
+    self: config.serverId,
+    clock,
+    logger,
+    members,
+    status: () => (isRunning() && core().isLeader ? core().status() : null),
+    step,
+    silentMs: (server) => transport.silentMs(server),
+    connectedMs: (server) => transport.connectedMs(server),
+    hasDiverged: (server) => verifier.hasDiverged(server),
+  });
+
+  const verifier: Verifier = new Verifier(
+    {
+      config,
+      storage,
+      members,
+      clock,
+      logger,
+      configuration: () => core().status().configuration,
+      durableIndex: () => machine.writer.durable.index,
+      getReport: (server) =>
+        monitor.machines.getStatus(server, clock.nowMs())?.verification ?? null,
+      broadcast: () => monitor.broadcastSoon(),
+      diverged: (divergence) => {
+        host.leaveService(divergence);
+        try {
+          options.divergenceStore?.saveDivergence(divergence);
+        } catch (error) {
+          logger.log('error', 'the divergence could not be saved: do not restart this manager', {
+            error: String(error),
+          });
+        }
+      },
+      diskFailed: writeFailed,
+    },
+    options.divergenceStore?.divergence ?? null,
+  );
+
+  const role: LeaderRole = new LeaderRole({
+    config,
+    clock,
+    logger,
+    storage,
+    transport,
+    members,
+    monitor,
+    counters,
+    work,
+    machine,
+    proposals,
+    transfer,
+    leader: host.leader,
+    readInput: host.readInput,
+    voters,
+    propose: host.proposeInternal,
+    verifier,
+    leaderChanges,
+    raft: core,
+    isAlive,
+    step,
+    wake: host.wake,
+    fail,
+    onLag: (lagMs) => heartbeatDelay.recordLag(lagMs, clock.nowMs()),
+  });
+
+  const effectRunner: EffectRunner = new EffectRunner({
+    storage,
+    transport,
+    members,
+    logger,
+    clock,
+    disk: monitor.disk,
+    machine,
+    groupCommit,
+    proposals,
+    reads,
+    snapshots,
+    waiters,
+    verifier,
+    counters,
+    isAlive,
+    role,
+    isRunning,
+    step,
+    wake: host.wake,
+    fail,
+  });
+
+  const transportEvents: TransportEvents = {
+    message: (message) => {
+      if (message.type === 'heartbeat' || message.type === 'heartbeatResponse')
+        heartbeatDelay.record(message, clock.nowMs());
+      if (message.type === 'appendRequest' && message.entries.length > 0 && monitor.dropsEntries)
+        return;
+      // A stopping manager must not take over leadership.
+      if (message.type !== 'timeoutNow' || isRunning()) step({ type: 'message', message });
+    },
+    unreachable: (server) => {
+      step({ type: 'unreachable', server });
+    },
+    refused: (server) => {
+      if (isRunning()) failover.onRefused(core(), server);
+    },
+    handoff: (handoff) => role.receive(handoff),
+    workerHeartbeats: (heartbeats) => role.leadership?.recordHeartbeats(heartbeats),
+    machineStatus: (from, status) => {
+      monitor.machines.record(from, status, clock.nowMs());
+      if (isAlive()) verifier.receive(from, status.verification?.digests ?? []);
+    },
+    snapshot: (from, term, meta, chunks) => snapshots.receive(from, term, meta, chunks),
+  };
+
+  return {
+    admission: new WriteAdmission(clock, monitor, machine, () => isAlive() && core().isLeader),
+    repairLog: new RepairLog(logger),
+    counters,
+    effectRunner,
+    failover,
+    groupCommit,
+    heartbeatDelay,
+    leaderChanges,
+    machine,
+    membership,
+    monitor,
+    proposals,
+    reads,
+    role,
+    snapshots,
+    ticker,
+    transportEvents,
+    verifier,
+    waiters,
+    work,
+  };
+}

@@ -83,7 +83,7 @@ import {
   ServiceViewSchema,
   TraefikConfigSchema,
 } from './schemas/services.js';
-import type { RouteName } from './routes.js';
+import { type RouteName, routes } from './routes.js';
 import {
   ResultsResponseSchema,
   MemberStateSchema,
@@ -166,10 +166,9 @@ const TaskQuerySchema = Type.Object(
   closed,
 );
 
-/** The source of the server's validation, the types of both sides, and the OpenAPI document. */
-export const contracts = {
+/** The schemas of each route. By default it has no query and no body. `params` follow from its path. */
+const ROWS = {
   submitTasks: {
-    params: none,
     query: Type.Object(
       {
         wait: Type.Optional(
@@ -185,9 +184,7 @@ export const contracts = {
     response: SubmitResponseSchema,
   },
   listTasks: {
-    params: none,
     query: TaskQuerySchema,
-    body: null,
     response: Type.Object({
       tasks: Type.Array(TaskViewSchema),
       cursor: Type.Union([Type.String(), Type.Null()]),
@@ -199,7 +196,6 @@ export const contracts = {
     }),
   },
   getTask: {
-    params: byId,
     query: Type.Object(
       {
         wait: Type.Optional(Duration('wait', 'How long to wait for the task to finish')),
@@ -213,12 +209,9 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: TaskViewSchema,
   },
   cancelTask: {
-    params: byId,
-    query: none,
     body: Type.Object(
       {
         force: Type.Optional(Type.Boolean()),
@@ -229,7 +222,6 @@ export const contracts = {
     response: TaskViewSchema,
   },
   retryTask: {
-    params: byId,
     query: Type.Object(
       {
         dependents: Type.Optional(
@@ -240,22 +232,15 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: RetriedTaskSchema,
   },
-  updateTask: { params: byId, query: none, body: TaskUpdateSchema, response: TaskViewSchema },
-  deleteTask: { params: byId, query: none, body: null, response: RevisionSchema },
-  getLog: { params: byId, query: LogQuerySchema, body: null, response: LogPageSchema },
-  explainTask: { params: byId, query: none, body: null, response: ExplanationSchema },
-  purgeTasks: { params: none, query: none, body: PurgeBodySchema, response: PurgeResponseSchema },
-  submitWorkflow: {
-    params: none,
-    query: none,
-    body: WorkflowRequestSchema,
-    response: SubmittedWorkflowSchema,
-  },
+  updateTask: { body: TaskUpdateSchema, response: TaskViewSchema },
+  deleteTask: { response: RevisionSchema },
+  getLog: { query: LogQuerySchema, response: LogPageSchema },
+  explainTask: { response: ExplanationSchema },
+  purgeTasks: { body: PurgeBodySchema, response: PurgeResponseSchema },
+  submitWorkflow: { body: WorkflowRequestSchema, response: SubmittedWorkflowSchema },
   listWorkflows: {
-    params: none,
     query: Type.Object(
       {
         state: Type.Optional(WorkflowStateSchema),
@@ -272,11 +257,9 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: WorkflowsResponseSchema,
   },
   getWorkflow: {
-    params: byId,
     query: Type.Object(
       {
         wait: Type.Optional(Duration('wait', 'How long to wait for its end')),
@@ -284,12 +267,10 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: WorkflowViewSchema,
   },
-  getWorkflowGraph: { params: byId, query: read, body: null, response: WorkflowGraphSchema },
+  getWorkflowGraph: { query: read, response: WorkflowGraphSchema },
   listWorkflowTasks: {
-    params: byId,
     query: Type.Object(
       {
         state: Type.Optional(MemberStateSchema),
@@ -300,23 +281,19 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: WorkflowTasksResponseSchema,
   },
-  pause: { params: none, query: none, body: PauseBodySchema, response: PausesResponseSchema },
-  resume: { params: none, query: none, body: PauseBodySchema, response: PausesResponseSchema },
+  pause: { body: PauseBodySchema, response: PausesResponseSchema },
+  resume: { body: PauseBodySchema, response: PausesResponseSchema },
   listQueues: {
-    params: none,
     query: Type.Object({ limit: Limit, cursor: Cursor }, closed),
-    body: null,
     response: QueuesResponseSchema,
   },
-  getQueue: { params: byId, query: none, body: null, response: QueueViewSchema },
-  upsertQueue: { params: byId, query: none, body: QueueOptionsSchema, response: QueueViewSchema },
-  updateQueue: { params: byId, query: none, body: QueueOptionsSchema, response: QueueViewSchema },
-  resetQueue: { params: byId, query: none, body: null, response: QueueViewSchema },
+  getQueue: { response: QueueViewSchema },
+  upsertQueue: { body: QueueOptionsSchema, response: QueueViewSchema },
+  updateQueue: { body: QueueOptionsSchema, response: QueueViewSchema },
+  resetQueue: { response: QueueViewSchema },
   listSchedules: {
-    params: none,
     query: Type.Object(
       {
         failing: Type.Optional(Type.Enum(['true'], { description: 'Only those that are failing' })),
@@ -326,27 +303,18 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: SchedulesResponseSchema,
   },
-  getSchedule: { params: byId, query: read, body: null, response: ScheduleViewSchema },
-  upsertSchedule: {
-    params: none,
-    query: none,
-    body: ScheduleBodySchema,
-    response: ScheduleViewSchema,
-  },
-  removeSchedule: { params: byId, query: none, body: null, response: RevisionSchema },
-  pauseSchedule: { params: byId, query: none, body: null, response: ScheduleViewSchema },
-  resumeSchedule: { params: byId, query: none, body: null, response: ScheduleViewSchema },
+  getSchedule: { query: read, response: ScheduleViewSchema },
+  upsertSchedule: { body: ScheduleBodySchema, response: ScheduleViewSchema },
+  removeSchedule: { response: RevisionSchema },
+  pauseSchedule: { response: ScheduleViewSchema },
+  resumeSchedule: { response: ScheduleViewSchema },
   triggerSchedule: {
-    params: byId,
-    query: none,
     body: TriggerScheduleBodySchema,
     response: Type.Object({ taskId: Type.String() }),
   },
   apply: {
-    params: none,
     query: Type.Object(
       {
         dryRun: Type.Optional(
@@ -358,9 +326,8 @@ export const contracts = {
     body: ManifestSchema,
     response: ApplyResultSchema,
   },
-  listServices: { params: none, query: read, body: null, response: ServicesResponseSchema },
+  listServices: { query: read, response: ServicesResponseSchema },
   getService: {
-    params: byId,
     query: Type.Object(
       {
         maxInstances: Type.Optional(
@@ -373,39 +340,17 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: ServiceViewSchema,
   },
-  scaleService: {
-    params: byId,
-    query: none,
-    body: ScaleServiceBodySchema,
-    response: ServiceViewSchema,
-  },
-  restartService: {
-    params: byId,
-    query: none,
-    body: RestartServiceBodySchema,
-    response: ServiceViewSchema,
-  },
-  rollbackService: {
-    params: byId,
-    query: none,
-    body: RollbackServiceBodySchema,
-    response: ServiceViewSchema,
-  },
-  removeService: { params: byId, query: none, body: null, response: RevisionSchema },
-  listEndpoints: { params: byId, query: none, body: null, response: EndpointsResponseSchema },
-  listServiceTargets: {
-    params: none,
-    query: ServiceTargetsQuerySchema,
-    body: null,
-    response: TargetsResponseSchema,
-  },
-  getTraefikConfig: { params: none, query: none, body: null, response: TraefikConfigSchema },
-  getCalendar: { params: none, query: read, body: null, response: CalendarSchema },
+  scaleService: { body: ScaleServiceBodySchema, response: ServiceViewSchema },
+  restartService: { body: RestartServiceBodySchema, response: ServiceViewSchema },
+  rollbackService: { body: RollbackServiceBodySchema, response: ServiceViewSchema },
+  removeService: { response: RevisionSchema },
+  listEndpoints: { response: EndpointsResponseSchema },
+  listServiceTargets: { query: ServiceTargetsQuerySchema, response: TargetsResponseSchema },
+  getTraefikConfig: { response: TraefikConfigSchema },
+  getCalendar: { query: read, response: CalendarSchema },
   listNodes: {
-    params: none,
     query: Type.Object(
       {
         text: Type.Optional(
@@ -428,7 +373,6 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: Type.Object({
       nodes: Type.Array(NodeViewSchema),
       total: Type.Optional(Type.Integer({ description: 'How many nodes match, on all pages' })),
@@ -436,16 +380,10 @@ export const contracts = {
       revision: Type.Integer(),
     }),
   },
-  getNode: { params: byId, query: read, body: null, response: NodeViewSchema },
-  registerNode: {
-    params: none,
-    query: none,
-    body: RegisterBodySchema,
-    response: RegisterResponseSchema,
-  },
-  getRegistration: { params: byId, query: none, body: null, response: RegistrationSchema },
+  getNode: { query: read, response: NodeViewSchema },
+  registerNode: { body: RegisterBodySchema, response: RegisterResponseSchema },
+  getRegistration: { response: RegistrationSchema },
   drainNode: {
-    params: byId,
     query: Type.Object(
       {
         deadline: Type.Optional(
@@ -454,65 +392,39 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: NodeViewSchema,
   },
-  undrainNode: { params: byId, query: none, body: null, response: NodeViewSchema },
-  removeNode: { params: byId, query: none, body: null, response: RevisionSchema },
-  reportNode: {
-    params: byId,
-    query: none,
-    body: ReportsBodySchema,
-    response: ReportsResponseSchema,
-  },
-  renewLeases: {
-    params: byId,
-    query: none,
-    body: RenewLeasesBodySchema,
-    response: RenewLeasesResponseSchema,
-  },
+  undrainNode: { response: NodeViewSchema },
+  removeNode: { response: RevisionSchema },
+  reportNode: { body: ReportsBodySchema, response: ReportsResponseSchema },
+  renewLeases: { body: RenewLeasesBodySchema, response: RenewLeasesResponseSchema },
   listResults: {
-    params: byId,
     query: Type.Object({ task: Id, epoch: Session, cursor: Cursor }, closed),
-    body: null,
     response: ResultsResponseSchema,
   },
-  leaveNode: { params: byId, query: none, body: bySession, response: RevisionSchema },
-  watchAssignments: { params: byId, query: bySession, body: null, response: null },
+  leaveNode: { body: bySession, response: RevisionSchema },
+  watchAssignments: { query: bySession, response: null },
   getLeader: {
-    params: none,
     query: Type.Object({ cluster: Type.Optional(Type.String({ maxLength: 128 })) }, closed),
-    body: null,
     response: LeaderResponseSchema,
   },
-  getManager: { params: none, query: none, body: null, response: ManagerIdentitySchema },
-  listManagers: { params: none, query: none, body: null, response: ManagersResponseSchema },
-  joinCluster: { params: none, query: none, body: JoinBodySchema, response: JoinResponseSchema },
-  removeManager: { params: byId, query: none, body: null, response: ManagerViewSchema },
-  promoteManager: { params: byId, query: none, body: null, response: ManagerViewSchema },
-  demoteManager: { params: byId, query: none, body: null, response: ManagerViewSchema },
-  moveManager: {
-    params: byId,
-    query: none,
-    body: MoveManagerBodySchema,
-    response: ManagerViewSchema,
-  },
-  transferLeadership: { params: byId, query: none, body: null, response: ManagerViewSchema },
-  okToStopManager: { params: byId, query: none, body: null, response: OkToStopResponseSchema },
-  startVerification: { params: none, query: none, body: null, response: VerificationSchema },
-  getVerification: { params: byId, query: none, body: null, response: VerificationSchema },
-  getSettings: { params: none, query: none, body: null, response: SettingsViewSchema },
-  updateSettings: {
-    params: none,
-    query: none,
-    body: SettingsBodySchema,
-    response: SettingsViewSchema,
-  },
-  finishUpgrade: { params: none, query: none, body: null, response: ClusterVersionSchema },
-  getCluster: { params: none, query: none, body: null, response: ClusterViewSchema },
-  getOverview: { params: none, query: read, body: null, response: OverviewSchema },
+  getManager: { response: ManagerIdentitySchema },
+  listManagers: { response: ManagersResponseSchema },
+  joinCluster: { body: JoinBodySchema, response: JoinResponseSchema },
+  removeManager: { response: ManagerViewSchema },
+  promoteManager: { response: ManagerViewSchema },
+  demoteManager: { response: ManagerViewSchema },
+  moveManager: { body: MoveManagerBodySchema, response: ManagerViewSchema },
+  transferLeadership: { response: ManagerViewSchema },
+  okToStopManager: { response: OkToStopResponseSchema },
+  startVerification: { response: VerificationSchema },
+  getVerification: { response: VerificationSchema },
+  getSettings: { response: SettingsViewSchema },
+  updateSettings: { body: SettingsBodySchema, response: SettingsViewSchema },
+  finishUpgrade: { response: ClusterVersionSchema },
+  getCluster: { response: ClusterViewSchema },
+  getOverview: { query: read, response: OverviewSchema },
   getThroughput: {
-    params: none,
     query: Type.Object(
       {
         queue: Type.Optional(Id),
@@ -521,11 +433,9 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: ThroughputSchema,
   },
   listFailures: {
-    params: none,
     query: Type.Object(
       {
         kind: KindFilterSchema,
@@ -540,19 +450,12 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: FailuresResponseSchema,
   },
-  listTargets: { params: none, query: none, body: null, response: TargetsResponseSchema },
-  getBackup: { params: none, query: none, body: null, response: null },
-  setRecoveryKey: {
-    params: none,
-    query: none,
-    body: RecoveryKeyBodySchema,
-    response: RevisionSchema,
-  },
+  listTargets: { response: TargetsResponseSchema },
+  getBackup: { response: null },
+  setRecoveryKey: { body: RecoveryKeyBodySchema, response: RevisionSchema },
   listAuditEvents: {
-    params: none,
     query: Type.Object(
       {
         ...EventFilterFields,
@@ -565,11 +468,9 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: AuditResponseSchema,
   },
   watchEvents: {
-    params: none,
     query: Type.Object(
       {
         ...EventFilterFields,
@@ -582,53 +483,57 @@ export const contracts = {
       },
       closed,
     ),
-    body: null,
     response: null,
   },
   createLogin: {
-    params: none,
-    query: none,
-    body: null,
     response: Type.Object({ credential: Type.String(), expiresAt: Type.Integer() }),
   },
-  deleteLogin: { params: none, query: none, body: null, response: Type.Object({}) },
-  whoAmI: { params: none, query: none, body: null, response: CallerSchema },
-  getCa: { params: none, query: none, body: null, response: CaResponseSchema },
-  issueCertificate: {
-    params: none,
-    query: none,
-    body: CertificateBodySchema,
-    response: CertificateResponseSchema,
-  },
-  recordCertificate: {
-    params: none,
-    query: none,
-    body: RecordCertificateBodySchema,
-    response: RevisionSchema,
-  },
-  rotateCa: { params: none, query: none, body: null, response: CaResponseSchema },
-  pruneCa: { params: none, query: none, body: null, response: CaResponseSchema },
+  deleteLogin: { response: Type.Object({}) },
+  whoAmI: { response: CallerSchema },
+  getCa: { response: CaResponseSchema },
+  issueCertificate: { body: CertificateBodySchema, response: CertificateResponseSchema },
+  recordCertificate: { body: RecordCertificateBodySchema, response: RevisionSchema },
+  rotateCa: { response: CaResponseSchema },
+  pruneCa: { response: CaResponseSchema },
   listTokens: {
-    params: none,
-    query: none,
-    body: null,
     response: Type.Object({ tokens: Type.Array(TokenViewSchema) }),
   },
-  createToken: {
-    params: none,
-    query: none,
-    body: CreateTokenBodySchema,
-    response: CreatedTokenSchema,
-  },
+  createToken: { body: CreateTokenBodySchema, response: CreatedTokenSchema },
   revokeToken: {
-    params: byId,
-    query: none,
-    body: null,
     response: Type.Object({ revision: Type.Integer(), schedules: Type.Array(Type.String()) }),
   },
-} as const satisfies Record<RouteName, Contract>;
+} as const satisfies Record<
+  RouteName,
+  Partial<Omit<Contract, 'params'>> & Pick<Contract, 'response'>
+>;
 
-type Contracts = typeof contracts;
+type Rows = typeof ROWS;
+type Contracts = {
+  readonly [Name in RouteName]: {
+    readonly params: (typeof routes)[Name]['path'] extends `${string}:id${string}`
+      ? typeof byId
+      : typeof none;
+    readonly query: Rows[Name] extends { readonly query: infer Query extends TSchema }
+      ? Query
+      : typeof none;
+    readonly body: Rows[Name] extends { readonly body: infer Body } ? Body : null;
+    readonly response: Rows[Name]['response'];
+  };
+};
+
+/** The source of the server's validation, the types of both sides, and the OpenAPI document. */
+export const contracts = Object.fromEntries(
+  Object.entries(routes).map(([name, { path }]) => [
+    name,
+    {
+      params: path.includes(':id') ? byId : none,
+      query: none,
+      body: null,
+      ...ROWS[name as RouteName],
+    },
+  ]),
+) as Contracts;
+
 export type ParamsOf<Name extends RouteName> = Static<Contracts[Name]['params']>;
 export type QueryOf<Name extends RouteName> = Static<Contracts[Name]['query']>;
 export type BodyOf<Name extends RouteName> = Contracts[Name]['body'] extends TSchema

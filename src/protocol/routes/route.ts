@@ -7,7 +7,7 @@ import type { RequiredRole } from '../../model/permissions.js';
  */
 export interface Route {
   readonly method: 'GET' | 'POST' | 'DELETE';
-  /** In the format of fastify: /v1/tasks/:id */
+  /** In the format of fastify: /v1/tasks/:id. `:id` is the only parameter. */
   readonly path: string;
   /**
    * Which manager responds. leader: only the leader, and the others forward the request. any: every

@@ -15,10 +15,14 @@ export class TasksRejectedError extends QuorateError {
   constructor(results: readonly SubmitResult[]) {
     const rejected = results.filter(({ error }) => error !== null);
     const { id, error } = rejected[0] as SubmitResult;
-    const { detail } = error as NonNullable<typeof error>;
+    const { detail, path, reason = detail } = error as NonNullable<typeof error>;
     super(
       toErrorCode(error as NonNullable<typeof error>),
       `${rejected.length} of ${results.length} tasks were rejected. The first, ${id || 'without an id'}: ${detail}`,
+      null,
+      path === undefined
+        ? undefined
+        : { path: [results.indexOf(rejected[0] as SubmitResult), ...path], reason },
     );
     this.name = 'TasksRejectedError';
     this.results = results;

@@ -1,6 +1,6 @@
 import type { EventAction, EventKind, EventType } from '../model/event-types.js';
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
-import { CompactedError, type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
+import { CompactedError, type ErrorCode, QuorateError, fromProblem } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';
 import { jitter } from '../random.js';
 import { sleep } from '../clock.js';
@@ -100,10 +100,10 @@ export async function* follow(
         status = `the stream from ${address} ended`;
       } else {
         if (result.kind === 'rejected' && !RETRYABLE_CODES.has(result.problem.code))
-          throw toError(result.problem);
+          throw fromProblem(result.problem);
         if (result.kind === 'unreachable') managers.markUnreachable(address, result);
         const permanent = managers.permanentErrorSince(servedAt);
-        if (permanent !== null) throw toError(permanent);
+        if (permanent !== null) throw fromProblem(permanent);
         status = `${address}: ${result.kind === 'rejected' ? result.problem.detail : result.reason}`;
       }
     } finally {
@@ -119,8 +119,3 @@ const toCompactedError = ({ cursor }: EventLine): CompactedError =>
     `this reader was too slow: events that it had not read were deleted. The next ones begin after ${cursor}`,
     cursor,
   );
-
-const toError = ({ code, detail, retryAfterMs, cursor }: Problem): QuorateError =>
-  code === 'compacted' && cursor !== undefined
-    ? new CompactedError(detail, cursor)
-    : new QuorateError(code, detail, retryAfterMs ?? null);

@@ -1,11 +1,11 @@
 import type { RequestResult, Unreachable } from '../protocol/transport.js';
 import {
   ERROR_STATUS,
-  type ErrorCode,
   TOKEN_HINT,
   type Problem,
   problem,
   QuorateError,
+  errorToProblem,
 } from '../protocol/errors.js';
 import type { ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
@@ -45,8 +45,7 @@ const UNKNOWN_CA_CODES: ReadonlySet<string> = new Set([
 /** Returns the problem if no retry can succeed, as with an untrusted certificate, or else null. */
 export function toPermanentProblem(error: unknown, address: string): Problem | null {
   if (!(error instanceof Error)) return null;
-  if (error instanceof QuorateError)
-    return problem(error.code, error.message, error.retryAfterMs ?? undefined);
+  if (error instanceof QuorateError) return errorToProblem(error);
   const code = 'code' in error ? String(error.code) : '';
   if (PLAINTEXT_RESPONSE.test(error.message))
     return problem(
@@ -106,13 +105,12 @@ export function parseProblem(label: string, status: number, text: string): Probl
       Object.hasOwn(ERROR_STATUS, value.code) &&
       typeof value.detail === 'string'
     ) {
-      const { retryAfterMs, cursor } = value;
-      return problem(
-        value.code as ErrorCode,
-        value.detail,
-        typeof retryAfterMs === 'number' ? retryAfterMs : undefined,
-        typeof cursor === 'string' ? cursor : undefined,
-      );
+      const { code, detail, retryAfterMs, cursor, path, reason } = value;
+      return {
+        ...problem(code, detail, typeof retryAfterMs === 'number' ? retryAfterMs : undefined),
+        ...(typeof cursor === 'string' && { cursor }),
+        ...(Array.isArray(path) && typeof reason === 'string' && { path, reason }),
+      };
     }
   } catch {
     // Not JSON: reported below.

@@ -1,6 +1,6 @@
 import type { Clock } from '../clock.js';
 import { RawJson, stringifyJson } from '../model/json-numbers.js';
-import { QuorateError } from '../protocol/errors.js';
+import { QuorateError, fromProblem, formatFieldProblem } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import { type RetryContext, execute } from './retry.js';
 
@@ -156,7 +156,7 @@ export class SubmitBatcher {
         if (rest.length > 0) await this.#send(rest, leftMs);
         return;
       }
-      const { code, detail, retryAfterMs } = result.problem;
+      const { code, detail, path, reason } = result.problem;
       const invalid = code === 'invalidRequest' || code === 'bodyTooLarge';
       if (invalid && batch.length > 1) {
         const half = batch.length >> 1;
@@ -167,11 +167,14 @@ export class SubmitBatcher {
       if (invalid) {
         const only = batch[0] as Submission;
         // The caller submitted one task, and does not know of the array.
-        const error = { code, detail: detail.replace(/^body\[0\]/, 'task') };
+        const field = path?.[0] === 0 && reason !== undefined && { path: path.slice(1), reason };
+        const error = field
+          ? { code, detail: formatFieldProblem(field, 'task'), ...field }
+          : { code, detail };
         only.settle({ id: only.task.id ?? '', state: null, existing: false, revision: 0, error });
         return;
       }
-      throw new QuorateError(code, detail, retryAfterMs ?? null);
+      throw fromProblem(result.problem);
     } catch (error) {
       for (const submission of batch) submission.fail(error);
     }

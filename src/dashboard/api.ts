@@ -1,4 +1,4 @@
-import type { Problem } from '../protocol/errors.js';
+import { type Problem, formatFieldProblem } from '../protocol/errors.js';
 import type { ResponseOf, BodyOf, ParamsOf, QueryOf } from '../protocol/http.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';
 import { parseDocument, stringifyJson } from '../model/json-numbers.js';
@@ -81,7 +81,11 @@ async function request(
     .then(parseDocument)
     .catch(() => null);
   if (response.ok) return data as never;
-  const { code = 'unreachable', detail = `status ${response.status}` } = (data ??
-    {}) as Partial<Problem>;
-  throw new ApiError(code, detail);
+  const {
+    code = 'unreachable',
+    detail = `status ${response.status}`,
+    path = [],
+    reason,
+  } = (data ?? {}) as Partial<Problem>;
+  throw new ApiError(code, reason === undefined ? detail : formatFieldProblem({ path, reason }));
 }

@@ -81,8 +81,28 @@ const PERMANENT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
 ]);
 export const isPermanent = (code: string): code is ErrorCode => PERMANENT_CODES.has(code);
 
+/** The names and list indexes that lead to a field, such as `['tasks', 2, 'timeout']`. */
+export type FieldPath = readonly (string | number)[];
+
+/** What is wrong with one field of a request. */
+export interface FieldProblem {
+  readonly path: FieldPath;
+  readonly reason: string;
+}
+
+/** A path as people write it: `tasks[2].timeout`. */
+export const formatPath = (path: FieldPath): string =>
+  path.reduce<string>(
+    (text, key) => (typeof key === 'number' ? `${text}[${key}]` : text ? `${text}.${key}` : key),
+    '',
+  );
+
+/** `root` names what the path begins at, such as `body`. */
+export const formatFieldProblem = ({ path, reason }: FieldProblem, root = ''): string =>
+  root === '' && path.length === 0 ? reason : `${formatPath([root, ...path])}: ${reason}`;
+
 /** The body of every error response. */
-export interface Problem {
+export interface Problem extends Partial<FieldProblem> {
   readonly type: string;
   readonly title: string;
   readonly status: number;
@@ -95,12 +115,7 @@ export interface Problem {
   readonly cursor?: string;
 }
 
-export function problem(
-  code: ErrorCode,
-  detail: string,
-  retryAfterMs?: number,
-  cursor?: string,
-): Problem {
+export function problem(code: ErrorCode, detail: string, retryAfterMs?: number): Problem {
   return {
     type: `urn:quorate:error:${code}`,
     title: TITLE[code],
@@ -108,7 +123,6 @@ export function problem(
     code,
     detail,
     ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
-    ...(cursor === undefined ? {} : { cursor }),
   };
 }
 
@@ -181,17 +195,26 @@ export class QuorateError extends Error {
   readonly code: ErrorCode;
   /** After how many milliseconds the same call may succeed, or null if the manager did not say. */
   readonly retryAfterMs: number | null;
+  /**
+   * The names and list indexes that lead to the field at fault, such as `['tasks', 2, 'timeout']`, or
+   * the name of a parameter. Null if the error is not about a field of the request.
+   */
+  readonly path: readonly (string | number)[] | null;
+  /** What is wrong with the field at `path`, without its name. Without a path, the message. */
+  readonly reason: string;
   /** `detail` becomes the message: what happened to which thing, and what to do. */
   constructor(
     code: ErrorCode,
     detail: string,
     retryAfterMs: number | null = null,
-    options?: ErrorOptions,
+    options?: ErrorOptions & Partial<FieldProblem>,
   ) {
     super(detail, options);
     this.name = 'QuorateError';
     this.code = code;
     this.retryAfterMs = retryAfterMs;
+    this.path = options?.path ?? null;
+    this.reason = options?.reason ?? detail;
   }
 }
 
@@ -204,4 +227,36 @@ export class CompactedError extends QuorateError {
     super('compacted', detail);
     this.cursor = cursor;
   }
+}
+
+/** An error about one field. Its message begins with `root` and the path. */
+export const fieldError = (
+  path: FieldPath,
+  reason: string,
+  root = 'body',
+  code: ErrorCode = 'invalidRequest',
+): QuorateError =>
+  new QuorateError(code, formatFieldProblem({ path, reason }, root), null, { path, reason });
+
+/** Gives an error about a part of a request its path in the whole request. Others are unchanged. */
+export function nestError(prefix: FieldPath, error: unknown): unknown {
+  if (!(error instanceof QuorateError)) return error;
+  const { code, message, retryAfterMs, path, reason } = error;
+  return new QuorateError(code, message, retryAfterMs, {
+    path: [...prefix, ...(path ?? [])],
+    reason,
+  });
+}
+
+/** An error as it travels. `fromProblem` reverses it. */
+export const errorToProblem = (error: QuorateError): Problem => ({
+  ...problem(error.code, error.message, error.retryAfterMs ?? undefined),
+  ...(error.path !== null && { path: error.path, reason: error.reason }),
+  ...(error instanceof CompactedError && { cursor: error.cursor }),
+});
+
+export function fromProblem(from: Omit<Problem, 'type' | 'title' | 'status'>): QuorateError {
+  return from.cursor === undefined
+    ? new QuorateError(from.code, from.detail, from.retryAfterMs ?? null, from)
+    : new CompactedError(from.detail, from.cursor);
 }

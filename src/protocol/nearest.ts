@@ -16,4 +16,11 @@ export function nearest(word: string, known: readonly string[]): string | null {
   return found;
 }
 
+/** Ends a message about an unknown word with the nearest known one. Empty if none is close. */
+export function didYouMean(word: string, known: readonly string[]): string {
+  const found = nearest(word.slice(0, MAX_WORD_CHARS), known);
+  return found === null ? '' : `; did you mean ${found}?`;
+}
+const MAX_WORD_CHARS = 128;
+
 const normalize = (word: string): string => word.toLowerCase().replace(/[^a-z0-9]/g, '');

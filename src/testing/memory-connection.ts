@@ -3,7 +3,7 @@ import type { CallContext } from '../manager/api/api.js';
 import { getInputParser } from '../manager/api/http/input.js';
 import { serializeUpdate } from '../manager/leadership/assignment-update.js';
 import { parseDocument, stringifyJson, toBigInt, toRawNumber } from '../model/json-numbers.js';
-import { problem, QuorateError } from '../protocol/errors.js';
+import { QuorateError, errorToProblem } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { RequestResult } from '../protocol/transport.js';
@@ -55,7 +55,7 @@ export function connectInMemory(
       if (!(error instanceof QuorateError)) throw error;
       return {
         kind: 'rejected',
-        problem: problem(error.code, error.message, error.retryAfterMs ?? undefined),
+        problem: errorToProblem(error),
       };
     }
   }

@@ -8,8 +8,8 @@ const INTRO = `# Errors
 Every error has a stable code, and a message that says what happened and what to do.
 
 - **A command** writes one line to stderr: \`error [code]: message\`. [cli.md](cli.md#exit-codes) has the exit codes.
-- **The HTTP API** responds with \`application/problem+json\`: \`code\`, \`detail\`, \`status\`, and \`retryAfterMs\` if a retry can help.
-- **\`QuorateClient\`** throws a \`QuorateError\` with \`code\`, \`message\` and \`retryAfterMs\`. It retries temporary errors before it throws.
+- **The HTTP API** responds with \`application/problem+json\`: \`code\`, \`detail\`, \`status\`, and \`retryAfterMs\` if a retry can help. An error about one field has its \`path\`, such as \`["tasks", 2, "timeout"]\`, and the \`reason\` without that path.
+- **\`QuorateClient\`** throws a \`QuorateError\` with \`code\`, \`message\`, \`retryAfterMs\`, \`path\` and \`reason\`. It retries temporary errors before it throws.
 
 [task-errors.md](task-errors.md) has the codes of tasks that were accepted and then failed.`;
 

@@ -94,7 +94,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   });
   t.match(await run('--env', 'TOKEN=1', '--secret', 'TOKEN', '--', 'true'), {
     code: 2,
-    stderr: /run\.env and secrets both name TOKEN/,
+    stderr: /run\.env\.TOKEN: secrets has this name too/,
   });
 
   const big = await cli(

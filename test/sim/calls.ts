@@ -7,7 +7,7 @@ import type {
   StreamResult,
   WatchOptions,
 } from '../../src/protocol/transport.js';
-import { CompactedError, type Problem, QuorateError, problem } from '../../src/protocol/errors.js';
+import { type Problem, QuorateError, problem, errorToProblem } from '../../src/protocol/errors.js';
 import type { EventLine } from '../../src/protocol/events.js';
 import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
@@ -254,12 +254,7 @@ export class SimCallPort implements Transport {
     if (error instanceof QuorateError) {
       this.#hooks.refused(endpoint, route, error.code);
       if (error.code === 'internal') this.#hooks.unexpected(endpoint, route, error);
-      return problem(
-        error.code,
-        error.message,
-        error.retryAfterMs ?? undefined,
-        error instanceof CompactedError ? error.cursor : undefined,
-      );
+      return errorToProblem(error);
     }
     this.#hooks.unexpected(endpoint, route, error);
     return problem('internal', String(error));

@@ -4,7 +4,7 @@ import { download } from '../../client/http-call.js';
 import { openBackup, saveBackup } from '../../manager/backup/file.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
 import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
-import { QuorateError } from '../../protocol/errors.js';
+import { QuorateError, fromProblem } from '../../protocol/errors.js';
 import { sanitize } from '../lib/text.js';
 import { createTokenFile } from '../lib/token-file.js';
 import {
@@ -129,8 +129,7 @@ async function downloadBackup(flags: ClusterFlags): Promise<AsyncIterable<Uint8A
   for (const address of managers) {
     const response = await download(address, 'getBackup', idleTimeoutMs, credentials);
     if (response.kind === 'ok') return response.bytes;
-    if (response.kind === 'rejected')
-      rejection = new QuorateError(response.problem.code, response.problem.detail);
+    if (response.kind === 'rejected') rejection = fromProblem(response.problem);
     else
       rejection ??= new QuorateError(
         response.permanent?.code ?? 'noLeader',

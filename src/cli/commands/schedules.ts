@@ -136,17 +136,20 @@ function add(): Command {
           `${JSON.stringify(argv[0])} comes before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
         );
       rejectFlags(SINGLE_TASK_FLAGS, flags, 'is for one task, and a schedule has many');
-      const { id: _id, ...what } =
-        flags.file === undefined
-          ? buildTaskRequest(flags, argv, () => '')
-          : await readWorkflowFile(flags.file, flags, argv);
+      const read =
+        flags.file === undefined ? null : await readWorkflowFile(flags.file, flags, argv);
+      const { id: _id, ...what } = read?.workflow ?? buildTaskRequest(flags, argv, () => '');
       const common = mergeFlags(self);
       await withClient(common, async (client) => {
-        const schedule = await client.upsertSchedule({
-          id: parseId(scheduleId, 'schedule'),
-          ...options,
-          ...('run' in what ? { task: what } : { workflow: what }),
-        });
+        const schedule = await client
+          .upsertSchedule({
+            id: parseId(scheduleId, 'schedule'),
+            ...options,
+            ...('tasks' in what ? { workflow: what } : { task: what }),
+          })
+          .catch((error: unknown) => {
+            throw read?.file.locate(error, 'workflow') ?? error;
+          });
         if (common.json === true) printJson(schedule);
         else print(formatSchedule(schedule));
       });

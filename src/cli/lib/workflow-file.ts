@@ -1,5 +1,3 @@
-import { readFileSync } from 'node:fs';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
 import { UsageError } from './exit.js';
 import { parseId } from './parse.js';
@@ -10,6 +8,8 @@ import {
   taskDefaults,
   withCommandDefaults,
 } from './task-flags.js';
+import type { DefinitionFile } from './config/definition-file.js';
+import { nearest } from '../../protocol/nearest.js';
 
 export const isWorkflowFile = (path: string): boolean => /\.ya?ml$/i.test(path);
 
@@ -21,52 +21,33 @@ export async function readWorkflowFile(
   path: string,
   flags: TaskFlags,
   argv: readonly string[],
-): Promise<WorkflowRequest> {
+): Promise<{ workflow: WorkflowRequest; file: DefinitionFile }> {
   if (argv.length > 0) throw new UsageError('--file and a command were given: name one of them');
   rejectSingleTaskFlags(flags, ['array', 'unique'], 'the file');
-  const workflow = (await parseFile(path)) as WorkflowRequest | null;
-  if (!Array.isArray(workflow?.tasks))
-    throw new UsageError(
-      `--file ${path}: not a workflow: it needs a list 'tasks', each with an id and a run`,
-      'invalidRequest',
+  // The parser is loaded only if there is a file.
+  const file = new (await import('./config/definition-file.js')).DefinitionFile(path);
+  const written = file.content as WorkflowRequest;
+  if (!Array.isArray(written.tasks)) {
+    const typo = nearest('tasks', Object.keys(written)) ?? 'tasks';
+    throw file.errorAt(
+      [typo],
+      typo === 'tasks'
+        ? 'a workflow needs a list of tasks, each with an id and a run'
+        : 'unknown field; did you mean tasks?',
     );
+  }
   const { dependsOn, labels, ...defaults } = taskDefaults(flags);
   const runDefaults = commandDefaults(flags);
-  const toRun = (run: unknown): TaskRequest['run'] =>
-    withCommandDefaults(
-      Array.isArray(run) ? { type: 'exec', argv: run } : (run as TaskRequest['run']),
-      runDefaults,
-    );
-  return {
-    ...workflow,
+  const workflow = {
+    ...written,
     ...(flags.id === undefined ? null : { id: parseId(flags.id, '--id') }),
-    ...(dependsOn && { dependsOn: [workflow.dependsOn ?? [], dependsOn].flat() }),
-    ...(labels && { labels: { ...workflow.labels, ...labels } }),
-    tasks: workflow.tasks.map((task) => ({ ...defaults, ...task, run: toRun(task?.run) })),
+    ...(dependsOn && { dependsOn: [written.dependsOn ?? [], dependsOn].flat() }),
+    ...(labels && { labels: { ...written.labels, ...labels } }),
+    tasks: written.tasks.map((task) =>
+      typeof task === 'object' && task !== null
+        ? { ...defaults, ...task, run: withCommandDefaults(task.run, runDefaults) }
+        : task,
+    ),
   };
-}
-
-async function parseFile(path: string): Promise<unknown> {
-  const { isScalar, isSeq, YamlFile } = await import('./config/yaml.js');
-  const file = new YamlFile(
-    readText(path),
-    (line, reason) => new UsageError(`--file ${path}:${line}: ${reason}`),
-  );
-  const { document } = file;
-  // The words of a command stay as they were written: [sleep, 1.50], [false].
-  const tasks = document.get('tasks');
-  for (const index of isSeq(tasks) ? tasks.items.keys() : []) {
-    const run = document.getIn(['tasks', index, 'run']);
-    for (const word of isSeq(run) ? run.items : [])
-      if (isScalar(word)) word.value = word.source ?? word.value;
-  }
-  return file.toJson();
-}
-
-function readText(path: string): string {
-  try {
-    return readFileSync(path === '-' ? 0 : path, 'utf8');
-  } catch (error) {
-    throw new UsageError(`--file ${path}: ${(error as Error).message}`);
-  }
+  return { workflow, file };
 }

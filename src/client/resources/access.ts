@@ -2,8 +2,8 @@ import type { CreateTokenBody, CreatedToken } from '../../protocol/schemas/acces
 import type { ResponseOf } from '../../protocol/http.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../random.js';
-import { toError } from './base.js';
 import { ClusterClient } from './cluster.js';
+import { fromProblem } from '../../protocol/errors.js';
 
 /** The methods of `Client` for tokens and certificates. */
 export abstract class AccessClient extends ClusterClient {
@@ -46,7 +46,7 @@ export abstract class AccessClient extends ClusterClient {
     if (result.kind === 'ok') return result.response;
     if (result.ambiguous && result.problem.code === 'tokenNotFound')
       return { revision: null, schedules: null };
-    throw toError(result.problem);
+    throw fromProblem(result.problem);
   }
 
   /** The certificates of the cluster's CAs as PEM, newest last. Needs no token. */

@@ -1,5 +1,5 @@
 import { type Clock, systemClock } from '../../clock.js';
-import { type ErrorCode, type Problem, QuorateError } from '../../protocol/errors.js';
+import { type ErrorCode, QuorateError, fromProblem } from '../../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { RouteName } from '../../protocol/routes.js';
 import type { UnaryTransport } from '../../protocol/transport.js';
@@ -87,7 +87,7 @@ export abstract class BaseClient {
     limits?: RetryLimits,
   ): Promise<ResponseOf<Name>> {
     const result = await this.execute(name, input, limits);
-    if (result.kind === 'rejected') throw toError(result.problem);
+    if (result.kind === 'rejected') throw fromProblem(result.problem);
     this.#learnManagers();
     return result.response;
   }
@@ -114,7 +114,7 @@ export abstract class BaseClient {
   ): Promise<void> {
     const result = await this.execute(route, { params: { id } });
     if (result.kind === 'ok' || (result.ambiguous && result.problem.code === notFoundCode)) return;
-    throw toError(result.problem);
+    throw fromProblem(result.problem);
   }
 
   /** A client with one address would fail with that manager, so it asks once for the others. */
@@ -125,9 +125,6 @@ export abstract class BaseClient {
     void this.context.managers.discover(this.context.managers.target, this.#attemptMs);
   }
 }
-
-export const toError = (problem: Problem): QuorateError =>
-  new QuorateError(problem.code, problem.detail, problem.retryAfterMs ?? null);
 
 /** JSON would turn NaN and Infinity into null, which silently removes a setting. */
 export function checkFinite<Value>(value: Value, path: readonly string[] = []): Value {

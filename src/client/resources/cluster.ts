@@ -1,4 +1,4 @@
-import { QuorateError } from '../../protocol/errors.js';
+import { QuorateError, fromProblem } from '../../protocol/errors.js';
 import type { QueryOf, ResponseOf } from '../../protocol/http.js';
 import type {
   ManagerView,
@@ -8,7 +8,7 @@ import type {
 import type { Overview, Throughput } from '../../protocol/schemas/overview.js';
 import type { ClusterView, LeaderResponse } from '../../protocol/schemas/cluster.js';
 import { type VerifyOptions, verifyState } from '../verify.js';
-import { BaseClient, toError } from './base.js';
+import { BaseClient } from './base.js';
 
 /** The methods of `Client` for the cluster and its managers. */
 export abstract class ClusterClient extends BaseClient {
@@ -43,8 +43,8 @@ export abstract class ClusterClient extends BaseClient {
       { timeoutMs: this.limitsFor().attemptMs },
     );
     if (result.kind === 'ok') return result.response;
-    if (result.kind === 'rejected') throw toError(result.problem);
-    if (result.permanent !== undefined) throw toError(result.permanent);
+    if (result.kind === 'rejected') throw fromProblem(result.problem);
+    if (result.permanent !== undefined) throw fromProblem(result.permanent);
     throw new QuorateError(
       'noLeader',
       `the manager at ${address} could not be reached: ${result.reason}`,

@@ -1,5 +1,5 @@
 import { type ErrorGroup, ErrorGroupTotals } from '../../model/error-groups.js';
-import { ERROR_STATUS, type ErrorCode, QuorateError } from '../../protocol/errors.js';
+import { ERROR_STATUS, type ErrorCode, QuorateError, fromProblem } from '../../protocol/errors.js';
 import type { QueryOf, ResponseOf } from '../../protocol/http.js';
 import type {
   Explanation,
@@ -18,7 +18,6 @@ import { type LogChunk, type LogOptions, readLog } from '../logs.js';
 import { toQuery } from '../request.js';
 import { SubmitBatcher, prepareTask } from '../submit-batcher.js';
 import { TaskWaiter, type WaitOptions } from '../wait.js';
-import { toError } from './base.js';
 import { ScheduleClient } from './schedules.js';
 
 /** The options of `getTask` and `getWorkflow`. */
@@ -86,7 +85,7 @@ export abstract class TaskClient<
         task,
         (result) => {
           if (result.error === null) resolve(result);
-          else reject(new QuorateError(toErrorCode(result.error), result.error.detail));
+          else reject(fromProblem({ ...result.error, code: toErrorCode(result.error) }));
         },
         reject,
         awaitsResult,
@@ -252,7 +251,7 @@ export abstract class TaskClient<
       const task = await this.getTask(id);
       if (task.state === 'cancelled') return task;
     }
-    throw toError(result.problem);
+    throw fromProblem(result.problem);
   }
 
   /**
@@ -270,7 +269,7 @@ export abstract class TaskClient<
     if (result.kind === 'ok') return result.response;
     // The task may have succeeded after an earlier attempt of this call.
     if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
-    throw toError(result.problem);
+    throw fromProblem(result.problem);
   }
 
   /**
@@ -352,7 +351,7 @@ export abstract class TaskClient<
       )
         return task;
     }
-    throw toError(result.problem);
+    throw fromProblem(result.problem);
   }
 
   /**

@@ -1,5 +1,5 @@
 import type { Transport } from '../../protocol/transport.js';
-import { isPermanent, QuorateError } from '../../protocol/errors.js';
+import { isPermanent, QuorateError, fromProblem } from '../../protocol/errors.js';
 import { type Random, randomString } from '../../random.js';
 import type { BootstrapIntent } from './bootstrapper.js';
 import { NO_INPUT } from '../shared/calls.js';
@@ -15,8 +15,7 @@ export async function createJoinIntent(
   const result = await transport.call(address, 'getManager', NO_INPUT, {
     timeoutMs: REQUEST_TIMEOUT_MS,
   });
-  if (result.kind === 'rejected')
-    throw new QuorateError(result.problem.code, result.problem.detail);
+  if (result.kind === 'rejected') throw fromProblem(result.problem);
   if (result.kind === 'unreachable')
     throw new QuorateError(
       result.permanent?.code ?? 'noLeader',

@@ -10,6 +10,7 @@ import type { Resources } from '../../model/model.js';
 import { LABEL, RESOURCES, TASK_ROWS } from '../../model/options/task.js';
 import { duration, time } from '../../model/options/types.js';
 import { mapRows } from '../../model/options/option.js';
+import type { FieldPath } from '../errors.js';
 
 export const closed = { additionalProperties: false } as const;
 export const Id = Type.String({ pattern: ID_PATTERN, maxLength: 128 });
@@ -55,6 +56,18 @@ export const DeviceIds = Type.Record(
 
 export const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
+/** Present if an error is about one field of the request. */
+export const FieldProblemFields = {
+  path: Type.Optional(
+    Type.Unsafe<FieldPath>(
+      Type.Array(Type.Union([Type.String(), Type.Integer()]), {
+        description: 'The names and list indexes that lead to the field at fault, or a parameter',
+      }),
+    ),
+  ),
+  reason: Type.Optional(Type.String({ description: 'What is wrong there, without the path' })),
+};
+
 export const ProblemSchema = Type.Object({
   type: Type.String(),
   title: Type.String(),
@@ -62,6 +75,7 @@ export const ProblemSchema = Type.Object({
   code: Type.String(),
   detail: Type.String(),
   retryAfterMs: Type.Optional(Type.Integer()),
+  ...FieldProblemFields,
 });
 
 /** For http_sd_configs of Prometheus, which rejects the response if any value is not a string. */

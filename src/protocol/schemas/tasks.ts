@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import type { SerializedError, Task } from '../../model/model.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
-import { Duration, Id, Nullable, Time, closed } from './common.js';
+import { Duration, Id, Nullable, Time, closed, FieldProblemFields } from './common.js';
 import { RunSchema } from './run.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
@@ -163,7 +163,9 @@ export const SubmitResultSchema = Type.Object({
   state: Type.Union([TaskStateSchema, Type.Null()]),
   existing: Type.Boolean(),
   revision: Type.Integer(),
-  error: Type.Union([Type.Object({ code: Type.String(), detail: Type.String() }), Type.Null()]),
+  error: Nullable(
+    Type.Object({ code: Type.String(), detail: Type.String(), ...FieldProblemFields }),
+  ),
   /** Only with `wait`, if the task has finished and the response is not too large yet. */
   result: Type.Optional(AttemptResultSchema),
 });

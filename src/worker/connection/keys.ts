@@ -8,7 +8,7 @@ import { CLUSTER_NAME, isManager, type TlsOptions, createTrust } from '../../cli
 import type { Clock, Timer } from '../../clock.js';
 import type { WallTime } from '../../model/time.js';
 import type { Unreachable } from '../../protocol/transport.js';
-import { type ErrorCode, isPermanent, QuorateError } from '../../protocol/errors.js';
+import { type ErrorCode, isPermanent, fromProblem } from '../../protocol/errors.js';
 import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
 import { parseToken } from '../../protocol/token.js';
 
@@ -202,7 +202,7 @@ export class WorkerKeys {
         // The token may have expired long ago, while other managers still accept the certificate.
         else if (isPermanent(rejection.code) && this.#rejection !== 'certificateRevoked')
           this.#rejection = null;
-        throw new QuorateError(rejection.code, rejection.detail, rejection.retryAfterMs ?? null);
+        throw fromProblem(rejection);
       }
       const { certificate, chain, cas } = result.response;
       const issued = { nodeId, key, certificate, chain, cas };

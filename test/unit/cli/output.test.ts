@@ -429,7 +429,7 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
 });
 
 t.test('--file accepts the output of quorate tasks --json', async (t) => {
-  const valid = compileValidator(TaskRequestSchema, 'task');
+  const valid = compileValidator(TaskRequestSchema);
   const options = {
     priority: 7,
     timeout: 5,

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { readSettings } from '../../../src/cli/lib/config/file.js';
-import { readManifestFile } from '../../../src/cli/lib/config/manifest-file.js';
+import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
 import { UsageError } from '../../../src/cli/lib/exit.js';
 import type { TaskFlags } from '../../../src/cli/lib/task-flags.js';
 import { readWorkflowFile } from '../../../src/cli/lib/workflow-file.js';
@@ -11,7 +11,7 @@ import { readWorkflowFile } from '../../../src/cli/lib/workflow-file.js';
 t.test('faulty YAML is a usage error', async (t) => {
   const path = join(t.testdir(), 'f.yaml');
   const jsonReaders = [
-    async () => readManifestFile(path),
+    async () => new DefinitionFile(path),
     () => readWorkflowFile(path, {} as TaskFlags, []),
   ];
   const readers = [...jsonReaders, () => readSettings(path, ['tasks', 'x'])];

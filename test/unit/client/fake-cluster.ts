@@ -1,7 +1,12 @@
 import type { ClusterRef } from '../../../src/protocol/timeline.js';
 import type { Clock } from '../../../src/clock.js';
 import type { Transport, RequestResult } from '../../../src/protocol/transport.js';
-import { type ErrorCode, problem } from '../../../src/protocol/errors.js';
+import {
+  type ErrorCode,
+  problem,
+  errorToProblem,
+  fieldError,
+} from '../../../src/protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.js';
@@ -294,10 +299,12 @@ export class FakeCluster {
       case 'submitTasks': {
         const requests = (Array.isArray(body) ? body : [body]) as TaskRequest[];
         if (requests.some((request) => request.priority === 9999))
-          return refuse(
-            'invalidRequest',
-            'body[0].priority: expected an integer from -1000 to 1000, got 9999',
-          );
+          return {
+            kind: 'rejected',
+            problem: errorToProblem(
+              fieldError([0, 'priority'], 'expected an integer from -1000 to 1000, got 9999'),
+            ),
+          };
         return answer({ results: requests.map((request) => this.#submit(request)) });
       }
       case 'getTask': {

@@ -167,7 +167,7 @@ t.test('a request rejected before its handler gets a problem with a precise deta
       undefined,
       {},
       'invalidRequest',
-      /^query\.limt: unknown field; known: .*limit/,
+      /^query\.limt: unknown field; did you mean limit\?/,
     ],
     [
       'query of a route without',

@@ -481,10 +481,10 @@ t.test(
     const exec = (more: object) => ({ run: { type: 'exec', argv: ['true'], ...more } });
     const handler = { run: { type: 'handler', name: 'x' } };
     const cases: [object, RegExp | null][] = [
-      [exec({ argv: [''] }), /run\.argv\[0\] is empty/],
-      [exec({ argv: ['a', 'b\0c'] }), /run\.argv\[1\] contains a NUL/],
-      [exec({ cwd: '/tmp\0' }), /run\.cwd contains a NUL/],
-      [exec({ env: { A: 'fine', B: '\0' } }), /run\.env\.B contains a NUL/],
+      [exec({ argv: [''] }), /run\.argv\[0\]: it is empty/],
+      [exec({ argv: ['a', 'b\0c'] }), /run\.argv\[1\]: it contains a NUL/],
+      [exec({ cwd: '/tmp\0' }), /run\.cwd: it contains a NUL/],
+      [exec({ env: { A: 'fine', B: '\0' } }), /run\.env\.B: it contains a NUL/],
       [exec({ argv: ['printf', '', '%s\n'], env: { A: '' } }), null],
       [
         {
@@ -494,11 +494,11 @@ t.test(
             { label: 'zone', operator: 'in' },
           ],
         },
-        /constraints\[1\]\.values is missing or empty: in compares/,
+        /constraints\[1\]\.values: it is missing or empty: in compares/,
       ],
       [
         { ...handler, constraints: [{ label: 'zone', operator: 'notIn', values: [] }] },
-        /constraints\[0\]\.values is missing or empty: notIn/,
+        /constraints\[0\]\.values: it is missing or empty: notIn/,
       ],
       [{ ...handler, constraints: [{ label: 'zone', operator: 'notExists' }] }, null],
       [
@@ -531,11 +531,11 @@ t.test(
       [{ ...handler, deadline: 1 }, /deadline: 1 is not a valid time/],
       [
         { ...handler, runAt: 1_790_000_000_000, startDeadline: 1_790_000_000_000 },
-        /startDeadline is not after runAt/,
+        /startDeadline: it is not after runAt/,
       ],
       [
         { ...handler, runAt: '2096-12-24T18:00:00Z', deadline: '2096-12-24T18:00:00+01:00' },
-        /deadline is not after runAt/,
+        /deadline: it is not after runAt/,
       ],
       ...[
         0,

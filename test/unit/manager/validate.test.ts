@@ -6,6 +6,7 @@ import { contracts } from '../../../src/protocol/http.js';
 import { SubmitBodySchema } from '../../../src/protocol/schemas/tasks.js';
 import { ReportsBodySchema } from '../../../src/protocol/schemas/workers.js';
 import { TASK } from './http-helpers.js';
+import { formatFieldProblem } from '../../../src/protocol/errors.js';
 
 const ITEM = {
   taskId: 'a',
@@ -26,8 +27,16 @@ const ITEM = {
   },
 };
 
+function explain(schema: Parameters<typeof compileValidator>[0]) {
+  const validate = compileValidator(schema);
+  return (value: unknown): string | null => {
+    const invalid = validate(value);
+    return invalid && formatFieldProblem(invalid, 'body');
+  };
+}
+
 t.test('a validation error names the field, the expected value and the actual one', async (t) => {
-  const submit = compileValidator(SubmitBodySchema, 'body');
+  const submit = explain(SubmitBodySchema);
   const exec = (run: object): unknown => ({ run: { type: 'exec', argv: ['a'], ...run } });
   for (const [value, text] of [
     [TASK, null],
@@ -63,13 +72,16 @@ t.test('a validation error names the field, the expected value and the actual on
     ['text', 'body: expected an object or an array, got "text"'],
     [null, 'body: expected an object or an array, got null'],
     [[], 'body: expected at least 1 items, got 0'],
-    [{}, 'body.run: is missing; expected an object or an object or an object'],
+    [{}, 'body.run: is missing; expected an object whose type is one of exec, container, handler'],
     [{ run: {} }, 'body.run.type: is missing; expected one of exec, container, handler'],
     [
       { run: { type: 'shell' } },
       'body.run.type: expected one of exec, container, handler, got "shell"',
     ],
-    [{ run: 7 }, 'body.run: expected an object or an object or an object, got 7'],
+    [
+      { run: 7 },
+      'body.run: expected an object whose type is one of exec, container, handler, got 7',
+    ],
     [{ run: { type: 'exec' } }, 'body.run.argv: is missing; expected an array'],
     [exec({ argv: 'ls -l' }), 'body.run.argv: expected an array, got "ls -l"'],
     [exec({ argv: [] }), 'body.run.argv: expected at least 1 items, got 0'],
@@ -105,10 +117,7 @@ t.test('a validation error names the field, the expected value and the actual on
       { run: { type: 'container', image: 'a', mounts: [{ source: 'data', target: '/b' }] } },
       /^body\.run\.mounts\[0\]\.source: "data" does not match/,
     ],
-    [
-      { ...TASK, prioritty: 5 },
-      /^body\.prioritty: unknown field; known: id, run, queue, group, priority, resources, /,
-    ],
+    [{ ...TASK, prioritty: 5 }, 'body.prioritty: unknown field; did you mean priority?'],
     [
       { ...TASK, priority: 1001 },
       'body.priority: expected an integer from -1000 to 1000, got 1001',
@@ -161,7 +170,7 @@ t.test('a validation error names the field, the expected value and the actual on
     if (text instanceof RegExp) t.match(actual, text);
     else t.equal(actual, text);
   }
-  const report = compileValidator(ReportsBodySchema, 'body');
+  const report = explain(ReportsBodySchema);
   for (const [items, text] of [
     [[ITEM], null],
     [[], null],

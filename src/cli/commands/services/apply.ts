@@ -34,20 +34,20 @@ export const command = (): Command =>
   ).action(async (path: string | undefined, flags: Flags) => {
     if (flags.schema === true) {
       const { ManifestSchema } = await import('../../../protocol/schemas/services.js');
-      const $schema = 'http://json-schema.org/draft-07/schema#';
-      print(JSON.stringify({ $schema, ...ManifestSchema }, null, 2));
+      const { formatFileSchema } = await import('../../lib/config/definition-file.js');
+      print(formatFileSchema(ManifestSchema));
     } else if (path === undefined) throw new UsageError('name a file: quorate apply FILE');
     else await apply(path, flags);
   });
 
 async function apply(path: string, flags: Flags): Promise<void> {
   const timeoutMs = parseRolloutFlags(flags);
-  const { readManifestFile } = await import('../../lib/config/manifest-file.js');
-  const { manifest, locate } = readManifestFile(path);
+  const { DefinitionFile } = await import('../../lib/config/definition-file.js');
+  const file = new DefinitionFile(path);
   const dryRun = flags.dryRun === true;
   await withClient(flags, async (client) => {
-    const { changes } = await client.apply(manifest, { dryRun }).catch((error: unknown) => {
-      throw locate(error);
+    const { changes } = await client.apply(file.content, { dryRun }).catch((error: unknown) => {
+      throw file.locate(error);
     });
     for (const change of changes)
       if (flags.json === true) printJson(change);

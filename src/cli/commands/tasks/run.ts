@@ -57,10 +57,12 @@ export const command = (): Command =>
     )
     .action(async (argv: string[], flags: Flags) => {
       const taskFlags = { ...flags, maxAttempts: flags['maxAttempts'] ?? String(ATTEMPTS) };
+      const read =
+        flags.file === undefined ? null : await readWorkflowFile(flags.file, taskFlags, argv);
       const request =
-        flags.file === undefined
+        read === null
           ? buildTaskRequest(taskFlags, argv, uuidv7, 'run')
-          : { id: uuidv7(), ...(await readWorkflowFile(flags.file, taskFlags, argv)) };
+          : { id: uuidv7(), ...read.workflow };
       continueOnOutputError(`'quorate logs ${request.id}' shows what it printed`, 'own');
       let isSubmitted = false;
       const onSubmitted = (): void => {
@@ -73,7 +75,7 @@ export const command = (): Command =>
           !(error instanceof QuorateError) ||
           !['noLeader', 'outcomeUnknown', 'shuttingDown', 'overloaded'].includes(error.code)
         )
-          throw error;
+          throw read?.file.locate(error) ?? error;
         printStderr(formatError(error));
         // outcomeUnknown means that the submit may have arrived.
         if (isSubmitted || error.code === 'outcomeUnknown')
@@ -117,14 +119,14 @@ async function runTask(
   let id: string = request.id;
   try {
     const submitted = await Promise.race([
-      'run' in request ? client.submit(request) : client.submitWorkflow(request),
+      'tasks' in request ? client.submitWorkflow(request) : client.submit(request),
       interruption.aborted,
     ]);
     onSubmitted();
     id = submitted.id;
     report(`${id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
     interruption.onSubmitted(isSharedTask(request, submitted, flags.id === undefined));
-    if (!('run' in request) || request.array !== undefined) {
+    if ('tasks' in request || request.array !== undefined) {
       const isQuiet = flags.quiet === true || flags.json === true;
       const view = await followWorkflow(client, id, { isQuiet, signal: interruption.signal });
       if (flags.json === true) printJson(view);

@@ -79,8 +79,12 @@ export const command = (): Command =>
     )
     .action(async (argv: string[], flags: Flags) => {
       if (flags.file === undefined) return submitOne(buildTaskRequest(flags, argv, uuidv7), flags);
-      if (isWorkflowFile(flags.file))
-        return submitWorkflow(await readWorkflowFile(flags.file, flags, argv), flags);
+      if (isWorkflowFile(flags.file)) {
+        const { workflow, file } = await readWorkflowFile(flags.file, flags, argv);
+        return submitWorkflow(workflow, flags).catch((error: unknown) => {
+          throw file.locate(error);
+        });
+      }
       rejectSingleTaskFlags(flags, ['id'], 'each line');
       continueOnOutputError('submitted tasks stay, and the rest continues');
       if (argv.length > 0)

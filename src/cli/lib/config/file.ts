@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import type { Node } from './yaml.js';
 import { UsageError } from '../exit.js';
-import { nearest } from '../../../protocol/nearest.js';
+import { didYouMean } from '../../../protocol/nearest.js';
 
 /** The value of a setting in a file. */
 export interface FileSetting {
@@ -41,13 +41,11 @@ export async function readSettings(
   for (const { key, value } of root.items) {
     const offset = (key as Node).range?.[0];
     const name = isScalar(key) ? String(key.value) : '';
-    if (!known.includes(name)) {
-      const suggestion = nearest(name, known);
+    if (!known.includes(name))
       fail(
         offset,
-        `there is no setting ${JSON.stringify(name.slice(0, 40))}${suggestion === null ? '' : `; did you mean ${suggestion}?`}`,
+        `there is no setting ${JSON.stringify(name.slice(0, 40))}${didYouMean(name, known)}`,
       );
-    }
     const toText = (node: unknown): string => {
       const scalar = resolved(node);
       if (!isScalar(scalar))

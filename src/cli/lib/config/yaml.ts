@@ -2,7 +2,9 @@ import {
   type Document,
   isAlias,
   isCollection,
+  isMap,
   isScalar,
+  isSeq,
   LineCounter,
   type Node,
   parseDocument,
@@ -22,10 +24,18 @@ const NON_JSON_TAG = /:(binary|set|omap)$/;
 /** Makes the error for a fault in a line, counted from 1. `reason` never quotes a value. */
 export type YamlErrorFactory = (line: number, reason: string) => Error;
 
+/** A value in a map or list, and the offset at which its entry begins. */
+export interface YamlEntry {
+  readonly node: unknown;
+  readonly offset: number;
+}
+
 /** A parsed YAML or JSON file. All its errors come from the factory. */
 export class YamlFile {
   readonly document: Document.Parsed;
   readonly #lines = new LineCounter();
+  /** What each alias stands for. */
+  readonly #targets = new Map<unknown, Node>();
   readonly #createError: YamlErrorFactory;
 
   /** Throws unless the text is well-formed, and each alias stands for a finite value. */
@@ -53,12 +63,38 @@ export class YamlFile {
       const target = anchors.get(node.source);
       if (target === undefined)
         return 'there is no anchor with this name; put a value that begins with * in quotes';
+      this.#targets.set(node, target);
       return ancestors.includes(target) ? 'this alias is inside of the value that it names' : null;
     });
   }
 
   lineAt(offset = 0): number {
     return this.#lines.linePos(offset).line;
+  }
+
+  /** The entry of a map or list, or null. Follows aliases and merges. */
+  findEntry(parent: unknown, key: string | number): YamlEntry | null {
+    const resolve = (node: unknown): unknown => this.#targets.get(node) ?? node;
+    const toEntry = (start: unknown, node: unknown): YamlEntry => ({
+      node: resolve(node),
+      offset: (start as Node | null)?.range?.[0] ?? 0,
+    });
+    const node = resolve(parent);
+    if (isSeq(node)) {
+      const item = typeof key === 'number' ? node.items[key] : undefined;
+      return item === undefined ? null : toEntry(item, item);
+    }
+    if (!isMap(node)) return null;
+    const own = node.items.find((pair) => isScalar(pair.key) && String(pair.key.value) === key);
+    if (own !== undefined) return toEntry(own.key, own.value);
+    const merged = resolve(
+      node.items.find((pair) => isScalar(pair.key) && pair.key.source === '<<')?.value,
+    );
+    for (const source of isSeq(merged) ? merged.items : [merged]) {
+      const entry = this.findEntry(source, key);
+      if (entry !== null) return entry;
+    }
+    return null;
   }
 
   errorAt(offset: number | undefined, reason: string): Error {

@@ -72,7 +72,7 @@ export function LimitsDialog({
           Changes apply at once to waiting tasks, and stop no running one. Write a period as 1s, 5m
           or 1h.
         </p>
-        <ErrorMessage error={save.error?.replace(/^body\./, '') ?? null} />
+        <ErrorMessage error={save.error} />
         <div class="queue-actions">
           <button type="button" onClick={() => dialog.current?.close()}>
             Cancel

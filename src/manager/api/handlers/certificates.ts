@@ -5,7 +5,7 @@ import type { Command } from '../../../model/command.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
 import { checkClaim } from '../../../cluster/commands/node-owners.js';
 import type { CertificateBody } from '../../../protocol/schemas/access.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import {
   issueCertificate,
   keyFingerprint,
@@ -125,10 +125,7 @@ export function certificateHandlers({
 
     setRecoveryKey: async ({ body: { publicKey } }, { caller }) => {
       if (!isPublicKey(publicKey))
-        throw new QuorateError(
-          'invalidRequest',
-          'body.publicKey: this is not the public half of a recovery key',
-        );
+        throw fieldError(['publicKey'], 'this is not the public half of a recovery key');
       const outcome = await proposeOrThrow(replica, { type: 'setRecoveryKey', publicKey }, caller);
       return { revision: outcome.revision };
     },
@@ -149,7 +146,7 @@ function requestedKey(publicKey: string): string {
   try {
     return keyFingerprint(parsePublicKey(publicKey));
   } catch (error) {
-    throw new QuorateError('invalidRequest', `body.publicKey: ${(error as Error).message}`);
+    throw fieldError(['publicKey'], `${(error as Error).message}`);
   }
 }
 

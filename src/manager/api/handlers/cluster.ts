@@ -4,7 +4,7 @@ import { raiseVersion } from '../../../cluster/commands/versions.js';
 import type { ClusterState, TaskCounts } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import type { Verification } from '../../../protocol/schemas/managers.js';
 import type {
   ClusterVersionView,
@@ -55,10 +55,7 @@ export function clusterHandlers(options: HandlersOptions) {
 
     updateSettings: async ({ body }, { caller }) => {
       if (Object.keys(body).length === 0)
-        throw new QuorateError(
-          'invalidRequest',
-          'body: give name, maxStateBytes or maxPayloadStorageBytes',
-        );
+        throw fieldError([], 'give name, maxStateBytes or maxPayloadStorageBytes');
       const { maxStateBytes = replica.state.settings.maxStateBytes } = body;
       const settings = {
         ...body,

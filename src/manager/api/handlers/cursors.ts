@@ -1,5 +1,5 @@
 import { compareTimelines, formatTimeline, parseTimeline } from '../../../protocol/timeline.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 
 /** A cursor is `TIMELINE:POSITION`, because a position has a meaning only in its timeline. */
@@ -40,7 +40,8 @@ const cursorExpired = (timeline: string, ours: string): QuorateError =>
   );
 
 export const invalidCursor = (cursor: string): QuorateError =>
-  new QuorateError(
-    'invalidRequest',
-    `query.cursor: ${JSON.stringify(cursor.slice(0, 64))} is not a valid cursor: begin again without one`,
+  fieldError(
+    ['cursor'],
+    `${JSON.stringify(cursor.slice(0, 64))} is not a valid cursor: begin again without one`,
+    'query',
   );

@@ -1,11 +1,10 @@
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError, fromProblem } from '../../../protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
 import { type JsonRoute, routes } from '../../../protocol/routes.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { requireDuration } from './task-options.js';
-import { fromProblem } from '../../shared/calls.js';
 import {
   MAX_TEXT_DEPTH,
   measureJson,

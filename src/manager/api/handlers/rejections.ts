@@ -161,9 +161,10 @@ const REJECTIONS: {
 export const describeRejection = (rejection: Rejection, proposal: Proposal): Reason =>
   REJECTIONS[rejection.code](rejection as never, proposal);
 
+/** The error's `cause` is the rejection, for a handler that can say more. */
 export function toError(rejection: Rejection, proposal: Proposal): QuorateError {
   const { code, message, retryAfterMs } = describeRejection(rejection, proposal);
-  return new QuorateError(code, message, retryAfterMs);
+  return new QuorateError(code, message, retryAfterMs, { cause: rejection });
 }
 
 /** Such as `task a`. */

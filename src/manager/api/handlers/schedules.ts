@@ -11,7 +11,13 @@ import {
   type ScheduleSpec,
   type Trigger,
 } from '../../../model/schedule.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import {
+  type QuorateError,
+  type FieldPath,
+  fieldError,
+  fromProblem,
+  nestError,
+} from '../../../protocol/errors.js';
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { randomString } from '../../../random.js';
@@ -137,18 +143,18 @@ export async function parseSchedule(
   caller: Caller | null,
 ): Promise<{ schedule: ScheduleSpec; bytes: number }> {
   const id = scheduleId(body.id);
-  const options = parseOptions(replica, SCHEDULE_ROWS, body, 'schedule.');
+  const options = parseOptions(replica, SCHEDULE_ROWS, body, 'schedule');
   const trigger = parseTrigger(replica, options);
   const { overlap = SCHEDULE_ROWS.overlap.default, catchUp = SCHEDULE_ROWS.catchUp.default } =
     options;
   const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
   const { task, bytes } = await toScheduledTask(deps, body, caller);
   if (task.kind === 'workflow' && body.startWithin !== undefined)
-    throw invalidField('startWithin', 'a workflow or array cannot expire: remove it');
+    throw invalidField(['startWithin'], 'a workflow or array cannot expire: remove it');
   const startWithin = options.startWithin ?? 0;
   if (startWithin > 0 && startWithin < task.delay + MIN_START_MS)
     throw invalidField(
-      'startWithin',
+      ['startWithin'],
       `${JSON.stringify(body.startWithin)} leaves no time to start: give at least a second more than the task's delay`,
     );
   return { schedule: { id, trigger, overlap, catchUp, startWithin, task }, bytes };
@@ -164,15 +170,15 @@ export const toUpsertCommand = (replica: Replica, schedule: ScheduleSpec): Comma
 const getTriggerTime = (replica: Replica, trigger: Trigger): number =>
   toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs());
 
-const invalidField = (field: string, text: string): QuorateError =>
-  new QuorateError('invalidRequest', `schedule.${field}: ${text}`);
+const invalidField = (path: FieldPath, reason: string): QuorateError =>
+  fieldError(path, reason, 'schedule');
 
 /** Turns a TriggerError into an error for the caller. */
 function checkTrigger<Value>(work: () => Value): Value {
   try {
     return work();
   } catch (error) {
-    throw error instanceof TriggerError ? invalidField(error.field, error.message) : error;
+    throw error instanceof TriggerError ? invalidField([error.field], error.message) : error;
   }
 }
 
@@ -180,10 +186,13 @@ function checkTrigger<Value>(work: () => Value): Value {
 function parseCron(replica: Replica, cron: string, timeZone: string | undefined): Trigger {
   const [, zone = timeZone, pattern = cron] = /^(?:CRON_)?TZ=(\S+)\s+(.*)$/.exec(cron) ?? [];
   if (timeZone !== undefined && zone !== timeZone)
-    throw invalidField('timeZone', `it differs from ${zone} in the pattern: give only one of them`);
+    throw invalidField(
+      ['timeZone'],
+      `it differs from ${zone} in the pattern: give only one of them`,
+    );
   const every = /^@every\s+(.*)$/.exec(pattern)?.[1];
   if (every !== undefined)
-    return parseTrigger(replica, parseOptions(replica, SCHEDULE_ROWS, { every }, 'schedule.'));
+    return parseTrigger(replica, parseOptions(replica, SCHEDULE_ROWS, { every }, 'schedule'));
   return { type: 'cron', pattern, timeZone: zone ?? SCHEDULE_ROWS.timeZone.default };
 }
 
@@ -194,17 +203,17 @@ function parseTrigger(
   const count = [cron, every, at].filter((item) => item !== undefined).length;
   if (count !== 1)
     throw invalidField(
-      'cron',
+      ['cron'],
       `give one of cron, every and at, not ${count === 0 ? 'none' : 'several'} of them`,
     );
   if (timeZone !== undefined && cron === undefined)
     throw invalidField(
-      'timeZone',
+      ['timeZone'],
       'it can only be used with cron, because intervals and single times do not depend on a time zone',
     );
   if (cron != null) return parseCron(replica, cron.trim(), timeZone);
   if (every != null) return { type: 'every', everyMs: every };
-  if (!at) throw invalidField('at', `0 is not a valid time: ${TIME_ADVICE}`);
+  if (!at) throw invalidField(['at'], `0 is not a valid time: ${TIME_ADVICE}`);
   return { type: 'once', at: at as number };
 }
 
@@ -217,10 +226,10 @@ function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | 
   if (first !== null) return first;
   if (trigger.type === 'cron')
     throw invalidField(
-      'cron',
+      ['cron'],
       `${JSON.stringify(trigger.pattern)} never comes due: there is no such day`,
     );
-  throw invalidField('at', 'this time has passed already');
+  throw invalidField(['at'], 'this time has passed already');
 }
 
 /** The longest end of the id of a run: `:manual-` and a `runId`. */
@@ -237,16 +246,16 @@ async function toScheduledTask(
   if (task !== undefined && workflow === undefined) {
     const request = withScheduleOptions(body, task);
     const bytes = validateTask(deps, request, task.array ? runId : (id as TaskId), caller);
-    if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
+    if (typeof bytes !== 'number') throw nestError(['task'], fromProblem(bytes));
     return { task: toTaskSpec(deps.replica, request, '' as TaskId, caller), bytes };
   }
   if (task !== undefined || workflow === undefined)
-    throw invalidField('task', 'give either a task or a workflow');
-  for (const member of workflow.tasks)
+    throw invalidField(['task'], 'give either a task or a workflow');
+  for (const [index, member] of workflow.tasks.entries())
     for (const name of TIME_OPTION_NAMES)
       if (member[name] !== undefined)
         throw invalidField(
-          'workflow',
+          ['workflow', 'tasks', index, name],
           `task ${member.id} has ${name}, which would be the same time in every run: remove it, or use delay or timeout`,
         );
   const { unique = null, ...definition } = withScheduleOptions(body, workflow);
@@ -255,7 +264,11 @@ async function toScheduledTask(
     maxBytes: deps.maxTaskBytes,
     unique: TASK_ROWS.unique.toStored(unique, timeMs),
   };
-  const { spec, bytes } = await toWorkflowSpec(deps, definition, options, caller);
+  const { spec, bytes } = await toWorkflowSpec(deps, definition, options, caller).catch(
+    (error: unknown) => {
+      throw nestError(['workflow'], error);
+    },
+  );
   return { task: { ...spec, id: '' as TaskId }, bytes };
 }
 
@@ -263,19 +276,19 @@ type RunOptions = Pick<TaskRequest, 'labels' | 'unique'>;
 
 /** Adds the label of the schedule. Overlaps are prevented by a unique key. */
 function withScheduleOptions<Request extends RunOptions>(
-  { id, overlap = 'allow' }: ScheduleBody,
+  { id, workflow, overlap = 'allow' }: ScheduleBody,
   task: Request,
 ): Request & RunOptions {
   if ((task.labels?.['schedule'] ?? id) !== id)
     throw invalidField(
-      'task.labels',
+      [workflow === undefined ? 'task' : 'workflow', 'labels', 'schedule'],
       'the label schedule is set to the id of the schedule: use another name',
     );
   const request = { ...task, labels: { schedule: id, ...task.labels } };
   if (overlap === 'allow') return request;
   if (task.unique !== undefined && task.unique !== null)
     throw invalidField(
-      'overlap',
+      ['overlap'],
       `${overlap} uses a unique key itself: remove it, or the unique key of the task`,
     );
   return {

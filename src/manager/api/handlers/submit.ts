@@ -8,7 +8,14 @@ import { findTask } from '../../../cluster/queries/views.js';
 import { canSee } from '../../../model/scope.js';
 import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
 import type { CallContext } from '../api.js';
-import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
+import {
+  type ErrorCode,
+  QuorateError,
+  type FieldPath,
+  type FieldProblem,
+  formatFieldProblem,
+  fromProblem,
+} from '../../../protocol/errors.js';
 import { MAX_JSON_DEPTH } from '../../../model/model.js';
 import type { SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { validateImageName } from '../../../protocol/image-name.js';
@@ -46,7 +53,8 @@ export interface SubmitDeps {
   readonly maxTaskBytes: number;
 }
 
-interface Rejection {
+/** PERF: not an Error, because a request can have 10,000 rejected tasks. */
+interface Rejection extends Partial<FieldProblem> {
   readonly code: ErrorCode;
   readonly detail: string;
 }
@@ -59,7 +67,7 @@ export async function submitOne(
 ): Promise<SubmitResult> {
   const id = resolveId(deps, request);
   const bytes = validateTask(deps, request, id, caller);
-  if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
+  if (typeof bytes !== 'number') throw fromProblem(bytes);
   return submitSpec(deps.replica, toTaskSpec(deps.replica, request, id, caller), bytes);
 }
 
@@ -234,92 +242,95 @@ export function validateTask(
   caller: Caller | null,
   maxDependencies?: number,
 ): number | Rejection {
-  const rejection = checkRunPermission(request, caller);
-  if (rejection !== null) return { code: 'permissionDenied', detail: `task ${id}: ${rejection}` };
+  const denied = checkRunPermission(request, caller);
+  if (denied !== null) return rejectTask(id, { path: [], reason: denied }, 'permissionDenied');
   const { state, members } = deps.replica;
   const early = findGatedOption(request, state.version.number, members.versions.own);
-  if (early !== null)
-    return {
-      code: 'upgradeUnfinished',
-      detail: `task ${id}: ${formatTooEarly(early, state.version)}`,
-    };
+  if (early !== null) {
+    const reason = formatTooEarly(early, state.version);
+    return rejectTask(id, { path: [], reason }, 'upgradeUnfinished');
+  }
   const size = measureJson(request, MAX_JSON_DEPTH + REQUEST_LEVELS);
-  if (size === TOO_DEEP)
-    return {
-      code: 'invalidRequest',
-      detail: `task ${id}: its input nests deeper than ${MAX_JSON_DEPTH} levels: flatten it`,
-    };
-  if (size === NOT_A_NUMBER)
-    return {
-      code: 'invalidRequest',
-      detail: `task ${id}: it has a number that is too large for JSON (like 1e999): send it as a string`,
-    };
-  if (largerThan(request, size, deps.maxTaskBytes)) {
+  if (size === TOO_DEEP) {
+    const reason = `it nests deeper than ${MAX_JSON_DEPTH} levels: flatten it`;
+    return rejectTask(id, { path: ['run', 'input'], reason });
+  }
+  if (size === NOT_A_NUMBER) {
+    const reason = 'it has a number that is too large for JSON (like 1e999): send it as a string';
+    return rejectTask(id, { path: ['run', 'input'], reason });
+  }
+  if (largerThan(request, size, deps.maxTaskBytes))
     return {
       code: 'bodyTooLarge',
       detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes (--max-task-bytes of the managers): put the data elsewhere, and its address into the task`,
     };
-  }
-  const validationError =
-    validateSemantics(request) ??
+  const invalid =
+    validateTaskOptions(request) ??
+    validateRun(request) ??
+    validateConstraints(request.constraints) ??
     (hasLinks(request) ? validateLinks(request, id, maxDependencies) : null) ??
-    validateOrderedSteps(countOrderedSteps(deps.replica, request, size));
-  return validationError === null
-    ? size
-    : { code: 'invalidRequest', detail: `task ${id}: ${validationError}` };
+    validateOrderedSteps(countOrderedSteps(deps.replica, request, size), 'array');
+  return invalid === null ? size : rejectTask(id, invalid);
 }
 
-/** Checks what the schema cannot. Such a task would fail only on a worker, or wait forever. */
-function validateSemantics(request: TaskRequest): string | null {
-  const validationError = validateTaskOptions(request);
-  if (validationError !== null) return validationError;
-  const { run, constraints, secrets } = request;
-  if (run.type === 'exec') {
-    if (run.argv[0] === '') return 'run.argv[0] is empty: it must be the name of the program';
-    for (let index = 0; index < run.argv.length; index += 1)
-      if (containsNul(run.argv[index] as string)) return `run.argv[${index}] ${NUL_TEXT}`;
-    if (run.cwd !== undefined && containsNul(run.cwd)) return `run.cwd ${NUL_TEXT}`;
-    for (const name in run.env)
-      if (containsNul(run.env[name] as string)) return `run.env.${name} ${NUL_TEXT}`;
-  }
-  if (run.type !== 'handler' && run.env !== undefined && secrets !== undefined)
-    for (const name of secrets)
-      if (Object.hasOwn(run.env, name))
-        return `run.env and secrets both name ${name}: a variable can have only one value, so remove one of them`;
-  if (run.type === 'container') return validateContainer(run) ?? validateConstraints(constraints);
-  return validateConstraints(constraints);
-}
+const rejectTask = (
+  id: TaskId,
+  field: FieldProblem,
+  code: ErrorCode = 'invalidRequest',
+): Rejection => ({
+  code,
+  detail: `task ${id}: ${formatFieldProblem(field)}`,
+  ...field,
+});
 
-function validateContainer(run: Extract<TaskRequest['run'], { type: 'container' }>): string | null {
-  const validationError = validateImageName(run.image);
-  if (validationError !== null) return `run.image: ${validationError}`;
-  const paths = (run.mounts ?? []).flatMap(({ source, target }) => [source, target]);
+/** Checks what the schema cannot. Such a task would fail only on a worker. */
+function validateRun({ run, secrets = [] }: TaskRequest): FieldProblem | null {
+  if (run.type === 'handler') return null;
+  const invalid = (path: FieldPath, reason: string) => ({ path: ['run', ...path], reason });
+  const withNul = findNul(run);
+  if (withNul !== null)
+    return invalid(withNul, 'it contains a NUL character, which cannot be passed to a program');
+  const twice = secrets.find((name) => Object.hasOwn(run.env ?? {}, name));
+  if (twice !== undefined)
+    return invalid(
+      ['env', twice],
+      'secrets has this name too, and a variable can have only one value: remove one of them',
+    );
+  if (run.type === 'exec')
+    return run.argv[0] === ''
+      ? invalid(['argv', 0], 'it is empty: give the name of the program')
+      : null;
+  const imageError = validateImageName(run.image);
+  if (imageError !== null) return invalid(['image'], imageError);
   if (run.entrypoint?.[0] === '')
-    return 'run.entrypoint[0] is empty: name a program, or give [] for no entry point';
-  const argv = [...(run.entrypoint ?? []), ...(run.command ?? [])];
-  const texts = [...argv, ...Object.values(run.env ?? {}), ...paths, run.cwd ?? ''];
-  if (texts.some(containsNul))
-    return `run: its entrypoint, command, env, cwd or a path ${NUL_TEXT}`;
-  const duplicate = run.mounts?.find(
-    ({ target }, index) => run.mounts?.findIndex((other) => other.target === target) !== index,
-  );
-  return duplicate === undefined ? null : `run.mounts: two have the target ${duplicate.target}`;
+    return invalid(['entrypoint', 0], 'it is empty: name a program, or give [] for no entry point');
+  const targets = (run.mounts ?? []).map(({ target }) => target);
+  const index = targets.findIndex((target, at) => targets.indexOf(target) !== at);
+  return index < 0 ? null : invalid(['mounts', index], `two have the target ${targets[index]}`);
 }
 
-function validateConstraints(constraints: TaskRequest['constraints']): string | null {
-  if (constraints === undefined) return null;
-  for (const [index, { operator, values }] of constraints.entries()) {
-    if (
-      (operator === 'in' || operator === 'notIn') &&
-      (values === undefined || values.length === 0)
-    )
-      return `constraints[${index}].values is missing or empty: ${operator} compares the label with at least one value`;
+/** The path of the first text with a NUL character, or null. */
+function findNul(value: unknown): FieldPath | null {
+  if (typeof value !== 'object')
+    return typeof value === 'string' && value.includes('\0') ? [] : null;
+  for (const key in value) {
+    const path = findNul(value[key as keyof object]);
+    if (path !== null) return [Array.isArray(value) ? Number(key) : key, ...path];
   }
   return null;
 }
 
-const containsNul = (text: string): boolean => text.includes('\0');
-const NUL_TEXT = 'contains a NUL character, which cannot be passed to a program';
+/** Such a task would wait forever. */
+function validateConstraints(constraints: TaskRequest['constraints']): FieldProblem | null {
+  if (constraints === undefined) return null;
+  for (const [index, { operator, values = [] }] of constraints.entries())
+    if ((operator === 'in' || operator === 'notIn') && values.length === 0)
+      return {
+        path: ['constraints', index, 'values'],
+        reason: `it is missing or empty: ${operator} compares the label with at least one value`,
+      };
+  return null;
+}
 
 const pending = (id: TaskId): SubmitResult => ({
   id,
@@ -328,10 +339,7 @@ const pending = (id: TaskId): SubmitResult => ({
   revision: 0,
   error: null,
 });
-const rejected = (id: TaskId, { code, detail }: Rejection): SubmitResult => ({
-  ...pending(id),
-  error: { code, detail },
-});
+const rejected = (id: TaskId, error: Rejection): SubmitResult => ({ ...pending(id), error });
 
 function toResult(
   outcome: Outcome,

@@ -1,7 +1,7 @@
 import { ANY_TASK, type TaskQuery } from '../../../cluster/queries/pages.js';
 import { type ClockSegment, toClusterTime } from '../../../model/dates.js';
 import type { WallTime } from '../../../model/time.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import { fieldError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { timeMs } from './task-options.js';
 import type { Scope } from '../../../model/scope.js';
@@ -40,9 +40,10 @@ export function taskFilter(
 function parseState({ state, pendingReason }: QueryOf<'listTasks'>): TaskQuery['state'] {
   if (pendingReason === undefined) return state ?? null;
   if (state !== undefined && state !== 'pending')
-    throw new QuorateError(
-      'invalidRequest',
-      `query.state is ${state}, but only pending tasks have a pendingReason: leave out one of them`,
+    throw fieldError(
+      ['state'],
+      `only pending tasks have a pendingReason, and not ${state} ones: leave out one of them`,
+      'query',
     );
   return 'pending';
 }
@@ -50,9 +51,10 @@ function parseState({ state, pendingReason }: QueryOf<'listTasks'>): TaskQuery['
 function parseLabel(text: string): TaskQuery['label'] {
   const index = text.indexOf('=');
   if (index < 1)
-    throw new QuorateError(
-      'invalidRequest',
-      `query.label is ${JSON.stringify(text)}: write it as NAME=VALUE`,
+    throw fieldError(
+      ['label'],
+      `${JSON.stringify(text)} is not valid: write it as NAME=VALUE`,
+      'query',
     );
   return { name: text.slice(0, index), value: text.slice(index + 1) };
 }
@@ -61,9 +63,10 @@ function parseLabel(text: string): TaskQuery['label'] {
 function parseDate(value: number | string, name: string): WallTime {
   const time = timeMs(typeof value === 'string' && /^\d+$/.test(value) ? Number(value) : value);
   if (Number.isNaN(time))
-    throw new QuorateError(
-      'invalidRequest',
-      `query.${name} is ${JSON.stringify(value)}: give milliseconds since 1970, or a time like 2026-12-24T18:00:00Z`,
+    throw fieldError(
+      [name],
+      `${JSON.stringify(value)} is not valid: give milliseconds since 1970, or a time like 2026-12-24T18:00:00Z`,
+      'query',
     );
   return time;
 }

@@ -12,57 +12,60 @@ import {
 } from '../../../model/options/option.js';
 import { RUN_ROWS } from '../../../model/options/run.js';
 import { REQUEST_ROWS } from '../../../model/options/task.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import { type DurationField, REQUEST_DURATIONS } from '../../../protocol/schemas/common.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import { formatTooEarly } from './errors.js';
 
-const formatProblem = ({ path, reason }: Problem, prefix = ''): string =>
-  `${prefix}${path.join('.')}: ${reason}`;
-
 /** Returns what is wrong with the first invalid option, or null. */
-export function validateTaskOptions(request: TaskRequest): string | null {
+export function validateTaskOptions(request: TaskRequest): Problem | null {
   const problem = findProblem(REQUEST_ROWS, request, timeMs);
-  if (problem !== null) return formatProblem(problem);
+  if (problem !== null) return problem;
   const { run, exclusive, leaseDuration, runAt = 0, startDeadline = 0, deadline = 0 } = request;
   const runProblem = run.type === 'handler' ? null : findProblem(RUN_ROWS[run.type], run, timeMs);
-  if (runProblem !== null) return formatProblem(runProblem, 'run.');
+  if (runProblem !== null) return { ...runProblem, path: ['run', ...runProblem.path] };
   if (exclusive === true && run.type === 'handler')
-    return 'only programs and containers can be exclusive, because a handler cannot be killed: fence its writes with its epoch';
+    return {
+      path: ['exclusive'],
+      reason:
+        'only programs and containers can be exclusive, because a handler cannot be killed: fence its writes with its epoch',
+    };
   const hasLease =
     leaseDuration !== undefined && toMilliseconds(leaseDuration) !== TASK_OPTIONS.leaseDuration;
   if (hasLease && exclusive !== true)
-    return 'leaseDuration is for exclusive tasks: set exclusive too';
+    return { path: ['leaseDuration'], reason: 'it is for exclusive tasks: set exclusive too' };
   if (startDeadline !== 0 && timeMs(startDeadline) <= timeMs(runAt))
-    return 'startDeadline is not after runAt: the task could never start';
+    return { path: ['startDeadline'], reason: 'it is not after runAt: the task could never start' };
   if (deadline !== 0 && timeMs(deadline) <= timeMs(runAt))
-    return 'deadline is not after runAt: the task could never end in time';
+    return {
+      path: ['deadline'],
+      reason: 'it is not after runAt: the task could never end in time',
+    };
   return null;
 }
 
 /**
  * The options that a request gives, in their stored form, but with points in time as dates. Throws
- * QuorateError `invalidRequest` or `upgradeUnfinished`, with `prefix` before the field's path.
+ * QuorateError `invalidRequest` or `upgradeUnfinished`, with `root` before the field's path.
  */
 export function parseOptions<Table extends Rows>(
   { state: { version } }: Replica,
   rows: Table,
   request: object,
-  prefix = '',
+  root = '',
 ): Partial<Values<Table>> {
   const problem = findProblem(rows, request, timeMs);
-  if (problem !== null) throw new QuorateError('invalidRequest', formatProblem(problem, prefix));
+  if (problem !== null) throw fieldError(problem.path, problem.reason, root);
   const early = findGatedOption(request, version.number, { options: versionsOf(rows) });
-  if (early !== null)
-    throw new QuorateError('upgradeUnfinished', prefix + formatTooEarly(early, version));
+  if (early !== null) throw new QuorateError('upgradeUnfinished', formatTooEarly(early, version));
   return storeOptions({}, rows, request, timeMs);
 }
 
 /** Returns milliseconds. Throws QuorateError `invalidRequest`. */
 export function requireDuration(field: DurationField, value: number | string = 0): number {
   const problem = REQUEST_DURATIONS[field].check?.(value, timeMs);
-  if (problem) throw new QuorateError('invalidRequest', formatProblem(problem, field));
+  if (problem) throw fieldError([field], problem.reason, '');
   return toMilliseconds(value);
 }
 

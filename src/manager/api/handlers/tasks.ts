@@ -4,7 +4,7 @@ import { matchesPendingFilter, type PendingReason } from '../../../model/queue.j
 import { toWallTime, toClusterTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { type TaskSnapshot, taskView, findTask } from '../../../cluster/queries/views.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
 import { explain } from '../../../scheduler/explain.js';
 import { type Caller, redactFor } from '../access/roles.js';
@@ -161,12 +161,12 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
 
     updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {
       if (priority === undefined && runAt === undefined)
-        throw new QuorateError('invalidRequest', 'body: give priority, runAt or both');
+        throw fieldError([], 'give priority, runAt or both');
       const dateMs = runAt === undefined || runAt === 'now' ? 0 : timeMs(runAt);
       if (Number.isNaN(dateMs))
-        throw new QuorateError(
-          'invalidRequest',
-          `body.runAt is ${JSON.stringify(runAt)}: ${TIME_ADVICE}, or now`,
+        throw fieldError(
+          ['runAt'],
+          `${JSON.stringify(runAt)} is not valid: ${TIME_ADVICE}, or now`,
         );
       const task = replica.state.tasks.get(toTaskId(id));
       if (task?.spec.kind === 'workflow' && canSee(caller?.queues, task.spec))

@@ -1,7 +1,7 @@
 import { revocableTokens } from '../../../cluster/commands/node-owners.js';
 import { type JoinToken, SCOPABLE_ROLES } from '../../../model/access.js';
 import type { TokenView } from '../../../protocol/schemas/access.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
 import { implement } from '../api.js';
@@ -37,22 +37,22 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       { caller },
     ) => {
       if (ttl !== undefined && expiresAt !== null)
-        throw new QuorateError('invalidRequest', 'body.ttl: give ttl or expiresAt, not both');
+        throw fieldError(['ttl'], 'give ttl or expiresAt, not both');
       const createdAt = Math.round(replica.dateMs());
       if (labels !== undefined && role !== 'worker')
-        throw new QuorateError(
-          'invalidRequest',
-          `body.labels: only a worker token can fix labels, not one with the role ${role}`,
+        throw fieldError(
+          ['labels'],
+          `only a worker token can fix labels, not one with the role ${role}`,
         );
       if (queues !== undefined && !SCOPABLE_ROLES.includes(role))
-        throw new QuorateError(
-          'invalidRequest',
-          `body.queues: the role ${role} is for the whole cluster; only ${SCOPABLE_ROLES.join(', ')} can be limited to queues`,
+        throw fieldError(
+          ['queues'],
+          `the role ${role} is for the whole cluster; only ${SCOPABLE_ROLES.join(', ')} can be limited to queues`,
         );
       if (hosts !== undefined && (queues === undefined || !allows(role, 'execute')))
-        throw new QuorateError(
-          'invalidRequest',
-          'body.hosts: only a token with queues and the role execute or operate can have hosts. Without queues, it may route any host',
+        throw fieldError(
+          ['hosts'],
+          'only a token with queues and the role execute or operate can have hosts. Without queues, it may route any host',
         );
       const { text, token } = newToken(
         random,

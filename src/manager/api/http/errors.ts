@@ -1,11 +1,11 @@
 import type { IncomingHttpHeaders } from 'node:http';
 import type { FastifyReply } from 'fastify';
 import {
-  CompactedError,
   type ErrorCode,
   type Problem,
   problem,
   QuorateError,
+  errorToProblem,
 } from '../../../protocol/errors.js';
 
 export const PROBLEM_TYPE = 'application/problem+json; charset=utf-8';
@@ -19,13 +19,7 @@ const BY_FASTIFY_CODE: { readonly [code: string]: ErrorCode } = {
 
 /** The problem document for an error, or null for a bug, which must be logged. */
 export function toProblem(error: unknown, maxBodyBytes: number): Problem | null {
-  if (error instanceof QuorateError)
-    return problem(
-      error.code,
-      error.message,
-      error.retryAfterMs ?? undefined,
-      error instanceof CompactedError ? error.cursor : undefined,
-    );
+  if (error instanceof QuorateError) return errorToProblem(error);
   const { code, statusCode, message } = error as {
     code?: unknown;
     statusCode?: unknown;

@@ -1,5 +1,5 @@
 import { type TSchema, Type } from 'typebox';
-import { QuorateError } from '../../../protocol/errors.js';
+import { fieldError } from '../../../protocol/errors.js';
 import { type Contract, contracts, type RequestInput } from '../../../protocol/http.js';
 import { type RouteName, routes } from '../../../protocol/routes.js';
 import { compilePruner, compileValidator } from './validate.js';
@@ -39,13 +39,13 @@ function compileInputParser(name: RouteName): InputParser<RouteName> {
   const contract: Contract = contracts[name];
   const compilePart = (schema: TSchema, where: 'path' | 'query' | 'body') => {
     const prune = routes[name].role === 'worker' ? compilePruner(schema) : null;
-    const validate = compileValidator(schema, where);
+    const validate = compileValidator(schema);
     const mayBeEmpty = where !== 'body' || validate({}) === null;
     return (part: unknown): unknown => {
       const value = mayBeEmpty ? (part ?? {}) : part;
       prune?.(value);
-      const validationError = validate(value);
-      if (validationError !== null) throw new QuorateError('invalidRequest', validationError);
+      const invalid = validate(value);
+      if (invalid !== null) throw fieldError(invalid.path, invalid.reason, where);
       return value;
     };
   };

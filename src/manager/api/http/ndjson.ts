@@ -1,6 +1,6 @@
 import type { Clock } from '../../../clock.js';
 import { sleep } from '../../../clock.js';
-import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
+import { QuorateError, formatFieldProblem } from '../../../protocol/errors.js';
 import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import type { SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { type ParseBudget, parsedBytes } from './parse-budget.js';
@@ -102,7 +102,7 @@ class Batch {
       if ('task' in read) {
         this.#tasks.push(read.task);
         this.#results.push(null);
-      } else this.#results.push(failed('', read.code, `line ${number}: ${read.detail}`));
+      } else this.#results.push(failed('', { ...read, detail: `line ${number}: ${read.detail}` }));
     }
   }
 
@@ -137,7 +137,7 @@ class Batch {
         }
         if (mayReject) throw error;
         const { code, detail } = explain(error);
-        return this.#tasks.map((task) => failed(task.id ?? '', code, detail));
+        return this.#tasks.map((task) => failed(task.id ?? '', { code, detail }));
       }
     }
   }
@@ -146,7 +146,7 @@ class Batch {
 function readTask(
   line: string | null,
   { validate, maxLineBytes }: NdjsonSubmitOptions,
-): { readonly task: TaskRequest } | { readonly code: ErrorCode; readonly detail: string } {
+): { readonly task: TaskRequest } | NonNullable<SubmitResult['error']> {
   if (line === null) return { code: 'bodyTooLarge', detail: `longer than ${maxLineBytes} bytes` };
   let task: unknown;
   try {
@@ -157,13 +157,17 @@ function readTask(
   const validationError = validate(task);
   return validationError === null
     ? { task: task as TaskRequest }
-    : { code: 'invalidRequest', detail: validationError };
+    : {
+        code: 'invalidRequest',
+        detail: formatFieldProblem(validationError, 'task'),
+        ...validationError,
+      };
 }
 
-const failed = (id: string, code: string, detail: string): SubmitResult => ({
+const failed = (id: string, error: SubmitResult['error']): SubmitResult => ({
   id,
   state: null,
   existing: false,
   revision: 0,
-  error: { code, detail },
+  error,
 });

@@ -1,6 +1,6 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
 import type { Clock } from '../../../clock.js';
-import { problem, QuorateError } from '../../../protocol/errors.js';
+import { problem, fieldError } from '../../../protocol/errors.js';
 import { type RequestInput, contracts } from '../../../protocol/http.js';
 import { FORWARDED_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
 import type { Route } from '../../../protocol/routes/route.js';
@@ -59,10 +59,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         if (body instanceof NdjsonBody) {
           if ('wait' in input.query)
             return replies.fail(
-              new QuorateError(
-                'invalidRequest',
-                'query.wait: only a JSON body can wait, not NDJSON',
-              ),
+              fieldError(['wait'], 'only a JSON body can wait, not NDJSON', 'query'),
               request,
               reply,
             );
@@ -168,4 +165,4 @@ async function sendBytes(
   }
 }
 
-const validTask = compileValidator(TaskRequestSchema, 'task');
+const validTask = compileValidator(TaskRequestSchema);

@@ -1,21 +1,18 @@
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
+import type { FieldPath, FieldProblem } from '../../../protocol/errors.js';
+import { didYouMean } from '../../../protocol/nearest.js';
 
-/** Returns null if the value is valid, else a message with the path, expected and actual value. */
-export type Validator = (value: unknown) => string | null;
+/** Returns null if the value is valid, else the first invalid field and what was expected there. */
+export type Validator = (value: unknown) => FieldProblem | null;
 
 /** PERF: the compiled check takes 0.8 us for a 360-byte task. Only failures are explained. */
-export function compileValidator(
-  schema: TSchema,
-  where: 'body' | 'query' | 'path' | 'task',
-): Validator {
+export function compileValidator(schema: TSchema): Validator {
   const compiled = Compile(schema);
   return (value) => {
     if (compiled.Check(value)) return null;
-    const found = mismatch(schema as JsonSchema, value, '');
-    if (found !== null) return `${where}${found.path}: ${found.text}`;
-    const first = compiled.Errors(value)[0];
-    return `${where}${first?.instancePath ?? ''}: ${first?.message ?? 'is not valid'}`;
+    const found = mismatch(schema as JsonSchema, value, []);
+    return found ?? { path: [], reason: compiled.Errors(value)[0]?.message ?? 'is not valid' };
   };
 }
 
@@ -74,23 +71,13 @@ interface JsonSchema {
   readonly minimum?: number;
   readonly maximum?: number;
 }
-interface Mismatch {
-  readonly path: string;
-  readonly text: string;
-}
 
 /** Finds the first invalid field. In a union, follows the most likely branch. */
-function mismatch(schema: JsonSchema, value: unknown, path: string): Mismatch | null {
-  if (schema.anyOf !== undefined) return unionMismatch(schema.anyOf, value, path);
-  const fail = (text: string): Mismatch => ({ path, text });
-  if (schema.const !== undefined)
-    return value === schema.const
-      ? null
-      : fail(`expected ${show(schema.const)}, got ${show(value)}`);
-  if (schema.enum !== undefined)
-    return schema.enum.includes(value)
-      ? null
-      : fail(`expected one of ${schema.enum.join(', ')}, got ${show(value)}`);
+function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldProblem | null {
+  if (schema.anyOf !== undefined) return unionMismatch(schema, value, path);
+  const fail = (reason: string): FieldProblem => ({ path, reason });
+  const allowed = allowedValues(schema);
+  if (allowed !== null) return allowed.includes(value) ? null : fail(expected(schema, value));
   switch (schema.type) {
     case 'object':
       return isObject(value)
@@ -103,7 +90,7 @@ function mismatch(schema: JsonSchema, value: unknown, path: string): Mismatch | 
       if (value.length > (schema.maxItems ?? Infinity))
         return fail(`expected at most ${schema.maxItems} items, got ${value.length}`);
       for (let index = 0; index < value.length; index += 1) {
-        const found = mismatch(schema.items ?? {}, value[index], `${path}[${index}]`);
+        const found = mismatch(schema.items ?? {}, value[index], [...path, index]);
         if (found !== null) return found;
       }
       return null;
@@ -147,15 +134,15 @@ function mismatch(schema: JsonSchema, value: unknown, path: string): Mismatch | 
 function objectMismatch(
   schema: JsonSchema,
   value: { readonly [key: string]: unknown },
-  path: string,
-): Mismatch | null {
+  path: FieldPath,
+): FieldProblem | null {
   const names = Object.keys(value);
   const known = schema.properties ?? {};
   const patterns = Object.entries(schema.patternProperties ?? {});
   if (names.length > (schema.maxProperties ?? Infinity))
-    return { path, text: `expected at most ${schema.maxProperties} fields, got ${names.length}` };
+    return { path, reason: `expected at most ${schema.maxProperties} fields, got ${names.length}` };
   for (const name of names) {
-    const fieldPath = `${path}.${name.slice(0, 128)}`;
+    const fieldPath = [...path, name.slice(0, 128)];
     const own = Object.hasOwn(known, name)
       ? known[name]
       : patterns.find(([pattern]) => new RegExp(pattern).test(name))?.[1];
@@ -163,50 +150,44 @@ function objectMismatch(
       const found = value[name] === undefined ? null : mismatch(own, value[name], fieldPath);
       if (found !== null) return found;
     } else if (schema.additionalProperties === false) {
-      return {
-        path: fieldPath,
-        text:
-          patterns.length > 0
-            ? `the name does not match ${patterns[0]?.[0]}`
-            : `unknown field; known: ${Object.keys(known).join(', ') || 'none'}`,
-      };
+      const fields = Object.keys(known);
+      const hint = didYouMean(name, fields) || `; known: ${fields.join(', ') || 'none'}`;
+      const [pattern] = patterns[0] ?? [];
+      const reason = pattern ? `the name does not match ${pattern}` : `unknown field${hint}`;
+      return { path: fieldPath, reason };
     }
   }
-  for (const name of schema.required ?? []) {
-    if (value[name] === undefined)
-      return {
-        path: `${path}.${name}`,
-        text: `is missing; expected ${describe(known[name] ?? {})}`,
-      };
-  }
-  return null;
+  const missing = schema.required?.find((name) => value[name] === undefined);
+  if (missing === undefined) return null;
+  return { path: [...path, missing], reason: expected(known[missing] ?? {}, undefined) };
 }
 
-function unionMismatch(
-  branches: readonly JsonSchema[],
-  value: unknown,
-  path: string,
-): Mismatch | null {
-  const open = branches.filter((branch) => matchesType(branch, value));
-  const candidates =
-    open.length > 1 && isObject(value) ? open.filter((branch) => tagsMatch(branch, value)) : open;
-  if (candidates.length === 1) return mismatch(candidates[0] as JsonSchema, value, path);
-  if (candidates.length === 0 && open.length > 0 && isObject(value)) {
-    for (const tag of Object.keys(open[0]?.properties ?? {})) {
-      const allowed = open.flatMap((branch) => allowedValues(branch.properties?.[tag] ?? {}) ?? []);
-      if (allowed.length > 0) {
-        return {
-          path: `${path}.${tag}`,
-          text:
-            value[tag] === undefined
-              ? `is missing; expected one of ${allowed.join(', ')}`
-              : `expected one of ${allowed.join(', ')}, got ${show(value[tag])}`,
-        };
-      }
-    }
+function unionMismatch(union: JsonSchema, value: unknown, path: FieldPath): FieldProblem | null {
+  const open = listBranches(union).filter((branch) => matchesType(branch, value));
+  const tag = findTag(open);
+  if (tag !== null && isObject(value)) {
+    const branch = open.find((each) => tagsMatch(each, value));
+    return branch === undefined
+      ? { path: [...path, tag.name], reason: expected({ enum: tag.values }, value[tag.name]) }
+      : mismatch(branch, value, path);
   }
-  if (candidates.some((branch) => mismatch(branch, value, path) === null)) return null;
-  return { path, text: `expected ${branches.map(describe).join(' or ')}, got ${show(value)}` };
+  if (open.length === 0) return { path, reason: expected(union, value) };
+  const found = open.map((branch) => mismatch(branch, value, path));
+  if (found.includes(null)) return null;
+  // The branch that the value follows furthest is probably the intended one.
+  return (found as FieldProblem[]).reduce((a, b) => (b.path.length > a.path.length ? b : a));
+}
+
+const listBranches = (schema: JsonSchema): readonly JsonSchema[] =>
+  schema.anyOf?.flatMap(listBranches) ?? [schema];
+
+/** The field whose value tells several objects apart, such as `type`. */
+function findTag(objects: readonly JsonSchema[]) {
+  for (const name of objects.length > 1 ? (objects[0]?.required ?? []) : []) {
+    const values = objects.map(({ properties }) => allowedValues(properties?.[name] ?? {}));
+    if (!values.includes(null)) return { name, values: [...new Set(values.flat())] };
+  }
+  return null;
 }
 
 const allowedValues = (schema: JsonSchema): readonly unknown[] | null =>
@@ -237,14 +218,23 @@ function matchesType(schema: JsonSchema, value: unknown): boolean {
   }
 }
 
-function describe(schema: JsonSchema): string {
-  if (schema.anyOf !== undefined) return schema.anyOf.map(describe).join(' or ');
-  const values = allowedValues(schema);
-  if (values !== null) return values.length === 1 ? show(values[0]) : `one of ${values.join(', ')}`;
-  if (schema.type === undefined) return 'a value';
-  return schema.type === 'null'
-    ? 'null'
-    : `${/^[aeiou]/.test(schema.type) ? 'an' : 'a'} ${schema.type}`;
+/** Says what the schema allows. Each alternative is named once. */
+function expected(schema: JsonSchema, value: unknown): string {
+  const branches = listBranches(schema);
+  const tag = findTag(branches.filter(({ type }) => type === 'object'));
+  const describe = (branch: JsonSchema): string => {
+    const { type = 'value' } = branch;
+    const values = allowedValues(branch);
+    if (values !== null)
+      return values.length === 1 ? show(values[0]) : `one of ${values.join(', ')}`;
+    if (type === 'object' && tag !== null)
+      return `an object whose ${tag.name} is one of ${tag.values.join(', ')}`;
+    return type === 'null' ? type : `${/^[aeiou]/.test(type) ? 'an' : 'a'} ${type}`;
+  };
+  const text = `expected ${[...new Set(branches.map(describe))].join(' or ')}`;
+  if (value === undefined) return `is missing; ${text}`;
+  const words = branches.flatMap((branch) => allowedValues(branch) ?? []).map(String);
+  return `${text}, got ${show(value)}${typeof value === 'string' ? didYouMean(value, words) : ''}`;
 }
 
 const isObject = (value: unknown): value is { readonly [key: string]: unknown } =>

@@ -83,8 +83,8 @@ const CALLS: ReadonlyMap<unknown, WorkerRoute> = new Map<unknown, WorkerRoute>([
   ...WORKER_ROUTES.map((name) => [name, name] as const),
   ['getNode', 'getRegistration'],
 ]);
-const validateCluster = compileValidator(ClusterRefSchema, 'body');
-const validateId = compileValidator(Id, 'body');
+const validateCluster = compileValidator(ClusterRefSchema);
+const validateId = compileValidator(Id);
 
 /** PERF: without a reason, abort() builds an exception with a stack. */
 const ENDED = new Error('the stream has ended');

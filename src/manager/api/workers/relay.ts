@@ -1,7 +1,7 @@
 import type { Transport } from '../../../protocol/transport.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import { QuorateError, fromProblem } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import type { LeaderInfo, WorkerHeartbeat } from '../../../protocol/worker-messages.js';
 import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
@@ -10,7 +10,6 @@ import type { Replica } from '../../replica/replica.js';
 import { checkWorkerCluster } from '../handlers/check-cluster.js';
 import type { HandlersOptions } from '../handlers/options.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
-import { fromProblem } from '../../shared/calls.js';
 
 /** The gateway's dependencies other than the API handlers. */
 export interface GatewaySource {

@@ -6,6 +6,7 @@ import {
   type LogRequest,
 } from '../../../protocol/schemas/logs.js';
 import { compilePruner, compileValidator } from '../http/validate.js';
+import { formatFieldProblem } from '../../../protocol/errors.js';
 
 /** `unconnected`: no connection here. `silent`: timed out, perhaps blocked by a handler. */
 export type NoResponse = 'unconnected' | 'silent';
@@ -19,7 +20,7 @@ interface PendingRequest {
 /** How much longer than its `waitMs` a response may take. */
 const RESPONSE_GRACE_MS = 2000;
 const pruneResponse = compilePruner(LogResponseSchema);
-const validateResponse = compileValidator(LogResponseSchema, 'body');
+const validateResponse = compileValidator(LogResponseSchema);
 
 /** Without TLS a worker can name any node, so its claim counts only if its token owns that node. */
 const toKey = (nodeId: string, token = ''): string => `${token}/${nodeId}`;
@@ -80,6 +81,8 @@ export class WorkerRequests {
     pruneResponse?.(log);
     const validationError = validateResponse(log);
     pending.settle(validationError === null ? (log as LogResponse) : 'silent');
-    return validationError === null ? null : `invalid log response: ${validationError}`;
+    return validationError === null
+      ? null
+      : `invalid log response: ${formatFieldProblem(validationError)}`;
   }
 }

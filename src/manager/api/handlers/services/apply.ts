@@ -14,7 +14,7 @@ import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import type { ScheduleSpec } from '../../../../model/schedule.js';
 import { findSingleWriterMount, getVersion, toInstanceSpec } from '../../../../model/service.js';
 import { workflowOf } from '../../../../model/workflow.js';
-import { QuorateError } from '../../../../protocol/errors.js';
+import { QuorateError, fieldError } from '../../../../protocol/errors.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
 import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
 import type {
@@ -77,9 +77,8 @@ export async function applyManifest(
           requireSuccess(rejection, { replica, command: item.command, caller });
         items.push(item);
       } catch (error) {
-        throw error instanceof QuorateError
-          ? withPath(`body.${section}.${id}`, value, error)
-          : error;
+        if (!(error instanceof QuorateError)) throw error;
+        throw fieldError([section, id, ...(error.path ?? [])], error.reason, 'body', error.code);
       }
     }
   }
@@ -107,9 +106,11 @@ export async function applyManifest(
       command,
       caller,
     });
-    throw new QuorateError(
+    throw fieldError(
+      [`${change.kind}s`, change.id],
+      `${message}. The cluster changed meanwhile, and other parts were applied: apply it again`,
+      'body',
       code,
-      `body.${change.kind}s.${change.id}: ${message}. The cluster changed meanwhile, and other parts were applied: apply it again`,
     );
   }
   const { services, revision } = replica.state;
@@ -118,15 +119,6 @@ export async function applyManifest(
     return service ? { ...change, version: service.version } : change;
   });
   return { changes, revision };
-}
-
-/** Begins the message with the path of the field that it names, or else of the whole item. */
-function withPath(path: string, value: unknown, { code, message }: QuorateError): QuorateError {
-  const text = message.replace(/^schedule\./, '');
-  const field = /^\w+/.exec(text)?.[0] ?? '';
-  const isField = /^[\w.[\]]+:/.test(text) || Object.hasOwn(value as object, field);
-  const isInvalid = code === 'invalidRequest' && !text.startsWith('task ');
-  return new QuorateError(code, `${path}${isInvalid && isField ? '.' : ': '}${text}`);
 }
 
 function describe(kind: Change['kind'], id: string, before: unknown, after: unknown): Change {

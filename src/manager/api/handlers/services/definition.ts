@@ -13,7 +13,7 @@ import {
   type ServiceSettings,
   withoutSurge,
 } from '../../../../model/service.js';
-import { QuorateError } from '../../../../protocol/errors.js';
+import { QuorateError, fieldError } from '../../../../protocol/errors.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import { parseBytes } from '../../../../protocol/sizes.js';
@@ -29,6 +29,7 @@ import {
   SERVICE_ROWS,
 } from '../../../../model/options/service.js';
 import { CONTAINER_ROWS } from '../../../../model/options/run.js';
+import { didYouMean } from '../../../../protocol/nearest.js';
 
 /* Converts between the definition of a service in a request, and what is stored. */
 
@@ -43,11 +44,7 @@ export interface ParsedService {
   readonly template: InstanceTemplate;
 }
 
-/** Its message begins with the field, relative to the service. */
-const invalid = (field: string, text: string): QuorateError =>
-  new QuorateError('invalidRequest', `${field}: ${text}`);
-
-/** Fills in the defaults, and checks what the schema cannot. Throws QuorateError. */
+/** Fills in the defaults, and checks what the schema cannot. The paths of its errors begin at the service. */
 export function parseService(
   replica: Replica,
   id: string,
@@ -65,7 +62,7 @@ export function parseService(
     checkRoute(replica, route, caller);
   }
   if (spreadBy !== null && definition.mode === 'global')
-    throw invalid('spreadBy', 'a global service runs on every matching node: remove it');
+    throw fieldError(['spreadBy'], 'a global service runs on every matching node: remove it');
   const defaultDelayMs =
     ports.length > 0 && !definition.exclusive ? SERVICE_ROWS.shutdownDelay.default : 0;
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
@@ -86,7 +83,10 @@ export function parseService(
 function checkRoute({ state }: Replica, route: ServiceRoute, caller: Caller | null): void {
   const { rule, host, pathPrefix } = route;
   if ((rule === undefined) === ((host ?? pathPrefix) === undefined))
-    throw invalid('route', 'give either a host and pathPrefix, or one of them, or else a rule');
+    throw fieldError(
+      ['route'],
+      'give either a host and pathPrefix, or one of them, or else a rule',
+    );
   if (caller?.queues === undefined) return;
   const grants = state.access.tokens.get(caller.token)?.hosts ?? [];
   if (host !== undefined && isHostGranted(grants, host)) return;
@@ -94,21 +94,24 @@ function checkRoute({ state }: Replica, route: ServiceRoute, caller: Caller | nu
     host === undefined
       ? 'its route must have a host, and cannot have a rule'
       : `it was not granted the host ${host}`;
-  throw new QuorateError(
+  throw fieldError(
+    ['route'],
+    `${caller.name} is limited to queues, and ${problem}. Its hosts: ${grants.join(', ') || 'none'}. For others, ask for another token (quorate tokens create --host)`,
+    'body',
     'permissionDenied',
-    `route: ${caller.name} is limited to queues, and ${problem}. Its hosts: ${grants.join(', ') || 'none'}. For others, ask for another token (quorate tokens create --host)`,
   );
 }
 
 function parseReplicas({ mode, replicas, exclusive }: ServiceDefinition, existing?: Service) {
   if (mode === 'global') {
     if (replicas !== undefined)
-      throw invalid('replicas', 'a global service has one instance on each node: remove it');
-    if (exclusive) throw invalid('exclusive', 'a global service has many instances: remove one');
+      throw fieldError(['replicas'], 'a global service has one instance on each node: remove it');
+    if (exclusive)
+      throw fieldError(['exclusive'], 'a global service has many instances: remove one');
     return null;
   }
   if (exclusive && (replicas ?? 1) > 1)
-    throw invalid('replicas', 'an exclusive service has one replica: remove it');
+    throw fieldError(['replicas'], 'an exclusive service has one replica: remove it');
   return replicas ?? Math.min(existing?.replicas ?? 1, exclusive ? 1 : Number.POSITIVE_INFINITY);
 }
 
@@ -118,13 +121,13 @@ function parseUpdate(
   singleWriterMount?: Mount,
 ): ServiceSettings['update'] {
   if (singleWriterMount !== undefined && (update.maxSurge || update.maxUnavailable === 0))
-    throw invalid(
-      update.maxSurge ? 'update.maxSurge' : 'update.maxUnavailable',
+    throw fieldError(
+      ['update', update.maxSurge ? 'maxSurge' : 'maxUnavailable'],
       `an instance stops before its replacement starts, because both would write to ${singleWriterMount.source}: remove it, or give the mount readOnly: true or shared: true`,
     );
   if (exclusive && update.maxSurge)
-    throw invalid(
-      'update.maxSurge',
+    throw fieldError(
+      ['update', 'maxSurge'],
       'an exclusive instance stops before its replacement starts: remove it',
     );
   const {
@@ -132,8 +135,8 @@ function parseUpdate(
     maxUnavailable = maxSurge === 0 ? 1 : parsed.maxUnavailable,
   } = update;
   if (maxSurge + maxUnavailable === 0)
-    throw invalid(
-      'update.maxUnavailable',
+    throw fieldError(
+      ['update', 'maxUnavailable'],
       'with a maxSurge of 0 no update could begin: give 1 or more',
     );
   return { ...parsed, maxSurge, maxUnavailable };
@@ -141,7 +144,7 @@ function parseUpdate(
 
 function parsePorts({ ports = [], image, network }: ServiceDefinition): Port[] {
   if (ports.length > 0 && network === 'none')
-    throw invalid('ports', 'a container without a network has none: remove ports or network');
+    throw fieldError(['ports'], 'a container without a network has none: remove ports or network');
   const parsed = ports.map((port) =>
     typeof port === 'string'
       ? { name: port, containerPort: null }
@@ -150,13 +153,13 @@ function parsePorts({ ports = [], image, network }: ServiceDefinition): Port[] {
   for (const [index, { name, containerPort }] of parsed.entries()) {
     const earlier = parsed.slice(0, index);
     if (earlier.some((port) => port.name === name))
-      throw invalid(`ports[${index}]`, `two ports are named ${name}: rename one`);
+      throw fieldError(['ports', index], `two ports are named ${name}: rename one`);
     if (containerPort === null) continue;
-    const field = `ports[${index}].containerPort`;
+    const field = ['ports', index, 'containerPort'];
     if (image === undefined || network === 'host')
-      throw invalid(field, 'only a container with a network of its own has one: remove it');
+      throw fieldError(field, 'only a container with a network of its own has one: remove it');
     if (earlier.some((port) => port.containerPort === containerPort))
-      throw invalid(field, `two ports have the number ${containerPort}: remove one`);
+      throw fieldError(field, `two ports have the number ${containerPort}: remove one`);
   }
   return parsed;
 }
@@ -166,8 +169,16 @@ function requirePort(ports: readonly Port[], name: string | undefined, section: 
   const port = name === undefined ? ports[0] : ports.find((each) => each.name === name);
   if (port !== undefined) return port.name;
   throw name === undefined
-    ? invalid(section, 'it needs a port: add one, as in ports: [http]')
-    : invalid(`${section}.port`, `the service has no port ${name}: add it to ports`);
+    ? fieldError([section], 'it needs a port: add one, as in ports: [http]')
+    : fieldError(
+        [section, 'port'],
+        `the service has no port ${name}${
+          didYouMean(
+            name,
+            ports.map((each) => each.name),
+          ) || ': add it to ports'
+        }`,
+      );
 }
 
 function parseHealthCheck(
@@ -178,16 +189,20 @@ function parseHealthCheck(
   if (healthCheck === undefined && ports.length === 0) return null;
   const { http, tcp, command, port } = healthCheck ?? {};
   if ([http, tcp, command].filter((kind) => kind !== undefined).length > 1)
-    throw invalid('healthCheck', 'give only one of http, tcp and command');
+    throw fieldError(['healthCheck'], 'give only one of http, tcp and command');
   if (command === undefined) {
     const target = { ...timing, port: requirePort(ports, port, 'healthCheck') };
     return http === undefined
       ? { ...target, type: 'tcp' }
       : { ...target, type: 'http', path: http };
   }
-  if (port !== undefined) throw invalid('healthCheck.port', 'a command has no port: remove it');
+  if (port !== undefined)
+    throw fieldError(['healthCheck', 'port'], 'a command has no port: remove it');
   if (command[0] === '' || command.some((word) => word.includes('\0')))
-    throw invalid('healthCheck.command', 'it must name a program, and have no NUL character');
+    throw fieldError(
+      ['healthCheck', 'command'],
+      'it must name a program, and have no NUL character',
+    );
   return { ...timing, type: 'command', argv: command };
 }
 
@@ -203,8 +218,8 @@ function parseRun(definition: ServiceDefinition): TaskRequest['run'] {
       : [CONTAINER_ROWS, 'it is for programs: remove it, or the image'];
   const other = Object.keys(options).find((name) => name !== 'command' && !(name in rows));
   if (image === undefined && options.command === undefined)
-    throw invalid('command', 'give a command, an image, or both');
-  if (other !== undefined) throw invalid(other, advice);
+    throw fieldError(['command'], 'give a command, an image, or both');
+  if (other !== undefined) throw fieldError([other], advice);
   if (image !== undefined) return { ...options, type: 'container', image };
   const { command: argv = [], ...rest } = options;
   return { ...rest, type: 'exec', argv };
@@ -220,8 +235,8 @@ function parseTask(
   const { cpu = 0, memory = '0MiB', slots = 1 } = definition.resources ?? {};
   const memoryMiB = Math.ceil(parseBytes(memory) / 2 ** 20);
   if (!(memoryMiB <= MAX_MEMORY_MIB))
-    throw invalid(
-      'resources.memory',
+    throw fieldError(
+      ['resources', 'memory'],
       `${JSON.stringify(memory)} is not a size: write 256MiB or 2G`,
     );
   const request: TaskRequest = {
@@ -232,8 +247,11 @@ function parseTask(
   const deps = { replica, maxTaskBytes: Number.POSITIVE_INFINITY };
   const size = validateTask(deps, { ...request, queue }, id as TaskId, caller);
   if (typeof size !== 'number') {
-    const text = size.detail.replace(/^task \S+: (run\.|run: )?/, '').replace(/^argv/, 'command');
-    throw new QuorateError(size.code, text);
+    // A service has the fields of `run` at its top, and calls its `argv` a command.
+    const { code, path = [], reason = size.detail } = size;
+    const [field = 'run', ...rest] = path[0] === 'run' ? path.slice(1) : path;
+    const own = field === 'run' ? [] : [field === 'argv' ? 'command' : field, ...rest];
+    throw fieldError(own, reason, 'body', code);
   }
   if (size > MAX_TEMPLATE_BYTES)
     throw new QuorateError(

@@ -26,6 +26,7 @@ import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { sortedKeys } from '../../../../model/options/types.js';
+import type { FieldPath, FieldProblem } from '../../../../protocol/errors.js';
 
 /** `dependsOn` and `array` of a request. */
 
@@ -47,22 +48,31 @@ export function validateLinks(
   { dependsOn, array, unique }: Pick<TaskRequest, 'dependsOn' | 'array' | 'unique'>,
   id: string,
   maxDependencies = MAX_EARLIER_DEPENDENCIES,
-): string | null {
+): FieldProblem | null {
+  const invalid = (path: FieldPath, reason: string): FieldProblem => ({ path, reason });
   const seen = new Set<string>();
-  for (const dependency of parseDependencies(dependsOn).map(dependencyId)) {
-    if (dependency === id) return `dependsOn forms a cycle: ${id} -> ${id}`;
-    if (seen.has(dependency)) return `dependsOn names ${dependency} twice: give one condition`;
+  for (const [index, dependency] of parseDependencies(dependsOn).map(dependencyId).entries()) {
+    if (dependency === id) return invalid(['dependsOn', index], `it forms a cycle: ${id} -> ${id}`);
+    if (seen.has(dependency))
+      return invalid(['dependsOn', index], `it names ${dependency} twice: give one condition`);
     seen.add(dependency);
   }
   if (seen.size > maxDependencies)
-    return `dependsOn has ${seen.size} tasks, and at most ${maxDependencies} are allowed: depend on their workflow or array instead`;
+    return invalid(
+      ['dependsOn'],
+      `it has ${seen.size} tasks, and at most ${maxDependencies} are allowed: depend on their workflow or array instead`,
+    );
   if (array === undefined) return null;
   const size = arraySize(array);
-  if (size < 1) return `array.to (${array.to}) is less than array.from (${array.from})`;
+  if (size < 1)
+    return invalid(['array', 'to'], `${array.to} is less than array.from (${array.from})`);
   if (size > MAX_ARRAY_SIZE)
-    return `the array has ${size} elements, and at most ${MAX_ARRAY_SIZE} are allowed: split it, or let each element do more`;
+    return invalid(
+      ['array'],
+      `it has ${size} elements, and at most ${MAX_ARRAY_SIZE} are allowed: split it, or let each element do more`,
+    );
   if (typeof unique === 'object' && unique?.onConflict === 'coalesce')
-    return 'an array cannot be coalesced: use another unique.onConflict';
+    return invalid(['unique', 'onConflict'], 'an array cannot be coalesced: use another value');
   return validateIdLength(`${id}:${array.to}`);
 }
 
@@ -73,14 +83,23 @@ export const countOrderedSteps = (replica: Replica, request: TaskRequest, bytes:
     : 0;
 
 /** One entry of the log creates all elements in ordered groups. */
-export const validateOrderedSteps = (steps: number): string | null =>
+export const validateOrderedSteps = (
+  steps: number,
+  field: 'array' | 'tasks',
+): FieldProblem | null =>
   steps > MAX_STEPS_PER_BATCH
-    ? `arrays in ordered groups can have ${MAX_STEPS_PER_BATCH} elements, each counted once for every ${BYTES_PER_STEP} bytes, and this has ${steps}: split it, or use maxParallel 1 in place of the group`
+    ? {
+        path: [field],
+        reason: `arrays in ordered groups can have ${MAX_STEPS_PER_BATCH} elements, each counted once for every ${BYTES_PER_STEP} bytes, and this has ${steps}: split it, or use maxParallel 1 in place of the group`,
+      }
     : null;
 
-export const validateIdLength = (id: string): string | null =>
+export const validateIdLength = (id: string): FieldProblem | null =>
   id.length > MAX_ID_LENGTH
-    ? `the task id ${id} would be longer than ${MAX_ID_LENGTH} characters: use a shorter id`
+    ? {
+        path: ['id'],
+        reason: `the task id ${id} would be longer than ${MAX_ID_LENGTH} characters: use a shorter id`,
+      }
     : null;
 
 /** Adds the links of a valid request to its spec. An array becomes the template of a workflow. */

@@ -11,7 +11,14 @@ import {
   MAX_WORKFLOW_EDGES,
   withId,
 } from '../../../../model/workflow.js';
-import { QuorateError } from '../../../../protocol/errors.js';
+import {
+  QuorateError,
+  type FieldPath,
+  type FieldProblem,
+  formatFieldProblem,
+  fromProblem,
+  nestError,
+} from '../../../../protocol/errors.js';
 import type { WorkflowDefinition } from '../../../../protocol/schemas/workflows.js';
 import type { Caller } from '../../access/roles.js';
 import {
@@ -25,6 +32,8 @@ import {
   validateOrderedSteps,
 } from './links.js';
 import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
+import { didYouMean } from '../../../../protocol/nearest.js';
+import type { Rejection } from '../../../../model/command.js';
 
 /** Other work runs after this many tasks. */
 const SLICE_TASKS = 500;
@@ -44,8 +53,12 @@ export async function toWorkflowSpec(
   { id, maxBytes, unique }: WorkflowOptions,
   caller: Caller | null,
 ): Promise<{ spec: TaskSpec; bytes: number }> {
-  const check = (problem: string | null): void => {
-    if (problem !== null) throw new QuorateError('invalidRequest', `workflow ${id}: ${problem}`);
+  const invalid = (path: FieldPath, reason: string): QuorateError => {
+    const detail = `workflow ${id}: ${formatFieldProblem({ path, reason })}`;
+    return new QuorateError('invalidRequest', detail, null, { path, reason });
+  };
+  const check = (problem: FieldProblem | null, ...prefix: FieldPath): void => {
+    if (problem !== null) throw invalid([...prefix, ...problem.path], problem.reason);
   };
   check(validateLinks({ dependsOn }, id));
   const indexes = new Map(tasks.map((task, index) => [task.id, index]));
@@ -58,11 +71,14 @@ export async function toWorkflowSpec(
   for (const [index, task] of tasks.entries()) {
     if (index > 0 && index % SLICE_TASKS === 0) await deps.replica.work.resume('submit');
     const fullId = taskId(`${id}:${task.id}`);
-    check(
-      indexes.get(task.id) === index ? validateIdLength(fullId) : `two tasks are named ${task.id}`,
-    );
+    if (indexes.get(task.id) !== index)
+      throw invalid(
+        ['tasks', indexes.get(task.id) as number, 'id'],
+        `two tasks are named ${task.id}`,
+      );
+    check(validateIdLength(fullId), 'tasks', index);
     const bytes = validateTask(deps, task, fullId, caller, MAX_DEPENDENCIES);
-    if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
+    if (typeof bytes !== 'number') throw nestError(['tasks', index], fromProblem(bytes));
     const spec = toTaskSpec(deps.replica, task, taskId(`:${task.id}`), caller);
     const local: number[] = [];
     const own = (spec.links?.dependsOn ?? []).map((dependency) => {
@@ -78,7 +94,10 @@ export async function toWorkflowSpec(
     if (spec.unique !== null) {
       const key = scopedKey(spec, spec.unique.key);
       if (keys.has(key) || spec.unique.key === unique?.key)
-        check(`task ${task.id} repeats the unique key ${JSON.stringify(spec.unique.key)}`);
+        throw invalid(
+          ['tasks', index, 'unique'],
+          `task ${task.id} repeats the unique key ${JSON.stringify(spec.unique.key)}`,
+        );
       keys.add(key);
     }
     // At the end of a slice, because the digest recurses into inputs, which must be validated first.
@@ -99,14 +118,18 @@ export async function toWorkflowSpec(
     ['dependencies on earlier tasks', earlier.size, MAX_EARLIER_DEPENDENCIES],
     ['elements of arrays', totals.elements, MAX_ARRAY_SIZE],
   ] as const)
-    if (count > max) check(`it has ${count} ${what}, and at most ${max} are allowed: split it`);
-  check(validateOrderedSteps(totals.orderedSteps));
+    if (count > max)
+      throw invalid(['tasks'], `it has ${count} ${what}, and at most ${max} are allowed: split it`);
+  check(validateOrderedSteps(totals.orderedSteps, 'tasks'));
   const { order, cycle } = sortTopologically(edges);
   if (cycle !== null) {
     const names = cycle.map((index) => tasks[index]?.id);
     if (names.length > MAX_SHOWN_CYCLE)
       names.splice(MAX_SHOWN_CYCLE - 2, names.length - MAX_SHOWN_CYCLE + 1, '...');
-    check(`dependsOn forms a cycle: ${names.join(' -> ')}`);
+    throw invalid(
+      ['tasks', cycle[0] as number, 'dependsOn'],
+      `it forms a cycle: ${names.join(' -> ')}`,
+    );
   }
   const own = { id, labels, unique, submittedBy: caller?.name ?? '', tokenId: caller?.token ?? '' };
   const spec = toWorkflowTask(own, members, toLinks(dependsOn, caller), {
@@ -114,6 +137,30 @@ export async function toWorkflowSpec(
     members: order.map((index) => toTemplate(members[index] as TaskSpec)),
   });
   return { spec, bytes: totals.bytes };
+}
+
+/** Adds to `dependencyNotFound` the field that names the dependency, and a task with a similar name. */
+export function locateDependency(
+  { tasks, dependsOn }: WorkflowDefinition,
+  error: unknown,
+): unknown {
+  if (!(error instanceof QuorateError)) return error;
+  const rejection = error.cause as Rejection | undefined;
+  if (rejection?.code !== 'dependencyNotFound') return error;
+  const reason =
+    error.message +
+    didYouMean(
+      rejection.dependency,
+      tasks.map(({ id }) => id),
+    );
+  for (const [at, owner] of [...tasks, { dependsOn }].entries()) {
+    const index = parseDependencies(owner.dependsOn)
+      .map(dependencyId)
+      .indexOf(rejection.dependency);
+    const path = [...(at < tasks.length ? ['tasks', at] : []), 'dependsOn', index];
+    if (index >= 0) return new QuorateError(error.code, reason, null, { path });
+  }
+  return error;
 }
 
 /** Puts each index after its `edges`, and otherwise keeps the order. A cycle ends where it begins. */

@@ -28,7 +28,7 @@ import { taskFilter } from '../task-filter.js';
 import { TaskIds } from '../task-ids.js';
 import { requireDuration } from '../task-options.js';
 import { WorkflowGraphs } from './graphs.js';
-import { toWorkflowSpec } from './workflow-spec.js';
+import { toWorkflowSpec, locateDependency } from './workflow-spec.js';
 import { findDenial } from '../../../../model/permissions.js';
 
 const MAX_RESULTS = 1000;
@@ -106,7 +106,9 @@ export function workflowHandlers(options: HandlersOptions) {
       const id = body.id === undefined ? ids.next() : taskId(body.id);
       const limits = { id, maxBytes: MAX_WORKFLOW_BYTES, unique: null };
       const { spec, bytes } = await toWorkflowSpec(deps, body, limits, caller);
-      const { existing } = await submitSpec(replica, spec, bytes);
+      const { existing } = await submitSpec(replica, spec, bytes).catch((error: unknown) => {
+        throw locateDependency(body, error);
+      });
       return { ...toView(requireWorkflow(id, caller)), existing };
     },
 

@@ -1,0 +1,159 @@
+/** The one reader of the files that define workflows, services, queues and schedules. */
+import { readFileSync } from 'node:fs';
+import { type FieldPath, formatFieldProblem, QuorateError } from '../../../protocol/errors.js';
+import { UsageError } from '../exit.js';
+import { isMap, isScalar, YamlFile } from './yaml.js';
+
+type Fields = Readonly<Record<string, unknown>>;
+
+/** Fields whose value is a command: a list of words, or one line of plain words. */
+const COMMAND_FIELDS = ['run', 'command', 'entrypoint', 'argv'];
+/** Maps whose values are texts, even if YAML reads numbers or booleans: `DEBUG: true`. */
+const TEXT_MAPS = ['env', 'labels', 'headers'];
+/** Maps whose keys the user chooses. */
+const DATA_FIELDS = ['input', 'devices'];
+const SECTIONS = ['services', 'queues', 'schedules'];
+/** A line that a shell would only split at its spaces. `A=1 program` would set a variable. */
+const PLAIN_WORDS = /^(?!\S*=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
+const COMMAND_EXAMPLE = '[program, argument, ...]';
+
+const isFields = (value: unknown): value is Fields =>
+  typeof value === 'object' && value !== null && !Array.isArray(value);
+
+const mapFields = (value: unknown, convert: (field: unknown, key: string) => unknown): unknown =>
+  isFields(value)
+    ? Object.fromEntries(Object.entries(value).map(([key, field]) => [key, convert(field, key)]))
+    : value;
+
+/** A file in YAML or JSON. Only its commands are checked here; the manager checks the rest. */
+export class DefinitionFile {
+  /** The content as the API takes it. */
+  readonly content: Fields;
+  readonly #name: string;
+  readonly #yaml: YamlFile;
+
+  /** `-` is stdin. Throws UsageError. */
+  constructor(path: string) {
+    this.#name = path === '-' ? 'stdin' : path;
+    this.#yaml = new YamlFile(
+      readText(path),
+      (line, reason) => new UsageError(`${this.#name}:${line}: ${reason}`, 'invalidRequest'),
+    );
+    const content = this.#yaml.toJson();
+    if (!isFields(content))
+      throw this.errorAt([], 'expected the tasks of a workflow, or services, queues or schedules');
+    this.content = mapFields(content, (section, name) =>
+      SECTIONS.includes(name)
+        ? mapFields(section, (each, id) => this.#convertDefinition(each, [name, id]))
+        : this.#convert(section, [name]),
+    ) as Fields;
+  }
+
+  /** The error for a field of `content`: `FILE:LINE: FIELD: reason`. */
+  errorAt(path: FieldPath, reason: string): Error {
+    const { offset, written } = this.#find(path);
+    return this.#yaml.errorAt(offset, formatFieldProblem({ path: written, reason }));
+  }
+
+  /**
+   * Adds the file and line to an error of the API that is about a field of `content`. `field` is
+   * where the request has the content, unless that is the whole body.
+   */
+  locate(error: unknown, field?: string): unknown {
+    if (!(error instanceof QuorateError) || error.path === null) return error;
+    if (field !== undefined && error.path[0] !== field) return error;
+    const { message } = this.errorAt(error.path.slice(field === undefined ? 0 : 1), error.reason);
+    return new QuorateError(error.code, message, error.retryAfterMs);
+  }
+
+  /** Follows a path of `content` as far as the file has it. `written` is the path in the file. */
+  #find(path: FieldPath): { node: unknown; offset: number; written: FieldPath } {
+    let node: unknown = this.#yaml.document.contents;
+    let offset = 0;
+    const written: (string | number)[] = [];
+    for (const key of path) {
+      const isShorthand = written.at(-1) === 'run' && key === 'argv' && !isMap(node);
+      // The words of a line have no places of their own.
+      if (isShorthand || (typeof key === 'number' && isScalar(node))) continue;
+      const isRun = key === 'command' && written.length === 2 && this.#yaml.findEntry(node, 'run');
+      written.push(isRun ? 'run' : key);
+      const entry = isRun || this.#yaml.findEntry(node, key);
+      node = entry?.node;
+      offset = entry?.offset ?? offset;
+    }
+    return { node, offset, written };
+  }
+
+  /** The API calls the `run` of a service its `command`. */
+  #convertDefinition(definition: unknown, path: FieldPath): unknown {
+    if (path[0] !== 'services' || !isFields(definition) || !('run' in definition))
+      return this.#convert(definition, path);
+    const { run, ...rest } = definition;
+    if ('command' in rest)
+      throw this.errorAt([...path, 'run'], 'command is another name for it: remove one of them');
+    if (isFields(run))
+      throw this.errorAt([...path, 'run'], `a service runs a command: write ${COMMAND_EXAMPLE}`);
+    return this.#convert({ ...rest, command: run }, path);
+  }
+
+  #convert(value: unknown, path: FieldPath): unknown {
+    if (Array.isArray(value))
+      return value.map((item, index) => this.#convert(item, [...path, index]));
+    const isTask = path.at(-1) === 'task' || path.at(-2) === 'tasks';
+    if (isTask && path[0] !== 'services' && isFields(value) && 'command' in value) {
+      const words = this.#toWords(value['command'], [...path, 'command']);
+      throw this.errorAt([...path, 'command'], `write run: ${JSON.stringify(words)}`);
+    }
+    return mapFields(value, (field, key) => {
+      const at = [...path, key];
+      if (DATA_FIELDS.includes(key)) return field;
+      if (TEXT_MAPS.includes(key))
+        return mapFields(field, (text, name) => this.#toText(text, [...at, name]));
+      if (!COMMAND_FIELDS.includes(key) || isFields(field)) return this.#convert(field, at);
+      const words = this.#toWords(field, at);
+      return key === 'run' ? { type: 'exec', argv: words } : words;
+    });
+  }
+
+  #toWords(command: unknown, path: FieldPath): unknown[] {
+    if (Array.isArray(command))
+      return command.map((word, index) => this.#toText(word, [...path, index]));
+    const line = String(this.#toText(command, path)).trim();
+    if (line === '' || command === null)
+      throw this.errorAt(path, `it has no command: write ${COMMAND_EXAMPLE}`);
+    if (PLAIN_WORDS.test(line)) return line.split(/\s+/);
+    throw this.errorAt(
+      path,
+      `no shell reads this line: write [sh, -c, ${JSON.stringify(line)}], or its words as ${COMMAND_EXAMPLE}`,
+    );
+  }
+
+  /** A number or boolean as it was written, because YAML changes 1.50 and 0640. */
+  #toText(value: unknown, path: FieldPath): unknown {
+    if (typeof value === 'string') return value;
+    const { node } = this.#find(path);
+    return isScalar(node) ? (node.source ?? value) : value;
+  }
+}
+
+function readText(path: string): string {
+  try {
+    return readFileSync(path === '-' ? 0 : path, 'utf8');
+  } catch (error) {
+    throw new UsageError(`${path} cannot be read: ${(error as Error).message}`);
+  }
+}
+
+/** The JSON Schema of a request as text, widened by the ways in which a file writes a command. */
+export function formatFileSchema(schema: object): string {
+  const command = { type: ['array', 'string'], description: 'The program and its arguments' };
+  const widen = (key: string, value: Fields): unknown => {
+    if (key !== 'properties') return value;
+    const widened = mapFields(value, (field, name) =>
+      COMMAND_FIELDS.includes(name) ? { anyOf: [field, command] } : field,
+    );
+    return 'replicas' in value ? { run: command, ...(widened as Fields) } : widened;
+  };
+  const $schema = 'http://json-schema.org/draft-07/schema#';
+  return JSON.stringify({ $schema, ...schema }, widen, 2);
+}

@@ -1,0 +1,144 @@
+/** Workflows, schedules and services in files: their commands, and errors with line and field. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { Compile } from 'typebox/compile';
+import t from '../../exact-tap.js';
+import { DefinitionFile, formatFileSchema } from '../../../src/cli/lib/config/definition-file.js';
+import type { TaskFlags } from '../../../src/cli/lib/task-flags.js';
+import { readWorkflowFile } from '../../../src/cli/lib/workflow-file.js';
+import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+
+const path = join(t.testdir(), 'f.yaml');
+
+function read(...lines: string[]): DefinitionFile {
+  writeFileSync(path, lines.join('\n'));
+  return new DefinitionFile(path);
+}
+
+t.test('a command is written alike in a workflow, a schedule and a service', async (t) => {
+  for (const [command, argv] of [
+    ['echo  hi --to=a/b', ['echo', 'hi', '--to=a/b']],
+    ['true', ['true']],
+    ['[sleep, 1.50, "a b", false]', ['sleep', '1.50', 'a b', 'false']],
+  ] as const) {
+    const run = { type: 'exec', argv };
+    t.same(read(`tasks: [{ run: ${command} }]`).content, { tasks: [{ run }] });
+    t.same(
+      read(
+        `schedules: { a: { task: { run: ${command} } }, b: { workflow: { tasks: [{ run: ${command} }] } } }`,
+        `services: { run: { run: ${command} }, task: { command: ${command} } }`,
+      ).content,
+      {
+        schedules: { a: { task: { run } }, b: { workflow: { tasks: [{ run }] } } },
+        services: { run: { command: argv }, task: { command: argv } },
+      },
+    );
+  }
+  const schema = Compile(JSON.parse(formatFileSchema(ManifestSchema)));
+  t.ok(
+    schema.Check({ services: { a: { run: 'a b' } }, schedules: { b: { task: { run: ['a'] } } } }),
+  );
+  t.notOk(schema.Check({ services: { a: { runs: 'a b' } } }));
+});
+
+t.test('texts stay as they are written, also through a merge, and inputs stay data', async (t) => {
+  const { content } = read(
+    'tasks:',
+    '  - &base { priority: &n 007, labels: { v: 1.10 }, run: [a, *n] }',
+    '  - { <<: *base, devices: { run: 1 } }',
+    '  - run: { type: handler, input: { run: a b, env: { A: 1 } } }',
+  );
+  const base = { priority: 7, labels: { v: '1.10' }, run: { type: 'exec', argv: ['a', '007'] } };
+  const handler = { type: 'handler', input: { run: 'a b', env: { A: 1 } } };
+  t.same(content, { tasks: [base, { ...base, devices: { run: 1 } }, { run: handler }] });
+});
+
+t.test('a command in another form gets the form to write', async (t) => {
+  const words = '[program, argument, ...]';
+  const shell = (line: string) =>
+    `tasks[0].run: no shell reads this line: write [sh, -c, "${line}"], or its words as ${words}`;
+  for (const [text, expected] of [
+    ['tasks:\n  - run: echo $HOME | wc', shell('echo $HOME | wc')],
+    ['tasks:\n  - run: A=1 env', shell('A=1 env')],
+    ['tasks:\n  - run: |\n      a\n      b', shell('a\\nb')],
+    ['tasks:\n  - run:', `tasks[0].run: it has no command: write ${words}`],
+    ['tasks:\n  - command: echo hi', 'tasks[0].command: write run: ["echo","hi"]'],
+    [
+      'services:\n  a: { run: { type: exec } }',
+      `services.a.run: a service runs a command: write ${words}`,
+    ],
+    [
+      'services:\n  a: { run: a, command: b }',
+      'services.a.run: command is another name for it: remove one of them',
+    ],
+  ] as const)
+    t.throws(() => read(text), { code: 'invalidRequest', message: `${path}:2: ${expected}` });
+  read('id: a', 'task: []');
+  await t.rejects(readWorkflowFile(path, {} as TaskFlags, []), {
+    message: `${path}:2: task: unknown field; did you mean tasks?`,
+  });
+});
+
+t.test('what a manager rejects gets its line and field', async (t) => {
+  const cluster = await createTestCluster();
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const check = async (
+    lines: string[],
+    send: (body: never) => Promise<unknown>,
+    expected: RegExp,
+    field?: string,
+  ) => {
+    const file = read(...lines);
+    const error = await send(file.content as never).catch((thrown) => file.locate(thrown, field));
+    t.match((error as Error).message.slice(path.length), expected);
+  };
+  const tasks = ['tasks:', '  - { id: build, run: a, dependsOn: [] }', '  - id: test'];
+  for (const [fields, expected] of [
+    [['run: a', 'timout: 1s'], /^:5: tasks\[1\]\.timout: unknown field; did you mean timeout\?$/],
+    [['run: a', 'timeout: soon'], /^:5: tasks\[1\]\.timeout: "soon" /],
+    [['run: a', 'placement: spred'], /^:5: tasks\[1\]\.placement: .*did you mean spread\?$/],
+    [['priority: 1', 'run: [""]'], /^:5: tasks\[1\]\.run\[0\]: it is empty/],
+    [['priority: 1'], /^:3: tasks\[1\]\.run: is missing; expected an object whose type is /],
+    [
+      ['run: a', 'dependsOn: [test]'],
+      /^:5: tasks\[1\]\.dependsOn: it forms a cycle: test -> test$/,
+    ],
+  ] as const) {
+    const lines = [...tasks, ...fields.map((field) => `    ${field}`)];
+    await check(lines, (body) => client.submitWorkflow(body), expected);
+    const schedule = (workflow: never) => client.upsertSchedule({ id: 'a', every: '1h', workflow });
+    await check(lines, schedule, expected, 'workflow');
+  }
+  await check(
+    [...tasks, '    run: a', '    dependsOn: [buld]'],
+    (body) => client.submitWorkflow(body),
+    /^:5: tasks\[1\]\.dependsOn\[0\]: .*did you mean build\?$/,
+  );
+  for (const [text, expected] of [
+    ['services:\n  a:\n    run: [""]', /^:3: services\.a\.run\[0\]: it is empty/],
+    ['services:\n  a:\n    image: A B', /^:3: services\.a\.image: /],
+    ['services:\n  a: { run: a, secrets: [K],\n    env: { K: 1 } }', /^:3: services\.a\.env\.K: /],
+    ['queues:\n  a.b:\n    defaults: { timeout: x }', /^:3: queues\.a\.b\.defaults\.timeout: /],
+    ['schedules:\n  a:\n    cron: x\n    task: { run: a }', /^:3: schedules\.a\.cron: /],
+    [
+      'schedules:\n  a:\n    task: { run: a, delay: x }\n    every: 1h',
+      /^:3: schedules\.a\.task\.delay: /,
+    ],
+  ] as const)
+    await check([text], (body) => client.apply(body), expected);
+
+  const run = { type: 'exec', argv: ['a'] } as const;
+  await t.rejects(client.submit({ run, priority: 0.5 }), {
+    message: 'task.priority: expected an integer, got 0.5',
+    path: ['priority'],
+    reason: 'expected an integer, got 0.5',
+  });
+  await t.rejects(client.submitMany([{ run }, { run, timeout: 'x' }]), {
+    code: 'invalidRequest',
+    path: [1, 'timeout'],
+  });
+  await t.rejects(client.listTasks({ cursor: 'x' }), { code: 'invalidRequest', path: ['cursor'] });
+  await t.rejects(client.getTask('none'), { code: 'taskNotFound', path: null });
+});

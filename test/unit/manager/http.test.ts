@@ -148,9 +148,9 @@ t.test('a request rejected before its handler gets a problem with a precise deta
       '',
       { 'content-type': 'application/json' },
       'invalidRequest',
-      /^body: expected an object or an array, got n/,
+      /^body: is missing; expected an object or an array$/,
     ],
-    ['no body', 'POST', '/v1/tasks', undefined, {}, 'invalidRequest', /^body: expected/],
+    ['no body', 'POST', '/v1/tasks', undefined, {}, 'invalidRequest', /^body: is missing/],
     [
       'unknown field',
       'POST',

@@ -75,6 +75,7 @@ const ARROWS: Record<string, readonly string[]> = {
 const LAYERS: Record<string, readonly string[]> = {
   'src/cluster': ['codec', 'state', 'queries', 'commands'],
   'src/cli': ['lib', 'commands'],
+  'src/worker': ['shared', 'connection', 'resources', 'executors', 'services', 'task'],
   'src/manager': [
     'shared',
     'keys',

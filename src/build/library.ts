@@ -4,7 +4,7 @@ import { isBuiltin } from 'node:module';
 import { basename, join } from 'node:path';
 import { type BuildOptions, build, type Plugin, transform } from 'esbuild';
 import { packageRoot, packageVersion } from '../package.js';
-import { THREADS } from '../worker/assets.js';
+import { THREADS } from '../worker/shared/assets.js';
 
 const ROOT = packageRoot();
 const OUT = join(ROOT, 'dist/lib');
@@ -63,7 +63,7 @@ const COMMON = {
 } satisfies BuildOptions;
 const inputs = new Set<string>();
 
-/** The replacement of src/worker/assets.ts. */
+/** The replacement of src/worker/shared/assets.ts. */
 async function inlineAssets(): Promise<string> {
   const assets: Record<string, string> = {};
   for (const path of readdirSync(join(ROOT, 'src/worker'), { recursive: true, encoding: 'utf8' }))
@@ -113,7 +113,7 @@ const { outputFiles, metafile } = await build({
   plugins: [
     replace({
       ...REPLACED,
-      'dist/src/worker/assets.js': await inlineAssets(),
+      'dist/src/worker/shared/assets.js': await inlineAssets(),
     }),
     {
       // prom-client needs the API only for exemplars, which are not used.

@@ -115,7 +115,7 @@ function missingCapability(run: Requirements['run']): Reason {
   }
 }
 
-/** A worker that is being stopped registers without capacity (src/worker/connection/session.ts). */
+/** A worker that is being stopped registers without capacity (src/worker/session.ts). */
 export const hasNoCapacity = ({ capacity }: NodeEntry): boolean =>
   capacity.cpuMillis === 0 && capacity.memoryMiB === 0 && capacity.slots === 0;
 

@@ -15,7 +15,7 @@ export {
 } from '../protocol/handlers.js';
 export type { Random } from '../random.js';
 export type { Executors } from './task/attempts.js';
-export type { SucceededEvent, FailedEvent, WorkerEvents, WorkerListener } from './events.js';
+export type { SucceededEvent, FailedEvent, WorkerEvents, WorkerListener } from './task/events.js';
 export type {
   ExecutionOutcome,
   AttemptResult,

@@ -8,7 +8,7 @@ import { problem } from '../protocol/errors.js';
 import { packageVersion } from '../package.js';
 import type { Attempts } from './task/attempts.js';
 import type { TaskLogs } from './task/logs.js';
-import type { WorkerSession } from './connection/session.js';
+import type { WorkerSession } from './session.js';
 
 export interface WorkerMetricsOptions {
   readonly listen: Endpoint;

@@ -16,12 +16,8 @@ import type { CodeOwner } from './executors/handler/code-owner.js';
 import { DeviceClaims } from './resources/claims.js';
 import { ownLimits } from './resources/cgroups.js';
 import { Devices } from './resources/devices.js';
-import {
-  createContainerExecutor,
-  createExecutors,
-  getThreadCount,
-} from './executors/create-executors.js';
-import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './events.js';
+import { createContainerExecutor, createExecutors, getThreadCount } from './create-executors.js';
+import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './task/events.js';
 import { installFaultHandlers } from './executors/handler/faults.js';
 import { findGpus, resolveGpuIds } from './resources/gpus.js';
 import {
@@ -43,7 +39,7 @@ import {
 } from './options.js';
 import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
-import { WorkerSession, type SessionStats } from './connection/session.js';
+import { WorkerSession, type SessionStats } from './session.js';
 import { findOwnAddress, PortPool } from './services/ports.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';

@@ -14,7 +14,7 @@ export const SDK: readonly Mutant[] = [
   mutant(
     'retrying-after-final',
     'the worker guesses from the attempt number whether a task runs again',
-    'src/worker/events.ts',
+    'src/worker/task/events.ts',
     "decision === 'failed' ? 'failed'",
     "attempt >= maxAttempts ? 'failed'",
     CONTRACT,

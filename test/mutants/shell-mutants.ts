@@ -558,7 +558,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'older-view-acted-upon',
     'an outdated message changes which attempts run',
-    'src/worker/connection/session.ts',
+    'src/worker/session.ts',
     '        if (!isOlder(update, this.#latestVersion)) this.#apply(update);\n',
     '        this.#apply(update);\n',
     unit('assignment updates from older terms are ignored'),
@@ -614,7 +614,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'secret-in-pieces',
     'a secret that a program writes in two pieces stays in its output',
-    'src/worker/task/mask.ts',
+    'src/worker/executors/mask.ts',
     'hasMore ? this.#findPartialMatch(text, offset) : text.length',
     'text.length',
     unit('a secret is redacted however the output is chunked'),

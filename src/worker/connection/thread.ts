@@ -5,7 +5,7 @@ import {
   type Worker as Thread,
 } from 'node:worker_threads';
 import { type Clock, systemClock, type Timer } from '../../clock.js';
-import { startThread } from '../assets.js';
+import { startThread } from '../shared/assets.js';
 import type { WorkerCredentials } from './keys.js';
 import { ConnectionClient } from './client.js';
 import type { ConnectionPort } from './port.js';

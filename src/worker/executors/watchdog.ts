@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import type { Clock } from '../../clock.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import { readScript } from '../assets.js';
+import { readScript } from '../shared/assets.js';
 import type { AttemptLease } from '../resources/attempt-resources.js';
 import { codedFailure, type ExecutionOutcome } from './executor.js';
 

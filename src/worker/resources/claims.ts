@@ -2,7 +2,7 @@ import { createServer, type Server } from 'node:net';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { DeviceIds, Devices } from './devices.js';
-import { findOrphanedDevices } from '../executors/exec/processes.js';
+import { findOrphanedDevices } from './processes.js';
 import { deviceVariable } from './attempt-resources.js';
 
 const RETRY_MS = 500;

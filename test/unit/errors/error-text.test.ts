@@ -4,7 +4,7 @@ import { splitReport } from '../../../src/manager/api/handlers/reports.js';
 import { formatErrorChain, summarizeError } from '../../../src/model/error-text.js';
 import { parseStack } from '../../../src/v8-stack.js';
 import { describeThrown, errorToOutcome } from '../../../src/worker/executors/errors.js';
-import { SecretMask } from '../../../src/worker/task/mask.js';
+import { SecretMask } from '../../../src/worker/executors/mask.js';
 
 const withStack = <Thrown extends Error>(error: Thrown, ...calls: string[]): Thrown =>
   Object.assign(error, { stack: [String(error), ...calls].join('\n    at ') });

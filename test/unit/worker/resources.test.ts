@@ -14,7 +14,7 @@ import {
   resolveGpuIds,
   toGpuVariables,
 } from '../../../src/worker/resources/gpus.js';
-import { SecretMask } from '../../../src/worker/task/mask.js';
+import { SecretMask } from '../../../src/worker/executors/mask.js';
 import { Secrets } from '../../../src/worker/resources/secrets.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';

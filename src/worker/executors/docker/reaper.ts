@@ -1,6 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Logger } from '../../../logger.js';
-import { readScript } from '../../assets.js';
+import { readScript } from '../../shared/assets.js';
 
 /** How long containers wait for their worker to restart. By then their tasks run elsewhere. */
 const RESTART_S = 10;

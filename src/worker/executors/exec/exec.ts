@@ -37,7 +37,7 @@ import type {
 } from './launcher.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import type { ExecUser } from './exec-user.js';
-import { getInitialFileLimit, readProcessKey } from './processes.js';
+import { getInitialFileLimit, readProcessKey } from '../../resources/processes.js';
 import { LauncherPool } from './launchers.js';
 import type { AttemptCgroup, CgroupLimits } from './limits.js';
 import { explainStartError, type StartError } from './start-error.js';

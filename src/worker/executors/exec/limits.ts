@@ -20,7 +20,7 @@ import {
   type CgroupPath,
   tryReadFile,
 } from '../../resources/cgroups.js';
-import { isAlive, OWN_PROCESS_KEY } from './processes.js';
+import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.js';
 
 /** What a task asked for. 0 means no limit. */
 export interface ResourceRequest {

@@ -8,7 +8,7 @@ import { join, resolve } from 'node:path';
 import type { Logger } from '../../../logger.js';
 import { maskDescriptors } from './descriptors.js';
 import type { ExecUser } from './exec-user.js';
-import { isAlive, OWN_PROCESS_KEY } from './processes.js';
+import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.js';
 
 /**
  * A shell script that removes the directory $0, including read-only subdirectories, unless

@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
 import { getSystemErrorName } from 'node:util';
 import type { Clock } from '../../../clock.js';
-import { readScript } from '../../assets.js';
+import { readScript } from '../../shared/assets.js';
 import type {
   OutputStream,
   Program,
@@ -10,7 +10,7 @@ import type {
   ProcessLauncher,
   StartStep,
 } from './launcher.js';
-import { OWN_PROCESS_KEY, SUPERVISOR } from './processes.js';
+import { OWN_PROCESS_KEY, SUPERVISOR } from '../../resources/processes.js';
 import { REMOVE_SCRATCH } from './scratch.js';
 
 /** Seconds between SIGTERM and SIGKILL for programs whose worker has died. */

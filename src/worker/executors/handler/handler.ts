@@ -27,7 +27,7 @@ import {
   withOutput,
 } from '../executor.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
-import { SecretMask } from '../../task/mask.js';
+import { SecretMask } from '../mask.js';
 import { abortAndWatch } from './abort.js';
 import { checkHandlers, isHandler } from './describe.js';
 import { applyMiddleware, getMiddleware } from './middleware.js';

@@ -3,7 +3,7 @@ import type { HandlerInfo } from './describe.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger, LogLevel } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { startThread } from '../../assets.js';
+import { startThread } from '../../shared/assets.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import {
   type ExecutionOutcome,

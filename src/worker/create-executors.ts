@@ -1,23 +1,23 @@
 import { availableParallelism } from 'node:os';
-import { describeHandlers, type HandlerInfo } from './handler/describe.js';
-import { isLoopback } from '../../client/loopback.js';
-import type { Clock } from '../../clock.js';
-import type { Logger } from '../../logger.js';
-import type { Executors } from '../task/attempts.js';
-import { findDockerSocket } from './docker/client.js';
-import { ContainerExecutor, type ContainerExecutorOptions } from './docker/executor.js';
-import { ALLOW_ALL } from './docker/policy.js';
-import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from '../resources/cgroups.js';
-import type { Devices } from '../resources/devices.js';
-import { createExecExecutor } from './exec/exec.js';
-import { chooseExecUser, type ExecUser, warnIfReadable } from './exec/exec-user.js';
-import type { Executor } from './executor.js';
-import { createHandlerExecutor } from './handler/handler.js';
-import type { Isolation } from './exec/launcher.js';
-import { openLimits } from './exec/limits.js';
-import { SharedMemoryLimit } from './exec/shared-memory-limit.js';
-import { createHandlerThreads } from './handler/threads.js';
-import { parseDurationOption, type WorkerOptions } from '../options.js';
+import { describeHandlers, type HandlerInfo } from './executors/handler/describe.js';
+import { isLoopback } from '../client/loopback.js';
+import type { Clock } from '../clock.js';
+import type { Logger } from '../logger.js';
+import type { Executors } from './task/attempts.js';
+import { findDockerSocket } from './executors/docker/client.js';
+import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.js';
+import { ALLOW_ALL } from './executors/docker/policy.js';
+import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from './resources/cgroups.js';
+import type { Devices } from './resources/devices.js';
+import { createExecExecutor } from './executors/exec/exec.js';
+import { chooseExecUser, type ExecUser, warnIfReadable } from './executors/exec/exec-user.js';
+import type { Executor } from './executors/executor.js';
+import { createHandlerExecutor } from './executors/handler/handler.js';
+import type { Isolation } from './executors/exec/launcher.js';
+import { openLimits } from './executors/exec/limits.js';
+import { SharedMemoryLimit } from './executors/exec/shared-memory-limit.js';
+import { createHandlerThreads } from './executors/handler/threads.js';
+import { parseDurationOption, type WorkerOptions } from './options.js';
 
 /** The executors of a worker, and what they can do. */
 export interface ExecutorSet {

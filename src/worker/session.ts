@@ -1,24 +1,24 @@
-import { pause } from '../../client/retry.js';
-import type { Clock } from '../../clock.js';
-import type { Capabilities, Resources } from '../../model/model.js';
-import type { Logger } from '../../logger.js';
-import { QuorateError } from '../../protocol/errors.js';
-import type { ClusterRef } from '../../protocol/timeline.js';
-import type { BodyOf } from '../../protocol/http.js';
-import type { AssignmentUpdate, RegisterResponse } from '../../protocol/schemas/workers.js';
-import { jitter, type Random } from '../../random.js';
-import type { Attempts } from '../task/attempts.js';
-import { sendLastReport } from '../task/last-report.js';
-import { CALL_TIMEOUT_MS, type ConnectionPort } from './port.js';
+import { pause } from '../client/retry.js';
+import type { Clock } from '../clock.js';
+import type { Capabilities, Resources } from '../model/model.js';
+import type { Logger } from '../logger.js';
+import { QuorateError } from '../protocol/errors.js';
+import type { ClusterRef } from '../protocol/timeline.js';
+import type { BodyOf } from '../protocol/http.js';
+import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
+import { jitter, type Random } from '../random.js';
+import type { Attempts } from './task/attempts.js';
+import { sendLastReport } from './task/last-report.js';
+import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
 import {
   FinishedEpochs,
   isOlder,
   reconcile,
   type StateVersion,
   type StateUpdate,
-} from '../task/reconcile.js';
-import { type ReportStats, ReportSender, type ReportsEnd } from '../task/report-sender.js';
-import type { Outbox } from '../task/reports.js';
+} from './task/reconcile.js';
+import { type ReportStats, ReportSender, type ReportsEnd } from './task/report-sender.js';
+import type { Outbox } from './task/reports.js';
 
 /** Fields that change while the worker runs are getters: the session reads them at each use. */
 export interface SessionOptions {

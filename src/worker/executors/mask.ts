@@ -1,4 +1,4 @@
-import { codedFailure, type ExecutionOutcome } from '../executors/executor.js';
+import { codedFailure, type ExecutionOutcome } from './executor.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { ErrorReport } from '../../model/error-text.js';
 import type { SerializedError } from '../../model/model.js';

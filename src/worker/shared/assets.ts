@@ -13,10 +13,10 @@ export const THREADS = [
 
 /** The bundled command has all files in one folder. */
 const locate = (path: string): URL =>
-  new URL(import.meta.url.endsWith('/assets.js') ? path : basename(path), import.meta.url);
+  new URL(import.meta.url.endsWith('/assets.js') ? `../${path}` : basename(path), import.meta.url);
 
 export const startThread = (path: (typeof THREADS)[number], options: WorkerOptions): Thread =>
   new Thread(locate(path), options);
 
-/** The text of a Perl program. `path` is relative to this folder. */
+/** The text of a Perl program. `path` is relative to src/worker. */
 export const readScript = (path: `${string}.pl`): string => readFileSync(locate(path), 'utf8');

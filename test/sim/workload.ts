@@ -550,8 +550,11 @@ export class Workload {
           : undefined;
         const response = await client.scanTasks({
           limit,
-          ...(state === undefined ? {} : { state }),
+          ...(state === undefined ? { kind: 'all' } : { state }),
         });
+        const other = response.tasks.find(({ kind }) => kind !== 'job');
+        if (state !== undefined && other !== undefined)
+          fail('linearizable reads', `${who} asked for jobs, and got ${other.kind} ${other.id}`);
         if (response.revision > raft.committed.length)
           fail(
             'linearizable reads',

@@ -70,11 +70,7 @@ class Cluster {
   /** Discards the pending writes. Their records can no longer be read. */
   drop(): void {
     const { tasks: store, finished } = this.state;
-    const { dirty, packs } = store.inspect();
-    for (const pack of dirty.splice(0)) {
-      pack.dirty = false;
-      if (pack.tasks.length === 0) packs.delete(pack.first);
-    }
+    store.inspect().dirty.clear();
     store.dirtyCount = 0;
     finished.dirty.clear();
     finished.open = null;
@@ -122,9 +118,9 @@ const succeed = (node: NodeEntry): Command => ({
   type: 'report',
   nodeId: node.id,
   session: node.session,
-  items: [...node.assigned.values()].map(({ spec, epoch }) => ({
-    taskId: spec.id,
-    epoch,
+  items: [...node.assigned.values()].map((task) => ({
+    taskId: task.id,
+    epoch: task.status.epoch,
     state: 'succeeded',
     result: DONE,
   })),

@@ -7,8 +7,9 @@ import { workflowSize } from '../src/model/workflow.js';
 /** Compares the counters of the task graph with a scan. */
 export function checkGraph({ graph, tasks, queues }: ClusterState): void {
   let [linked, workflows, edges, reservedBytes] = [0, 0, 0, 0];
-  for (const { spec } of tasks.values()) {
-    const { id, links } = spec;
+  for (const task of tasks.values()) {
+    const { id } = task;
+    const { links } = task.own;
     if (links === null) continue;
     const node = graph.nodes.get(id);
     invariant(node?.edges.length === links.dependsOn.length, 'a linked task has its edges', id);
@@ -39,7 +40,7 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
       id,
     );
     workflows++;
-    reservedBytes += unexpanded * elementBytes(spec);
+    reservedBytes += unexpanded * elementBytes(task);
   }
   for (const { id, end, edges: own } of graph.targets.values()) {
     invariant(own.size > 0 && (end === null) === tasks.has(id), 'a dependency has its end', id);

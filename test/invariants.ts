@@ -1,41 +1,29 @@
 import { scopedKey } from '../src/cluster/state/unique-keys.js';
 import { isFree } from '../src/model/attempts.js';
 import { ungroupedTasks } from '../src/cluster/state/walk.js';
-import {
-  TASKS_PER_UNFINISHED_PACK,
-  FINISHED,
-  PLACEMENT_OPTIONS,
-  type Task,
-} from '../src/model/model.js';
+import { FINISHED, NEW_STATUS, SHARED_OPTIONS, type Task } from '../src/model/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
-import type { PriorityQueue, QueueItem, SchedulingClass } from '../src/cluster/state/entries.js';
+import type { SchedulingClass } from '../src/cluster/state/entries.js';
 import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
-import { idHash } from '../src/cluster/state/id-hash.js';
 import { getWaitingRun } from '../src/model/schedule.js';
 import { invariant } from '../src/model/invariant.js';
 import { checkNamedQueues } from './queue-invariants.js';
 import { indexedPairs } from '../src/cluster/state/labels.js';
-import { dueAt, sameKind } from '../src/cluster/state/queue.js';
+import { dueAt, sameRequirements } from '../src/cluster/state/queue.js';
 import { payloadBytes } from '../src/cluster/codec/payload.js';
-import {
-  encodeUnfinishedPack,
-  decodePack,
-  payloadKey,
-  PAYLOAD_RANGE,
-} from '../src/cluster/codec/records.js';
-import { sameFields } from '../src/cluster/codec/fields.js';
+import { groupStart, decodePack, payloadKey, PAYLOAD_RANGE } from '../src/cluster/codec/records.js';
 import {
   MAX_RETAINED_ATTEMPTS,
   type ClusterState,
   type NodeEntry,
   type TaskEntry,
 } from '../src/cluster/state/state.js';
-import { isUntouched } from '../src/cluster/codec/task-record.js';
-import type { PackRange, TaskPack } from '../src/cluster/state/task-store.js';
 import {
   retainedKeyBytes,
   nodeBytes,
+  optionsBytes,
+  optionsText,
   scheduleBytes,
   taskBytes,
 } from '../src/cluster/state/sizes.js';
@@ -51,6 +39,7 @@ export function checkInvariants(state: ClusterState): void {
   checkNamedQueues(state);
   checkKinds(state);
   checkPacks(state);
+  checkSharedOptions(state);
   checkDeadlines(state);
   checkUniques(state);
   checkSchedules(state);
@@ -63,13 +52,9 @@ export function checkPayloads(records: ReadonlyMap<string, Uint8Array>): void {
   const unused = new Set([...records.keys()].filter((key) => key.startsWith(PAYLOAD_RANGE.gte)));
   for (const [key, value] of records) {
     if (!key.startsWith('t/') && !key.startsWith('f/')) continue;
-    for (const { spec } of decodePack(value))
-      if (spec.run.type === 'handler' && typeof spec.run.inputText !== 'string')
-        invariant(
-          unused.delete(payloadKey(spec.run.inputText.id)),
-          'no payload is lost or shared',
-          spec.id,
-        );
+    for (const { id, input } of decodePack(value))
+      if (typeof input !== 'string')
+        invariant(unused.delete(payloadKey(input.id)), 'no payload is lost or shared', id);
   }
   invariant(unused.size === 0, 'no payload is left behind', [...unused].join());
 }
@@ -87,7 +72,7 @@ function checkUsage(state: ClusterState): void {
   };
   const { usage, nodes, schedules, uniqueKeys, finished } = state;
   check('tasks', usage.taskBytes, state.tasks.values(), taskBytes);
-  check('payloads', usage.payloadBytes, state.tasks.values(), ({ spec }) => payloadBytes(spec));
+  check('payloads', usage.payloadBytes, state.tasks.values(), (task) => payloadBytes(task));
   check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
   check('schedules', schedules.bytes, schedules.values(), scheduleBytes);
   check('unique keys', uniqueKeys.retainedBytes, uniqueKeys.retained, retainedKeyBytes);
@@ -139,9 +124,10 @@ function checkUniques(state: ClusterState): void {
   const { uniqueKeys, nowMs } = state;
   const keys = new Map<string, number>();
   for (const task of state.tasks.values()) {
-    const { id, unique } = task.spec;
+    const { id } = task;
+    const { unique } = task.own;
     if (unique === null) continue;
-    const key = scopedKey(task.spec, unique.key);
+    const key = scopedKey(task, unique.key);
     keys.set(key, (keys.get(key) ?? 0) + 1);
     const holder = uniqueKeys.getHolder(key, nowMs);
     const held = holder?.taskId !== id;
@@ -152,7 +138,7 @@ function checkUniques(state: ClusterState): void {
       key,
     );
     invariant(
-      !held || task.state === 'pending',
+      !held || task.status.state === 'pending',
       'of tasks with one unique key one is tried at a time',
       id,
       key,
@@ -177,9 +163,9 @@ function checkDeadlines(state: ClusterState): void {
   for (const task of state.tasks.values()) {
     const atMs = nextDeadline(task)?.at ?? null;
     invariant(
-      state.deadlines.get(task.spec.id) === atMs,
+      state.deadlines.get(task.id) === atMs,
       'the next deadline of every unfinished task is known',
-      task.spec.id,
+      task.id,
       atMs,
     );
     if (atMs !== null) existing++;
@@ -196,23 +182,19 @@ function checkTasks(state: ClusterState): void {
   const alive = { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 };
   const epochs = new Set<number>();
   const indexes = new Set<number>();
-  for (const task of entries(state)) {
-    const { id } = task.spec;
+  for (const task of state.tasks.values()) {
+    const { id } = task;
+    invariant(state.tasks.get(id) === task, 'a task is found under its id', id);
     invariant(
-      state.tasks.inspect().table.get(id) === task && task.idHash === idHash(id),
-      'a task is found under its id',
-      id,
-    );
-    invariant(
-      !FINISHED.has(task.state) &&
-        task.finishedSeq === 0 &&
-        task.finishedAt === null &&
-        (task.result === null || task.stuckAt > 0),
+      !FINISHED.has(task.status.state) &&
+        task.status.finishedSeq === 0 &&
+        task.status.finishedAt === null &&
+        (task.status.result === null || task.status.stuckAt > 0),
       'only unfinished tasks are in memory',
       id,
-      task.state,
+      task.status.state,
     );
-    if (task.spec.kind === 'job') alive[task.state]++;
+    if (task.options.kind === 'job') alive[task.status.state]++;
     invariant(
       task.queuedSeq >= 1 && task.queuedSeq <= state.queuedSeq && !indexes.has(task.queuedSeq),
       'every task has a place of its own in the order',
@@ -221,15 +203,16 @@ function checkTasks(state: ClusterState): void {
     );
     indexes.add(task.queuedSeq);
     checkAttempts(state, task, epochs);
-    if (task.state === 'pending') {
+    if (task.status.state === 'pending') {
       invariant(
-        task.nodeId === null && (!task.cancelRequested || state.graph.workflows.has(id)),
+        task.status.nodeId === null &&
+          (!task.status.cancelRequested || state.graph.workflows.has(id)),
         'a pending task is on no node, and has no pending cancel',
         id,
       );
       invariant(
         state.graph.nodes.get(id)?.isUnsettled === true ||
-          (state.uniqueKeys.getBlocker(task) !== null || state.graph.holds(task.spec)
+          (state.uniqueKeys.getBlocker(task) !== null || state.graph.holds(task)
             ? task.queued === 'blocked'
             : isInItsQueue(state, task)),
         'a pending task is in the right queue, or waits for another to end',
@@ -241,32 +224,21 @@ function checkTasks(state: ClusterState): void {
     } else {
       invariant(task.queued === 'no', 'only pending tasks are queued', id, task.queued);
       invariant(
-        task.nodeId !== null &&
-          (state.nodes.get(task.nodeId)?.assigned.get(id) === task) ===
-            (task.revocation === null) &&
-          state.revoked.has(task) === (task.revocation !== null),
+        task.status.nodeId !== null &&
+          (state.nodes.get(task.status.nodeId)?.assigned.get(id) === task) ===
+            (task.status.revocation === null) &&
+          state.revoked.has(task) === (task.status.revocation !== null),
         'an assigned task is on its node, or else its lease is revoked',
         id,
-        task.nodeId,
+        task.status.nodeId,
       );
     }
     invariant(
-      task.spec.resources === task.schedulingClass.resources &&
+      sameRequirements(task, task.schedulingClass) &&
         state.queues.classes.get(task.schedulingClass.key) === task.schedulingClass,
       'a task shares its scheduling class',
       id,
     );
-  }
-  for (const pack of dehydratedPacks(state)) {
-    for (const { spec, queuedSeq } of decodePack(dehydratedOf(pack).record)) {
-      invariant(
-        queuedSeq >= 1 && queuedSeq <= state.queuedSeq && !indexes.has(queuedSeq),
-        'every task has a place of its own in the order',
-        queuedSeq,
-      );
-      indexes.add(queuedSeq);
-      if (spec.kind === 'job') alive.pending++;
-    }
   }
   const { counts } = state;
   for (const name of ['pending', 'assigned', 'running'] as const)
@@ -310,30 +282,31 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
 }
 
 function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>): void {
-  const { id } = task.spec;
-  const { attempts } = task;
+  const { id } = task;
+  const { attempts } = task.status;
   const spent = attempts.reduce((sum, { outcome }) => sum + (isFree(outcome) ? 0 : 1), 0);
   // A full state drops earlier attempts.
   const dropped = (attempts[0]?.attempt ?? 1) - 1;
-  const existing = attempts.length <= MAX_RETAINED_ATTEMPTS && task.attempt === dropped + spent;
+  const existing =
+    attempts.length <= MAX_RETAINED_ATTEMPTS && task.status.attempt === dropped + spent;
   const again =
-    task.retriedAt > 0 &&
+    task.status.retriedAt > 0 &&
     attempts.length <= MAX_RETAINED_ATTEMPTS &&
-    task.attempt - task.lostAttempts <= task.spec.maxAttempts;
+    task.status.attempt - task.status.lostAttempts <= task.options.maxAttempts;
   invariant(
     existing || again,
     'the last attempts are kept, and each counts unless it was returned',
     id,
     attempts.length,
     spent,
-    task.attempt,
+    task.status.attempt,
   );
   invariant(
-    task.attempt - task.lostAttempts <= Math.max(1, task.spec.maxAttempts) &&
-      task.lostAttempts <= (task.spec.maxAttempts > 1 ? task.spec.maxLostAttempts : 0),
+    task.status.attempt - task.status.lostAttempts <= Math.max(1, task.options.maxAttempts) &&
+      task.status.lostAttempts <= (task.options.maxAttempts > 1 ? task.options.maxLostAttempts : 0),
     'no more attempts than allowed',
     id,
-    task.attempt,
+    task.status.attempt,
   );
   let before = 0;
   attempts.forEach((attempt, i) => {
@@ -347,7 +320,7 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     );
     before = attempt.epoch;
     epochs.add(attempt.epoch);
-    const open = task.state !== 'pending' && i === attempts.length - 1;
+    const open = task.status.state !== 'pending' && i === attempts.length - 1;
     invariant(
       (attempt.outcome === null) === open && (attempt.finishedAt === null) === open,
       'only the current attempt is open',
@@ -357,19 +330,19 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     );
     invariant(
       !open ||
-        (attempt.epoch === task.epoch &&
-          attempt.nodeId === task.nodeId &&
-          (attempt.startedAt !== null) === (task.state === 'running')),
+        (attempt.epoch === task.status.epoch &&
+          attempt.nodeId === task.status.nodeId &&
+          (attempt.startedAt !== null) === (task.status.state === 'running')),
       'the open attempt is the current one',
       id,
       attempt.epoch,
     );
   });
   invariant(
-    attempts.length === 0 ? task.epoch === 0 : task.epoch === before,
+    attempts.length === 0 ? task.status.epoch === 0 : task.status.epoch === before,
     'the epoch of a task is that of its last attempt',
     id,
-    task.epoch,
+    task.status.epoch,
     before,
   );
 }
@@ -399,7 +372,7 @@ function checkNodes(state: ClusterState): void {
       invariant(
         count ===
           [...node.assigned.values()].filter(
-            ({ spec: { run } }) => run.type === 'handler' && run.name === name,
+            (task) => task.run.type === 'handler' && task.run.name === name,
           ).length,
         'a node counts the attempts of its handlers',
         id,
@@ -431,31 +404,31 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
   let before = 0;
   for (const [id, task] of node.assigned) {
     invariant(
-      state.tasks.inspect().table.get(id) === task && task.nodeId === node.id,
+      state.tasks.get(id) === task && task.status.nodeId === node.id,
       'a node holds only its own unfinished tasks',
       node.id,
       id,
     );
     invariant(
-      task.epoch > before,
+      task.status.epoch > before,
       'tasks of a node are in order of epoch',
       node.id,
       id,
-      task.epoch,
+      task.status.epoch,
       before,
     );
-    before = task.epoch;
+    before = task.status.epoch;
     invariant(
-      task.quarantinedUntil <= state.nowMs || node.assigned.size === 1,
+      task.status.quarantinedUntil <= state.nowMs || node.assigned.size === 1,
       'nothing runs beside a quarantined task',
       node.id,
       id,
       node.assigned.size,
     );
-    sum.cpuMillis += task.spec.resources.cpuMillis;
-    sum.memoryMiB += task.spec.resources.memoryMiB;
-    sum.slots += task.spec.resources.slots;
-    addDevices(devices, task.spec.devices, 1);
+    sum.cpuMillis += task.options.resources.cpuMillis;
+    sum.memoryMiB += task.options.resources.memoryMiB;
+    sum.slots += task.options.resources.slots;
+    addDevices(devices, task.options.devices, 1);
   }
   for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
     invariant(
@@ -478,20 +451,19 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
 function checkQueues(state: ClusterState): void {
   const { classes: requirements, active, delayed, quarantined } = state.queues;
   const shared = new Map<SchedulingClass, number>();
-  for (const task of entries(state))
+  for (const task of state.tasks.values())
     shared.set(task.schedulingClass, (shared.get(task.schedulingClass) ?? 0) + 1);
-  for (const pack of dehydratedPacks(state))
-    for (const { schedulingClass, count } of dehydratedOf(pack).ranges)
-      shared.set(schedulingClass, (shared.get(schedulingClass) ?? 0) + count);
   let queued = delayed.items.length + quarantined.items.length;
-  for (const task of entries(state)) if (task.queued === 'blocked') queued++;
+  for (const task of state.tasks.values()) if (task.queued === 'blocked') queued++;
   quarantined.items.forEach((task, i) => {
     const existing =
-      task.queued === 'quarantined' && task.heapIndex === i && task.quarantinedUntil > state.nowMs;
+      task.queued === 'quarantined' &&
+      task.heapIndex === i &&
+      task.status.quarantinedUntil > state.nowMs;
     invariant(
       existing,
       'those that wait for a node without tasks are quarantined tasks, and know their place',
-      task.spec.id,
+      task.id,
       task.queued,
       i,
     );
@@ -517,7 +489,9 @@ function checkQueues(state: ClusterState): void {
       'an active scheduling class is a known one',
       schedulingClass.key,
     );
-  const pending = [...state.tasks.values()].filter((task) => task.state === 'pending').length;
+  const pending = [...state.tasks.values()].filter(
+    (task) => task.status.state === 'pending',
+  ).length;
   invariant(queued === pending, 'every pending task is queued once', queued, pending);
   delayed.items.forEach((task, i) => {
     const parent = delayed.items[(i - 1) >> 1];
@@ -526,7 +500,7 @@ function checkQueues(state: ClusterState): void {
         task.queued === 'delayed' &&
         (i === 0 || !delayed.before(task, parent as TaskEntry)),
       'the delayed tasks are a heap',
-      task.spec.id,
+      task.id,
       i,
     );
   });
@@ -549,7 +523,7 @@ function checkRequirement(schedulingClass: SchedulingClass): number {
       key,
       queue.priority,
     );
-    let before: QueueItem | null = null;
+    let before: TaskEntry | null = null;
     for (let queued = queue.first; queued !== null; queued = queued.next) {
       invariant(
         queued.previous === before && queued.schedulingClass === schedulingClass,
@@ -557,19 +531,14 @@ function checkRequirement(schedulingClass: SchedulingClass): number {
         key,
         queued.queuedSeq,
       );
-      const seqs =
-        queued.queued === 'range' ? checkRange(queued as PackRange, queue) : [queued.queuedSeq];
       invariant(
-        queued.queued === 'range' ||
-          (queued.queued === 'listed' && queued.spec.priority === queue.priority),
+        queued.queued === 'listed' && queued.options.priority === queue.priority,
         'the list of a level has its own',
         key,
       );
-      for (const seq of seqs) {
-        invariant(seq > last, 'the list of a level is in order', key, seq, last);
-        last = seq;
-        seen++;
-      }
+      invariant(queued.queuedSeq > last, 'the list of a level is in order', key, last);
+      last = queued.queuedSeq;
+      seen++;
       before = queued;
     }
     invariant(queue.last === before, 'the list of a level ends with its last', key);
@@ -578,17 +547,17 @@ function checkRequirement(schedulingClass: SchedulingClass): number {
       invariant(
         task.heapIndex === index &&
           task.queued === 'requeued' &&
-          task.spec.priority === queue.priority &&
+          task.options.priority === queue.priority &&
           task.schedulingClass === schedulingClass,
         'the returned tasks know their place',
         key,
-        task.spec.id,
+        task.id,
       );
       invariant(
         index === 0 || !queue.requeued.before(task, parent as TaskEntry),
         'the returned tasks are a heap',
         key,
-        task.spec.id,
+        task.id,
       );
       seen++;
     });
@@ -613,9 +582,9 @@ function checkWalk(schedulingClass: SchedulingClass, expected: number): void {
   for (const task of ungroupedTasks(schedulingClass)) {
     const inOrder =
       before === null ||
-      task.spec.priority < before.spec.priority ||
-      (task.spec.priority === before.spec.priority && task.queuedSeq > before.queuedSeq);
-    invariant(inOrder, 'the walk is by priority, then by age', schedulingClass.key, task.spec.id);
+      task.options.priority < before.options.priority ||
+      (task.options.priority === before.options.priority && task.queuedSeq > before.queuedSeq);
+    invariant(inOrder, 'the walk is by priority, then by age', schedulingClass.key, task.id);
     before = task;
     steps++;
   }
@@ -628,130 +597,42 @@ function checkWalk(schedulingClass: SchedulingClass, expected: number): void {
   );
 }
 
-function checkPacks(state: ClusterState): void {
-  const { packs, dirty: dirtyPacks } = state.tasks.inspect();
-  const dirty = new Set(dirtyPacks);
-  invariant(dirty.size === dirtyPacks.length, 'a pack waits to be written once');
-  let tasks = 0;
-  const seen = new Set(packs.values());
-  for (const held of state.tasks.inspect().table.values())
-    seen.add(isPack(held) ? held : (held.pack as TaskPack));
-  for (const pack of seen) {
-    const size = pack.dehydrated === null ? pack.tasks.length : 1;
-    tasks += pack.tasks.length;
-    invariant(pack.dirty === dirty.has(pack), 'a dirty pack waits to be written', pack.first);
-    invariant(
-      pack.dirty || (pack.stored && size > 0),
-      'a pack that is not waiting is written, and not empty',
-      pack.first,
-    );
-    invariant(
-      pack.large || packs.get(pack.first) === pack,
-      'a pack is found by the first place it holds',
-      pack.first,
-    );
-    if (pack.dehydrated !== null) {
-      tasks += checkDehydratedPack(state, pack);
-      continue;
-    }
-    let before = 0;
-    for (const task of pack.tasks) {
+function checkPacks({ tasks }: ClusterState): void {
+  let count = 0;
+  for (const [pack, first] of tasks.inspect().packs)
+    for (let task: TaskEntry | null = first; task !== null; task = task.nextInPack) {
       invariant(
-        state.tasks.inspect().table.get(task.spec.id) === task && task.pack === pack,
+        tasks.get(task.id) === task &&
+          (pack === groupStart(task.queuedSeq) || pack === -task.queuedSeq),
         'a pack holds its own unfinished tasks',
-        pack.first,
-        task.spec.id,
+        pack,
+        task.id,
       );
-      invariant(task.queuedSeq > before, 'a pack is in order', pack.first, task.spec.id);
-      before = task.queuedSeq;
+      count++;
     }
+  invariant(count === tasks.size, 'every unfinished task is in its pack', count, tasks.size);
+}
+
+function checkSharedOptions({ tasks, optionPool }: ClusterState): void {
+  const byText = new Map([['', SHARED_OPTIONS]]);
+  let bytes = 0;
+  let chars = 0;
+  for (const { id, options } of tasks.values()) {
+    const text = optionsText(options);
+    if (!byText.has(text)) {
+      byText.set(text, options);
+      bytes += optionsBytes(options);
+    }
+    invariant(byText.get(text) === options, 'tasks with equal options share them', id, text);
+    chars += text.length;
   }
   invariant(
-    tasks === state.tasks.size,
-    'every unfinished task is in its pack',
-    tasks,
-    state.tasks.size,
+    optionPool.size === byText.size - 1 &&
+      optionPool.bytes === bytes &&
+      optionPool.recordChars === chars,
+    'shared options live and count as long as a task has them',
+    optionPool.size,
+    byText.size - 1,
   );
-}
-
-/** Returns the number of tasks in the pack. */
-function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
-  const { record, ranges } = dehydratedOf(pack);
-  const tasks = decodePack(record);
-  invariant(
-    pack.tasks.length === 0 &&
-      (pack.large || state.queuedSeq >= pack.first + TASKS_PER_UNFINISHED_PACK - 1),
-    'a dehydrated pack is closed, and its tasks are nowhere else',
-    pack.first,
-  );
-  invariant(
-    Buffer.compare(encodeUnfinishedPack(tasks), record) === 0,
-    'a dehydrated pack has the record that its tasks would give',
-    pack.first,
-  );
-  tasks.forEach((task, index) => {
-    const { id } = task.spec;
-    invariant(
-      state.tasks.inspect().table.get(id) === pack,
-      'a dehydrated task is found under its id',
-      pack.first,
-      id,
-    );
-    invariant(isUntouched(task), 'only tasks that never ran are dehydrated', pack.first, id);
-    const into = ranges.filter(({ members }) => (members & (1 << index)) !== 0);
-    const { schedulingClass, queue } = into[0] as PackRange;
-    invariant(
-      into.length === 1 && queue.priority === task.spec.priority,
-      'a dehydrated task is in one place of its priority',
-      pack.first,
-      id,
-    );
-    const sameRequirements =
-      sameFields(PLACEMENT_OPTIONS, schedulingClass, task.spec) &&
-      sameKind(schedulingClass.run, task.spec.run);
-    invariant(
-      sameRequirements && state.queues.classes.get(schedulingClass.key) === schedulingClass,
-      'a dehydrated task belongs to its scheduling class',
-      pack.first,
-      id,
-    );
-  });
-  return tasks.length;
-}
-
-/** Returns the queuedSeqs of its tasks. */
-function checkRange(range: PackRange, queue: PriorityQueue): number[] {
-  const { record, ranges } = dehydratedOf(range.pack);
-  const seqs = decodePack(record).flatMap(({ queuedSeq }, index) =>
-    (range.members & (1 << index)) === 0 ? [] : [queuedSeq],
-  );
-  invariant(
-    ranges.includes(range) && range.queue === queue,
-    'a range belongs to its pack',
-    range.pack.first,
-  );
-  invariant(
-    seqs.length === range.count && seqs.at(-1) === range.queuedSeq,
-    'a range counts its tasks',
-    range.pack.first,
-    range.count,
-  );
-  return seqs;
-}
-
-function* entries({ tasks }: ClusterState): Generator<TaskEntry, void, undefined> {
-  for (const held of tasks.inspect().table.values()) if (!isPack(held)) yield held;
-}
-
-function dehydratedPacks({ tasks }: ClusterState): Set<TaskPack> {
-  const packs = new Set<TaskPack>();
-  for (const held of tasks.inspect().table.values()) if (isPack(held)) packs.add(held);
-  return packs;
-}
-
-const isPack = (held: TaskEntry | TaskPack): held is TaskPack => 'first' in held;
-
-function dehydratedOf({ dehydrated, first }: TaskPack) {
-  invariant(dehydrated !== null, 'a pack in the table is dehydrated', first);
-  return dehydrated;
+  invariant(NEW_STATUS.revision === 0, 'the status that new tasks share never changes');
 }

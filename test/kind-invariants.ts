@@ -10,7 +10,9 @@ export function checkKinds(state: ClusterState): void {
   const { tasks, queues, graph, services, finished, paused, nowMs } = state;
   const jobs = new Map<string, number>();
   for (const task of tasks.values()) {
-    const { id, kind, run, links, serviceId, inheritedMask } = task.spec;
+    const { id, run } = task;
+    const { kind, serviceId, inheritedMask } = task.options;
+    const { links } = task.own;
     const instance = services.instances.get(id);
     const signs = {
       workflow: [run.type === 'workflow', links?.workflow !== undefined, graph.workflows.has(id)],
@@ -23,9 +25,9 @@ export function checkKinds(state: ClusterState): void {
         id,
         other,
       );
-    if (kind === 'job') jobs.set(queueOf(task.spec), (jobs.get(queueOf(task.spec)) ?? 0) + 1);
+    if (kind === 'job') jobs.set(queueOf(task), (jobs.get(queueOf(task)) ?? 0) + 1);
     else invariant(inheritedMask === 0, 'only jobs get the defaults of a queue', id);
-    if (kind === 'instance' && task.state === 'pending' && !paused.has(ALL_TASKS))
+    if (kind === 'instance' && task.status.state === 'pending' && !paused.has(ALL_TASKS))
       invariant(findHold(state, task, nowMs) === null, 'no queue holds back an instance', id);
   }
   for (const { name, counts } of queues.byName.values())

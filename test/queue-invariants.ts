@@ -1,7 +1,7 @@
 import type { GroupEntry, QueueEntry, TaskEntry } from '../src/cluster/state/entries.js';
 import { findGroupLimit } from '../src/cluster/state/queues/groups.js';
 import { dueSinceMs } from '../src/cluster/state/queue.js';
-import { groupBytes, LANE_BYTES, QUEUE_BYTES } from '../src/cluster/state/sizes.js';
+import { classBytes, groupBytes, LANE_BYTES, QUEUE_BYTES } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
 import { findHold } from '../src/cluster/state/queues/holds.js';
 import { queueView } from '../src/cluster/queries/queues.js';
@@ -16,15 +16,16 @@ export function checkNamedQueues(state: ClusterState): void {
   const tasks = new Map([...byName.keys(), ...internal.keys()].map((name) => [name, [] as Task[]]));
   for (const task of state.tasks.values())
     invariant(
-      tasks.get(schedulingQueueOf(task.spec))?.push(task) !== undefined,
+      tasks.get(schedulingQueueOf(task))?.push(task) !== undefined,
       'every task has its queue',
-      task.spec.id,
+      task.id,
     );
   let bytes = 0;
   for (const queue of [...byName.values(), ...internal.values()]) {
     checkQueue(state, queue, tasks.get(queue.name) as Task[]);
     if (queue.kind === 'job') checkReasons(state, queue, tasks.get(queue.name) as Task[]);
     bytes += QUEUE_BYTES;
+    for (const schedulingClass of queue.classes) bytes += classBytes(schedulingClass);
     for (const { name, lanes } of queue.groups.values())
       bytes += groupBytes(name) + lanes.size * LANE_BYTES;
   }
@@ -39,10 +40,10 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
   let [slots, due, grouped, oldestAt] = [0, 0, 0, Number.POSITIVE_INFINITY];
   for (const task of tasks) {
     const { queued } = task as TaskEntry;
-    counts[task.state as 'pending']++;
-    if (task.spec.group !== '') grouped++;
-    if (task.state !== 'pending') slots += Math.max(1, task.spec.resources.slots);
-    else if (queued === 'delayed') counts[task.backoffUntil > 0 ? 'backoff' : 'scheduled']++;
+    counts[task.status.state as 'pending']++;
+    if (task.own.group !== '') grouped++;
+    if (task.status.state !== 'pending') slots += Math.max(1, task.options.resources.slots);
+    else if (queued === 'delayed') counts[task.status.backoffUntil > 0 ? 'backoff' : 'scheduled']++;
     else if (queued !== 'blocked') {
       due++;
       oldestAt = Math.min(oldestAt, dueSinceMs(state.queues, task));
@@ -86,7 +87,8 @@ function checkReasons(state: ClusterState, { name }: QueueEntry, tasks: readonly
   if (queues.hasDueBacklog || (queues.throttledGroups.first?.wakeAt ?? nowMs + 1) <= nowMs) return;
   const counted = { ...queueView(state, name, nowMs, () => true).pendingReasons };
   for (const task of tasks)
-    if (task.state === 'pending') counted[findHold(state, task, nowMs)?.reason ?? 'capacity']--;
+    if (task.status.state === 'pending')
+      counted[findHold(state, task as TaskEntry, nowMs)?.reason ?? 'capacity']--;
   for (const [reason, excess] of Object.entries(counted))
     invariant(excess === 0, 'the counts by reason equal a scan', name, reason, excess);
 }
@@ -96,16 +98,16 @@ function checkGroup({ queues, nowMs }: ClusterState, group: GroupEntry): number 
   const tasks: TaskEntry[] = [];
   for (let task = group.first; task !== null; task = task.next as TaskEntry | null) {
     invariant(
-      task.spec.group === group.name && task.queuedSeq > (tasks.at(-1)?.queuedSeq ?? 0),
+      task.own.group === group.name && task.queuedSeq > (tasks.at(-1)?.queuedSeq ?? 0),
       'a group lists its tasks in order',
-      task.spec.id,
+      task.id,
     );
     tasks.push(task);
   }
   same(
     'a group counts its attempts',
     group.active,
-    tasks.filter(({ state }) => state !== 'pending').length,
+    tasks.filter((task) => task.status.state !== 'pending').length,
   );
   invariant(
     (tasks.length === 0) === (group.timers === queues.idleGroups),

@@ -410,9 +410,11 @@ t.test('files that the README links to are included in the package', async (t) =
   );
 });
 
-t.test('only TaskStore knows that tasks are dehydrated', async (t) => {
-  const knowing = sources
-    .filter(({ path, text }) => path.startsWith('src/') && /hydrat|tasks\.inspect\(/i.test(text))
+t.test('no code is generated, and no flag of V8 is set', async (t) => {
+  const offenders = sources
+    .filter(
+      ({ path, text }) => path.startsWith('src/') && /new Function\(|setFlagsFromString/.test(text),
+    )
     .map(({ path }) => path);
-  t.same(knowing, ['src/cluster/state/task-store.ts']);
+  t.same(offenders, []);
 });

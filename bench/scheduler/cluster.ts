@@ -71,10 +71,10 @@ export class ReplayCluster {
 
   finish(id: string): void {
     const task = this.state.tasks.get(taskId(id));
-    const node = task?.nodeId ? this.state.nodes.get(task.nodeId) : undefined;
+    const node = task?.status.nodeId ? this.state.nodes.get(task.status.nodeId) : undefined;
     if (task === undefined || node === undefined) throw new Error(`task ${id} is on no node`);
     const result = this.#build.NO_RESULT;
-    const item = { taskId: task.spec.id, epoch: task.epoch, state: 'succeeded', result } as const;
+    const item = { taskId: task.id, epoch: task.status.epoch, state: 'succeeded', result } as const;
     this.apply({ type: 'report', nodeId: node.id, session: node.session, items: [item] });
   }
 

@@ -5,10 +5,7 @@ export type StopCause = 'cancelled' | 'deadline' | 'drain' | 'timeout';
 
 /** Why the current attempt must stop, or null if it may run on. */
 export function getStopCause({
-  cancelRequested,
-  deadlineMissed,
-  evicted,
-  stuckAt,
+  status: { cancelRequested, deadlineMissed, evicted, stuckAt },
 }: Task): StopCause | null {
   if (cancelRequested) return 'cancelled';
   if (deadlineMissed) return 'deadline';
@@ -19,7 +16,10 @@ export function getStopCause({
 /** The number of the task's last possible attempt. Each lost attempt adds one. */
 export const attemptLimit = (
   task: Task | { readonly maxAttempts: number; readonly lostAttempts: number },
-): number => ('spec' in task ? task.spec : task).maxAttempts + task.lostAttempts;
+): number =>
+  'status' in task
+    ? task.options.maxAttempts + task.status.lostAttempts
+    : task.maxAttempts + task.lostAttempts;
 
 /** Whether an attempt with this outcome is not counted at all. */
 export const isFree = (outcome: AttemptOutcome | null): boolean =>

@@ -34,15 +34,14 @@ export interface Payload {
 /** JSON text, or a reference to it. An InputReader gives the text of both. */
 export type StoredInput = string | Payload;
 export type InputReader = (input: StoredInput) => string;
-/** A Run as the cluster stores it. The input stays JSON text, because no manager reads it. */
-export type JobRun =
-  | ExecRun
-  | ContainerRun
-  | { readonly type: 'handler'; readonly name: string; readonly inputText: StoredInput };
+/** A Run as the cluster stores it: without a handler's input, so that tasks can share it. */
+export type JobRun = ExecRun | ContainerRun | { readonly type: 'handler'; readonly name: string };
 /** A workflow runs nothing itself. */
 export const WORKFLOW_RUN = { type: 'workflow' } as const;
 export type WorkflowRun = typeof WORKFLOW_RUN;
 export type StoredRun = JobRun | WorkflowRun;
+/** The input of a program or container, and of a handler that was given none. */
+export const NO_INPUT = 'null';
 /** The name of the handler, or null for any other run. */
 export const handlerOf = (run: { readonly type: string; readonly name?: string }): string | null =>
   run.name ?? null;
@@ -71,8 +70,8 @@ export type ContainerRun = Partial<ContainerOptions> & {
  * The fields of a task, an attempt and a node, with their defaults. Types, equality, the log,
  * records on disk and views follow from these tables; src/cluster/README.md says how to add a
  * field. Records omit values that equal the default, so a released default must never change.
- * PERF: a new task is a copy of BLANK_TASK with other values. Adding a field to a copy, as in
- * `{ ...NEW_TASK, spec }`, takes V8 three microseconds.
+ * PERF: new objects are copies of a table with other values. Adding a field to a copy, as in
+ * `{ ...NEW_ATTEMPT, other }`, takes V8 three microseconds.
  */
 
 /** The defaults of a task's options. Their rows are in options/task.ts. */
@@ -126,6 +125,7 @@ export interface TaskTemplate extends Partial<TaskSpecOptions> {
   readonly id: TaskId;
   readonly kind?: TaskKind;
   readonly run: StoredRun;
+  readonly input?: StoredInput;
   readonly links?: TaskLinks | null;
 }
 
@@ -182,34 +182,34 @@ export const STORED_OPTIONS = {
 };
 export type StoredOptions = Readonly<typeof STORED_OPTIONS>;
 
-/** A submit with all defaults filled in. kind.ts describes the kinds. */
-export type TaskSpec = JobSpec | WorkflowTaskSpec | InstanceSpec;
-
-export interface JobSpec extends StoredOptions {
-  readonly id: TaskId;
-  readonly kind: 'job';
-  readonly run: JobRun;
-}
-
-export interface WorkflowTaskSpec extends StoredOptions {
-  readonly id: TaskId;
-  readonly kind: 'workflow';
-  readonly run: WorkflowRun;
-}
-
-export interface InstanceSpec extends StoredOptions {
-  readonly id: TaskId;
-  readonly kind: 'instance';
-  readonly run: ExecRun | ContainerRun;
-  readonly serviceId: string;
-}
-
-export const BLANK_SPEC: JobSpec = {
-  id: '' as TaskId,
-  run: { type: 'handler', name: '', inputText: 'null' },
-  ...STORED_OPTIONS,
-  kind: 'job',
+const { group, runAt, startDeadline, deadline, delay, unique, labels, headers, links, ...shared } =
+  STORED_OPTIONS;
+/** The options that tend to differ from task to task. A task that sets none has this very object. */
+export const OWN_OPTIONS = {
+  group,
+  runAt,
+  startDeadline,
+  deadline,
+  delay,
+  unique,
+  labels,
+  headers,
+  links,
 };
+export type OwnOptions = Readonly<typeof OWN_OPTIONS>;
+/** All other options. Unfinished tasks in which they are equal share one object for them. */
+export const SHARED_OPTIONS = { ...shared };
+export type SharedOptions = Readonly<typeof SHARED_OPTIONS>;
+
+/** A submit with all defaults filled in. Use `withOptions` (spec.ts) to get one with other options. */
+export interface TaskSpec {
+  readonly id: TaskId;
+  readonly run: StoredRun;
+  /** A handler's input. It stays JSON text, because no manager reads it. */
+  readonly input: StoredInput;
+  readonly options: SharedOptions;
+  readonly own: OwnOptions;
+}
 
 export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'failed' | 'cancelled';
 export type FinishedState = 'succeeded' | 'failed' | 'cancelled';
@@ -303,7 +303,7 @@ export const NEW_ATTEMPT = {
   errors: NO_ERRORS,
 };
 
-export type Attempt = typeof NEW_ATTEMPT;
+export type Attempt = Readonly<typeof NEW_ATTEMPT>;
 
 export interface Progress {
   readonly fraction: number | null;
@@ -316,9 +316,6 @@ export interface Revocation {
   readonly reason: string | null;
   readonly nonRetryable: boolean;
 }
-
-/** Shared by all tasks without attempts. Must not be modified. */
-export const NO_ATTEMPTS: Attempt[] = [];
 
 /** The changing fields of a task that are points in time. */
 export const TASK_TIMES = {
@@ -333,9 +330,11 @@ export const TASK_TIMES = {
   finishedAt: null as ClusterTime | null,
 };
 
-/** The fields of a task that change, as they are after the submit. Only apply changes them. */
-export const NEW_TASK = {
+/** The fields of a task that change. Until the first change, every task has this very object. */
+export const NEW_STATUS = {
   state: 'pending' as TaskState,
+  /** The revision of the last change, or 0. Read it with `revisionOf`. */
+  revision: 0 as Revision,
   /** The number of attempts so far, with the current one and without released ones. */
   attempt: 0,
   /** How many of those were lost, and did not count towards `maxAttempts`. */
@@ -362,30 +361,30 @@ export const NEW_TASK = {
   /** Its index among finished tasks; 0 while it is unfinished. */
   finishedSeq: 0,
   /** The last 10 attempts. */
-  attempts: NO_ATTEMPTS,
+  attempts: [] as readonly Attempt[],
   progress: null as Progress | null,
   /** The result of the attempt that finished the task, or the output of a stuck attempt. */
   result: null as AttemptResult | null,
 };
-export type TaskStatus = typeof NEW_TASK;
+export type TaskStatus = Readonly<typeof NEW_STATUS>;
 
-/** A task in the state. */
-export interface Task extends TaskStatus {
-  spec: TaskSpec;
-  readonly submittedAt: ClusterTime;
-  readonly submittedRevision: Revision;
-  revision: Revision;
+/** When a task was submitted. The tasks of one command batch share the object. */
+export interface Submission {
+  readonly at: ClusterTime;
+  readonly revision: Revision;
+}
+
+/** A task in the state. Only cluster/state/change-task.ts changes an unfinished one. */
+export interface Task extends TaskSpec {
+  readonly status: TaskStatus;
+  readonly submitted: Submission;
   /** Its position in submission order, which breaks ties of priority, also on later attempts. */
   readonly queuedSeq: number;
 }
-export const BLANK_TASK: Task = {
-  ...NEW_TASK,
-  spec: BLANK_SPEC,
-  submittedAt: 0,
-  submittedRevision: 0 as Revision,
-  revision: 0 as Revision,
-  queuedSeq: 0,
-};
+
+/** The revision of the last change of a task, which may be its submit. */
+export const revisionOf = ({ status, submitted }: Task): Revision =>
+  status.revision || submitted.revision;
 
 /** A unique key that stays taken after its task has finished. */
 export interface RetainedKey {

@@ -7,11 +7,20 @@ export const DEFAULT_QUEUE = 'default';
 /** The most queues that have settings or unfinished tasks. */
 export const MAX_QUEUES = 10_000;
 
-/** The name of a task's queue: its `queue` option, else its handler's name, else `default`. */
-export const queueOf = (spec: {
-  readonly queue?: string | undefined;
-  readonly run: { readonly type: string; readonly name?: string };
-}): string => spec.queue || (spec.run.name ?? DEFAULT_QUEUE);
+/** What a task runs, as far as queues and permissions depend on it. */
+export interface RunName {
+  readonly type: string;
+  readonly name?: string;
+}
+
+/** The queue of a task that names none: its handler's name, else `default`. */
+export const defaultQueue = (run: RunName): string => run.name ?? DEFAULT_QUEUE;
+
+/** The name of a task's queue. */
+export const queueOf = (task: {
+  readonly run: RunName;
+  readonly options: { readonly queue: string };
+}): string => task.options.queue || defaultQueue(task.run);
 
 /**
  * The queue in which a task waits for a node, and whose settings and counts apply to it. For a job
@@ -19,8 +28,8 @@ export const queueOf = (spec: {
  * Their names contain a space, so no caller can name one.
  */
 export const schedulingQueueOf = (
-  spec: Parameters<typeof queueOf>[0] & { readonly kind: TaskKind },
-): string => toSchedulingQueue(spec.kind, queueOf(spec));
+  spec: Parameters<typeof queueOf>[0] & { readonly options: { readonly kind: TaskKind } },
+): string => toSchedulingQueue(spec.options.kind, queueOf(spec));
 
 export const toSchedulingQueue = (kind: TaskKind, queue: string): string =>
   kind === 'job' ? queue : `${kind} ${queue}`;

@@ -1,6 +1,7 @@
+import { createSpec, optionsOf, withOptions } from './spec.js';
 import type { Revision, ScheduleId, TaskId } from './ids.js';
 import type { ClusterTime, WallTime } from './time.js';
-import { BLANK_SPEC, type Task, type TaskSpec } from './model.js';
+import type { Task, TaskSpec } from './model.js';
 import { toWallTime, type ClockSegment } from './dates.js';
 
 /** When tasks come due. Times are milliseconds since 1970. */
@@ -87,8 +88,8 @@ export function isFailing({ paused, dueAt, recentOutcomes, runsSinceSuccess }: S
 }
 
 /** Whether this schedule has submitted the task, and not an earlier one with the same id. */
-export const isRunOf = ({ id, createdAt }: Schedule, { spec, submittedAt }: Task): boolean =>
-  spec.scheduleId === id && submittedAt >= createdAt;
+export const isRunOf = ({ id, createdAt }: Schedule, task: Task): boolean =>
+  task.options.scheduleId === id && task.submitted.at >= createdAt;
 
 /** The missed due time whose turn it is, if any. */
 export const getWaitingRun = (schedule: Schedule): number | undefined =>
@@ -98,7 +99,7 @@ export const getWaitingRun = (schedule: Schedule): number | undefined =>
 export const completeSchedule = <Spec extends ScheduleSpec>(spec: Spec): Spec => ({
   ...spec,
   startWithin: spec.startWithin ?? 0,
-  task: { ...BLANK_SPEC, ...spec.task },
+  task: withOptions(createSpec(spec.task.id, spec.task.run, spec.task.input), optionsOf(spec.task)),
 });
 
 /** A due time, and the id of its task. */

@@ -1,5 +1,5 @@
 import { queueOf } from './queue.js';
-import type { TaskLinks } from './model.js';
+import type { TaskLinks, WorkflowSpec } from './model.js';
 
 /** The queues of a token: names, or prefixes followed by `*`. undefined means all queues. */
 export type Scope = readonly string[] | undefined;
@@ -8,11 +8,13 @@ export const SCOPE_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}\\*?$';
 /** Limited, because one record holds all tokens. */
 export const MAX_SCOPE_PATTERNS = 32;
 
-type TaskLike = Parameters<typeof queueOf>[0] & { readonly links?: TaskLinks | null };
+type TaskLike = Parameters<typeof queueOf>[0] & {
+  readonly own?: { readonly links: TaskLinks | null };
+};
 
 /** A workflow needs the permissions of all its members. */
-export const partsOf = (task: TaskLike): readonly TaskLike[] =>
-  task.links?.workflow?.uses ?? [task];
+export const partsOf = (task: TaskLike): WorkflowSpec['uses'] =>
+  task.own?.links?.workflow?.uses ?? [{ queue: queueOf(task), run: task.run }];
 
 export const runsOnlyHandlers = (task: TaskLike): boolean =>
   partsOf(task).every(({ run }) => run.type === 'handler');
@@ -28,7 +30,7 @@ export const isWithin = (inner: Scope, outer: Scope): boolean =>
   (inner ?? ['*']).every((pattern) => inScope(outer, pattern));
 
 export const canSee = (scope: Scope, task: TaskLike): boolean =>
-  scope === undefined || partsOf(task).every((part) => inScope(scope, queueOf(part)));
+  scope === undefined || partsOf(task).every(({ queue }) => inScope(scope, queue));
 
 /**
  * What keeps a scope from submitting, changing or running a task, such as `queue mail`; or null.
@@ -37,7 +39,7 @@ export const canSee = (scope: Scope, task: TaskLike): boolean =>
 export function findOutOfScope(scope: Scope, task: TaskLike): string | null {
   if (scope === undefined) return null;
   for (const part of partsOf(task)) {
-    if (!canSee(scope, part)) return `queue ${queueOf(part)}`;
+    if (!inScope(scope, part.queue)) return `queue ${part.queue}`;
     const { name } = part.run;
     if (name !== undefined && !inScope(scope, name)) return `handler ${name}`;
   }

@@ -1,5 +1,6 @@
+import { withOptions } from './spec.js';
 import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
-import type { Constraint, Mount, TaskTemplate, InstanceSpec } from './model.js';
+import type { Constraint, Mount, TaskSpec, TaskTemplate } from './model.js';
 import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
 import { SERVICE_ROWS } from './options/service.js';
@@ -239,23 +240,20 @@ export function toInstanceSpec(
   { template, tokenId }: Pick<ServiceVersion, 'template' | 'tokenId'>,
   { nodeId, zone }: InstancePlacement = ANYWHERE,
   id = '' as TaskId,
-): InstanceSpec {
-  const spec = fromTemplate(template.task);
-  const constraints: Constraint[] = [...spec.constraints];
+): TaskSpec {
+  const spec = fromTemplate({ ...template.task, id });
+  const constraints: Constraint[] = [...spec.options.constraints];
   if (nodeId === null && zone && spreadBy !== null)
     constraints.push({ label: spreadBy, operator: 'in', values: [zone] });
-  return {
-    ...spec,
-    id,
+  return withOptions(spec, {
     kind: 'instance',
-    run: spec.run as InstanceSpec['run'],
     serviceId,
     pinnedNodeId: nodeId,
     queue: queue === 'default' ? '' : queue,
     constraints,
     placement: 'spread',
     maxAttempts: 1,
-    stopTimeout: spec.stopTimeout + template.shutdownDelay,
+    stopTimeout: spec.options.stopTimeout + template.shutdownDelay,
     tokenId,
-  };
+  });
 }

@@ -1,17 +1,17 @@
 import type { TaskId } from './ids.js';
-import {
-  type ArrayRange,
-  BLANK_SPEC,
-  type Condition,
-  type Dependency,
-  type FinishedState,
-  type Task,
-  type TaskLinks,
-  type TaskSpec,
-  type TaskState,
-  type TaskTemplate,
-  type WorkflowSpec,
+import type {
+  ArrayRange,
+  Condition,
+  Dependency,
+  FinishedState,
+  Task,
+  TaskLinks,
+  TaskSpec,
+  TaskState,
+  TaskTemplate,
+  WorkflowSpec,
 } from './model.js';
+import { createSpec, withOptions } from './spec.js';
 import type { ClusterTime } from './time.js';
 
 /*
@@ -85,18 +85,19 @@ export const isMet = (on: Condition, outcome: EndOutcome): boolean =>
   on === 'finished' || on === outcome;
 
 /** The task because of which this one ended, or null. The cluster writes it into the result. */
-export function getCause({ spec, nodeId, result }: Task): TaskId | null {
-  if (spec.links === null || nodeId !== null) return null;
+export function getCause(task: Task): TaskId | null {
+  const { nodeId, result } = task.status;
+  if (task.own.links === null || nodeId !== null) return null;
   return (result?.value as { readonly causedBy?: TaskId } | null | undefined)?.causedBy ?? null;
 }
 
 /** The task must be finished. */
 export function getEnding(task: Task): Ending {
   const cause = getCause(task);
-  const isSkipped = cause !== null && task.result?.errors[0]?.code === ENDING_CODES.skipped;
+  const isSkipped = cause !== null && task.status.result?.errors[0]?.code === ENDING_CODES.skipped;
   return {
-    outcome: isSkipped ? 'skipped' : (task.state as FinishedState),
-    cause: cause ?? task.spec.id,
+    outcome: isSkipped ? 'skipped' : (task.status.state as FinishedState),
+    cause: cause ?? task.id,
   };
 }
 
@@ -136,7 +137,7 @@ export interface WorkflowRecord extends Tally {
 
 /** What a workflow consists of; undefined for other kinds. */
 export const workflowOf = (spec: TaskSpec): WorkflowSpec | undefined =>
-  spec.kind === 'workflow' ? spec.links?.workflow : undefined;
+  spec.options.kind === 'workflow' ? spec.own.links?.workflow : undefined;
 
 export const arraySize = ({ from, to }: Pick<ArrayRange, 'from' | 'to'>): number => to - from + 1;
 
@@ -148,11 +149,11 @@ export const memberId = (id: string, { array, names }: WorkflowSpec, index: numb
   `${id}:${array === undefined ? names?.[index] : array.from + index}` as TaskId;
 
 /** The number at the end of an element's id, or null for other tasks. */
-export const getArrayIndex = ({ id, links }: TaskSpec): number | null =>
-  links?.isElement === true ? Number(id.slice(id.lastIndexOf(':') + 1)) : null;
+export const getArrayIndex = (task: TaskSpec): number | null =>
+  task.own.links?.isElement === true ? Number(task.id.slice(task.id.lastIndexOf(':') + 1)) : null;
 
 export const fromTemplate = (template: TaskTemplate): TaskSpec =>
-  ({ ...BLANK_SPEC, ...template }) as TaskSpec;
+  withOptions(createSpec(template.id, template.run, template.input), template);
 
 /** How many tasks a spec creates, before it is submitted. */
 export function countTasks({ links }: TaskTemplate): number {

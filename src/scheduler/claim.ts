@@ -6,12 +6,12 @@ import { CPU, type IndexedNode, MEMORY, SLOTS } from './node-group.js';
 
 /** The arithmetic of a reservation. Amounts are CPU, memory, slots and the holder's device kinds. */
 
-const amountsOf = ({ resources, devices }: Requirements, holder: Requirements): number[] => [
-  resources.cpuMillis,
-  resources.memoryMiB,
-  resources.slots,
-  ...Object.keys(holder.devices).map((kind) =>
-    Object.hasOwn(devices, kind) ? (devices[kind] as number) : 0,
+const amountsOf = (task: Requirements, holder: Requirements): number[] => [
+  task.options.resources.cpuMillis,
+  task.options.resources.memoryMiB,
+  task.options.resources.slots,
+  ...Object.keys(holder.options.devices).map((kind) =>
+    Object.hasOwn(task.options.devices, kind) ? (task.options.devices[kind] as number) : 0,
   ),
 ];
 
@@ -19,7 +19,7 @@ const freeAmounts = ({ node, values, load }: IndexedNode, holder: Requirements):
   values[CPU],
   values[MEMORY],
   values[SLOTS],
-  ...Object.keys(holder.devices).map((kind) =>
+  ...Object.keys(holder.options.devices).map((kind) =>
     Math.max(0, countDevices(node, kind) - (load.usedDevices.get(kind) ?? 0)),
   ),
 ];
@@ -87,7 +87,7 @@ export function leavesClaim(
 export const latestEnd = ({ timeout, stopTimeout }: RunOptions, at: ClusterTime): ClusterTime =>
   timeout === 0 ? Number.POSITIVE_INFINITY : at + timeout + stopTimeout;
 
-export function startOf({ attempts }: TaskEntry): ClusterTime {
+export function startOf({ status: { attempts } }: TaskEntry): ClusterTime {
   const attempt = attempts.at(-1);
   return attempt?.startedAt ?? attempt?.assignedAt ?? 0;
 }

@@ -124,7 +124,7 @@ export class ClassFeed {
     const requirements = withResources(scope.requirements, {
       cpuMillis: -least[0] | 0,
       memoryMiB: -least[1] | 0,
-      slots: scope.requirements.resources.slots,
+      slots: scope.requirements.options.resources.slots,
     });
     if (!search.isBlocked) return this.#nodes.isFeasible(scope, requirements);
     const query = { scope, requirements, since: parkedAt(least), accepts: null };

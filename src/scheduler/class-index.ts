@@ -108,7 +108,7 @@ export class ClassIndex {
     const task = firstUngrouped(schedulingClass);
     const lane = openLanes.first ?? null;
     const ranks: (TurnRank | null)[] = [
-      task && { priority: task.spec.priority, turn: 0, queuedSeq: task.queuedSeq },
+      task && { priority: task.options.priority, turn: 0, queuedSeq: task.queuedSeq },
       lane && { priority: lane.priority, turn: lane.turn, queuedSeq: lane.queuedSeq },
     ];
     ranks.forEach((rank, i) => {
@@ -144,7 +144,7 @@ export class ClassIndex {
     if (this.#toWake.size > 0) {
       for (const [buckets, slots] of this.#toWake)
         for (const bucket of buckets)
-          if (bucket.scope.requirements.resources.slots > slots) this.wake(bucket);
+          if (bucket.scope.requirements.options.resources.slots > slots) this.wake(bucket);
       this.#toWake.clear();
     }
     let checked = 0;
@@ -185,7 +185,8 @@ export class ClassIndex {
   }
 
   #insert(schedulingClass: SchedulingClass, scope: Scope, isGrouped: boolean): ClassBranch {
-    const { queueEntry, constraints, run, resources, pinnedNodeId } = schedulingClass;
+    const { queueEntry, run } = schedulingClass;
+    const { constraints, resources, pinnedNodeId } = schedulingClass.options;
     const key = isGrouped ? ` ${scope.key}` : scope.key;
     let bucket = this.#buckets.get(key);
     if (bucket === undefined) {

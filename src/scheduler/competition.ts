@@ -25,7 +25,8 @@ export function findCompetition(
   { nowMs, canSee }: { readonly nowMs: ClusterTime; canSee(queue: string): boolean },
 ): Pick<Explanation, 'position' | 'competing'> {
   const { state } = scheduler;
-  const { priority, group } = task.spec;
+  const { priority } = task.options;
+  const { group } = task.own;
   const rows = new Map<string, Competitor>();
   const rowOf = (queue: string): Competitor => {
     if (!rows.has(queue)) rows.set(queue, createRow(queue));
@@ -33,13 +34,13 @@ export function findCompetition(
   };
   for (const { assigned } of nodes)
     for (const { schedulingClass } of assigned.values())
-      if (isJob(schedulingClass)) rowOf(schedulingClass.queue).running++;
+      if (isJob(schedulingClass.options)) rowOf(schedulingClass.queue).running++;
   const competes = createOverlapTest(scheduler, nodes);
   const lanes = own.queueEntry.groups.get(group)?.lanes;
   const goesFirst = own.queueEntry.settings.ordered ? olderFirst : urgentFirst;
   let position = 1;
   for (const other of state.queues.active) {
-    if (!isJob(other)) continue;
+    if (!isJob(other.options)) continue;
     const isSameQueue = other.queue === own.queue;
     if (!isSameQueue && findQueueHold(state, other.queueEntry, nowMs) !== null) continue;
     if (other !== own && !competes(other)) continue;
@@ -50,7 +51,7 @@ export function findCompetition(
     if (pending <= 0) continue;
     const row = rowOf(other.queue);
     row.pending += pending;
-    const top = [firstUngrouped(other)?.spec.priority, other.openLanes.first?.priority];
+    const top = [firstUngrouped(other)?.options.priority, other.openLanes.first?.priority];
     row.maxPriority = top.reduce(higher, row.maxPriority);
   }
   const visible = [...rows.values()].filter(({ queue }) => canSee(queue as string));
@@ -60,11 +61,11 @@ export function findCompetition(
 }
 
 /** Whether the task itself is among the due tasks that no group holds back. */
-function isInOpenList({ state }: Scheduler, { spec }: Task, own: SchedulingClass): boolean {
-  if (state.tasks.getPosition(spec.id)?.queued === 'quarantined') return false;
-  const lane = own.queueEntry.groups.get(spec.group)?.lanes.get(own);
+function isInOpenList({ state }: Scheduler, task: Task, own: SchedulingClass): boolean {
+  if (state.tasks.get(task.id)?.queued === 'quarantined') return false;
+  const lane = own.queueEntry.groups.get(task.own.group)?.lanes.get(own);
   if (lane === undefined || lane.held === 0) return true;
-  return lane.heapIndex >= 0 && lane.group.first?.spec.id === spec.id;
+  return lane.heapIndex >= 0 && lane.group.first?.id === task.id;
 }
 
 const createRow = (queue: string): Competitor => ({

@@ -3,7 +3,6 @@ import type { ClusterState } from '../cluster/state/state.js';
 import type { TaskId } from '../model/ids.js';
 import type { Task } from '../model/model.js';
 import { partsOf } from '../model/scope.js';
-import { queueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
 
@@ -21,13 +20,14 @@ interface ChainContext {
  */
 export function explainChain(
   state: ClusterState,
-  { spec }: Task,
+  each: Task,
   { canSee, time }: ChainContext,
   explainOne: (task: Task) => Explanation,
 ): Pick<Explanation, 'summary' | 'unblock' | 'waitsFor'> | null {
   const { graph, tasks } = state;
-  const start = graph.nodes.get(spec.id);
-  if (start === undefined || !isHeld(start) || tasks.get(spec.id)?.state !== 'pending') return null;
+  const start = graph.nodes.get(each.id);
+  if (start === undefined || !isHeld(start) || tasks.get(each.id)?.status.state !== 'pending')
+    return null;
   const chain: TaskId[] = [];
   const sentences = [describeWait(start)];
   const done = (unblock: string[] = []) => ({
@@ -50,13 +50,13 @@ export function explainChain(
     const id = findNext(state, node);
     const task = id === undefined ? undefined : tasks.get(id);
     if (task === undefined) break;
-    if (!partsOf(task.spec).every((part) => canSee(queueOf(part)))) {
+    if (!partsOf(task).every(({ queue }) => canSee(queue))) {
       sentences.push('It is held up by a task of another queue.');
       break;
     }
-    chain.push(task.spec.id);
-    const next = graph.nodes.get(task.spec.id);
-    if (next === undefined || task.state !== 'pending' || !isHeld(next)) {
+    chain.push(task.id);
+    const next = graph.nodes.get(task.id);
+    if (next === undefined || task.status.state !== 'pending' || !isHeld(next)) {
       const { summary, unblock } = explainOne(task);
       const through = chain.length === 1 ? '' : `, through ${chain.length - 1} more`;
       sentences.push(`It is held up by task ${id}${through}: ${summary}`);
@@ -88,7 +88,7 @@ function describeWait({
 function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId | undefined {
   const { edges, parent, workflow, waitingIndex } = node;
   if (workflow?.record.stop != null)
-    return findFirst(workflow.members, ({ id }) => tasks.get(id)?.state !== 'pending');
+    return findFirst(workflow.members, ({ id }) => tasks.get(id)?.status.state !== 'pending');
   if (node.unmet > 0) return edges.find(({ target }) => target.end === null)?.target.id;
   if (node.waitsForKey) return uniqueKeys.getBlocker(tasks.get(node.id) as Task) ?? undefined;
   if (parent?.isOpen === false) return parent.record.id;

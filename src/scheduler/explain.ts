@@ -7,7 +7,7 @@ import { findCompetition } from './competition.js';
 import { findPendingReason } from './pending-reason.js';
 import type { RecentWaits } from './recent-waits.js';
 import type { Scheduler } from './scheduler.js';
-import type { QueuePosition } from '../cluster/state/task-store.js';
+import type { TaskEntry } from '../cluster/state/state.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
 import { ALL_TASKS } from '../cluster/state/queues/paused.js';
 import { dueAt } from '../cluster/state/queue.js';
@@ -42,10 +42,10 @@ export function explain(
 ): Explanation {
   const context = { ...DEFAULT_CONTEXT, nowMs: state.nowMs, ...given };
   const { scheduler, nowMs } = context;
-  const { id } = task.spec;
+  const { id } = task;
   const result: Explanation = {
     id,
-    state: task.state,
+    state: task.status.state,
     pendingReason: findPendingReason(state, id, nowMs, null),
     summary: stateSummary(task),
     unblock: [],
@@ -56,7 +56,7 @@ export function explain(
     recentWaits: null,
     nodes: [],
   };
-  const position = task.state === 'pending' ? state.tasks.getPosition(id) : undefined;
+  const position = task.status.state === 'pending' ? state.tasks.get(id) : undefined;
   if (position === undefined) return result;
   const chain = explainChain(state, task, context, (holder) => explain(state, holder, context));
   if (chain !== null) return { ...result, ...chain };
@@ -84,7 +84,7 @@ export function explain(
   // Nodes with the fewest obstacles first.
   verdicts.sort((a, b) => a.reasons.length - b.reasons.length || (a.node.id < b.node.id ? -1 : 1));
   const usable = [...state.nodes.values()].filter((node) => canEverFit(node, schedulingClass));
-  const isDueJob = isJob(task.spec) && queued !== 'delayed' && queued !== 'blocked';
+  const isDueJob = isJob(task.options) && queued !== 'delayed' && queued !== 'blocked';
   if (scheduler !== null && usable.length > 0 && isDueJob)
     Object.assign(result, findCompetition(scheduler, task, schedulingClass, usable, context));
   result.reservation = reservations.find(({ taskId }) => taskId === id) ?? reservations[0] ?? null;
@@ -134,15 +134,14 @@ function findReservations(
   return (scheduler?.reservations.all ?? [])
     .filter(
       (each) =>
-        each.spec.id === task.spec.id ||
-        (canEverFit(each.indexed.node, task.spec) &&
-          !scheduler?.reservations.admits(each, task.spec, nowMs)),
+        each.spec.id === task.id ||
+        (canEverFit(each.indexed.node, task) && !scheduler?.reservations.admits(each, task, nowMs)),
     )
     .map(({ spec, indexed }) => ({
       nodeId: indexed.node.id,
       taskId: canSee(queueOf(spec)) ? spec.id : null,
-      kind: spec.kind,
-      priority: spec.priority,
+      kind: spec.options.kind,
+      priority: spec.options.priority,
     }));
 }
 
@@ -199,33 +198,33 @@ const only =
 const unknownSize = ({ node }: Verdict): boolean => node.state === 'lost' && hasNoCapacity(node);
 
 function stateSummary(task: Task): string {
-  const last = task.attempts.at(-1);
-  const tries = `attempt ${task.attempt} of ${attemptLimit(task)}`;
-  if (task.revocation !== null)
-    return `The exclusive ${tries} was given up on node ${task.nodeId}${formatReason(task.revocation.reason ?? last?.reason)}. It ends when its lease has run out.`;
+  const last = task.status.attempts.at(-1);
+  const tries = `attempt ${task.status.attempt} of ${attemptLimit(task)}`;
+  if (task.status.revocation !== null)
+    return `The exclusive ${tries} was given up on node ${task.status.nodeId}${formatReason(task.status.revocation.reason ?? last?.reason)}. It ends when its lease has run out.`;
   const cause = getStopCause(task);
   const progress =
-    task.stuckAt > 0
+    task.status.stuckAt > 0
       ? 'but its code is stuck: quorate cancel --force releases what it holds'
       : 'its worker is stopping it';
   const stopNote = cause === null ? '' : `; ${STOP_CAUSES[cause]}, ${progress}`;
-  switch (task.state) {
+  switch (task.status.state) {
     case 'pending':
       return 'The task is pending.';
     case 'assigned':
-      return `Assigned to node ${task.nodeId} (${tries}, epoch ${task.epoch}); the worker has not reported a start yet${stopNote}.`;
+      return `Assigned to node ${task.status.nodeId} (${tries}, epoch ${task.status.epoch}); the worker has not reported a start yet${stopNote}.`;
     case 'running':
-      return `Running on node ${task.nodeId} (${tries}, epoch ${task.epoch})${stopNote}.`;
+      return `Running on node ${task.status.nodeId} (${tries}, epoch ${task.status.epoch})${stopNote}.`;
     case 'succeeded':
-      return `Succeeded on node ${task.nodeId} (${tries}).`;
+      return `Succeeded on node ${task.status.nodeId} (${tries}).`;
     case 'failed':
       return last === undefined
-        ? `Failed before it ran${formatReason(task.result?.error)}.`
+        ? `Failed before it ran${formatReason(task.status.result?.error)}.`
         : `Failed after ${tries}: the last outcome was ${last.outcome}${formatReason(last.reason)}.`;
     case 'cancelled':
-      return last === undefined || task.nodeId === null
-        ? `Cancelled before it ran${formatReason(task.result?.error)}.`
-        : `Cancelled during ${tries} on node ${task.nodeId}${formatReason(last.reason)}.`;
+      return last === undefined || task.status.nodeId === null
+        ? `Cancelled before it ran${formatReason(task.status.result?.error)}.`
+        : `Cancelled during ${tries} on node ${task.status.nodeId}${formatReason(last.reason)}.`;
   }
 }
 
@@ -235,14 +234,14 @@ const formatReason = (reason: string | null | undefined): string =>
 /** What delays a pending task until `dueAt`. */
 function describeDelay(task: Task): string {
   const due = dueAt(task);
-  if (task.backoffUntil === due) return 'the backoff after its last attempt';
-  return task.spec.runAt === due ? 'its runAt' : 'its delay';
+  if (task.status.backoffUntil === due) return 'the backoff after its last attempt';
+  return task.own.runAt === due ? 'its runAt' : 'its delay';
 }
 
 function pendingSummary(
   state: ClusterState,
   task: Task,
-  position: QueuePosition,
+  position: TaskEntry,
   verdicts: readonly Verdict[],
   { describeFormerWorkers, time, nowMs, scheduler }: ExplainContext,
 ): string {
@@ -253,14 +252,14 @@ function pendingSummary(
     sentences.push(
       `It waits until task ${state.uniqueKeys.getBlocker(task)} has ended, which has its unique key.`,
     );
-  const since = state.paused.get(ALL_TASKS) ?? state.paused.get(schedulingQueueOf(task.spec));
+  const since = state.paused.get(ALL_TASKS) ?? state.paused.get(schedulingQueueOf(task));
   if (since !== undefined)
     sentences.push(
       `${state.paused.has(ALL_TASKS) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}: nothing is started.`,
     );
-  const hold = findHold(state, task, nowMs);
+  const hold = findHold(state, position, nowMs);
   if (hold?.reason === 'limit') sentences.push(describeLimit(task, hold, time));
-  const keeper = hold === null ? scheduler?.findKeeper(task.spec, nowMs) : undefined;
+  const keeper = hold === null ? scheduler?.findKeeper(task, nowMs) : undefined;
   if (keeper !== undefined)
     sentences.push(`The next start under its limits is kept for task ${keeper.spec.id}.`);
   const next = nextDeadline(task);
@@ -272,7 +271,7 @@ function pendingSummary(
     sentences.push('Its worker process ended while it ran, so it must now run alone.');
   const fit = verdicts.filter(fitting).length;
   const busy = verdicts.filter(onlyBusy).length;
-  const { run } = task.spec;
+  const { run } = task;
   const had = run.type === 'handler' ? describeFormerWorkers(run.name) : '';
   if (
     run.type === 'handler' &&
@@ -286,7 +285,7 @@ function pendingSummary(
       `No worker has ${formatSecrets(missingSecrets(position.schedulingClass, verdicts))}.`,
     );
   else if (verdicts.every(has('devicesInsufficient')))
-    sentences.push(`No worker offers ${formatDevices(position.schedulingClass.devices)}.`);
+    sentences.push(`No worker offers ${formatDevices(position.schedulingClass.options.devices)}.`);
   else if (fit > 0) sentences.push(`${count(fit, 'node')} of ${verdicts.length} could run it now.`);
   else if (busy > 0)
     sentences.push(
@@ -301,40 +300,41 @@ function pendingSummary(
 }
 
 function describeLimit(
-  { spec }: Task,
+  task: Task,
   { limit, until, ahead }: Hold,
   time: ExplainContext['time'],
 ): string {
   const end = until === null ? '' : ` until ${time(until)}`;
   if (limit === 'postponed') return `A handler has postponed its queue${end}.`;
   if (limit === 'ordered')
-    return `Its group ${spec.group} runs in order, and ${ahead === null ? 'another task' : `task ${ahead}`} must finish first.`;
-  return `The limit ${limit} of queue ${queueOf(spec)} holds it back${end}.`;
+    return `Its group ${task.own.group} runs in order, and ${ahead === null ? 'another task' : `task ${ahead}`} must finish first.`;
+  return `The limit ${limit} of queue ${queueOf(task)} holds it back${end}.`;
 }
 
 const count = (n: number, what: string): string => `${n} ${what}${n === 1 ? '' : 's'}`;
 
-function formatAttempts({ attempt, attempts, lostAttempts, spec }: Task): string {
+function formatAttempts(task: Task): string {
+  const { attempt, attempts, lostAttempts } = task.status;
   const last = attempts.at(-1);
   return last === undefined
     ? ''
-    : ` after ${count(attempt, 'attempt')} of ${spec.maxAttempts + lostAttempts}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
+    : ` after ${count(attempt, 'attempt')} of ${task.options.maxAttempts + lostAttempts}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
 }
 
 function formatFacts(
-  { spec }: Task,
+  task: Task,
   { position, competing, reservation, recentWaits }: Explanation,
 ): string[] {
   const facts: string[] = [];
-  const group = spec.group === '' ? '' : `group ${spec.group} of `;
-  if (position !== null) facts.push(`It is number ${position} in ${group}queue ${queueOf(spec)}.`);
+  const group = task.own.group === '' ? '' : `group ${task.own.group} of `;
+  if (position !== null) facts.push(`It is number ${position} in ${group}queue ${queueOf(task)}.`);
   for (const { queue, running, pending, maxPriority } of competing)
     facts.push(
-      `On the same nodes, ${queue === null ? 'further queues have' : `queue ${queue} has`} ${running} running and ${pending} ${queue === queueOf(spec) ? 'more ' : ''}pending${maxPriority === null ? '' : `, up to priority ${maxPriority}`}.`,
+      `On the same nodes, ${queue === null ? 'further queues have' : `queue ${queue} has`} ${running} running and ${pending} ${queue === queueOf(task) ? 'more ' : ''}pending${maxPriority === null ? '' : `, up to priority ${maxPriority}`}.`,
     );
   if (reservation !== null)
     facts.push(
-      `Node ${reservation.nodeId} is reserved for ${reservation.taskId === spec.id ? 'it' : formatHolder(reservation)}.`,
+      `Node ${reservation.nodeId} is reserved for ${reservation.taskId === task.id ? 'it' : formatHolder(reservation)}.`,
     );
   if (recentWaits !== null)
     facts.push(
@@ -345,42 +345,45 @@ function formatFacts(
 
 /** Only if a higher priority would put the task before another that may now go first. */
 function priorityAdvice(
-  { spec }: Task,
+  task: Task,
   { pendingReason, position, competing, reservation }: Explanation,
   verdicts: readonly Verdict[],
 ): string[] {
   if (pendingReason !== 'capacity' || verdicts.some(fitting)) return [];
   // An instance has no priority to change, and no priority puts a job before it.
-  if (!isJob(spec) || (reservation !== null && !isJob(reservation))) return [];
-  const isHolder = reservation?.taskId === spec.id;
+  if (!isJob(task.options) || (reservation !== null && !isJob(reservation))) return [];
+  const isHolder = reservation?.taskId === task.id;
   const rivals = competing.flatMap(({ queue, maxPriority }) => {
-    const winsTie = isHolder || (queue === queueOf(spec) && position === 1 && spec.group === '');
-    return maxPriority === null || (maxPriority === spec.priority && winsTie) ? [] : maxPriority;
+    const winsTie =
+      isHolder || (queue === queueOf(task) && position === 1 && task.own.group === '');
+    return maxPriority === null || (maxPriority === task.options.priority && winsTie)
+      ? []
+      : maxPriority;
   });
   const needed =
     Math.max(...rivals, ...(reservation === null || isHolder ? [] : [reservation.priority])) + 1;
-  return needed > spec.priority && needed <= MAX_PRIORITY
-    ? [`Put it before the other pending tasks: quorate update ${spec.id} --priority ${needed}.`]
+  return needed > task.options.priority && needed <= MAX_PRIORITY
+    ? [`Put it before the other pending tasks: quorate update ${task.id} --priority ${needed}.`]
     : [];
 }
 
 function advice(
   state: ClusterState,
   task: Task,
-  position: QueuePosition,
+  position: TaskEntry,
   verdicts: readonly Verdict[],
   { time, nowMs, scheduler }: ExplainContext,
 ): string[] {
   const { paused } = state;
   const help: string[] = [];
-  const { constraints, devices } = position.schedulingClass;
+  const { constraints, devices } = task.options;
   if (position.queued === 'delayed') help.push(`Wait until ${time(dueAt(task))}.`);
-  const { run } = task.spec;
+  const { run } = task;
   if (paused.has(ALL_TASKS)) help.push('Let tasks start again: quorate resume.');
-  const queue = schedulingQueueOf(task.spec);
+  const queue = schedulingQueueOf(task);
   if (paused.has(queue))
     help.push(`Let tasks of ${queue} start again: quorate resume --queue ${queue}.`);
-  const hold = findHold(state, task, nowMs);
+  const hold = findHold(state, position, nowMs);
   if (hold?.ahead) help.push(`Wait for task ${hold.ahead}, or cancel it.`);
   else if (hold?.limit === 'postponed')
     help.push(`Wait, or end that now: quorate queues resume ${queue}.`);
@@ -418,7 +421,7 @@ function advice(
     return help;
   }
   if (verdicts.some(fitting)) {
-    const keeper = hold === null ? scheduler?.findKeeper(task.spec, nowMs) : undefined;
+    const keeper = hold === null ? scheduler?.findKeeper(task, nowMs) : undefined;
     if (keeper !== undefined)
       help.push(`Wait until task ${keeper.spec.id} has got its reserved node, or cancel it.`);
     else if (hold === null)
@@ -469,7 +472,7 @@ function advice(
     sized.every((verdict) => INSUFFICIENT.some((code) => has(code)(verdict)))
   ) {
     help.push(
-      `No node ${sized.length < verdicts.length ? 'whose size is known ' : ''}is large enough: add one with at least ${formatSize(position.schedulingClass)}, or request fewer resources.`,
+      `No node ${sized.length < verdicts.length ? 'whose size is known ' : ''}is large enough: add one with at least ${formatSize(position.options)}, or request fewer resources.`,
     );
   }
   if (help.length === 0)
@@ -478,7 +481,10 @@ function advice(
 }
 
 /** Everything that a node must have to take the task. */
-const describeRequirements = ({ run, secrets, constraints, ...size }: Requirements): string[] => [
+const describeRequirements = ({
+  run,
+  options: { secrets, constraints, ...size },
+}: Requirements): string[] => [
   `at least ${formatSize(size)}`,
   run.type === 'handler'
     ? `the handler ${run.name}`
@@ -490,7 +496,10 @@ const describeRequirements = ({ run, secrets, constraints, ...size }: Requiremen
 ];
 
 const SIZES = ['cpuMillis', 'memoryMiB', 'slots'] as const;
-const formatSize = ({ resources, devices }: Pick<Requirements, 'resources' | 'devices'>): string =>
+const formatSize = ({
+  resources,
+  devices,
+}: Pick<Requirements['options'], 'resources' | 'devices'>): string =>
   formatList([
     ...(devices === NO_DEVICES ? [] : [formatDevices(devices)]),
     ...SIZES.filter((name) => resources[name] > 0).map((name) => formatAmount(resources, name)),
@@ -502,7 +511,7 @@ const formatList = (texts: readonly string[]): string =>
 
 /** The secrets that no worker has or, failing that, those that the closest match lacks. */
 function missingSecrets(
-  { secrets }: Requirements,
+  { options: { secrets } }: Requirements,
   verdicts: readonly Verdict[],
 ): readonly string[] {
   const lacking = verdicts.map(({ node }) =>

@@ -56,19 +56,19 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     detail: `its join token does not cover ${findOutOfScope(queues, needed)}`,
   }),
   capabilityMissing: (_, { run }) => missingCapability(run),
-  otherNode: (_, { pinnedNodeId }) => ({
+  otherNode: (_, task) => ({
     code: 'otherNode',
-    detail: `the instance belongs on node ${pinnedNodeId}`,
+    detail: `the instance belongs on node ${task.options.pinnedNodeId}`,
   }),
-  labelMismatch: (node, { constraints }) =>
-    constraints
+  labelMismatch: (node, task) =>
+    task.options.constraints
       .filter((constraint) => !satisfies(node, constraint))
       .map((constraint) => ({
         code: 'labelMismatch',
         detail: `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
       })),
-  secretMissing: (node, { secrets }) =>
-    secrets
+  secretMissing: (node, task) =>
+    task.options.secrets
       .filter((name) => !node.secrets.includes(name))
       .map((name) => ({ code: 'secretMissing', detail: `its worker has no secret ${name}` })),
   nodeDegraded: () => ({
@@ -80,11 +80,13 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     code: 'handlerBusy',
     detail: 'the handler has reached its concurrency on this worker',
   }),
-  devicesBusy: (node, { devices }) =>
-    Object.entries(devices).flatMap(([kind, count]) => describeDevices(node, kind, count)),
-  cpuBusy: (node, { resources }) => describeResource(node, resources, 'cpuMillis'),
-  memoryBusy: (node, { resources }) => describeResource(node, resources, 'memoryMiB'),
-  slotsBusy: (node, { resources }) => describeResource(node, resources, 'slots'),
+  devicesBusy: (node, task) =>
+    Object.entries(task.options.devices).flatMap(([kind, count]) =>
+      describeDevices(node, kind, count),
+    ),
+  cpuBusy: (node, task) => describeResource(node, task.options.resources, 'cpuMillis'),
+  memoryBusy: (node, task) => describeResource(node, task.options.resources, 'memoryMiB'),
+  slotsBusy: (node, task) => describeResource(node, task.options.resources, 'slots'),
 };
 
 /** The reasons of all checks that fail. */
@@ -200,10 +202,9 @@ export function findQuarantineObstacle(
   reserved: QuarantinePlan['reserved'],
   canSee: (queue: string) => boolean,
 ): Reason | null {
-  const name = ({ spec }: Task): string =>
-    canSee(queueOf(spec)) ? `task ${spec.id}` : 'another task';
+  const name = (task: Task): string => (canSee(queueOf(task)) ? `task ${task.id}` : 'another task');
   const tasks = node.assigned.size;
-  if (task.quarantinedUntil > nowMs)
+  if (task.status.quarantinedUntil > nowMs)
     return tasks === 0
       ? null
       : {

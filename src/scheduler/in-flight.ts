@@ -143,7 +143,7 @@ export class InFlight {
   ): void {
     for (const { taskId, nodeId } of pairs) {
       const task = state.tasks.get(taskId);
-      const requirements = task?.spec ?? newTasks.get(taskId);
+      const requirements = task ?? newTasks.get(taskId);
       const node = state.nodes.get(nodeId);
       if (requirements === undefined || node === undefined) continue;
       if (task !== undefined) {
@@ -163,7 +163,7 @@ export class InFlight {
     for (const { taskId, epoch, state: end } of items) {
       if (end === 'running') continue;
       const task = node.assigned.get(taskId);
-      if (task === undefined || task.epoch !== epoch) continue;
+      if (task === undefined || task.status.epoch !== epoch) continue;
       this.#use(node, task.schedulingClass, -1);
       effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
       effect.queues.end(task, end === 'succeeded');

@@ -6,7 +6,16 @@ import type { Command } from '../model/command.js';
 import type { Task, TaskSpec } from '../model/model.js';
 
 /** The part of a pending task that a plan uses. */
-export type WaitingTask = Pick<Task, 'spec' | 'queuedSeq'>;
+export type WaitingTask = TaskSpec & Pick<Task, 'queuedSeq'>;
+
+const toWaiting = ({ id, run, input, options, own }: TaskSpec, queuedSeq: number): WaitingTask => ({
+  id,
+  run,
+  input,
+  options,
+  own,
+  queuedSeq,
+});
 
 /** Tasks of one batch with the same requirements. */
 export interface TaskGroup {
@@ -20,9 +29,9 @@ export function getNewTasks(commands: readonly Command[], nowMs: ClusterTime): T
   for (const command of commands)
     if (
       command.type === 'submit' &&
-      command.task.delay === 0 &&
-      command.task.runAt <= nowMs &&
-      command.task.links === null
+      command.task.own.delay === 0 &&
+      command.task.own.runAt <= nowMs &&
+      command.task.own.links === null
     )
       newTasks.push(command.task);
   return newTasks;
@@ -38,7 +47,7 @@ export function groupByRequirements(
     return [
       {
         requirements: first,
-        tasks: newTasks.map((spec, i) => ({ spec, queuedSeq: queuedSeq + i + 1 })),
+        tasks: newTasks.map((spec, i) => toWaiting(spec, queuedSeq + i + 1)),
       },
     ];
   const groups = new Map<string, TaskGroup>();
@@ -50,7 +59,7 @@ export function groupByRequirements(
       latest = groups.get(key) ?? { requirements: spec, tasks: [] };
       groups.set(key, latest);
     }
-    latest.tasks.push({ spec, queuedSeq: ++index });
+    latest.tasks.push(toWaiting(spec, ++index));
   }
   return [...groups.values()];
 }
@@ -60,7 +69,7 @@ export function* inOrder(
   state: ClusterState,
   { tasks }: TaskGroup,
 ): Generator<WaitingTask, void, undefined> {
-  tasks.sort((a, b) => b.spec.priority - a.spec.priority || a.queuedSeq - b.queuedSeq);
+  tasks.sort((a, b) => b.options.priority - a.options.priority || a.queuedSeq - b.queuedSeq);
   for (const task of tasks)
-    if (task.spec.links !== null || state.tasks.get(task.spec.id) === undefined) yield task;
+    if (task.own.links !== null || state.tasks.get(task.id) === undefined) yield task;
 }

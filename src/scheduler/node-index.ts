@@ -146,7 +146,7 @@ export class NodeIndex {
   }
 
   scopeOf(full: Requirements): Scope {
-    const { cpuMillis, memoryMiB, slots } = full.resources;
+    const { cpuMillis, memoryMiB, slots } = full.options.resources;
     const requirements =
       cpuMillis === 0 && memoryMiB === 0
         ? full
@@ -157,7 +157,7 @@ export class NodeIndex {
     if (this.#scopes.size >= MAX_CACHED_SCOPES) this.#scopes.clear();
     this.#latest = this.#scopes.get(key) ?? {
       key,
-      requirements: withResources(requirements, requirements.resources),
+      requirements: withResources(requirements, requirements.options.resources),
       version: -1,
       groups: [],
       pinned: [],
@@ -206,8 +206,8 @@ export class NodeIndex {
   /** Nodes that could run the task once they are empty: the `max` emptiest of each group. */
   findFeasible({ scope, requirements, accepts }: NodeQuery, max: number): IndexedNode[] {
     const { groups, pinned } = this.#resolve(scope);
-    const byDevices = requirements.devices !== NO_DEVICES;
-    const { cpuMillis, memoryMiB, slots } = requirements.resources;
+    const byDevices = requirements.options.devices !== NO_DEVICES;
+    const { cpuMillis, memoryMiB, slots } = requirements.options.resources;
     const found: IndexedNode[] = [];
     const visit = (branch: NodeBranch | null, limit: number): void => {
       if (branch === null || found.length >= limit) return;
@@ -254,7 +254,7 @@ export class NodeIndex {
   }
 
   #mayFit(free: NodeValues, { kinds }: NodeGroup, query: NodeQuery, guarded: boolean): boolean {
-    const { resources, devices } = query.requirements;
+    const { resources, devices } = query.requirements.options;
     if (
       free[OPENED_AT] <= query.since ||
       free[SLOTS] < resources.slots ||
@@ -271,7 +271,7 @@ export class NodeIndex {
   #resolve(scope: Scope): Scope {
     if (scope.version === this.version) return scope;
     const { requirements } = scope;
-    const { constraints, devices, pinnedNodeId } = requirements;
+    const { constraints, devices, pinnedNodeId } = requirements.options;
     const { labels } = this.#state;
     for (const { label } of constraints) if (labels.has(label)) this.#groupBy(label);
     const isExact = ({ label, operator }: Constraint): boolean =>
@@ -361,16 +361,21 @@ const rootOf = (group: NodeGroup, fullestFirst: boolean): NodeBranch | null =>
 
 /** A copy that keeps no task or input alive. */
 export const withResources = (
-  { kind, run, queue, pinnedNodeId, constraints, devices, secrets, placement }: Requirements,
-  resources: Requirements['resources'],
+  task: Requirements,
+  resources: Requirements['options']['resources'],
 ): Requirements => ({
-  run: run.type === 'handler' ? { type: run.type, name: run.name } : { type: run.type },
-  kind,
-  queue,
-  pinnedNodeId,
-  resources,
-  constraints,
-  devices,
-  secrets,
-  placement,
+  run:
+    task.run.type === 'handler'
+      ? { type: task.run.type, name: task.run.name }
+      : { type: task.run.type },
+  options: {
+    queue: task.options.queue,
+    kind: task.options.kind,
+    pinnedNodeId: task.options.pinnedNodeId,
+    resources,
+    constraints: task.options.constraints,
+    devices: task.options.devices,
+    secrets: task.options.secrets,
+    placement: task.options.placement,
+  },
 });

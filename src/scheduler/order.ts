@@ -162,7 +162,7 @@ export class TaskOrder {
       queue.defersNew ??= hasLimits(queue.settings) && this.#inFlight.leavesPending(queue.name);
       if (queue.defersNew) continue;
       // Only the applied state knows which task of an ordered group is the first.
-      for (const [group, members] of groupBy(tasks, ({ spec }) => spec.group))
+      for (const [group, members] of groupBy(tasks, (task) => task.own.group))
         if (group === '' || !queue.settings.ordered)
           this.#addStream(
             queue,
@@ -183,7 +183,7 @@ export class TaskOrder {
   take(): void {
     const queue = this.#ready.first as PassQueue;
     const group = queue.ready.first as PassGroup;
-    queue.slots += fairSlots((group.streams.first as Stream).requirements.resources);
+    queue.slots += fairSlots((group.streams.first as Stream).requirements.options.resources);
     queue.allowed--;
     group.allowed--;
     queue.turn = ++this.#turn;
@@ -194,7 +194,7 @@ export class TaskOrder {
   /** Whether the limits allow such a task another start in this pass. */
   allows(spec: TaskSpec): boolean {
     const queue = this.#getQueue(schedulingQueueOf(spec));
-    return queue.allowed > 0 && this.#getGroup(queue, spec.group).allowed > 0;
+    return queue.allowed > 0 && this.#getGroup(queue, spec.own.group).allowed > 0;
   }
 
   /** Whether the queue or its groups have a concurrency or a rate limit. */
@@ -205,12 +205,12 @@ export class TaskOrder {
   /** Keeps one start under the limits for a task that waits for its reserved node. */
   keepStart(spec: TaskSpec): void {
     const queue = this.#getQueue(schedulingQueueOf(spec));
-    const group = this.#getGroup(queue, spec.group);
+    const group = this.#getGroup(queue, spec.own.group);
     const { entry } = queue;
     queue.allowed--;
     group.allowed--;
     // While groups compete for the queue's limit, another start would cost this one its turn.
-    const hasRivals = entry !== undefined && entry.groups.size > (spec.group === '' ? 0 : 1);
+    const hasRivals = entry !== undefined && entry.groups.size > (spec.own.group === '' ? 0 : 1);
     if (hasRivals && entry.due.size > queue.allowed) group.allowed = 0;
     rankGroup(queue, group);
     this.#rankQueue(queue);
@@ -275,7 +275,7 @@ export class TaskOrder {
       return;
     }
     let { first } = group;
-    if (first?.spec.id === this.#getGroup(queue, group.name).succeeded)
+    if (first?.id === this.#getGroup(queue, group.name).succeeded)
       first = first.next as TaskEntry | null;
     if (first?.lane === lane && first.queued === 'grouped')
       this.#addStream(queue, [first].values(), schedulingClass, schedulingClass);
@@ -289,7 +289,7 @@ export class TaskOrder {
   ): boolean {
     const task = this.#nextTask(rest);
     if (task === null) return false;
-    const group = this.#getGroup(queue, task.spec.group, (task as TaskEntry).lane?.group);
+    const group = this.#getGroup(queue, task.own.group, (task as TaskEntry).lane?.group);
     group.streams.push({ task, requirements, schedulingClass, rest });
     rankGroup(queue, group);
     return true;
@@ -377,7 +377,7 @@ function rankGroup({ ready }: PassQueue, group: PassGroup): void {
     ready.delete(group.heapIndex);
     return;
   }
-  group.priority = task.spec.priority;
+  group.priority = task.options.priority;
   group.queuedSeq = task.queuedSeq;
   ready.upsert(group, group.heapIndex);
 }

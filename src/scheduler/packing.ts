@@ -11,15 +11,19 @@ import {
 } from './node-group.js';
 
 /** Whether the task declares CPU, memory or devices. */
-const isSized = ({ resources, devices }: Requirements): boolean =>
-  resources.cpuMillis > 0 || resources.memoryMiB > 0 || devices !== NO_DEVICES;
+const isSized = (task: Requirements): boolean =>
+  task.options.resources.cpuMillis > 0 ||
+  task.options.resources.memoryMiB > 0 ||
+  task.options.devices !== NO_DEVICES;
 
 /** Such a task never reserves a node. */
 export const takesOneSlot = (requirements: Requirements): boolean =>
-  requirements.resources.slots === 1 && !isSized(requirements);
+  requirements.options.resources.slots === 1 && !isSized(requirements);
 
 export const isPacked = (requirements: Requirements): boolean =>
-  requirements.placement === 'auto' ? isSized(requirements) : requirements.placement === 'pack';
+  requirements.options.placement === 'auto'
+    ? isSized(requirements)
+    : requirements.options.placement === 'pack';
 
 type Amounts = NodeGroup['free'];
 const RESOURCES = ['cpuMillis', 'memoryMiB', 'slots', 'devices'] as const;
@@ -53,7 +57,7 @@ export class Packing<Scope> {
 
   /** Called when `count` such tasks arrive. */
   recordDemand(scope: Scope, requirements: Requirements, count: number): void {
-    if (!isSized(requirements) && requirements.constraints.length === 0) return;
+    if (!isSized(requirements) && requirements.options.constraints.length === 0) return;
     const demand = this.#demand.get(scope) ?? createAmounts();
     if (!this.#demand.delete(scope)) this.#version = -1;
     this.#demand.set(scope, demand);
@@ -64,8 +68,8 @@ export class Packing<Scope> {
 
   recordStart(requirements: Requirements): void {
     if (isPacked(requirements)) this.#starts++;
-    const { cpuMillis, memoryMiB } = requirements.resources;
-    if (requirements.devices !== NO_DEVICES) {
+    const { cpuMillis, memoryMiB } = requirements.options.resources;
+    if (requirements.options.devices !== NO_DEVICES) {
       scale(this.#withDevices, DECAY);
       add(this.#withDevices, requirements, 1);
     } else if (cpuMillis > 0 || memoryMiB > 0) {
@@ -102,8 +106,8 @@ export class Packing<Scope> {
     if (left <= 0 || usual.devices === 0) return false;
     const factor = (GUARD_SHARE * left) / usual.devices;
     return (
-      free[CPU] - requirements.resources.cpuMillis < factor * usual.cpuMillis ||
-      free[MEMORY] - requirements.resources.memoryMiB < factor * usual.memoryMiB
+      free[CPU] - requirements.options.resources.cpuMillis < factor * usual.cpuMillis ||
+      free[MEMORY] - requirements.options.resources.memoryMiB < factor * usual.memoryMiB
     );
   }
 
@@ -113,8 +117,8 @@ export class Packing<Scope> {
     const { cpuMillis, memoryMiB } = this.#usual;
     if (cpuMillis < 1 || memoryMiB < 1) return false;
     // All four are in units of the usual task.
-    const cpu = requirements.resources.cpuMillis / cpuMillis;
-    const memory = requirements.resources.memoryMiB / memoryMiB;
+    const cpu = requirements.options.resources.cpuMillis / cpuMillis;
+    const memory = requirements.options.resources.memoryMiB / memoryMiB;
     const cpuLeft = values[CPU] / cpuMillis - cpu;
     const memoryLeft = values[MEMORY] / memoryMiB - memory;
     const outlasts = (a: number, b: number): boolean => a > MAX_IMBALANCE * b + 0.5;
@@ -137,16 +141,16 @@ export class Packing<Scope> {
 const scarcityOf = ({ group, values }: IndexedNode): number =>
   group.kinds.length > 0 && values[MINUS_DEVICES] === 0 ? 0 : group.scarcity;
 
-function sumDevices({ devices }: Requirements): number {
+function sumDevices({ options: { devices } }: Requirements): number {
   let sum = 0;
   for (const kind in devices) sum += devices[kind] as number;
   return sum;
 }
 
 function add(sum: Amounts, requirements: Requirements, count: number): void {
-  sum.cpuMillis += count * requirements.resources.cpuMillis;
-  sum.memoryMiB += count * requirements.resources.memoryMiB;
-  sum.slots += count * requirements.resources.slots;
+  sum.cpuMillis += count * requirements.options.resources.cpuMillis;
+  sum.memoryMiB += count * requirements.options.resources.memoryMiB;
+  sum.slots += count * requirements.options.resources.slots;
   sum.devices += count * sumDevices(requirements);
 }
 

@@ -132,12 +132,12 @@ export class Pass {
    * Later tasks must not use up the limits of a holder, which would end its reservation. Returns
    * whether that has changed the order.
    */
-  #keepStart({ task: { spec }, requirements }: NextTask): boolean {
+  #keepStart({ task, requirements }: NextTask): boolean {
     const { reservations } = this.#context;
-    if (reservations.all.length === 0 || !this.#order.isLimited(schedulingQueueOf(spec)))
+    if (reservations.all.length === 0 || !this.#order.isLimited(schedulingQueueOf(task)))
       return false;
-    if (reservations.findOwn(spec, requirements) !== undefined) return false;
-    for (const each of reservations.findAhead(spec)) {
+    if (reservations.findOwn(task, requirements) !== undefined) return false;
+    for (const each of reservations.findAhead(task)) {
       if (this.#kept.has(each)) continue;
       if (this.#findNode(each.spec, this.#queryOf(each.requirements, null)) !== null) continue;
       this.#kept.add(each);
@@ -159,15 +159,15 @@ export class Pass {
       const parked = parkedTasks.get(task) ?? 0;
       const since = parked < this.#context.exclusionsChangedAt ? 0 : parked;
       query = { ...ofClass, since: Math.max(ofClass.since, since), accepts };
-      found = this.#findNode(task.spec, { ...query, accepts: prefers });
-    } else found = this.#findBesideSuspects(task.spec, query);
-    found ??= this.#findNode(task.spec, query);
+      found = this.#findNode(task, { ...query, accepts: prefers });
+    } else found = this.#findBesideSuspects(task, query);
+    found ??= this.#findNode(task, query);
     if (found !== null) {
       this.#place(next, found);
       return;
     }
     if (query !== ofClass && schedulingClass !== null) this.#context.excluding.add(schedulingClass);
-    if (!this.#waiting.has(requirements) && !this.#reserve(task.spec, query)) return;
+    if (!this.#waiting.has(requirements) && !this.#reserve(task, query)) return;
     this.#waiting.add(requirements);
     if (query !== ofClass && nodes.findBest(ofClass) !== null) {
       if (!parkedTasks.has(task)) this.#feed.parked++;
@@ -180,9 +180,9 @@ export class Pass {
     }
     for (const branch of (schedulingClass && classes.get(schedulingClass))?.branches ?? [])
       if (branch !== null) this.#feed.block(branch);
-    const own = reservations.findOwn(task.spec, requirements);
+    const own = reservations.findOwn(task, requirements);
     if (
-      own ? nodes.fits(own.indexed, ofClass) : reservations.mayAdmit(ofClass, task.spec.priority)
+      own ? nodes.fits(own.indexed, ofClass) : reservations.mayAdmit(ofClass, task.options.priority)
     ) {
       reservations.backfillSteps++;
       this.#order.skipTask();
@@ -198,7 +198,7 @@ export class Pass {
     const suspects = findSuspects(state, spec);
     if (suspects === undefined) return null;
     // A failed probe costs nothing, unless the task may start only once.
-    for (const [node, streak] of spec.maxAttempts > 1 ? suspects : []) {
+    for (const [node, streak] of spec.options.maxAttempts > 1 ? suspects : []) {
       const indexed = nodes.get(node);
       if (isDegraded(streak) && indexed?.isReserved === false && nodes.fits(indexed, query))
         return indexed;
@@ -217,7 +217,7 @@ export class Pass {
   #place({ task, requirements, schedulingClass }: NextTask, indexed: IndexedNode): void {
     const { nodes, reservations } = this.#context;
     const { node } = indexed;
-    this.#pairs.push({ taskId: task.spec.id, nodeId: node.id });
+    this.#pairs.push({ taskId: task.id, nodeId: node.id });
     this.#order.take();
     if (isProbe(this.#context.state, task, node)) indexed.isClosed = true;
     nodes.allocate(indexed, requirements);
@@ -225,7 +225,7 @@ export class Pass {
       nodes.packing.recordDemand(this.#queryOf(requirements, null).scope, requirements, 1);
     reservations.planned.push({ node, requirements });
     if (indexed.isReserved) reservations.nodeChanged(indexed);
-    const own = reservations.findOwn(task.spec, requirements);
+    const own = reservations.findOwn(task, requirements);
     if (own === undefined) return;
     reservations.release(own);
     if (this.#waiting.size > 0) this.#isOutdated = true;
@@ -243,7 +243,7 @@ export class Pass {
       this.#reserving++ >= MAX_RESERVING_CLASSES
     )
       return true;
-    const indexed = reservations.choose(query, spec.priority, [...this.#waiting]);
+    const indexed = reservations.choose(query, spec.options.priority, [...this.#waiting]);
     if (indexed === null) return true;
     // A sleeping class may be ahead of this one.
     if (this.#includeAllFor(indexed)) return false;
@@ -268,4 +268,4 @@ export class Pass {
 }
 
 const hasAttempts = (task: WaitingTask): task is Task =>
-  ((task as Partial<Task>).attempts?.length ?? 0) > 0;
+  ((task as Partial<Task>).status?.attempts.length ?? 0) > 0;

@@ -35,17 +35,18 @@ export class QueueChanges {
     this.starts++;
     for (const change of this.#changesOf(spec)) {
       change.starts++;
-      change.slots += fairSlots(spec.resources);
+      change.slots += fairSlots(spec.options.resources);
       change.lastStart = this.starts;
     }
   }
 
-  end({ spec, lane }: TaskEntry, succeeded: boolean): void {
+  end(task: TaskEntry, succeeded: boolean): void {
+    const { lane } = task;
     if (lane !== null) this.endedGroups.push(lane.group);
-    for (const change of this.#changesOf(spec)) {
+    for (const change of this.#changesOf(task)) {
       change.ends++;
-      change.slots -= fairSlots(spec.resources);
-      if (succeeded) change.succeeded = spec.id;
+      change.slots -= fairSlots(task.options.resources);
+      if (succeeded) change.succeeded = task.id;
     }
   }
 
@@ -56,10 +57,10 @@ export class QueueChanges {
       queue = { total: noChange(), groups: new Map() };
       this.byQueue.set(name, queue);
     }
-    let group = queue.groups.get(spec.group);
+    let group = queue.groups.get(spec.own.group);
     if (group === undefined) {
       group = noChange();
-      queue.groups.set(spec.group, group);
+      queue.groups.set(spec.own.group, group);
     }
     return [queue.total, group];
   }

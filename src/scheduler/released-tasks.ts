@@ -41,7 +41,7 @@ export function getReleasedTasks(
     if (inFlight.assigns(node.queuedSeq)) return false;
     const task = tasks.get(node.id) as Task;
     const mayStart = node.workflow === null && !node.waitsForKey && node.parent?.isOpen !== false;
-    if (mayStart && task.attempts.length === 0 && dueAt(task) <= nowMs) released.push(task.spec);
+    if (mayStart && task.status.attempts.length === 0 && dueAt(task) <= nowMs) released.push(task);
     return true;
   };
   for (const [node, count] of met) if (count === node.unmet) add(node);

@@ -1,3 +1,4 @@
+import { specOf } from '../model/spec.js';
 import { getInstanceLoad } from '../cluster/queries/services.js';
 import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
@@ -49,9 +50,9 @@ export interface Reservation {
 }
 
 /** Which of two tasks may have a node first: any instance, and else the higher priority. */
-const rankOf = ({ kind }: Requirements, priority: number): number =>
-  kind === 'instance' ? Number.POSITIVE_INFINITY : priority;
-const holderRank = ({ spec }: Reservation): number => rankOf(spec, spec.priority);
+const rankOf = (task: Requirements, priority: number): number =>
+  task.options.kind === 'instance' ? Number.POSITIVE_INFINITY : priority;
+const holderRank = ({ spec }: Reservation): number => rankOf(spec, spec.options.priority);
 
 /** A node that has gained capacity. */
 export interface Opening {
@@ -96,7 +97,7 @@ export class Reservations {
       if (!this.#isValid(reservation, reservation.indexed)) this.release(reservation);
       else
         for (const { indexed, slotsBefore } of opened)
-          if (reservation.requirements.resources.slots > slotsBefore)
+          if (reservation.requirements.options.resources.slots > slotsBefore)
             this.#moveIfBetter(reservation, indexed);
     }
   }
@@ -107,11 +108,15 @@ export class Reservations {
   }
 
   /** Tasks of one class and priority are interchangeable, so any of them may use the reservation. */
-  findOwn({ priority }: TaskSpec, requirements: Requirements): Reservation | undefined {
+  findOwn(
+    { options: { priority } }: TaskSpec,
+    requirements: Requirements,
+  ): Reservation | undefined {
     if (this.all.length === 0) return undefined;
     return this.all.find(
       (each) =>
-        each.spec.priority === priority && sameRequirements(each.requirements, requirements),
+        each.spec.options.priority === priority &&
+        sameRequirements(each.requirements, requirements),
     );
   }
 
@@ -119,7 +124,7 @@ export class Reservations {
   findAhead(spec: TaskSpec): Reservation[] {
     return this.all.filter(
       ({ spec: holder }) =>
-        holder.priority >= spec.priority &&
+        holder.options.priority >= spec.options.priority &&
         holder.id !== spec.id &&
         schedulingQueueOf(holder) === schedulingQueueOf(spec),
     );
@@ -127,9 +132,9 @@ export class Reservations {
 
   /** Whether another task than the holder may start on the reserved node, if it fits. */
   admits(reservation: Reservation, spec: TaskSpec, nowMs = this.#nowMs): boolean {
-    if (this.#admitsAny(reservation, spec, spec.priority)) return true;
+    if (this.#admitsAny(reservation, spec, spec.options.priority)) return true;
     const { fitsAt } = this.termsOf(reservation);
-    return Number.isFinite(fitsAt) && latestEnd(spec, nowMs) <= fitsAt;
+    return Number.isFinite(fitsAt) && latestEnd(spec.options, nowMs) <= fitsAt;
   }
 
   /** A reserved node on which the task may start now, or null. */
@@ -186,7 +191,8 @@ export class Reservations {
       displaced.push(this.all.reduce((a, b) => (holderRank(a) < holderRank(b) ? a : b)));
     for (const each of displaced) this.release(each);
     this.all = this.all.concat({
-      spec,
+      // A copy, so that a later update of the task can be noticed.
+      spec: specOf(spec),
       requirements,
       classKey: requirementsKey(requirements),
       reservedAt: this.#nowMs,
@@ -211,7 +217,7 @@ export class Reservations {
     if (reservation.terms !== null) return reservation.terms;
     const claim = this.#claimOn(indexed, requirements);
     const fitsAt = computeFitTime(indexed, requirements, (task) =>
-      latestEnd(task.spec, startOf(task)),
+      latestEnd(task.options, startOf(task)),
     );
     reservation.hasCollected ||= mustCollect(indexed, requirements, claim);
     if (fitsAt === 0 && !reservation.hasCollected) claim.fill(0);
@@ -250,9 +256,9 @@ export class Reservations {
     const task = this.#state.tasks.get(spec.id);
     if (task === undefined) return this.#inFlight.has(batch);
     return (
-      task.state === 'pending' &&
-      task.spec.priority === spec.priority &&
-      sameRequirements(task.spec, spec) &&
+      task.status.state === 'pending' &&
+      task.options.priority === spec.options.priority &&
+      sameRequirements(task, spec) &&
       !this.#inFlight.assigns(task.queuedSeq) &&
       !excludesNode(this.#state, task, indexed.node) &&
       findHold(this.#state, task, this.#nowMs) === null
@@ -279,8 +285,8 @@ export class Reservations {
   #guessDrainMs(indexed: IndexedNode, holder: Requirements): number {
     const nowMs = this.#nowMs;
     const fitsAt = computeFitTime(indexed, holder, (task) => {
-      if (task.spec.kind === 'instance') return Number.POSITIVE_INFINITY;
-      const endsAt = latestEnd(task.spec, startOf(task));
+      if (task.options.kind === 'instance') return Number.POSITIVE_INFINITY;
+      const endsAt = latestEnd(task.options, startOf(task));
       const guess = 2 * nowMs - startOf(task);
       return endsAt > nowMs ? Math.min(endsAt, guess) : guess;
     });

@@ -223,6 +223,6 @@ export class Scheduler implements PlacementObserver, PassContext {
     for (const node of this.#quarantined) this.#changedNodes.add(node);
     for (const { node } of pairs.concat(reserved ?? [])) this.#changedNodes.add(node);
     this.#readNodes(nowMs, opened);
-    return pairs.map(({ task, node }) => ({ taskId: task.spec.id, nodeId: node.id }));
+    return pairs.map(({ task, node }) => ({ taskId: task.id, nodeId: node.id }));
   }
 }

@@ -8,7 +8,7 @@ export function nextDueMs({ queues, deadlines, health, graph }: ClusterState): C
   const delayed = queues.delayed.first;
   const at = Math.min(
     delayed === undefined ? Number.POSITIVE_INFINITY : dueAt(delayed),
-    queues.quarantined.first?.quarantinedUntil ?? Number.POSITIVE_INFINITY,
+    queues.quarantined.first?.status.quarantinedUntil ?? Number.POSITIVE_INFINITY,
     nextLimitOpensAt(queues),
     health.dueAt,
     graph.dueAt,

@@ -14,7 +14,7 @@ export const EXCLUSIVE: readonly Mutant[] = [
     'lease-not-waited-out',
     'the leader waits only for the margin of a revoked lease',
     'src/manager/leadership/controllers/exclusive.ts',
-    'leaseWaitMs(spec.leaseDuration)',
+    'leaseWaitMs(task.options.leaseDuration)',
     'leaseWaitMs(0)',
     unit('the runs of a schedule do not overlap'),
   ),

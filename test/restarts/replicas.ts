@@ -22,12 +22,10 @@ class Follower {
   #machine: StateMachine;
   #applied: Storage['recovered']['applied'];
   readonly #random: SimRandom;
-  readonly #hotTasks: number | undefined;
 
-  constructor(recovered: Storage['recovered'], random: SimRandom, hotTasks?: number) {
+  constructor(recovered: Storage['recovered'], random: SimRandom) {
     this.#applied = recovered.applied;
     this.#random = random;
-    this.#hotTasks = hotTasks;
     this.#machine = this.#createMachine();
   }
 
@@ -39,9 +37,7 @@ class Follower {
       scanState: ({ gte, lt }: { gte: string; lt: string }) =>
         [...records].filter(([key]) => key >= gte && key < lt).sort(([a], [b]) => (a < b ? -1 : 1)),
     } as unknown as Storage;
-    return new StateMachine(storage, new ManualClock(), this.#random, 0, 0, {
-      hotTasks: this.#hotTasks,
-    });
+    return new StateMachine(storage, new ManualClock(), this.#random, 0, 0);
   }
 
   /** Returns what callers and the leader's controllers get, and the sizes that limits compare. */
@@ -118,8 +114,8 @@ export class Replicas {
   constructor(recovered: Storage['recovered'], random: SimRandom) {
     this.#random = random;
     this.#steady = new Follower(recovered, random);
-    this.#restarting = new Follower(recovered, random, random.pick([0, 1, undefined]));
-    this.#occasional = new Follower(recovered, random, 0);
+    this.#restarting = new Follower(recovered, random);
+    this.#occasional = new Follower(recovered, random);
   }
 
   async apply(entry: Entry): Promise<void> {

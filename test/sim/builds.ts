@@ -1,3 +1,4 @@
+import { optionsOf } from '../../src/model/spec.js';
 import type { CommandBatch } from '../../src/model/command.js';
 import { VERSIONS, type Versions } from '../../src/model/versions.js';
 import { findGatedOption } from '../../src/cluster/commands/versions.js';
@@ -36,7 +37,9 @@ export const withoutNewFields = (handlers: ApiHandlers): ApiHandlers => ({
 export function checkReadable({ commands }: CommandBatch, number: number, index: number): void {
   for (const command of commands) {
     const early =
-      command.type === 'submit' ? findGatedOption(command.task, number, NEXT_BUILD) : null;
+      command.type === 'submit'
+        ? findGatedOption(optionsOf(command.task), number, NEXT_BUILD)
+        : null;
     if (early !== null)
       fail(
         'cluster version',

@@ -154,7 +154,7 @@ t.test('a leader without its quorum renews no lease', async (t) => {
   await s.run(async () => {
     const worker = await s.start(() => s.submit());
     s.strandWithLeader(worker);
-    const body = { attempts: [{ taskId: 'a', epoch: s.task('a')?.epoch }] };
+    const body = { attempts: [{ taskId: 'a', epoch: s.task('a')?.status.epoch }] };
     const renewal = s.call('renewLeases', { params: { id: worker.nodeId }, body });
     t.equal(await renewal.catch(({ code }) => code), 'noLeader');
   });

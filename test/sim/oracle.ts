@@ -1,3 +1,5 @@
+import { revisionOf } from '../../src/model/model.js';
+import { createTask, specOf } from '../../src/model/spec.js';
 import { applyBatch } from '../../src/cluster/commands/apply.js';
 import { markDurable, liveRecords, takeChanges } from '../../src/cluster/state/dirty-set.js';
 import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
@@ -191,7 +193,7 @@ export class Oracle {
     if (isWorkflowId(id) || isInstanceId(id)) {
       this.reads.changed(
         id,
-        stored?.revision ?? index,
+        stored === null ? index : revisionOf(stored),
         stored && taskView(stored, this.#readInput),
       );
       return;
@@ -202,18 +204,16 @@ export class Oracle {
       this.reads.changed(id, index, null);
       return;
     }
-    const task = { ...stored, spec: this.#withText(stored.spec) };
+    const spec = this.#withText(stored);
+    const task = createTask(spec, stored.submitted, stored.queuedSeq, { ...stored.status });
     this.ledger.record(id, task, index);
     this.asked.record(id, task, index);
-    this.reads.changed(id, task.revision, taskView(task, this.#readInput));
+    this.reads.changed(id, revisionOf(task), taskView(task, this.#readInput));
   }
 
   /** The checkers see every input as text, however it is stored. */
   #withText(spec: TaskSpec): TaskSpec {
-    const { run } = spec;
-    return spec.kind === 'job' && run.type === 'handler' && typeof run.inputText !== 'string'
-      ? { ...spec, run: { ...run, inputText: this.#readInput(run.inputText) } }
-      : spec;
+    return { ...specOf(spec), input: this.#readInput(spec.input) };
   }
 }
 

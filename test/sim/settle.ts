@@ -91,7 +91,7 @@ export async function settle(world: World): Promise<void> {
         .slice(0, 5)
         .map(
           (task) =>
-            `${task.spec.id} ${task.state} attempt ${task.attempt}/${task.spec.maxAttempts} epoch ${task.epoch} on ${task.nodeId} (${JSON.stringify(task.spec.run)}, ${JSON.stringify(task.spec.resources)}, ${JSON.stringify(task.spec.constraints)})`,
+            `${task.id} ${task.status.state} attempt ${task.status.attempt}/${task.options.maxAttempts} epoch ${task.status.epoch} on ${task.status.nodeId} (${JSON.stringify(task.run)}, ${JSON.stringify(task.options.resources)}, ${JSON.stringify(task.options.constraints)})`,
         )
         .join(
           '; ',
@@ -218,9 +218,9 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
     await operate(world, (client) => client.resetQueue(queue), []);
   // Cancel tasks that were submitted with a date just before the clock was corrected by a year.
   const { nowMs } = world.oracle.state;
-  for (const { spec } of [...world.oracle.state.tasks.values()])
-    if (spec.runAt > nowMs + 60_000)
-      await operate(world, (client) => client.cancel(spec.id), ['taskFinished', 'taskNotFound']);
+  for (const task of [...world.oracle.state.tasks.values()])
+    if (task.own.runAt > nowMs + 60_000)
+      await operate(world, (client) => client.cancel(task.id), ['taskFinished', 'taskNotFound']);
   const draining = [...world.oracle.state.nodes.values()]
     .filter((node) => node.draining)
     .map((node) => node.id);

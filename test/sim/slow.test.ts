@@ -39,7 +39,9 @@ t.test('with syncs of 2 s the cluster works, and replaces a dead leader', (t) =>
     world.workers[0]?.crash();
     world.workers[0]?.start();
     await world.scheduler.sleep(8000);
-    const { epoch } = await scenario.begin('first', WORK);
+    const {
+      status: { epoch },
+    } = await scenario.begin('first', WORK);
     world.crashManager(leader);
     await scenario.until('a new leader', () => scenario.leader);
     await world.scheduler.sleep(15_000);

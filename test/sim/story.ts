@@ -60,7 +60,7 @@ export class Scenario {
       { params: {}, query: {}, body } as never,
       CONTEXT,
     );
-    await this.until('the task runs', () => this.task(id)?.state === 'running');
+    await this.until('the task runs', () => this.task(id)?.status.state === 'running');
     await submitted;
     return this.task(id) as Task;
   }

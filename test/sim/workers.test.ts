@@ -28,8 +28,8 @@ t.test(
         await scenario.until(
           'the task runs again',
           () =>
-            scenario.task('first')?.attempt === losses + 1 &&
-            scenario.task('first')?.state === 'running',
+            scenario.task('first')?.status.attempt === losses + 1 &&
+            scenario.task('first')?.status.state === 'running',
         );
       }
       await scenario.begin('second', { ms: 600_000, fate: 'hang' });

@@ -62,8 +62,6 @@ const MAX_REJECTIONS = 3;
 const WORKER_COMES_MS = 5000;
 /** How long a disk must be silent before a new one may replace it. */
 const REPLACE_AFTER_MS = 2000;
-/** Each manager dehydrates its backlog at a different length. Responses must not depend on it. */
-const HOT_TASKS = [0, 6, Number.POSITIVE_INFINITY];
 
 /**
  * One cluster under one seed: managers, workers and clients on one queue of events, and the
@@ -547,7 +545,6 @@ export class World {
       logger,
       raft: { maxTailBytes: this.plan.tailBytes, maxAppendBytes: 16_000, maxInflightCount: 8 },
       disk: () => box.room,
-      hotTasks: HOT_TASKS[Math.max(0, this.managers.indexOf(box)) % HOT_TASKS.length] as number,
       onFatal: (error) => this.#fatal(box, process, error),
     });
     if (!isStale) await checkDisk(this, box, storage);

@@ -9,7 +9,6 @@ import type { ManagerOptions } from '../../manager/options.js';
 import { collect } from '../lib/command.js';
 import { configurable } from '../lib/config/configuration.js';
 import { ExitError, formatError, toExitCode } from '../lib/exit.js';
-import { tuneHeap } from '../lib/heap.js';
 import { announce, runService, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
 import { tokenFileOption, readCredentials } from '../lib/token-file.js';
 import { printStderr, continueOnOutputError } from '../lib/output.js';
@@ -169,7 +168,6 @@ async function serve(
   stopped: Promise<ShutdownReason>,
   onStarted: () => void,
 ): Promise<void> {
-  tuneHeap();
   continueOnOutputError('the manager keeps running', 'own');
   // Loaded after the flags were checked, because it takes time.
   const { openManager } = await import('../../manager/open.js');

@@ -7,52 +7,32 @@ import type { Json } from '../../model/model.js';
 const same = (a: unknown, b: unknown): boolean =>
   a === b || (typeof a === 'object' && sameJson(a as Json, b as Json));
 
-type Comparison = (a: object, b: object) => boolean;
-type Finder = (a: object, b: object) => string[] | null;
-const finders = new Map<object, Finder>();
-
-/**
- * Returns a function that tells whether two objects hold the identical value in each field of the
- * table. They usually do, because defaults are shared objects.
- * PERF: the generated function reads each field with one inline access. A loop over names costs a
- * microsecond a task.
- */
-export function compileComparison(table: object): Comparison {
-  const tests = Object.keys(table).map((name) => `a.${name} === b.${name}`);
-  return new Function('a', 'b', `return ${tests.join(' && ')}`) as Comparison;
-}
-
-/** The names of the fields that are not identical, or null. Generated like `compileComparison`. */
-function findDifferent<Table extends object>(
-  table: Table,
-  a: Table,
-  b: Table,
-): Extract<keyof Table, string>[] | null {
-  let finder = finders.get(table);
-  if (finder === undefined) {
-    const tests = Object.keys(table).map(
-      (name) => `if (a.${name} !== b.${name}) (names ??= []).push('${name}');`,
-    );
-    finder = new Function('a', 'b', `let names = null; ${tests.join(' ')} return names`) as Finder;
-    finders.set(table, finder);
-  }
-  return finder(a, b) as Extract<keyof Table, string>[] | null;
-}
-
 /** Whether a and b are equal by value in all fields of the table. */
 export function sameFields<Table extends object>(table: Table, a: Table, b: Table): boolean {
-  const names = findDifferent(table, a, b);
-  if (names === null) return true;
-  for (const name of names) if (!same(a[name], b[name])) return false;
+  if (a === b) return true;
+  for (const name in table) if (!same(a[name], b[name])) return false;
   return true;
 }
 
-/** The non-default fields, or 0 if none. Throws CodecError `unwritable` for a non-JSON value. */
-export function packFields<Table extends object>(table: Table, value: Table): PackedFields {
-  const names = findDifferent(table, value, table);
-  if (names === null) return 0;
-  let packed: Partial<Table> | 0 = 0;
-  for (const name of names) {
+/** Whether `value` has the default in all fields of the table. */
+export function hasDefaults<Table extends object>(table: Table, value: Table): boolean {
+  if (value === table) return true;
+  for (const name in table) if (!same(value[name], table[name])) return false;
+  return true;
+}
+
+/**
+ * The non-default fields in the order of the table, added to `into`; 0 if there are none. Throws
+ * CodecError `unwritable` for a non-JSON value.
+ */
+export function packFields<Table extends object>(
+  table: Table,
+  value: Table,
+  into: PackedFields = 0,
+): PackedFields {
+  if (value === table) return into;
+  let packed = into as Partial<Table> | 0;
+  for (const name in table) {
     const field = value[name];
     if (field === undefined || same(field, table[name])) continue;
     assertJson(field, name);

@@ -4,20 +4,20 @@ import type { TaskId } from '../../model/ids.js';
 import {
   type AttemptOutcome,
   type AttemptResult,
-  BLANK_SPEC,
   CONTAINER_OPTIONS,
   type ContainerOptions,
   NO_RESULT,
   PROGRAM_OPTIONS,
   type ProgramOptions,
   type StoredRun,
-  STORED_OPTIONS,
-  type StoredOptions,
+  NO_INPUT,
+  OWN_OPTIONS,
+  SHARED_OPTIONS,
   type TaskSpec,
   type TaskState,
   WORKFLOW_RUN,
-  type JobSpec,
 } from '../../model/model.js';
+import { createSpec, withOptions } from '../../model/spec.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { formatInput, parseInput } from './payload.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
@@ -87,19 +87,20 @@ export class TabbedTexts {
 }
 
 /** A tab and the input, or nothing if the task has no handler. */
-export const tabbedInput = ({ run }: TaskSpec): string =>
-  run.type === 'handler' ? `\t${formatInput(run.inputText)}` : '';
+export const tabbedInput = ({ run, input }: TaskSpec): string =>
+  run.type === 'handler' ? `\t${formatInput(input)}` : '';
 
 /** JSON, followed by texts that each begin with a tab. */
 export const jsonWithTexts = (value: unknown, texts: string): string =>
   texts === '' ? stringifyJson(value) : `${stringifyJson(value)}${texts}\t`;
 
-/** Whether two tasks for handlers differ in nothing but their ids and inputs. */
+/** Whether two tasks for handlers share their options, and differ only in their ids and inputs. */
 export const sameHandlerAndOptions = (a: TaskSpec, b: TaskSpec): boolean =>
   a.run.type === 'handler' &&
   b.run.type === 'handler' &&
   a.run.name === b.run.name &&
-  sameFields<StoredOptions>(STORED_OPTIONS, a, b);
+  a.options === b.options &&
+  sameFields(OWN_OPTIONS, a.own, b.own);
 
 /** Whether an id can be written between tabs without escapes. Every id that the API accepts can. */
 export function isPrintableAscii(id: string): boolean {
@@ -117,20 +118,19 @@ export function* readSimilarSpecs(
   count: number,
   texts: TabbedTexts,
 ): Generator<TaskSpec, void, undefined> {
-  const handler = (name as readonly [string])[0];
-  const common = createSpec('' as TaskId, BLANK_SPEC.run, rest as PackedFields) as JobSpec;
-  for (let remaining = count; remaining > 0; remaining--) {
-    const id = texts.nextId();
-    yield {
-      ...common,
-      id,
-      run: { type: 'handler', name: handler, inputText: parseInput(texts.next()) },
-    };
-  }
+  const { run, options, own } = unpackOptions(
+    createSpec('' as TaskId, unpackRun(name as PackedRun)),
+    rest as PackedFields,
+  );
+  for (let remaining = count; remaining > 0; remaining--)
+    yield { id: texts.nextId(), run, input: parseInput(texts.next()), options, own };
 }
 
-export const packOptions = (spec: TaskSpec): PackedFields =>
-  packFields<StoredOptions>(STORED_OPTIONS, spec);
+export const packOptions = ({ options, own }: TaskSpec): PackedFields =>
+  packFields(OWN_OPTIONS, own, packFields(SHARED_OPTIONS, options));
+
+const unpackOptions = (spec: TaskSpec, packed: PackedFields): TaskSpec =>
+  packed === 0 ? spec : withOptions(spec, packed);
 
 /** Without a handler's input, which follows the JSON. */
 export function packRun(run: StoredRun): PackedRun {
@@ -152,15 +152,13 @@ export function unpackSpec(
   offset: number,
   readInput: () => string,
 ): TaskSpec {
-  return createSpec(
-    values[offset] as TaskId,
-    unpackRun(values[offset + 1] as PackedRun, readInput),
+  const run = unpackRun(values[offset + 1] as PackedRun);
+  const input = run.type === 'handler' ? parseInput(readInput()) : NO_INPUT;
+  return unpackOptions(
+    createSpec(values[offset] as TaskId, run, input),
     values[offset + 2] as PackedFields,
   );
 }
-
-const createSpec = (id: TaskId, run: StoredRun, rest: PackedFields): TaskSpec =>
-  ({ ...BLANK_SPEC, ...(rest === 0 ? null : rest), id, run }) as TaskSpec;
 
 /**
  * A workflow: nothing. A handler: its name. A container: 0, image, options. A program: argv, env or
@@ -177,10 +175,9 @@ type PackedRun =
       PackedFields,
     ];
 
-function unpackRun(packed: PackedRun, readInput: () => string): StoredRun {
+function unpackRun(packed: PackedRun): StoredRun {
   if (packed.length === 0) return WORKFLOW_RUN;
-  if (typeof packed[0] === 'string')
-    return { type: 'handler', name: packed[0], inputText: parseInput(readInput()) };
+  if (typeof packed[0] === 'string') return { type: 'handler', name: packed[0] };
   if (packed[0] === 0)
     return {
       type: 'container',

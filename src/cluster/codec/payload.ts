@@ -15,9 +15,9 @@ export const isLargeInput = (input: StoredInput): boolean =>
   typeof input !== 'string' || input.length > MAX_INLINE_CHARS;
 
 /** The size of the task's input if that is or will be a payload, else 0. */
-export function payloadBytes({ run }: TaskSpec): number {
-  if (run.type !== 'handler' || !isLargeInput(run.inputText)) return 0;
-  return typeof run.inputText === 'string' ? Buffer.byteLength(run.inputText) : run.inputText.bytes;
+export function payloadBytes({ input }: TaskSpec): number {
+  if (!isLargeInput(input)) return 0;
+  return typeof input === 'string' ? Buffer.byteLength(input) : input.bytes;
 }
 
 /**
@@ -25,11 +25,9 @@ export function payloadBytes({ run }: TaskSpec): number {
  * version of the library.
  */
 export function withCompressedInput(spec: TaskSpec): TaskSpec {
-  if (spec.kind !== 'job') return spec;
-  const { run } = spec;
-  if (run.type !== 'handler' || typeof run.inputText !== 'string' || !isLargeInput(run.inputText))
-    return spec;
-  return { ...spec, run: { ...run, inputText: encodePayload(run.inputText, BROTLI) } };
+  const { input } = spec;
+  if (typeof input !== 'string' || !isLargeInput(input)) return spec;
+  return { ...spec, input: encodePayload(input, BROTLI) };
 }
 
 /** A text becomes a payload without compression, so that all replicas get the same record. */

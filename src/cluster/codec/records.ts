@@ -82,13 +82,13 @@ export const LINE_FEED = 10;
 export function encodeUnfinishedPack(tasks: readonly Task[]): Uint8Array {
   const text =
     untouchedPackText(tasks) ??
-    [JSON.stringify(tasks.map(({ spec }) => spec.id)), ...tasks.map(encodeTask)].join('\n');
+    [JSON.stringify(tasks.map((task) => task.id)), ...tasks.map(encodeTask)].join('\n');
   return encodeVersioned(RECORD_VERSION, text);
 }
 
 /** The value of `f/`. `lines` has one line for each slot. */
 export function encodeFinishedPack(
-  { first, ids, states, kinds, queues, finishedAt, heldUntil, hashes }: FinishedHeader,
+  { first, ids, states, kinds, queues, finishedAt, heldUntil, members, hashes }: FinishedHeader,
   lines: Uint8Array,
 ): Uint8Array {
   const since = finishedAt[0] ?? 0;
@@ -102,6 +102,7 @@ export function encodeFinishedPack(
     queues.map((queue, offset) => (offset > 0 && queue === queues[offset - 1] ? 0 : queue)),
     heldUntil.some((time) => time !== 0) ? heldUntil : 0,
     kinds.some((kind) => kind !== 'job') ? kinds : 0,
+    members,
   ];
   return Buffer.concat([encodeRecord(header), Uint8Array.of(LINE_FEED), lines]);
 }
@@ -141,6 +142,8 @@ export interface FinishedHeader {
   readonly finishedAt: ClusterTime[];
   /** The slot does not expire before this time; usually 0. */
   readonly heldUntil: ClusterTime[];
+  /** The offsets of the slots whose task is or was a member of a workflow. */
+  readonly members: number[];
   /** Hashes by which lists find the tasks (state/pack-header.ts). */
   readonly hashes: number[];
 }
@@ -156,14 +159,12 @@ type PackedHeader = [
   queues: (string | 0)[],
   heldUntil: number[] | 0,
   kinds: TaskKind[] | 0,
+  members: number[],
 ];
 
 export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
-  const [first, ids, letters, since, offsets, hashes, queues, heldUntil, kinds] = parseVersioned(
-    headerBytes(value),
-    RECORD_VERSION,
-    'pack of finished tasks',
-  ) as PackedHeader;
+  const [first, ids, letters, since, offsets, hashes, queues, heldUntil, kinds, members] =
+    parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of finished tasks') as PackedHeader;
   for (let offset = 1; offset < queues.length; offset++)
     if (queues[offset] === 0) queues[offset] = queues[offset - 1] as string;
   return {
@@ -174,6 +175,7 @@ export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
     queues: queues as string[],
     finishedAt: offsets.map((timeMs) => timeMs + since),
     heldUntil: heldUntil === 0 ? ids.map(() => 0) : heldUntil,
+    members,
     hashes,
   };
 }

@@ -11,7 +11,8 @@ import {
   tabbedInput,
   TabbedTexts,
 } from './packing.js';
-import { isUntouched, untouchedTask } from './task-record.js';
+import { createTask } from '../../model/spec.js';
+import { isUntouched } from './task-record.js';
 
 /*
  * A pack of handler tasks that are all as they were submitted; a backlog consists of these.
@@ -35,23 +36,17 @@ export const isUntouchedPack = (value: Uint8Array): boolean =>
 export function untouchedPackText(tasks: readonly Task[]): string | null {
   if (tasks.length === 0) return null;
   for (const task of tasks)
-    if (task.spec.run.type !== 'handler' || !isUntouched(task) || !isPrintableAscii(task.spec.id))
+    if (task.run.type !== 'handler' || !isUntouched(task) || !isPrintableAscii(task.id))
       return null;
   const runs: Run[] = [];
   for (let offset = 0, count = 0; offset < tasks.length; offset += count) {
     count = runLength(tasks, offset);
-    const { spec, submittedAt, submittedRevision, queuedSeq } = tasks[offset] as Task;
-    runs.push([
-      count,
-      packRun(spec.run),
-      packOptions(spec),
-      submittedAt,
-      submittedRevision,
-      queuedSeq,
-    ]);
+    const first = tasks[offset] as Task;
+    const { at, revision } = first.submitted;
+    runs.push([count, packRun(first.run), packOptions(first), at, revision, first.queuedSeq]);
   }
   let texts = '';
-  for (const { spec } of tasks) texts += `\t${spec.id}${tabbedInput(spec)}`;
+  for (const task of tasks) texts += `\t${task.id}${tabbedInput(task)}`;
   return jsonWithTexts(runs, texts);
 }
 
@@ -62,8 +57,8 @@ function runLength(tasks: readonly Task[], offset: number): number {
     const next = tasks[end] as Task;
     if (
       next.queuedSeq !== first.queuedSeq + end - offset ||
-      next.submittedRevision !== first.submittedRevision ||
-      !sameHandlerAndOptions(first.spec, next.spec)
+      next.submitted.revision !== first.submitted.revision ||
+      !sameHandlerAndOptions(first, next)
     )
       break;
   }
@@ -74,14 +69,11 @@ function runLength(tasks: readonly Task[], offset: number): number {
 export function tasksInUntouchedPack(value: Uint8Array, version: number): Task[] {
   const tasks: Task[] = [];
   const texts = new TabbedTexts(value);
-  for (const [count, name, rest, submittedAt, submittedRevision, queuedSeq] of parseRuns(
-    value,
-    texts,
-    version,
-  )) {
+  for (const [count, name, rest, at, revision, queuedSeq] of parseRuns(value, texts, version)) {
+    const submitted = { at, revision };
     let seq = queuedSeq;
     for (const spec of readSimilarSpecs(name, rest, count, texts))
-      tasks.push(untouchedTask(spec, [submittedAt, submittedRevision, seq++]));
+      tasks.push(createTask(spec, submitted, seq++));
   }
   if (texts.hasMore)
     throw new CodecError(

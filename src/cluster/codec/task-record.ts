@@ -1,14 +1,11 @@
 import { asBuffer, CodecError } from './bytes.js';
 import type { Epoch, NodeId, Revision } from '../../model/ids.js';
-import { pickFields, type PackedFields, packFields, sameFields } from './fields.js';
+import { hasDefaults, pickFields, type PackedFields, packFields } from './fields.js';
 import {
   type Attempt,
-  BLANK_TASK,
   NEW_ATTEMPT,
-  NEW_TASK,
-  NO_ATTEMPTS,
+  NEW_STATUS,
   type Task,
-  type TaskStatus,
   type TaskSpec,
 } from '../../model/model.js';
 import {
@@ -22,6 +19,7 @@ import {
   TAB,
   tabbedInput,
 } from './packing.js';
+import { createTask } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
 import { parseDocument } from '../../model/json-numbers.js';
 
@@ -32,33 +30,31 @@ const ANY = 2;
 
 /** A task as one line of its pack: JSON, then the input of a handler. */
 export function encodeTask(task: Task): string {
-  const { spec } = task;
-  const packed: unknown[] = [spec.id, packRun(spec.run), packOptions(spec)];
+  const packed: unknown[] = [task.id, packRun(task.run), packOptions(task)];
   if (isUntouched(task))
-    packed.push(UNTOUCHED, task.submittedAt, task.submittedRevision, task.queuedSeq);
+    packed.push(UNTOUCHED, task.submitted.at, task.submitted.revision, task.queuedSeq);
   else if (isFirstTry(task)) packed.push(FIRST_TRY, ...packFirstTry(task));
   else packed.push(ANY, ...packAny(task));
-  return jsonWithTexts(packed, tabbedInput(spec));
+  return jsonWithTexts(packed, tabbedInput(task));
 }
 
 /** Whether the task is exactly as it was submitted. */
-export const isUntouched = (task: Task): boolean =>
-  task.revision === task.submittedRevision && sameFields<TaskStatus>(NEW_TASK, task, NEW_TASK);
+export const isUntouched = (task: Task): boolean => task.status === NEW_STATUS;
 
-function isFirstTry(task: Task): boolean {
-  const first = task.attempts[0];
+function isFirstTry({ status }: Task): boolean {
+  const first = status.attempts[0];
   return (
-    task.state === 'succeeded' &&
-    task.attempts.length === 1 &&
+    status.state === 'succeeded' &&
+    status.attempts.length === 1 &&
     first !== undefined &&
     first.attempt === 1 &&
-    first.epoch === task.epoch &&
-    first.nodeId === task.nodeId &&
-    first.finishedAt === task.finishedAt &&
+    first.epoch === status.epoch &&
+    first.nodeId === status.nodeId &&
+    first.finishedAt === status.finishedAt &&
     first.outcome === 'succeeded' &&
-    task.attempt === 1 &&
-    sameFields(OTHER_ATTEMPT, first, OTHER_ATTEMPT) &&
-    sameFields(OTHER_TASK, task, OTHER_TASK)
+    status.attempt === 1 &&
+    hasDefaults(OTHER_ATTEMPT, first) &&
+    hasDefaults(OTHER_STATUS, status)
   );
 }
 
@@ -82,15 +78,17 @@ const {
   finishedSeq: _9,
   attempts: _10,
   result: _11,
-  ...OTHER_TASK
-} = NEW_TASK;
+  revision: _12,
+  ...OTHER_STATUS
+} = NEW_STATUS;
 
-function packFirstTry(task: Task): FirstTryTask {
-  const { epoch, nodeId, submittedAt, submittedRevision, revision, queuedSeq, finishedSeq } = task;
-  const { assignedAt, startedAt } = task.attempts[0] as Attempt;
+function packFirstTry({ status, submitted, queuedSeq }: Task): FirstTryTask {
+  const { epoch, nodeId, revision, finishedSeq } = status;
+  const { at: submittedAt, revision: submittedRevision } = submitted;
+  const { assignedAt, startedAt } = status.attempts[0] as Attempt;
   const assigned = assignedAt - submittedAt;
   const started = startedAt === null ? null : startedAt - submittedAt;
-  const finished = (task.finishedAt as ClusterTime) - submittedAt;
+  const finished = (status.finishedAt as ClusterTime) - submittedAt;
   return [
     epoch,
     nodeId,
@@ -102,25 +100,25 @@ function packFirstTry(task: Task): FirstTryTask {
     revision,
     queuedSeq,
     finishedSeq,
-    packResult(task.result),
+    packResult(status.result),
   ];
 }
 
-function packAny(task: Task): AnyTask {
-  const attempts = task.attempts.map((attempt) => packFields(NEW_ATTEMPT, attempt));
+function packAny({ status, submitted, queuedSeq }: Task): AnyTask {
+  const attempts = status.attempts.map((attempt) => packFields(NEW_ATTEMPT, attempt));
   return [
-    task.submittedAt,
-    task.submittedRevision,
-    task.queuedSeq,
-    task.revision,
-    packFields(STATUS_FIELDS, task),
+    submitted.at,
+    submitted.revision,
+    queuedSeq,
+    status.revision,
+    packFields(STATUS_FIELDS, status),
     attempts,
-    packResult(task.result),
+    packResult(status.result),
   ];
 }
 
-/** Without attempts and result, which have tables of their own. */
-const { attempts: _12, result: _13, ...STATUS_FIELDS } = NEW_TASK;
+/** Without the fields that have a place of their own in AnyTask. */
+const { revision: _13, attempts: _14, result: _15, ...STATUS_FIELDS } = NEW_STATUS;
 
 function unpackTask(packed: readonly unknown[], readInput: () => string): Task {
   const spec = unpackSpec(packed, 0, readInput);
@@ -168,17 +166,8 @@ type AnyTask = readonly [
   unknown,
 ];
 
-export const untouchedTask = (
-  spec: TaskSpec,
-  [submittedAt, submittedRevision, queuedSeq]: UntouchedTask,
-): Task => ({
-  ...BLANK_TASK,
-  spec,
-  submittedAt,
-  submittedRevision,
-  queuedSeq,
-  revision: submittedRevision,
-});
+const untouchedTask = (spec: TaskSpec, [at, revision, queuedSeq]: UntouchedTask): Task =>
+  createTask(spec, { at, revision }, queuedSeq);
 
 function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
   const [
@@ -205,8 +194,8 @@ function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
     finishedAt,
     outcome: 'succeeded',
   };
-  return {
-    ...untouchedTask(spec, [submittedAt, submittedRevision, queuedSeq]),
+  return createTask(spec, { at: submittedAt, revision: submittedRevision }, queuedSeq, {
+    ...NEW_STATUS,
     state: 'succeeded',
     attempt: 1,
     epoch,
@@ -216,23 +205,20 @@ function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
     finishedSeq,
     attempts: [attempt],
     result: result === null ? null : unpackResult(result),
-  };
+  });
 }
 
 function anyTask(
   spec: TaskSpec,
   [submittedAt, submittedRevision, queuedSeq, revision, status, attempts, result]: AnyTask,
 ): Task {
-  return {
-    ...untouchedTask(spec, [submittedAt, submittedRevision, queuedSeq]),
+  return createTask(spec, { at: submittedAt, revision: submittedRevision }, queuedSeq, {
+    ...NEW_STATUS,
     ...(status === 0 ? null : status),
     revision,
-    attempts:
-      attempts.length === 0
-        ? NO_ATTEMPTS
-        : attempts.map((attempt) => pickFields(NEW_ATTEMPT, attempt === 0 ? NEW_ATTEMPT : attempt)),
+    attempts: attempts.map((attempt) => pickFields(NEW_ATTEMPT, attempt === 0 ? {} : attempt)),
     result: result === null ? null : unpackResult(result),
-  };
+  });
 }
 
 /** Reads the task on the line at from <= offset < end. Throws CodecError. */

@@ -19,7 +19,9 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
   const expired = new Set<string>();
   for (const { id, expiresAt } of tokens.values())
     if (expiresAt !== null && expiresAt <= date) expired.add(id);
-  const scheduling = new Set(Array.from(state.schedules.values(), ({ task }) => task.tokenId));
+  const scheduling = new Set(
+    Array.from(state.schedules.values(), ({ task }) => task.options.tokenId),
+  );
   for (const id of expired) if (!scheduling.has(id)) tokens.delete(id);
   // The deletions stay even if the new token is rejected.
   state.dirty.access = true;

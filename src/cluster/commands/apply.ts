@@ -25,10 +25,10 @@ export function applyBatch(
   progress = { position: 0 },
 ): ApplyResult {
   invariant(index > state.revision, 'a batch is applied once, and in order', index, state.revision);
-  state.tasks.compact();
   state.revision = index;
   if (batch.at > state.nowMs) state.nowMs = batch.at;
-  const context: ApplyContext = { state, index, lookup, events: [], placeable: false };
+  const submitted = { at: state.nowMs, revision: index };
+  const context: ApplyContext = { state, index, submitted, lookup, events: [], placeable: false };
   const { recorder } = state;
   recorder.begin(index, state.nowMs, state.queuedSeq, lookup);
   failOverdueTasks(context);

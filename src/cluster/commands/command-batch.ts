@@ -32,9 +32,9 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
   for (const command of commands) {
     if (command.type !== 'submit') continue;
     inputs += tabbedInput(command.task);
-    const { run } = command.task;
-    if (run.type !== 'handler' || typeof run.inputText === 'string') continue;
-    const { record } = run.inputText;
+    const { input } = command.task;
+    if (typeof input === 'string') continue;
+    const { record } = input;
     if (record === undefined)
       throw new CodecError('unwritable', `Task ${command.task.id} has a payload without its data`);
     const length = Buffer.allocUnsafe(LENGTH_BYTES);
@@ -78,9 +78,9 @@ function attachRecords(commands: Command[], bytes: Buffer, from: number): number
   let end = from;
   for (let index = 0; index < commands.length; index++) {
     const command = commands[index] as Command;
-    if (command.type !== 'submit' || command.task.kind !== 'job') continue;
-    const { run } = command.task;
-    if (run.type !== 'handler' || typeof run.inputText === 'string') continue;
+    if (command.type !== 'submit') continue;
+    const { input } = command.task;
+    if (typeof input === 'string') continue;
     const start = end + LENGTH_BYTES;
     end = start + (start > bytes.length ? 0 : bytes.readUInt32BE(end));
     if (end > bytes.length)
@@ -88,8 +88,8 @@ function attachRecords(commands: Command[], bytes: Buffer, from: number): number
         'damaged',
         `A payload is cut off in a batch of ${bytes.length} bytes: the data is damaged`,
       );
-    const inputText = { ...run.inputText, record: bytes.subarray(start, end) };
-    commands[index] = { ...command, task: { ...command.task, run: { ...run, inputText } } };
+    const attached = { ...input, record: bytes.subarray(start, end) };
+    commands[index] = { ...command, task: { ...command.task, input: attached } };
   }
   return bytes.length - end;
 }

@@ -2,7 +2,7 @@ import { nextDeadline } from '../state/deadlines.js';
 import type { ApplyContext } from '../state/state.js';
 import type { Deadline } from '../../model/command.js';
 import { invariant } from '../../model/invariant.js';
-import { finishTask, lastAttempt, requestStop } from './tasks.js';
+import { finishTask, lastAttempt, requestStop, withReason } from './tasks.js';
 
 /** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
 const MAX_OVERDUE_PER_BATCH = 2000;
@@ -18,7 +18,7 @@ export function failOverdueTasks(context: ApplyContext): void {
   for (let remaining = MAX_OVERDUE_PER_BATCH; remaining > 0; remaining--) {
     const due = state.deadlines.first;
     if (due === undefined || due.at > state.nowMs) return;
-    const task = state.tasks.getForUpdate(due.id);
+    const task = state.tasks.get(due.id);
     const missed = task === undefined ? null : nextDeadline(task);
     invariant(
       task !== undefined && missed !== null,
@@ -26,12 +26,10 @@ export function failOverdueTasks(context: ApplyContext): void {
       due.id,
     );
     const reason = MISSED[missed.deadline];
-    if (task.state === 'pending') finishTask(context, task, 'failed', null, reason);
+    if (task.status.state === 'pending') finishTask(context, task, 'failed', null, reason);
     else {
-      task.deadlineMissed = true;
-      lastAttempt(task).reason ??= reason;
-      state.deadlines.update(task);
-      requestStop(context, task);
+      const attempts = withReason(task, lastAttempt(task).reason ?? reason);
+      requestStop(context, task, { deadlineMissed: true, attempts });
     }
   }
 }

@@ -33,8 +33,8 @@ const MAX_STREAKS_PER_NODE = 64;
 export function recordSuccess(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
   // PERF: in a healthy cluster this is all.
   if (context.state.health.streaks === 0) return;
-  const own = findStreak(node, task.spec);
-  if (own !== undefined && task.epoch > own.firstEpoch) endStreaks(context, node, own);
+  const own = findStreak(node, task);
+  if (own !== undefined && task.status.epoch > own.firstEpoch) endStreaks(context, node, own);
   for (const [other, streak] of findRelatedStreaks(context, task, node)) {
     const confirms = hasFailedIn(streak, task, other);
     if (!confirms && streak.roundEpoch > 0) continue;
@@ -47,19 +47,19 @@ export function recordSuccess(context: ApplyContext, task: TaskEntry, node: Node
 
 /** Called before a failed attempt ends. Returns whether the node is to blame, not the task. */
 export function recordFailure(context: ApplyContext, task: TaskEntry, node: NodeEntry): boolean {
-  if (!isJob(task.spec)) return false;
+  if (!isJob(task.options)) return false;
   const { nowMs } = context.state;
-  if (!isSuspect(findStreak(node, task.spec))) weakenEvidence(context, task, node);
+  if (!isSuspect(findStreak(node, task))) weakenEvidence(context, task, node);
   const streak = ensureStreak(context, task, node);
   if (streak === null) return false;
   const wasSuspect = isSuspect(streak);
-  if (task.epoch < streak.firstEpoch) streak.firstEpoch = task.epoch;
+  if (task.status.epoch < streak.firstEpoch) streak.firstEpoch = task.status.epoch;
   if (!hasFailedIn(streak, task, node)) streak.tasks++;
   streak.lastFailedAt = nowMs;
   if (streak.probe === 'any') streak.probe = 'spare';
   if (!wasSuspect) streak.lastProbeAt = nowMs;
   if (!wasSuspect && isSuspect(streak)) notifyScheduler(context, node);
-  if (streak.roundEpoch > 0 && task.epoch > streak.roundEpoch) {
+  if (streak.roundEpoch > 0 && task.status.epoch > streak.roundEpoch) {
     streak.roundEpoch = 0;
     streak.rounds++;
     if (!isDegraded(streak) && isProven(context, streak, task, node)) {
@@ -70,13 +70,14 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
   }
   save(context, node);
   return (
-    isDegraded(streak) || (streak.confirmed >= MIN_CONFIRMED && task.attempt >= attemptLimit(task))
+    isDegraded(streak) ||
+    (streak.confirmed >= MIN_CONFIRMED && task.status.attempt >= attemptLimit(task))
   );
 }
 
 /** Called before a task is assigned. Uses up the node's probe if the task needs it. */
 export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  const streak = findStreak(node, task.spec);
+  const streak = findStreak(node, task);
   if (streak !== undefined && isProbe(context.state, task, node)) closeProbe(context, node, streak);
 }
 
@@ -119,14 +120,14 @@ function isProven(
       ? streak.rounds >= MIN_ROUNDS
       : // Tasks that cannot run just anywhere may be unlike those that the other nodes complete.
         streak.rounds >= MIN_UNCONFIRMED_ROUNDS &&
-        task.spec.constraints.length === 0 &&
+        task.options.constraints.length === 0 &&
         hasHealthyNode(state, task);
   // Failures are often faster than successes, so an older attempt may still clear the node.
-  const maySucceed = ({ epoch, spec, stuckAt }: TaskEntry): boolean =>
-    epoch > streak.firstEpoch &&
-    epoch < task.epoch &&
-    stuckAt === 0 &&
-    describeWork(spec) === streak.work;
+  const maySucceed = (each: TaskEntry): boolean =>
+    each.status.epoch > streak.firstEpoch &&
+    each.status.epoch < task.status.epoch &&
+    each.status.stuckAt === 0 &&
+    describeWork(each) === streak.work;
   return hasEvidence && isSuspect(streak) && ![...node.assigned.values()].some(maySucceed);
 }
 
@@ -146,12 +147,12 @@ function findRelatedStreaks(
   task: TaskEntry,
   reporter: NodeEntry,
 ): [NodeEntry, FailureStreak][] {
-  const suspects = findSuspects(state, task.spec);
-  if (suspects === undefined && task.attempts.length === 1) return [];
+  const suspects = findSuspects(state, task);
+  if (suspects === undefined && task.status.attempts.length === 1) return [];
   const related = new Map(suspects);
-  for (const { nodeId } of task.attempts) {
+  for (const { nodeId } of task.status.attempts) {
     const node = state.nodes.get(nodeId);
-    const streak = node && findStreak(node, task.spec);
+    const streak = node && findStreak(node, task);
     if (node !== undefined && streak !== undefined) related.set(node, streak);
   }
   related.delete(reporter);
@@ -159,7 +160,7 @@ function findRelatedStreaks(
 }
 
 const hasFailedIn = ({ firstEpoch }: FailureStreak, task: TaskEntry, node: NodeEntry): boolean =>
-  task.attempts.some(
+  task.status.attempts.some(
     (each) => each.nodeId === node.id && each.epoch >= firstEpoch && isFailure(each),
   );
 
@@ -176,13 +177,13 @@ function ensureStreak(
     node,
     ...node.streaks.filter(({ lastFailedAt }) => nowMs - lastFailedAt >= STREAK_TTL_MS),
   );
-  const existing = findStreak(node, task.spec);
+  const existing = findStreak(node, task);
   if (existing !== undefined) return existing;
   if (node.streaks.length >= MAX_STREAKS_PER_NODE || checkNodeSpace(state, STREAK_BYTES) !== null)
     return null;
   const streak: FailureStreak = {
-    work: describeWork(task.spec),
-    firstEpoch: task.epoch,
+    work: describeWork(task),
+    firstEpoch: task.status.epoch,
     firstFailedAt: nowMs,
     lastFailedAt: nowMs,
     tasks: 0,

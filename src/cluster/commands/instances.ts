@@ -20,30 +20,41 @@ export function putService({ state, index }: ApplyContext, service: Service, isE
 
 export function reportInstance({ state }: ApplyContext, task: Task, status: InstanceStatus): void {
   const { services, recorder, nowMs } = state;
-  const instance = services.instances.get(task.spec.id);
+  const instance = services.instances.get(task.id);
   if (instance === undefined || instance.failedAt > 0) return;
-  const last = instance.status?.epoch === task.epoch ? instance.status : null;
+  const last = instance.status?.epoch === task.status.epoch ? instance.status : null;
   const { health, message, host, ports } = status;
   // A stopping instance keeps the time since which it was healthy.
   const since = last !== null && [last.health, 'stopping'].includes(health) ? last.since : nowMs;
   services.putInstance({
     ...instance,
-    status: { health, message, host, ports, epoch: task.epoch, since },
+    status: { health, message, host, ports, epoch: task.status.epoch, since },
   });
   const { queue } = services.byId.get(instance.serviceId) as Service;
   if (last?.health !== health)
-    recorder.record('instance', instance.id, last?.health ?? null, health, queue, task.nodeId);
+    recorder.record(
+      'instance',
+      instance.id,
+      last?.health ?? null,
+      health,
+      queue,
+      task.status.nodeId,
+    );
 }
 
 /** Called when the task of an instance finishes. */
 export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const { services, nowMs } = context.state;
-  const instance = services.instances.get(task.spec.id);
+  const instance = services.instances.get(task.id);
   if (instance === undefined) return;
   services.removeInstance(instance);
-  if (instance.failure === null && (task.cancelRequested || task.state === 'cancelled')) return;
+  if (
+    instance.failure === null &&
+    (task.status.cancelRequested || task.status.state === 'cancelled')
+  )
+    return;
   const service = services.byId.get(instance.serviceId) as Service;
-  const attempt = task.attempts.at(-1);
+  const attempt = task.status.attempts.at(-1);
   const reason = instance.failure ?? attempt?.reason ?? 'it ended with exit code 0';
   const failure: InstanceFailure = {
     instanceId: instance.id,
@@ -75,7 +86,7 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
     return;
   }
   const canRollBack = stableVersion !== null && stableVersion !== version;
-  const output = (task.result?.output ?? '').slice(-MAX_OUTPUT_CHARS);
+  const output = (task.status.result?.output ?? '').slice(-MAX_OUTPUT_CHARS);
   putService(context, {
     ...recorded,
     version: canRollBack ? stableVersion : version,

@@ -13,10 +13,11 @@ import {
   workflowSize,
 } from '../../model/workflow.js';
 import { nonDefaultFields } from '../codec/fields.js';
-import { STORED_OPTIONS, type StoredOptions } from '../../model/model.js';
+import { NO_INPUT, OWN_OPTIONS, SHARED_OPTIONS } from '../../model/model.js';
+import { withOptions } from '../../model/spec.js';
 import { findSlot, getPackCache } from '../state/finished.js';
 import { checkQueueSpace } from '../state/queues/queue-table.js';
-import { elementBytes, expandedPayloadBytes, specBytes } from '../state/sizes.js';
+import { elementBytes, expandedPayloadBytes, optionsText, specBytes } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
 import { checkTaskSpace } from '../state/usage.js';
 import { withQueueDefaults } from './queue-defaults.js';
@@ -25,7 +26,9 @@ import { isJob } from '../../model/kind.js';
 export const toTemplate = (spec: TaskSpec): TaskTemplate => ({
   id: spec.id,
   run: spec.run,
-  ...nonDefaultFields<StoredOptions>(STORED_OPTIONS, spec),
+  ...(spec.input !== NO_INPUT && { input: spec.input }),
+  ...nonDefaultFields(SHARED_OPTIONS, spec.options),
+  ...nonDefaultFields(OWN_OPTIONS, spec.own),
 });
 
 /**
@@ -38,7 +41,7 @@ export function planLinkedTasks(
   checkTask: (spec: TaskSpec) => Outcome | null,
 ): TaskSpec[] | Outcome {
   const { id } = requested;
-  const { scope, ...links } = requested.links as TaskLinks;
+  const { scope, ...links } = requested.own.links as TaskLinks;
   const rejection = checkTask(requested);
   if (rejection !== null) return rejection;
   const members: TaskSpec[] = [];
@@ -49,11 +52,14 @@ export function planLinkedTasks(
     const dependsOn = (own as TaskLinks).dependsOn.map((each) =>
       dependencyId(each).startsWith(':') ? withId(each, resolve(dependencyId(each))) : each,
     );
-    const spec = withQueueDefaults(context.state.queues, {
-      ...fromTemplate(template),
-      id: (id + template.id) as TaskId,
-      links: { ...own, dependsOn, parent: id },
-    });
+    const spec = withQueueDefaults(
+      context.state.queues,
+      fromTemplate({
+        ...template,
+        id: (id + template.id) as TaskId,
+        links: { ...own, dependsOn, parent: id },
+      }),
+    );
     const outcome = checkId(context, spec.id) ?? checkTask(spec);
     if (outcome?.code === 'existing') attached.set(template.id, outcome.taskId);
     else if (outcome !== null) return outcome;
@@ -65,7 +71,7 @@ export function planLinkedTasks(
     const holders = [...attached].map(([name, holder]) => [name.slice(1), holder] as const);
     links.workflow = { ...workflow, names, attached: holders };
   }
-  const specs = [{ ...requested, links }, ...members].map((spec) =>
+  const specs = [withOptions(requested, { links }), ...members].map((spec) =>
     withElementDefaults(context, spec),
   );
   return (
@@ -81,7 +87,9 @@ function withElementDefaults({ state }: ApplyContext, spec: TaskSpec): TaskSpec 
   const workflow = workflowOf(spec);
   if (workflow?.template === undefined) return spec;
   const template = toTemplate(withQueueDefaults(state.queues, fromTemplate(workflow.template)));
-  return { ...spec, links: { ...(spec.links as TaskLinks), workflow: { ...workflow, template } } };
+  return withOptions(spec, {
+    links: { ...(spec.own.links as TaskLinks), workflow: { ...workflow, template } },
+  });
 }
 
 function checkId(context: ApplyContext, id: TaskId): Outcome | null {
@@ -102,7 +110,7 @@ function checkDependencies(
   const { state, lookup } = context;
   const known = new Set<TaskId>();
   for (const [index, spec] of specs.entries()) {
-    for (const each of spec.links?.dependsOn ?? []) {
+    for (const each of spec.own.links?.dependsOn ?? []) {
       const id = dependencyId(each);
       if (known.has(id)) continue;
       const slot = state.tasks.has(id)
@@ -112,10 +120,7 @@ function checkDependencies(
         slot !== null &&
         slot?.isDeleted !== true &&
         (scope === undefined ||
-          canSee(
-            scope,
-            (slot?.pack.getTask(slot.offset) ?? state.tasks.get(id))?.spec as TaskSpec,
-          ));
+          canSee(scope, (slot?.pack.getTask(slot.offset) ?? state.tasks.get(id)) as TaskSpec));
       if (!isFound) return { code: 'dependencyNotFound', taskId: spec.id, dependency: id };
       known.add(id);
     }
@@ -126,14 +131,19 @@ function checkDependencies(
 
 function checkRoom({ state }: ApplyContext, specs: readonly TaskSpec[]): Outcome | null {
   const counts = new Map<string, number>();
+  const texts = new Set<string>();
   let bytes = 0;
   let payloadBytes = 0;
   for (const spec of specs) {
+    // Options count once for all members that share them.
+    const text = optionsText(spec.options);
+    if (!texts.has(text)) bytes += state.optionPool.getAddedBytes(spec.options);
+    texts.add(text);
     const workflow = workflowOf(spec);
     const elements = workflow?.array === undefined ? 0 : workflowSize(workflow);
     bytes += specBytes(spec) + elements * elementBytes(spec);
     payloadBytes += expandedPayloadBytes(spec);
-    const jobs = isJob(spec) ? 1 : elements;
+    const jobs = isJob(spec.options) ? 1 : elements;
     if (jobs > 0) counts.set(queueOf(spec), (counts.get(queueOf(spec)) ?? 0) + jobs);
   }
   let newQueues = 0;

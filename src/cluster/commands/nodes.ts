@@ -84,10 +84,12 @@ export function resumeSession(
   spec.labels = state.access.nodeOwners.get(nodeId)?.token.labels ?? command.labels;
   for (const field of Object.keys(NODE_SPEC) as (keyof NodeSpec)[])
     if (!sameJson(spec[field] as Json, node[field] as Json)) return null;
-  const keep = held.filter(({ taskId, epoch }) => node.assigned.get(taskId)?.epoch === epoch);
+  const keep = held.filter(
+    ({ taskId, epoch }) => node.assigned.get(taskId)?.status.epoch === epoch,
+  );
   const kept = new Set(keep.map(({ taskId }) => taskId));
   for (const task of node.assigned.values())
-    if (task.state !== 'assigned' && !kept.has(task.spec.id)) return null;
+    if (task.status.state !== 'assigned' && !kept.has(task.id)) return null;
   return { code: 'registered', session: node.session, keep, revision: state.revision };
 }
 
@@ -142,13 +144,13 @@ function endMissingAttempts(
   const kept = new Set<string>();
   for (const { taskId, epoch } of held) {
     const task = node.assigned.get(taskId);
-    if (task === undefined || task.epoch !== epoch || kept.has(taskId)) continue;
+    if (task === undefined || task.status.epoch !== epoch || kept.has(taskId)) continue;
     keep.push({ taskId, epoch });
     kept.add(taskId);
   }
   const same = node.incarnation === incarnation;
   const lost = [...node.assigned.values()].filter(
-    (task) => !kept.has(task.spec.id) && !(same && task.state === 'assigned'),
+    (task) => !kept.has(task.id) && !(same && task.status.state === 'assigned'),
   );
   const cause: LossCause =
     parseWorkerId(incarnation) !== null &&
@@ -201,10 +203,7 @@ export function advanceNodes(context: ApplyContext): void {
     if (!isDrainDue(node)) continue;
     node.drainDeadline = 0;
     markChanged(context, node);
-    for (const task of node.assigned.values()) {
-      task.evicted = true;
-      requestStop(context, task);
-    }
+    for (const task of node.assigned.values()) requestStop(context, task, { evicted: true });
   }
   health.dueAt = Number.POSITIVE_INFINITY;
   for (const node of nodes.values()) health.update(node);

@@ -18,7 +18,7 @@ export function checkTask(
   command: Command,
   { id }: Subject,
 ): Rejection | null {
-  const spec = findTask(state, taskId(id), lookup)?.spec;
+  const spec = findTask(state, taskId(id), lookup) ?? undefined;
   if (spec === undefined) return null;
   return canSee(command.scope, spec)
     ? checkRun(command, spec, 'task', id)

@@ -1,13 +1,14 @@
 import type { Command, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import {
-  BLANK_TASK,
+  NEW_STATUS,
+  NO_INPUT,
   TASK_OPTIONS,
-  type StoredRun,
   type Task,
   type TaskLinks,
   type TaskSpec,
 } from '../../model/model.js';
+import { createTask, withOptions } from '../../model/spec.js';
 import { sortedStrings } from '../codec/json.js';
 import { isLargeInput, payloadBytes, toPayload } from '../codec/payload.js';
 import { holdsTask } from '../codec/records.js';
@@ -55,21 +56,28 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
   const { state, index, lookup } = context;
   const unfinished = state.tasks.get(id);
   if (unfinished !== undefined)
-    return { code: 'taskNotFinished', taskId: id, state: unfinished.state };
+    return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
   const slot = findSlot(state.finished, id, lookup);
   if (slot === null || slot.isDeleted) return { code: 'taskNotFound', taskId: id };
-  const { state: outcome, spec } = slot.pack.getTask(slot.offset);
-  state.recorder.record(EVENT_KINDS[spec.kind], id, outcome, null, getEventQueues(spec));
+  const task = slot.pack.getTask(slot.offset);
+  state.recorder.record(
+    EVENT_KINDS[task.options.kind],
+    id,
+    task.status.state,
+    null,
+    getEventQueues(task),
+  );
   clearSlots(state, slot.pack, [slot.offset], retryWindowMs, new Needs(context, false));
   return { code: 'ok', revision: index };
 }
 
 /** Removes the record of a finished task that is about to run again. */
-export function markRetried(context: ApplyContext, { spec, state: outcome }: Task): void {
+export function markRetried(context: ApplyContext, task: Task): void {
+  const { state: outcome } = task.status;
   const { state, lookup } = context;
-  const slot = findSlot(state.finished, spec.id, lookup, getPackCache(context));
+  const slot = findSlot(state.finished, task.id, lookup, getPackCache(context));
   const { pack, offset, isDeleted } = slot as Slot;
-  if (!isDeleted && isJob(spec)) state.counts[outcome]--;
+  if (!isDeleted && isJob(task.options)) state.counts[outcome]--;
   const tombstone: Tombstone = {
     state: 'retried',
     heldUntil: state.nowMs + MAX_LIST_MS,
@@ -94,7 +102,7 @@ function clearSlots(
         tombstones.set(offset, needs.keep(pack, offset, 0) ?? EMPTY);
       else if (needs.hasUnusedPayload(pack, offset)) {
         const task = pack.getTask(offset);
-        const digest = { ...task, spec: digestSpec(task.spec) };
+        const digest = digestTask(task);
         tombstones.set(offset, { state: 'deleted', heldUntil: slot.heldUntil, task: digest });
       }
       continue;
@@ -105,20 +113,22 @@ function clearSlots(
     if (remains !== null) continue;
     // PERF: old tasks need no decoding.
     if (slot.finishedAt + retryWindowMs <= nowMs) continue;
-    const { spec, state, submittedAt, submittedRevision, original } = pack.getTask(offset);
-    const heldUntil = submittedAt + retryWindowMs;
+    const purged = pack.getTask(offset);
+    const heldUntil = purged.submitted.at + retryWindowMs;
     if (heldUntil <= nowMs) continue;
-    const task = { ...BLANK_TASK, spec: digestSpec(spec), state, submittedRevision, original };
+    const { state, original } = purged.status;
+    const task = createTask(digestSpec(purged), purged.submitted, 0, {
+      ...NEW_STATUS,
+      state,
+      original,
+    });
     tombstones.set(offset, { state: 'deleted', heldUntil, task });
   }
   if (tombstones.size === 0) return;
   // A payload stays with a task that was retried, and with remains that can be retried.
   for (const [offset, { task }] of pack.hasPayloads ? tombstones : [])
-    if (
-      pack.header.states[offset] !== 'retried' &&
-      (task === null || payloadBytes(task.spec) === 0)
-    )
-      deleteInput(cluster, pack.getTask(offset).spec);
+    if (pack.header.states[offset] !== 'retried' && (task === null || payloadBytes(task) === 0))
+      deleteInput(cluster, pack.getTask(offset));
   replaceSlots(finished, pack, tombstones);
 }
 
@@ -143,20 +153,21 @@ export class Needs {
   /** The tombstone that keeps the task's outcome and result, or null if nothing needs them. */
   keep(pack: FinishedPack, offset: number, retryWindowMs: number): Tombstone | null {
     const { graph, nowMs } = this.#context.state;
-    const { ids, states, heldUntil } = pack.header;
+    const { ids, states, members } = pack.header;
     const isDependency = graph.targets.size > 0 && graph.targets.has(ids[offset] as TaskId);
-    // PERF: every member has a `heldUntil`, so most other tasks need no decoding.
-    if (states[offset] === 'retried' || (!isDependency && heldUntil[offset] === 0)) return null;
+    // PERF: other tasks need no decoding.
+    if (states[offset] === 'retried' || (!isDependency && !members.includes(offset))) return null;
     const task = pack.getTask(offset);
     const isMember = this.#isNeededMember(task);
-    if (task.finishedAt === null || !(isDependency || isMember)) return null;
+    if (task.status.finishedAt === null || !(isDependency || isMember)) return null;
     const isKept =
-      states[offset] === 'deleted' || (isMember && this.#keepsInputs && task.state !== 'succeeded');
-    const holdMs = Math.min(Math.max(nowMs - task.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
+      states[offset] === 'deleted' ||
+      (isMember && this.#keepsInputs && task.status.state !== 'succeeded');
+    const holdMs = Math.min(Math.max(nowMs - task.status.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
     return {
       state: 'deleted',
       heldUntil: nowMs + Math.max(holdMs, retryWindowMs),
-      task: isKept ? task : { ...task, spec: digestSpec(task.spec) },
+      task: isKept ? task : digestTask(task),
     };
   }
 
@@ -164,11 +175,12 @@ export class Needs {
   hasUnusedPayload(pack: FinishedPack, offset: number): boolean {
     if (pack.header.states[offset] !== 'deleted' || !pack.hasPayloads) return false;
     const task = pack.getTask(offset);
-    return payloadBytes(task.spec) > 0 && !this.#isNeededMember(task);
+    return payloadBytes(task) > 0 && !this.#isNeededMember(task);
   }
 
-  #isNeededMember({ spec, submittedRevision }: Task): boolean {
-    const id = spec.links?.parent;
+  #isNeededMember(task: Task): boolean {
+    const { revision: submittedRevision } = task.submitted;
+    const id = task.own.links?.parent;
     if (id === undefined) return false;
     if (!this.#workflows.has(id)) this.#workflows.set(id, this.#findNeeded(id));
     // A later workflow may have taken the id.
@@ -180,12 +192,12 @@ export class Needs {
     const { state, lookup } = this.#context;
     const slot = findSlot(state.finished, id, lookup);
     const task = state.tasks.get(id) ?? slot?.pack.getTask(slot.offset);
-    if (task?.spec.kind !== 'workflow') return null;
+    if (task?.options.kind !== 'workflow') return null;
     const isNeeded =
-      (task.state !== 'succeeded' && slot?.isDeleted !== true) ||
+      (task.status.state !== 'succeeded' && slot?.isDeleted !== true) ||
       state.graph.targets.has(id) ||
       this.#isNeededMember(task);
-    return isNeeded ? { since: task.submittedRevision } : null;
+    return isNeeded ? { since: task.submitted.revision } : null;
   }
 }
 
@@ -198,26 +210,27 @@ function digestLinks(links: TaskLinks, hash: string): TaskLinks {
 
 /** The spec with a hash in place of the caller's data. */
 export function digestSpec(spec: TaskSpec): TaskSpec {
-  const { run, labels, unique } = spec;
+  const { labels, unique, links } = spec.own;
   const hash = String(
-    hashRun(run) ^ hashString(JSON.stringify([sortedStrings(labels), unique?.key])),
+    hashRun(spec) ^ hashString(JSON.stringify([sortedStrings(labels), unique?.key])),
   );
-  const digest = {
-    ...spec,
+  const digest = withOptions(spec, {
     labels: TASK_OPTIONS.labels,
     headers: TASK_OPTIONS.headers,
     unique: null,
-    links: spec.links && digestLinks(spec.links, hash),
-  };
-  if (digest.kind === 'workflow') return digest;
-  if (digest.kind === 'job' && digest.run.type === 'handler')
-    return { ...digest, run: { ...digest.run, inputText: hash } };
-  return { ...digest, run: { type: 'exec', argv: [hash], env: {}, cwd: null } };
+    links: links && digestLinks(links, hash),
+  });
+  if (spec.run.type === 'workflow') return digest;
+  return spec.run.type === 'handler'
+    ? { ...digest, input: hash }
+    : { ...digest, run: { type: 'exec', argv: [hash], env: {}, cwd: null }, input: NO_INPUT };
 }
 
-function hashRun(run: StoredRun): number {
+const digestTask = (task: Task): Task =>
+  createTask(digestSpec(task), task.submitted, task.queuedSeq, task.status);
+
+function hashRun({ run, input }: TaskSpec): number {
   if (run.type !== 'handler') return hashString(JSON.stringify(run));
-  const input = run.inputText;
   return typeof input === 'string' && !isLargeInput(input)
     ? hashString(input)
     : toPayload(input).checksum;

@@ -1,3 +1,4 @@
+import { changeTask } from '../state/change-task.js';
 import type { TaskEntry, ApplyContext } from '../state/state.js';
 import { abandonAttempt, lastAttempt, wasLostBefore } from './tasks.js';
 import { isJob } from '../../model/kind.js';
@@ -35,20 +36,20 @@ export function loseTasks(
       abandonAttempt(
         context,
         task,
-        task.spec.maxAttempts > 1 ? 'released' : 'lost',
+        task.options.maxAttempts > 1 ? 'released' : 'lost',
         `${reason} (during its shutdown)`,
       );
     return;
   }
   const { nowMs } = context.state;
-  const jobs = tasks.filter(({ spec }) => isJob(spec));
+  const jobs = tasks.filter((task) => isJob(task.options));
   const suspects = new Set(cause === 'silent' ? jobs.filter(wasLostBefore) : jobs);
   let ranMs = 0;
   for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
+  const quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
   for (const task of tasks) {
-    const isPoison = cause === 'restarted' && task.quarantinedUntil > nowMs;
-    if (suspects.has(task))
-      task.quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
+    const isPoison = cause === 'restarted' && task.status.quarantinedUntil > nowMs;
+    if (suspects.has(task)) changeTask(context, task, { quarantinedUntil });
     abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison);
   }
 }

@@ -6,40 +6,35 @@ import {
   type QueueDefaults,
   schedulingQueueOf,
 } from '../../model/queue.js';
-import { compileComparison } from '../codec/fields.js';
+import { type OptionChanges, withOptions } from '../../model/spec.js';
 import { sameJson } from '../codec/json.js';
 import type { Queues } from '../state/entries.js';
 import { getQueueSettings } from '../state/queues/queue-table.js';
 
-const isBuiltIn = (spec: TaskSpec, name: DefaultableOption): boolean =>
-  sameJson(spec[name] as Json, TASK_OPTIONS[name] as Json);
+const isBuiltIn = (options: OptionChanges, name: DefaultableOption): boolean =>
+  sameJson(options[name] as Json, TASK_OPTIONS[name] as Json);
 
-const NO_OPTIONS = Object.fromEntries(DEFAULTABLE_OPTIONS.map((name) => [name, undefined]));
-const hasSameOptions = compileComparison(NO_OPTIONS);
-
-/** The `explicitMask` of the spec that was made from this request. */
-export function getExplicitMask(
-  request: { readonly [Name in DefaultableOption]?: unknown },
-  spec: TaskSpec,
-): number {
-  if (hasSameOptions(request, NO_OPTIONS)) return 0;
-  return DEFAULTABLE_OPTIONS.reduce(
-    (mask, name, bit) =>
-      request[name] !== undefined && isBuiltIn(spec, name) ? mask | (1 << bit) : mask,
-    0,
-  );
+/** The `explicitMask` of a task whose request has these options and no others. */
+export function getExplicitMask(given: OptionChanges): number {
+  let mask = 0;
+  for (const name in given) {
+    const bit = DEFAULTABLE_OPTIONS.indexOf(name as DefaultableOption);
+    if (bit >= 0 && isBuiltIn(given, name as DefaultableOption)) mask |= 1 << bit;
+  }
+  return mask;
 }
 
 /** Takes the options in `mask` that the caller left out from `defaults`. */
 function inherit(spec: TaskSpec, defaults: QueueDefaults, mask: number): TaskSpec {
-  const result = { ...spec };
+  const { options } = spec;
+  const inherited = { inheritedMask: options.inheritedMask };
   DEFAULTABLE_OPTIONS.forEach((name, bit) => {
-    const isOpen = (mask & ~spec.explicitMask & (1 << bit)) !== 0;
-    if (!isOpen || defaults[name] === undefined || !isBuiltIn(spec, name)) return;
-    (result as Record<DefaultableOption, unknown>)[name] = defaults[name];
-    result.inheritedMask |= 1 << bit;
+    const isOpen = (mask & ~options.explicitMask & (1 << bit)) !== 0;
+    if (!isOpen || defaults[name] === undefined || !isBuiltIn(options, name)) return;
+    (inherited as Record<string, unknown>)[name] = defaults[name];
+    inherited.inheritedMask |= 1 << bit;
   });
-  return result;
+  return withOptions(spec, inherited);
 }
 
 /** The submitted spec with the current defaults of its queue. */
@@ -50,4 +45,4 @@ export function withQueueDefaults(queues: Queues, spec: TaskSpec): TaskSpec {
 
 /** A repeated submit with the defaults that the first one got, which may have changed since. */
 export const withDefaultsOf = (first: TaskSpec, spec: TaskSpec): TaskSpec =>
-  inherit(spec, first, first.inheritedMask);
+  inherit(spec, first.options, first.options.inheritedMask);

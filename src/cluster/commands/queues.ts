@@ -1,3 +1,4 @@
+import { fromTemplate } from '../../model/workflow.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { Task } from '../../model/model.js';
 import { isHeld } from '../state/graph.js';
@@ -56,8 +57,9 @@ function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): nu
   for (const node of graph.nodes.values()) {
     const unexpanded = node.workflow?.record.unexpanded ?? 0;
     if (node.workflow === null ? !isHeld(node) : unexpanded === 0) continue;
-    const task = node.workflow?.spec?.template ?? (tasks.get(node.id) as Task).spec;
-    if (task.group && queueOf(task) === queue) count += unexpanded || 1;
+    const template = node.workflow?.spec?.template;
+    const task = template === undefined ? (tasks.get(node.id) as Task) : fromTemplate(template);
+    if (task.own.group !== '' && queueOf(task) === queue) count += unexpanded || 1;
   }
   return count;
 }

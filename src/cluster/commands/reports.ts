@@ -1,30 +1,29 @@
+import { isJob } from '../../model/kind.js';
 import { reportInstance } from './instances.js';
-import { markTask } from '../state/dirty-set.js';
+import { changeTask } from '../state/change-task.js';
 import { hasUntriedNode, variantOf } from '../queries/avoid.js';
 import { holdQueue } from '../state/queues/queue-table.js';
-import { taskBytes } from '../state/sizes.js';
+import { withStatus } from '../../model/spec.js';
 import { getStopCause } from '../../model/attempts.js';
 import { recordFailure, recordSuccess } from './health.js';
 import type { Outcome, ReportDecision, ReportItem, ReportVerdict } from '../../model/command.js';
 import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
-import { setTaskState } from '../state/queues/queue-table.js';
-import type { AttemptResult, Progress, Task } from '../../model/model.js';
+import type { AttemptResult, Progress, Task, TaskStatus } from '../../model/model.js';
 import {
   MAX_RETAINED_ATTEMPTS,
   type NodeEntry,
   type TaskEntry,
   type ApplyContext,
 } from '../state/state.js';
-import { abandonAttempt, endAttempt, lastAttempt, markStuck } from './tasks.js';
-import { isJob } from '../../model/kind.js';
+import { abandonAttempt, endAttempt, lastAttempt, markStuck, withLastAttempt } from './tasks.js';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
 
 /** How often a task moves to another node at no cost. */
 const MAX_REJECTIONS = 8;
-/** A revocation does not count towards the size of the state, so its reason is short. */
+/** A report is never rejected, so what it adds to the state is short. */
 const MAX_REVOCATION_CHARS = 200;
 
 /** Rejects reports under an old session or from a lost node: the worker must register again. */
@@ -52,7 +51,7 @@ function reportItem(
   decisions: ReportDecision[],
 ): ReportVerdict {
   const task = node.assigned.get(item.taskId);
-  if (task !== undefined && task.epoch === item.epoch) {
+  if (task !== undefined && task.status.epoch === item.epoch) {
     applyToCurrent(context, node, task, item);
     addDecision(decisions, task, item);
     return 'accepted';
@@ -68,7 +67,8 @@ function reportItem(
 
 function addDecision(decisions: ReportDecision[], task: Task, item: ReportItem): void {
   // The report may be a repeat: then a later attempt or a cancel may have finished the task.
-  const state = task.epoch === item.epoch && task.nodeId !== null ? task.state : 'pending';
+  const state =
+    task.status.epoch === item.epoch && task.status.nodeId !== null ? task.status.state : 'pending';
   if (state === 'pending' || state === 'failed' || state === 'cancelled')
     decisions.push({ epoch: item.epoch, state });
 }
@@ -117,27 +117,28 @@ function applyFailure(
   const wasStopped = state === 'cancelled' || (getStopCause(task) ?? 'timeout') !== 'timeout';
   const isFinal =
     result.nonRetryable ||
-    (state === 'failed' && task.spec.nonRetryableExitCodes.includes(result.exitCode ?? 0));
+    (state === 'failed' && task.options.nonRetryableExitCodes.includes(result.exitCode ?? 0));
   const blamesNode = !wasStopped && !isFinal && recordFailure(context, task, node);
   const moves =
     !wasStopped &&
-    (rejected === true || (blamesNode && task.spec.maxAttempts > 1)) &&
+    (rejected === true || (blamesNode && task.options.maxAttempts > 1)) &&
     addRejection(context, task, { nodeId: node.id, variant: rejected ? variantOf(node) : null });
   endAttempt(context, task, moves ? 'rejected' : state, formatReason(result), result, isFinal);
 }
 
 /** Returns false, and changes nothing, if the task cannot move to another node. */
 function addRejection(
-  { state }: ApplyContext,
+  context: ApplyContext,
   task: TaskEntry,
-  rejection: Task['rejections'][number],
+  rejection: TaskStatus['rejections'][number],
 ): boolean {
-  const rejections = [...task.rejections, rejection];
-  if (rejections.length > MAX_REJECTIONS || !hasUntriedNode(state, { ...task, rejections }))
+  const rejections = [...task.status.rejections, rejection];
+  if (
+    rejections.length > MAX_REJECTIONS ||
+    !hasUntriedNode(context.state, withStatus(task, { rejections }))
+  )
     return false;
-  state.usage.taskBytes -= taskBytes(task);
-  task.rejections = rejections;
-  state.usage.taskBytes += taskBytes(task);
+  changeTask(context, task, { rejections });
   return true;
 }
 
@@ -148,7 +149,7 @@ function applyRelease(
 ): void {
   const { queues, nowMs } = context.state;
   if (postpone !== undefined) {
-    if (postpone.queue && isJob(task.spec))
+    if (postpone.queue && isJob(task.options))
       holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);
     // The queue's hold covers the task, and `resume` ends it.
     endAttempt(
@@ -160,9 +161,9 @@ function applyRelease(
       false,
       postpone.queue ? 0 : postpone.delay,
     );
-  } else if (task.evicted) {
-    const reason = `the drain deadline of node ${task.nodeId} passed`;
-    endAttempt(context, task, task.spec.maxAttempts > 1 ? 'released' : 'lost', reason, {
+  } else if (task.status.evicted) {
+    const reason = `the drain deadline of node ${task.status.nodeId} passed`;
+    endAttempt(context, task, task.options.maxAttempts > 1 ? 'released' : 'lost', reason, {
       ...result,
       error: null,
     });
@@ -170,31 +171,24 @@ function applyRelease(
 }
 
 function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress | null): void {
-  const { state, index, events } = context;
-  if (task.state === 'assigned') {
-    setTaskState(state, task, 'running');
-    lastAttempt(task).startedAt = state.nowMs;
+  const { state, events } = context;
+  if (task.status.state === 'assigned') {
+    const attempts = withLastAttempt(task, { ...lastAttempt(task), startedAt: state.nowMs });
+    changeTask(context, task, { state: 'running', attempts });
     events.push({
       type: 'started',
-      taskId: task.spec.id,
-      epoch: task.epoch,
-      timeout: task.spec.timeout,
-      stopTimeout: task.spec.stopTimeout,
+      taskId: task.id,
+      epoch: task.status.epoch,
+      timeout: task.options.timeout,
+      stopTimeout: task.options.stopTimeout,
     });
-  } else if (
-    progress === null ||
-    (task.progress !== null &&
-      progress.fraction === task.progress.fraction &&
-      progress.message === task.progress.message)
-  ) {
-    return;
   }
-  if (progress !== null) {
-    task.progress = { fraction: progress.fraction, message: progress.message };
-    events.push({ type: 'progressed', taskId: task.spec.id });
-  }
-  task.revision = index;
-  markTask(state, task);
+  if (progress === null) return;
+  const { fraction, message } = progress;
+  const known = task.status.progress;
+  if (known !== null && fraction === known.fraction && message === known.message) return;
+  changeTask(context, task, { progress: { fraction, message } });
+  events.push({ type: 'progressed', taskId: task.id });
 }
 
 function formatReason({ error, exitCode, signal }: AttemptResult): string | null {
@@ -209,7 +203,7 @@ function formatReason({ error, exitCode, signal }: AttemptResult): string | null
  * only its last attempts; older ones have a smaller epoch than those.
  */
 function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVerdict {
-  for (const attempt of task.attempts) {
+  for (const attempt of task.status.attempts) {
     if (attempt.epoch !== item.epoch) continue;
     if (attempt.nodeId !== nodeId) return 'unknown';
     const { outcome } = attempt;
@@ -217,9 +211,9 @@ function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVe
       outcome === 'postponed' ? 'released' : outcome === 'rejected' ? 'failed' : outcome;
     return reported === item.state ? 'accepted' : 'superseded';
   }
-  const oldest = task.attempts[0];
+  const oldest = task.status.attempts[0];
   return oldest !== undefined &&
-    task.attempts.length === MAX_RETAINED_ATTEMPTS &&
+    task.status.attempts.length === MAX_RETAINED_ATTEMPTS &&
     item.epoch < oldest.epoch
     ? 'superseded'
     : 'unknown';

@@ -1,4 +1,5 @@
-import { markTask } from '../state/dirty-set.js';
+import { changeTask } from '../state/change-task.js';
+import { withOptions, withStatus } from '../../model/spec.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findFinished, findRemains } from '../state/finished.js';
 import { dequeue } from '../state/queue.js';
@@ -16,7 +17,6 @@ import { checkTaskSpace } from '../state/usage.js';
 import { payloadBytes } from '../codec/payload.js';
 import { markRetried } from './purge.js';
 import { dependencyId, type Tally, workflowOf } from '../../model/workflow.js';
-import { isJob } from '../../model/kind.js';
 
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
@@ -27,19 +27,19 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
   const { state, index } = context;
   const unfinished = state.tasks.get(id);
   // It is about to be cancelled, so the retry would be lost.
-  if (unfinished?.cancelRequested === true)
-    return { code: 'taskNotFinished', taskId: id, state: unfinished.state };
+  if (unfinished?.status.cancelRequested === true)
+    return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
   if (unfinished !== undefined) {
     if (state.graph.workflows.get(id)?.record.stop != null)
       return rejected(id, 'it is being cancelled: wait until it has finished');
     beginWorkflowRetry(context, id);
-    endBackoff(context, state.tasks.getForUpdate(id) as TaskEntry);
+    endBackoff(context, unfinished);
     return { code: 'ok', revision: index };
   }
   const finished = findFinished(state.finished, id, context.lookup);
   if (finished === null) return { code: 'taskNotFound', taskId: id };
-  if (finished.state === 'succeeded')
-    return { code: 'taskFinished', taskId: id, state: finished.state };
+  if (finished.status.state === 'succeeded')
+    return { code: 'taskFinished', taskId: id, state: finished.status.state };
   const rejection = reopen(context, finished, true);
   if (rejection !== null) return rejection;
   beginWorkflowRetry(context, id);
@@ -61,21 +61,18 @@ export function reopen(context: ApplyContext, finished: Task, hasGrace: boolean)
   const { state } = context;
   const rejection = checkRetry(context, finished) ?? reopenParent(context, finished);
   if (rejection !== null) return rejection;
-  const { spec, submittedAt, submittedRevision, epoch, attempts } = finished;
-  const workflow = workflowOf(spec);
+  const { epoch, attempts, original, result } = finished.status;
+  const { links } = finished.own;
+  const workflow = workflowOf(finished);
   markRetried(context, finished);
   state.graph.onRetried(finished);
   if (workflow !== undefined)
-    state.graph.openWorkflow(spec.id, workflow, finished.result?.value as Tally);
+    state.graph.openWorkflow(finished.id, workflow, result?.value as Tally);
   const retriedSeq = hasGrace ? state.finishedSeq : 0;
-  addTask(context, spec.links === null ? spec : { ...spec, links: { ...spec.links, retriedSeq } }, {
-    submittedAt,
-    submittedRevision,
-    epoch,
-    attempts,
-    retriedAt: state.nowMs,
-    original: finished.original,
-    recordedState: finished.state,
+  addTask(context, withOptions(finished, { links: links && { ...links, retriedSeq } }), {
+    status: { epoch, attempts, retriedAt: state.nowMs, original },
+    submitted: finished.submitted,
+    previousState: finished.status.state,
   });
   return null;
 }
@@ -86,33 +83,39 @@ const rejected = (taskId: TaskId, reason: string): Outcome => ({
   reason,
 });
 
-function reopenParent(context: ApplyContext, { spec, submittedRevision }: Task): Outcome | null {
-  const id = spec.links?.parent;
+function reopenParent(context: ApplyContext, task: Task): Outcome | null {
+  const { revision: submittedRevision } = task.submitted;
+  const id = task.own.links?.parent;
   if (id === undefined) return null;
   const parent = context.state.tasks.get(id) ?? findRemains(context, id);
   if (
     parent === null ||
-    parent.submittedRevision > submittedRevision ||
-    parent.spec.links?.isDigest === true
+    parent.submitted.revision > submittedRevision ||
+    parent.own.links?.isDigest === true
   )
-    return rejected(spec.id, `its workflow ${id} was deleted: submit that again`);
-  if (parent.state === 'succeeded') return rejected(spec.id, `its workflow ${id} has succeeded`);
-  if (parent.state !== 'pending') return reopen(context, parent, true);
-  return parent.cancelRequested ? rejected(spec.id, `its workflow ${id} is being cancelled`) : null;
+    return rejected(task.id, `its workflow ${id} was deleted: submit that again`);
+  if (parent.status.state === 'succeeded')
+    return rejected(task.id, `its workflow ${id} has succeeded`);
+  if (parent.status.state !== 'pending') return reopen(context, parent, true);
+  return parent.status.cancelRequested
+    ? rejected(task.id, `its workflow ${id} is being cancelled`)
+    : null;
 }
 
-function checkLinks(context: ApplyContext, { spec, submittedRevision }: Task): Outcome | null {
+function checkLinks(context: ApplyContext, task: Task): Outcome | null {
+  const { revision: submittedRevision } = task.submitted;
   const { tasks } = context.state;
-  const { id, links } = spec;
+  const { id } = task;
+  const { links } = task.own;
   if (links?.isDigest === true) return { code: 'taskNotFound', taskId: id };
   for (const each of links?.dependsOn ?? []) {
     const dependency = dependencyId(each);
     const found = tasks.get(dependency) ?? findRemains(context, dependency);
     // A later task with the same id could depend on this one.
-    if (found === null || found.submittedRevision > submittedRevision)
+    if (found === null || found.submitted.revision > submittedRevision)
       return { code: 'dependencyNotFound', taskId: id, dependency };
   }
-  return checkOrder(context, spec);
+  return checkOrder(context, task);
 }
 
 /** A retried task must not wait, through an ordered group, for a task that waits for it. */
@@ -122,14 +125,14 @@ function checkOrder(context: ApplyContext, spec: TaskSpec): Outcome | null {
   const lineage: TaskSpec[] = [];
   for (let next: TaskSpec | undefined = spec; next !== undefined; ) {
     lineage.push(next);
-    const parent: TaskId | undefined = next.links?.parent;
-    next = parent && (tasks.get(parent) ?? findRemains(context, parent))?.spec;
+    const parent: TaskId | undefined = next.own.links?.parent;
+    next = parent && (tasks.get(parent) ?? findRemains(context, parent) ?? undefined);
   }
   const awaited = lineage.find(({ id }) => graph.targets.has(id));
   if (awaited === undefined) return null;
   // Other members of an awaited workflow were checked when they were retried.
   const dependencies = lineage
-    .flatMap(({ links }) => links?.dependsOn.map(dependencyId) ?? [])
+    .flatMap((task) => task.own.links?.dependsOn.map(dependencyId) ?? [])
     .filter((id) => graph.nodes.get(id)?.parent?.record.id !== awaited.id);
   if (!isInOrderedGroup(queues, spec) && !waitsInOrderedGroup(context.state, dependencies))
     return null;
@@ -145,10 +148,10 @@ function waitsInOrderedGroup({ tasks, graph, queues }: ClusterState, ids: TaskId
     return false;
   const reached = new Set(ids);
   for (const id of reached) {
-    const spec = tasks.get(id)?.spec;
+    const spec = tasks.get(id);
     if (spec === undefined) continue;
-    const first = queues.byName.get(queueOf(spec))?.groups.get(spec.group)?.first;
-    if (isInOrderedGroup(queues, spec) && first?.spec.id !== id) return true;
+    const first = queues.byName.get(queueOf(spec))?.groups.get(spec.own.group)?.first;
+    if (isInOrderedGroup(queues, spec) && first?.id !== id) return true;
     let node: GraphNode | null | undefined = graph.nodes.get(id);
     for (const member of node?.workflow?.members ?? []) reached.add(member.id);
     for (; node != null; node = node.parent?.node)
@@ -159,38 +162,36 @@ function waitsInOrderedGroup({ tasks, graph, queues }: ClusterState, ids: TaskId
 
 function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
   const { state } = context;
-  const { id } = finished.spec;
-  if (finished.spec.kind === 'instance')
-    return rejected(
-      id,
-      `it was an instance of service ${finished.spec.serviceId}, which replaces it`,
-    );
-  const retried: Task = { ...finished, state: 'pending', finishedAt: null, result: null };
+  const { id } = finished;
+  const { kind, serviceId } = finished.options;
+  if (kind === 'instance')
+    return rejected(id, `it was an instance of service ${serviceId}, which replaces it`);
+  const retried = withStatus(finished, { state: 'pending', finishedAt: null, result: null });
   if (isOverdue(retried, state.nowMs))
     return {
       code: 'deadlineExceeded',
       taskId: id,
       deadline: nextDeadline(retried)?.deadline as Deadline,
     };
-  const { unique } = finished.spec;
+  const { unique } = finished.own;
   const holder =
     unique === null
       ? null
-      : state.uniqueKeys.getHolder(scopedKey(finished.spec, unique.key), state.nowMs);
+      : state.uniqueKeys.getHolder(scopedKey(finished, unique.key), state.nowMs);
   if (unique !== null && holder !== null && holder.taskId !== id)
     return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
+  const bytes = taskBytes(finished) + state.optionPool.getAddedBytes(finished.options);
   const spaceError =
-    checkTaskSpace(state, taskBytes(finished), payloadBytes(finished.spec)) ??
-    (isJob(finished.spec) ? checkQueueSpace(state.queues, queueOf(finished.spec)) : null);
+    checkTaskSpace(state, bytes, payloadBytes(finished)) ??
+    (kind === 'job' ? checkQueueSpace(state.queues, queueOf(finished)) : null);
   return spaceError ?? checkLinks(context, finished);
 }
 
 function endBackoff(context: ApplyContext, task: TaskEntry): void {
-  const { state, index } = context;
-  if (task.state !== 'pending' || task.backoffUntil <= state.nowMs) return;
+  const { state } = context;
+  if (task.status.state !== 'pending' || task.status.backoffUntil <= state.nowMs) return;
   dequeue(state.queues, task);
-  task.backoffUntil = 0;
-  task.revision = index;
-  markTask(state, task);
+  changeTask(context, task, { backoffUntil: 0 });
+  state.recorder.recordTask(task);
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }

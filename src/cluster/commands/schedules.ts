@@ -1,3 +1,4 @@
+import { withOptions } from '../../model/spec.js';
 import { sameJson } from '../codec/json.js';
 import type { ClusterState, ApplyContext } from '../state/state.js';
 import type { Outcome, CommandOf } from '../../model/command.js';
@@ -161,7 +162,7 @@ export function catchUpSchedule(
     // An earlier run was retried. Its end wakes the schedule.
     const holder = result.code === 'uniqueConflict' ? state.tasks.get(result.holder) : undefined;
     if (holder !== undefined && isRunOf(existing, holder)) {
-      state.schedules.update(id, { activeTaskId: holder.spec.id });
+      state.schedules.update(id, { activeTaskId: holder.id });
       return changed(id);
     }
     skip(context, id, getSkipReason(result));
@@ -177,7 +178,7 @@ export function triggerSchedule(
 ): Outcome {
   const existing = context.state.schedules.get(id);
   if (existing === undefined) return notFound(id);
-  const spec = { ...existing.task, id: taskId, scheduleId: id };
+  const spec = withOptions({ ...existing.task, id: taskId }, { scheduleId: id });
   const outcome = submit(context, spec);
   if (outcome.code !== 'submitted') return outcome;
   recordSubmit(context, id, taskId, existing.lastDueAt);
@@ -196,7 +197,7 @@ function submitRun(
   for (let count = 1; ; count++) {
     // If another task already has this id, the next free one is used.
     const runId = count === 1 ? run.taskId : taskId(`${run.taskId}.${count}`);
-    const spec = { ...task, id: runId, scheduleId: id, startDeadline };
+    const spec = withOptions({ ...task, id: runId }, { scheduleId: id, startDeadline });
     const outcome = submit(context, spec);
     if (outcome.code === 'submitted') {
       recordSubmit(context, id, runId, run.dueAt);
@@ -265,7 +266,7 @@ const sameSchedule = (context: ApplyContext, a: Schedule, b: ScheduleSpec): bool
   a.catchUp === b.catchUp &&
   a.startWithin === b.startWithin &&
   sameJson(a.trigger, b.trigger) &&
-  a.task.explicitMask === b.task.explicitMask &&
+  a.task.options.explicitMask === b.task.options.explicitMask &&
   sameSpec(context, a.task, b.task) &&
-  sameJson(a.task.links?.scope ?? null, b.task.links?.scope ?? null) &&
-  sameJson(a.task.headers, b.task.headers);
+  sameJson(a.task.own.links?.scope ?? null, b.task.own.links?.scope ?? null) &&
+  sameJson(a.task.own.headers, b.task.own.headers);

@@ -186,7 +186,7 @@ export function reconcileService(
   if (services.byId.get(id)?.revision !== revision)
     return { code: 'stale', reason: `service ${id} has changed` };
   const assigned = step.stop.find(
-    (each) => each.isPending && (state.tasks.get(each.id)?.state ?? 'pending') !== 'pending',
+    (each) => each.isPending && (state.tasks.get(each.id)?.status.state ?? 'pending') !== 'pending',
   );
   if (assigned !== undefined)
     return { code: 'stale', reason: `instance ${assigned.id} has been assigned` };
@@ -199,7 +199,7 @@ export function reconcileService(
   for (const placement of step.start) startInstance(context, service, placement);
   for (const { instanceId } of service.failures.slice(0, -MAX_FAILURES)) {
     const task = findFinished(state.finished, instanceId, context.lookup);
-    if (task?.spec.serviceId === id) deleteTask(context, instanceId, 0);
+    if (task?.options.serviceId === id) deleteTask(context, instanceId, 0);
   }
   const trimmed = { ...service, failures: service.failures.slice(-MAX_FAILURES) };
   if (!step.isDone) putService(context, trimmed, false);

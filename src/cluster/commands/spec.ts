@@ -1,11 +1,13 @@
 import type { TaskId } from '../../model/ids.js';
 import { CodecError } from '../codec/bytes.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
-import { queueOf } from '../../model/queue.js';
+import { createSpec, optionsOf, withOptions } from '../../model/spec.js';
+import { defaultQueue } from '../../model/queue.js';
 import { getExplicitMask } from './queue-defaults.js';
 import { validateJson, sameJson, sameStrings } from '../codec/json.js';
 import {
-  BLANK_SPEC,
+  NO_INPUT,
+  type StoredOptions,
   CONTAINER_OPTIONS,
   type ContainerOptions,
   type Json,
@@ -17,8 +19,6 @@ import {
   type TaskLinks,
   type TaskSpecOptions,
   type TaskSpec,
-  type JobRun,
-  type JobSpec,
 } from '../../model/model.js';
 import { parsePayload, stringifyJson } from '../../model/json-numbers.js';
 import { readInput } from '../state/payloads.js';
@@ -45,25 +45,20 @@ export function specFromRequest(
   submittedBy = '',
   tokenId = '',
   parseTime: TimeParser = Number,
-): JobSpec {
-  const blank: Mutable<JobSpec> = {
-    ...BLANK_SPEC,
-    id,
-    run: runFromRequest(request.run, parseTime),
-  };
-  const spec = storeOptions(blank, REQUEST_ROWS, request, parseTime);
-  if (spec.queue !== '' && spec.queue === queueOf({ run: spec.run })) spec.queue = '';
-  spec.submittedBy = submittedBy;
-  spec.tokenId = tokenId;
-  spec.explicitMask = getExplicitMask(request, spec);
-  return spec;
+): TaskSpec {
+  const run = runFromRequest(request.run, parseTime);
+  const input = request.run.type === 'handler' ? serializeInput(request.run.input) : NO_INPUT;
+  const given: Partial<Mutable<StoredOptions>> = { submittedBy, tokenId, explicitMask: 0 };
+  storeOptions(given, REQUEST_ROWS, request, parseTime);
+  if (given.queue === defaultQueue(run)) given.queue = '';
+  given.explicitMask = getExplicitMask(given);
+  return withOptions(createSpec(id, run, input), given);
 }
 
 type Mutable<T> = { -readonly [Name in keyof T]: T[Name] };
 
-function runFromRequest(run: SpecRequest['run'], parseTime: TimeParser): JobRun {
-  if (run.type === 'handler')
-    return { type: 'handler', name: run.name, inputText: serializeInput(run.input) };
+function runFromRequest(run: SpecRequest['run'], parseTime: TimeParser): StoredRun {
+  if (run.type === 'handler') return { type: 'handler', name: run.name };
   if (run.type === 'container') {
     const options = storeOptions({}, CONTAINER_ROWS, run, parseTime);
     return { type: 'container', image: run.image, ...nonDefaultFields(CONTAINER_OPTIONS, options) };
@@ -84,7 +79,7 @@ function runFromRequest(run: SpecRequest['run'], parseTime: TimeParser): JobRun 
 }
 
 function serializeInput(input: unknown): string {
-  if (input === undefined) return 'null';
+  if (input === undefined) return NO_INPUT;
   const problem = validateJson(input);
   if (problem !== null)
     throw new CodecError('unwritable', `An input cannot be written to the log: ${problem}`);
@@ -100,12 +95,14 @@ function sameInput({ state, lookup }: ApplyContext, a: StoredInput, b: StoredInp
 
 /** Whether two submits are the same task. The sender and its context do not matter. */
 export function sameSpec(context: ApplyContext, a: TaskSpec, requested: TaskSpec): boolean {
-  const b = { ...requested, submittedBy: a.submittedBy, tokenId: a.tokenId, headers: a.headers };
+  const { submittedBy, tokenId } = a.options;
+  const b = withOptions(requested, { submittedBy, tokenId, headers: a.own.headers });
   return (
     a.id === b.id &&
-    sameLinks(a.links, b.links) &&
-    sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b) &&
-    sameRun(context, a.run, b.run)
+    sameLinks(a.own.links, b.own.links) &&
+    sameFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(a), optionsOf(b)) &&
+    sameRun(a.run, b.run) &&
+    sameInput(context, a.input, b.input)
   );
 }
 
@@ -116,12 +113,9 @@ const sameLinks = (a: TaskLinks | null, b: TaskLinks | null): boolean =>
       a.workflow?.digest === b.workflow?.digest &&
       sameJson(a.dependsOn, b.dependsOn);
 
-function sameRun(context: ApplyContext, a: StoredRun, b: StoredRun): boolean {
+function sameRun(a: StoredRun, b: StoredRun): boolean {
   if (a.type === 'workflow') return b.type === 'workflow';
-  if (a.type === 'handler')
-    return (
-      b.type === 'handler' && a.name === b.name && sameInput(context, a.inputText, b.inputText)
-    );
+  if (a.type === 'handler') return b.type === 'handler' && a.name === b.name;
   if (a.type === 'container')
     return (
       b.type === 'container' &&

@@ -84,7 +84,7 @@ const COMMANDS: {
   submit: {
     apply: (context, command) => submit(context, command.task),
     subject: (command) => task({ taskId: command.task.id }),
-    actor: (command) => command.task.submittedBy || ANONYMOUS_ACTOR,
+    actor: (command) => command.task.options.submittedBy || ANONYMOUS_ACTOR,
     grows: true,
   },
   cancel: {

@@ -1,37 +1,33 @@
 import { onInstanceFinished } from './instances.js';
-import { markTask } from '../state/dirty-set.js';
+import { changeOptions, changeTask, createEntry, removeEntry } from '../state/change-task.js';
 import { describeWork } from '../state/health.js';
 import { excludesNode } from '../queries/avoid.js';
 import { recordStart } from './health.js';
 import { attemptLimit, getStopCause, isFree, type StopCause } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
-import { createTaskEntry, shareOptions } from '../state/entries.js';
 import { addFinished, findFinished, findRemains } from '../state/finished.js';
 import { canColocate, canPlace, addUsage } from '../state/fit.js';
-import { payloadBytes } from '../codec/payload.js';
 import { storeInput } from '../state/payloads.js';
-import { idHash } from '../state/id-hash.js';
+import { hashString } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
-import {
-  addQueueUsage,
-  chargeRateLimits,
-  joinQueue,
-  setTaskState,
-  getQueueSettings,
-} from '../state/queues/queue-table.js';
+import { addQueueUsage, chargeRateLimits, getQueueSettings } from '../state/queues/queue-table.js';
 import { invariant } from '../../model/invariant.js';
 import {
   type Attempt,
   type AttemptOutcome,
   type AttemptResult,
   NEW_ATTEMPT,
+  NEW_STATUS,
   NO_RESULT,
+  type Submission,
   type TaskSpec,
   type FinishedState,
+  type TaskState,
+  type TaskStatus,
 } from '../../model/model.js';
-import { dequeue, joinClass, leaveClass, waitsSinceMs } from '../state/queue.js';
+import { dequeue, waitsSinceMs } from '../state/queue.js';
 import { findHold } from '../state/queues/holds.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
 import {
@@ -40,60 +36,59 @@ import {
   type TaskEntry,
   type ApplyContext,
 } from '../state/state.js';
-import { attemptBytes, taskBytes } from '../state/sizes.js';
+import { createTask, withStatus } from '../../model/spec.js';
 import { checkSpace } from '../state/usage.js';
 import type { WorkflowEntry } from '../state/graph.js';
 import { type ForcedEnding, workflowOf } from '../../model/workflow.js';
 import { isJob } from '../../model/kind.js';
 
-/** Enqueues a task whose id no unfinished task has. `carriedOver`: from its predecessor. */
-export function addTask(
-  context: ApplyContext,
-  spec: TaskSpec,
-  carriedOver: Partial<TaskEntry> | null,
-  hash: number = idHash(spec.id),
-): void {
+/** What a task takes over from the one that it replaces, or from its own life before a retry. */
+export interface CarriedOver {
+  readonly status: Partial<TaskStatus>;
+  readonly queuedSeq?: number;
+  readonly submitted?: Submission;
+  /** The state in which a retried task had finished. */
+  readonly previousState?: TaskState;
+}
+
+/** Enqueues a task whose id no unfinished task has. */
+export function addTask(context: ApplyContext, spec: TaskSpec, carried: CarriedOver | null): void {
   const { state, index } = context;
-  const schedulingClass = joinClass(state.queues, spec);
-  const task = createTaskEntry(
-    shareOptions(storeInput(state, spec), schedulingClass),
-    hash,
-    schedulingClass,
-    carriedOver?.queuedSeq ?? ++state.queuedSeq,
-    state.nowMs,
-    index,
+  const task = createEntry(
+    state,
+    createTask(
+      storeInput(state, spec),
+      carried?.submitted ?? context.submitted,
+      carried?.queuedSeq ?? ++state.queuedSeq,
+      carried === null ? NEW_STATUS : { ...NEW_STATUS, ...carried.status, revision: index },
+    ),
   );
-  if (carriedOver !== null) Object.assign(task, carriedOver);
-  if (isJob(spec)) state.counts.pending++;
+  const before = carried?.previousState ?? null;
+  if (isJob(task.options)) state.counts.pending++;
   state.tasks.add(task);
-  joinQueue(state.queues, task);
-  state.recorder.recordTask(task);
-  state.deadlines.update(task);
-  state.uniqueKeys.acquire(task);
-  if (spec.links !== null)
+  state.recorder.recordTask(task, before);
+  if (task.own.links !== null)
     state.graph.add(task, (id) => (state.tasks.has(id) ? null : findRemains(context, id)));
-  state.usage.taskBytes += taskBytes(task);
-  state.usage.payloadBytes += payloadBytes(task.spec);
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
 
 export function cancel(context: ApplyContext, id: TaskId, reason: string, force = false): Outcome {
   const { state, index } = context;
-  const task = state.tasks.getForUpdate(id);
+  const task = state.tasks.get(id);
   if (task === undefined) {
     const finished = findFinished(state.finished, id, context.lookup);
     return finished === null
       ? { code: 'taskNotFound', taskId: id }
-      : { code: 'taskFinished', taskId: id, state: finished.state };
+      : { code: 'taskFinished', taskId: id, state: finished.status.state };
   }
-  if (task.spec.kind === 'workflow')
+  if (task.options.kind === 'workflow')
     stopWorkflow(context, task, {
       outcome: 'cancelled',
       cause: id,
       reason: `workflow ${id} was cancelled${reason === '' ? '' : `: ${reason}`}`,
       ...(force ? { force } : null),
     });
-  else if (task.state === 'pending') {
+  else if (task.status.state === 'pending') {
     finishTask(
       context,
       task,
@@ -102,14 +97,13 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       reason === '' ? 'cancelled before it was started' : reason,
     );
   } else if (force) {
-    task.cancelRequested = true;
-    lastAttempt(task).reason = reason === '' ? 'cancelled by force' : reason;
+    const attempts = withReason(task, reason === '' ? 'cancelled by force' : reason);
+    changeTask(context, task, { cancelRequested: true, attempts });
     sendStop(context, task, 'superseded');
     abandonAttempt(context, task, 'cancelled', null);
-  } else if (!task.cancelRequested) {
-    task.cancelRequested = true;
-    lastAttempt(task).reason = reason === '' ? 'cancellation was requested' : reason;
-    requestStop(context, task);
+  } else if (!task.status.cancelRequested) {
+    const attempts = withReason(task, reason === '' ? 'cancellation was requested' : reason);
+    requestStop(context, task, { cancelRequested: true, attempts });
   }
   return { code: 'ok', revision: index };
 }
@@ -118,36 +112,41 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
 export function stopWorkflow(context: ApplyContext, task: TaskEntry, ending: ForcedEnding): void {
   const { state } = context;
   const { graph, uniqueKeys } = state;
-  const entry = graph.workflows.get(task.spec.id) as WorkflowEntry;
+  const entry = graph.workflows.get(task.id) as WorkflowEntry;
   const { stop } = entry.record;
   if (stop !== null && (stop.force === true || ending.force !== true)) return;
   graph.update(entry, { stop: stop === null ? ending : { ...stop, force: true }, retryFrom: null });
   // Only one task can wait for a key, and the next may come before this one has finished.
   if (uniqueKeys.getBlocker(task) !== null) {
-    uniqueKeys.release({ ...task, state: 'cancelled' }, state.nowMs);
-    state.usage.taskBytes -= taskBytes(task);
-    task.spec = { ...task.spec, unique: null };
-    state.usage.taskBytes += taskBytes(task);
+    uniqueKeys.release(withStatus(task, { state: 'cancelled' }), state.nowMs);
+    changeOptions(context, task, { unique: null });
   }
-  task.cancelRequested = true;
-  task.revision = context.index;
-  markTask(state, task);
+  changeTask(context, task, { cancelRequested: true });
+  state.recorder.recordTask(task);
 }
 
-/** Asks the worker to stop. The task keeps its slots, key and limits until the attempt ends. */
-export function requestStop(context: ApplyContext, task: TaskEntry): void {
-  task.revision = context.index;
-  markTask(context.state, task);
+/**
+ * Asks the worker to stop, for the cause in `changes`. The task keeps its slots, key and limits
+ * until the attempt ends.
+ */
+export function requestStop(
+  context: ApplyContext,
+  task: TaskEntry,
+  changes: Partial<TaskStatus>,
+): void {
+  changeTask(context, task, changes);
+  context.state.recorder.recordTask(task);
   sendStop(context, task, getStopCause(task) as StopCause);
 }
 
 function sendStop(
   { events }: ApplyContext,
-  { nodeId, spec, epoch, revocation }: TaskEntry,
+  task: TaskEntry,
   reason: StopCause | 'superseded',
 ): void {
+  const { nodeId, epoch, revocation } = task.status;
   if (revocation !== null) return;
-  events.push({ type: 'stop', nodeId: nodeId as NodeId, taskId: spec.id, epoch, reason });
+  events.push({ type: 'stop', nodeId: nodeId as NodeId, taskId: task.id, epoch, reason });
 }
 
 /** Assigns tasks to nodes. A pair that became impossible since the plan gets epoch 0. */
@@ -158,12 +157,12 @@ export function assign(
   const { state } = context;
   const epochs: Epoch[] = [];
   for (const pair of pairs) {
-    const task = state.tasks.getForUpdate(pair.taskId);
+    const task = state.tasks.get(pair.taskId);
     const node = state.nodes.get(pair.nodeId);
     const fits =
       task !== undefined &&
       node !== undefined &&
-      task.state === 'pending' &&
+      task.status.state === 'pending' &&
       findHold(state, task, state.nowMs) === null &&
       canPlace(node, task.schedulingClass);
     const mayStart =
@@ -179,40 +178,38 @@ export function assign(
 function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epoch {
   const { state } = context;
   recordStart(context, task, node);
-  const waitedMs = state.nowMs - Math.max(waitsSinceMs(task), state.graph.getReadyAt(task.spec));
+  const waitedMs = state.nowMs - Math.max(waitsSinceMs(task), state.graph.getReadyAt(task));
   dequeue(state.queues, task);
   state.epoch = epoch(state.epoch + 1);
-  setTaskState(state, task, 'assigned');
-  task.attempt++;
-  task.epoch = state.epoch;
-  task.nodeId = node.id;
-  task.backoffUntil = 0;
-  task.progress = null;
-  task.revision = context.index;
+  const { attempts } = task.status;
   const attempt: Attempt = {
     ...NEW_ATTEMPT,
-    attempt: task.attempt,
+    attempt: task.status.attempt + 1,
     epoch: state.epoch,
     nodeId: node.id,
     assignedAt: state.nowMs,
   };
-  if (task.attempts.length === 0) task.attempts = [attempt];
-  else if (task.attempts.push(attempt) > MAX_RETAINED_ATTEMPTS)
-    state.usage.taskBytes -= attemptBytes(task.attempts.shift() as Attempt);
+  changeTask(context, task, {
+    state: 'assigned',
+    attempt: attempt.attempt,
+    epoch: state.epoch,
+    nodeId: node.id,
+    backoffUntil: 0,
+    attempts:
+      attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
+  });
   // PERF: state/transient-map.ts gives the reason.
   if (node.assigned.size === 0) node.assigned = new Map();
-  node.assigned.set(task.spec.id, task);
+  node.assigned.set(task.id, task);
   addUsage(node, task.schedulingClass, 1);
   addQueueUsage(state.queues, task, 1);
   chargeRateLimits(state.queues, task, state.nowMs);
   state.queues.observer?.nodeChanged(node);
-  state.deadlines.update(task);
-  markTask(state, task);
   context.events.push({
     type: 'assigned',
-    kind: task.spec.kind,
+    kind: task.options.kind,
     nodeId: node.id,
-    taskId: task.spec.id,
+    taskId: task.id,
     epoch: state.epoch,
     queue: task.schedulingClass.queue,
     waitedMs,
@@ -222,11 +219,12 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
 
 export function timeoutAttempt(context: ApplyContext, id: TaskId, expectedEpoch: Epoch): Outcome {
   const { state, index } = context;
-  const task = state.tasks.getForUpdate(id);
-  if (task === undefined || task.epoch !== expectedEpoch || task.state === 'pending')
+  const task = state.tasks.get(id);
+  if (task === undefined || task.status.epoch !== expectedEpoch || task.status.state === 'pending')
     return { code: 'stale', reason: `task ${id} is not under epoch ${expectedEpoch} any more` };
-  if (task.revocation !== null) return { code: 'stale', reason: `task ${id} has left its node` };
-  if (task.spec.timeout === 0 && getStopCause(task) === null)
+  if (task.status.revocation !== null)
+    return { code: 'stale', reason: `task ${id} has left its node` };
+  if (task.options.timeout === 0 && getStopCause(task) === null)
     return { code: 'stale', reason: `task ${id} has no timeout` };
   markStuck(context, task, null);
   return { code: 'ok', revision: index };
@@ -239,21 +237,8 @@ export function markStuck(
   output: AttemptResult | null,
 ): void {
   const { state } = context;
-  const kept = output !== null && checkSpace(state, 1) === null ? output : task.result;
-  setStuck(context, task, task.stuckAt || state.nowMs, kept);
-  requestStop(context, task);
-}
-
-function setStuck(
-  { state }: ApplyContext,
-  task: TaskEntry,
-  stuckAt: ClusterTime,
-  output: AttemptResult | null,
-): void {
-  state.usage.taskBytes -= taskBytes(task);
-  task.stuckAt = stuckAt;
-  task.result = output;
-  state.usage.taskBytes += taskBytes(task);
+  const kept = output !== null && checkSpace(state, 1) === null ? output : task.status.result;
+  requestStop(context, task, { stuckAt: task.status.stuckAt || state.nowMs, result: kept });
 }
 
 /**
@@ -267,24 +252,24 @@ export function abandonAttempt(
   reason: string | null,
   nonRetryable = false,
 ): void {
-  if (!task.spec.exclusive) {
+  if (!task.options.exclusive) {
     endAttempt(context, task, outcome, reason, null, nonRetryable);
     return;
   }
-  if (task.revocation === null) {
+  const { revocation } = task.status;
+  if (revocation === null) {
     leaveNode(context, task);
-    task.revocation = { outcome, reason, nonRetryable };
     context.state.revoked.add(task);
   }
-  task.revision = context.index;
-  markTask(context.state, task);
+  changeTask(context, task, { revocation: revocation ?? { outcome, reason, nonRetryable } });
+  context.state.recorder.recordTask(task);
 }
 
 export function expireLease(context: ApplyContext, id: TaskId, expectedEpoch: Epoch): Outcome {
-  const task = context.state.tasks.getForUpdate(id);
-  if (task?.revocation == null || task.epoch !== expectedEpoch)
+  const task = context.state.tasks.get(id);
+  if (task?.status.revocation == null || task.status.epoch !== expectedEpoch)
     return { code: 'stale', reason: `task ${id} has no revoked attempt ${expectedEpoch}` };
-  const { outcome, reason, nonRetryable } = task.revocation;
+  const { outcome, reason, nonRetryable } = task.status.revocation;
   endAttempt(context, task, outcome, reason, null, nonRetryable);
   return { code: 'ok', revision: context.index };
 }
@@ -304,64 +289,71 @@ export function endAttempt(
   delayMs = 0,
 ): void {
   const { state } = context;
-  const result = reported ?? task.result;
-  task.evicted = false;
-  if (task.stuckAt > 0) setStuck(context, task, 0, null);
-  const attempt = lastAttempt(task);
-  attempt.finishedAt = state.nowMs;
-  attempt.outcome = task.deadlineMissed && outcome === 'succeeded' ? 'timedOut' : outcome;
-  if (attempt.reason === null && reported !== null) attempt.errors = reported.errors;
-  attempt.reason ??= reason;
-  state.usage.taskBytes += attemptBytes(attempt);
-  // The worker has survived the attempt, so the task leaves quarantine.
-  if (outcome !== 'lost' && outcome !== 'released' && outcome !== 'rejected')
-    task.quarantinedUntil = 0;
+  const result = reported ?? task.status.result;
+  const open = lastAttempt(task);
+  const attempt: Attempt = {
+    ...open,
+    finishedAt: state.nowMs,
+    outcome: task.status.deadlineMissed && outcome === 'succeeded' ? 'timedOut' : outcome,
+    reason: open.reason ?? reason,
+    errors: open.reason === null && reported !== null ? reported.errors : open.errors,
+  };
+  // If the worker has survived the attempt, the task leaves quarantine.
+  const hasSurvived = outcome !== 'lost' && outcome !== 'released' && outcome !== 'rejected';
+  changeTask(context, task, {
+    attempts: withLastAttempt(task, attempt),
+    evicted: false,
+    stuckAt: 0,
+    result: null,
+    quarantinedUntil: hasSurvived ? 0 : task.status.quarantinedUntil,
+  });
   if (
-    isJob(task.spec) &&
+    isJob(task.options) &&
     (outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected' || outcome === 'lost')
   )
     context.events.push({
       type: 'attemptFailed',
       nodeId: attempt.nodeId,
-      taskId: task.spec.id,
+      taskId: task.id,
       queue: task.schedulingClass.queue,
-      work: describeWork(task.spec),
+      work: describeWork(task),
       outcome,
       reason: attempt.reason,
     });
   const why = attempt.reason ?? outcome;
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
-  else if (task.cancelRequested) finishTask(context, task, 'cancelled', result, why);
-  else if (task.deadlineMissed)
+  else if (task.status.cancelRequested) finishTask(context, task, 'cancelled', result, why);
+  else if (task.status.deadlineMissed)
     finishTask(context, task, 'failed', result && { ...result, error: null, errors: [] }, why);
   else if (isFree(outcome)) {
-    task.attempt--;
+    changeTask(context, task, { attempt: task.status.attempt - 1 });
     retry(context, task, delayMs);
   } else if (last || !hasBudget(task, outcome)) finishTask(context, task, 'failed', result, why);
   else if (outcome === 'lost') {
-    task.lostAttempts++;
+    changeTask(context, task, { lostAttempts: task.status.lostAttempts + 1 });
     // Without a wait, two workers that take one node from each other would use up the budget.
-    retry(context, task, wasLostBefore(task) ? computeBackoff(task, task.lostAttempts) : 0);
-  } else retry(context, task, computeBackoff(task, task.attempt - task.lostAttempts));
+    retry(context, task, wasLostBefore(task) ? computeBackoff(task, task.status.lostAttempts) : 0);
+  } else retry(context, task, computeBackoff(task, task.status.attempt - task.status.lostAttempts));
 }
 
 /** Whether another attempt may follow. Losses and failures have separate budgets. */
 const hasBudget = (task: TaskEntry, outcome: AttemptOutcome): boolean =>
   outcome === 'lost'
-    ? task.spec.maxAttempts > 1 && task.lostAttempts < task.spec.maxLostAttempts
-    : task.attempt < attemptLimit(task);
+    ? task.options.maxAttempts > 1 && task.status.lostAttempts < task.options.maxLostAttempts
+    : task.status.attempt < attemptLimit(task);
 
 /** Whether the attempt before the latest one was lost, since the last manual retry. */
-export function wasLostBefore({ attempts, retriedAt }: TaskEntry): boolean {
+export function wasLostBefore({ status: { attempts, retriedAt } }: TaskEntry): boolean {
   const before = attempts.at(-2);
   return before?.outcome === 'lost' && before.assignedAt >= retriedAt;
 }
 
 /** The delay in milliseconds before the next attempt. */
-function computeBackoff({ spec, idHash: hash, epoch: seed }: TaskEntry, attempt: number): number {
-  const { delay, maxDelay, jitter } = spec.backoff;
+function computeBackoff({ id, options, status }: TaskEntry, attempt: number): number {
+  const { delay, maxDelay, jitter } = options.backoff;
   const delayMs = Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay));
-  return jitter === 0 ? delayMs : Math.round(delayMs * (1 - jitter * seededRandom(hash, seed)));
+  if (jitter === 0) return delayMs;
+  return Math.round(delayMs * (1 - jitter * seededRandom(hashString(id), status.epoch)));
 }
 
 /** A pseudo-random 0 <= n < 1, the same on every replica, that spreads out retries. */
@@ -374,28 +366,23 @@ function seededRandom(hash: number, seed: Epoch): number {
 const SHORT_REASON_BYTES = 100;
 
 /** Reports are never rejected, so in a full state a requeued task's history is truncated. */
-function shortenAttempts({ state }: ApplyContext, task: TaskEntry): void {
-  const last = task.attempts.at(-1) as Attempt;
-  state.usage.taskBytes -= taskBytes(task);
+function shortenAttempts(context: ApplyContext, task: TaskEntry): void {
+  const last = task.status.attempts.at(-1) as Attempt;
   // Copied, because a slice would keep the whole text in memory.
-  if (last.reason !== null)
-    last.reason = Buffer.from(last.reason).toString('utf8', 0, SHORT_REASON_BYTES);
-  last.errors = NEW_ATTEMPT.errors;
-  task.attempts = [last];
-  state.usage.taskBytes += taskBytes(task);
+  const reason = last.reason && Buffer.from(last.reason).toString('utf8', 0, SHORT_REASON_BYTES);
+  changeTask(context, task, { attempts: [{ ...last, reason, errors: NEW_ATTEMPT.errors }] });
 }
 
 function retry(context: ApplyContext, task: TaskEntry, waitMs: number): void {
   const { state } = context;
   if (checkSpace(state, 1) !== null) shortenAttempts(context, task);
   releaseUsage(context, task);
-  setTaskState(state, task, 'pending');
-  task.nodeId = null;
-  task.backoffUntil = waitMs === 0 ? 0 : state.nowMs + waitMs;
-  task.progress = null;
-  task.revision = context.index;
-  markTask(state, task);
-  state.deadlines.update(task);
+  changeTask(context, task, {
+    state: 'pending',
+    nodeId: null,
+    backoffUntil: waitMs === 0 ? 0 : state.nowMs + waitMs,
+    progress: null,
+  });
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
 
@@ -410,52 +397,48 @@ export function finishTask(
   const { state } = context;
   const { run } = task.schedulingClass;
   const ranMs =
-    task.state === 'pending'
+    task.status.state === 'pending'
       ? null
-      : runDuration(task.attempts[task.attempts.length - 1] as Attempt, state.nowMs);
-  invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, finalState);
-  if (task.state === 'pending') dequeue(state.queues, task);
-  else releaseUsage(context, task);
-  leaveClass(state.queues, task.schedulingClass);
-  state.usage.taskBytes -= taskBytes(task);
-  state.usage.payloadBytes -= payloadBytes(task.spec);
-  setTaskState(state, task, finalState);
-  task.backoffUntil = 0;
-  task.deadlineMissed = false;
-  task.quarantinedUntil = 0;
-  task.finishedAt = state.nowMs;
-  task.finishedSeq = ++state.finishedSeq;
-  task.result =
-    finalState === 'succeeded' || (result !== null && result.error !== null)
-      ? result
-      : { ...(result ?? NO_RESULT), error: reason };
-  task.revision = context.index;
-  state.tasks.delete(task);
-  state.deadlines.remove(task);
-  state.schedules.onFinished(task);
-  state.recorder.recordTask(task);
-  if (task.spec.kind === 'instance') onInstanceFinished(context, task);
-  const next = state.uniqueKeys.release(task, state.nowMs);
-  const { links } = task.spec;
-  state.graph.onFinished(task);
-  if (links !== null) state.queues.releasedAt.delete(task.spec.id);
-  // Any time at all makes a purge look at the member (purge.ts).
-  const heldUntil = links?.parent === undefined ? 0 : 1;
-  addFinished(
-    state.finished,
-    task,
-    Math.max(
-      heldUntil,
-      state.uniqueKeys.getExpiry(task),
-      getMembersExpiry(context, task.spec, finalState),
-    ),
+      : runDuration(task.status.attempts[task.status.attempts.length - 1] as Attempt, state.nowMs);
+  invariant(
+    task.status.finishedSeq === 0,
+    'a task finishes once',
+    task.id,
+    task.status.state,
+    finalState,
   );
-  if (next !== null && enqueueUnlessBlocked(state, state.tasks.getForUpdate(next) as TaskEntry))
+  if (task.status.state === 'pending') dequeue(state.queues, task);
+  else releaseUsage(context, task);
+  changeTask(context, task, {
+    state: finalState,
+    backoffUntil: 0,
+    deadlineMissed: false,
+    quarantinedUntil: 0,
+    finishedAt: state.nowMs,
+    finishedSeq: ++state.finishedSeq,
+    result:
+      finalState === 'succeeded' || (result !== null && result.error !== null)
+        ? result
+        : { ...(result ?? NO_RESULT), error: reason },
+  });
+  removeEntry(state, task);
+  state.schedules.onFinished(task);
+  if (task.options.kind === 'instance') onInstanceFinished(context, task);
+  const next = state.uniqueKeys.release(task, state.nowMs);
+  const { links } = task.own;
+  state.graph.onFinished(task);
+  if (links !== null) state.queues.releasedAt.delete(task.id);
+  const keepUntil = Math.max(
+    state.uniqueKeys.getExpiry(task),
+    getMembersExpiry(context, task, finalState),
+  );
+  addFinished(state.finished, task, keepUntil);
+  if (next !== null && enqueueUnlessBlocked(state, state.tasks.get(next) as TaskEntry))
     context.placeable = true;
   context.events.push({
     type: 'finished',
-    kind: task.spec.kind,
-    taskId: task.spec.id,
+    kind: task.options.kind,
+    taskId: task.id,
     outcome: finalState,
     handler: run.type === 'handler' ? run.name : null,
     queue: task.schedulingClass.queue,
@@ -485,9 +468,9 @@ const runDuration = ({ startedAt, assignedAt }: Attempt, until: ClusterTime): nu
   until - (startedAt ?? assignedAt);
 
 function releaseUsage(context: ApplyContext, task: TaskEntry): void {
-  if (task.revocation === null) leaveNode(context, task);
+  if (task.status.revocation === null) leaveNode(context, task);
   else {
-    task.revocation = null;
+    changeTask(context, task, { revocation: null });
     context.state.revoked.delete(task);
     context.placeable = true;
   }
@@ -495,12 +478,12 @@ function releaseUsage(context: ApplyContext, task: TaskEntry): void {
 }
 
 function leaveNode(context: ApplyContext, task: TaskEntry): void {
-  const node = context.state.nodes.get(task.nodeId as NodeId);
+  const node = context.state.nodes.get(task.status.nodeId as NodeId);
   invariant(
-    node?.assigned.delete(task.spec.id) === true,
+    node?.assigned.delete(task.id) === true,
     'an assigned task is on its node',
-    task.spec.id,
-    task.nodeId,
+    task.id,
+    task.status.nodeId,
   );
   addUsage(node, task.schedulingClass, -1);
   context.state.queues.observer?.nodeChanged(node);
@@ -508,12 +491,20 @@ function leaveNode(context: ApplyContext, task: TaskEntry): void {
 }
 
 export function lastAttempt(task: TaskEntry): Attempt {
-  const attempt = task.attempts[task.attempts.length - 1];
+  const attempt = task.status.attempts[task.status.attempts.length - 1];
   invariant(
-    attempt !== undefined && attempt.epoch === task.epoch && attempt.outcome === null,
+    attempt !== undefined && attempt.epoch === task.status.epoch && attempt.outcome === null,
     'an assigned task has an open attempt under its epoch',
-    task.spec.id,
-    task.epoch,
+    task.id,
+    task.status.epoch,
   );
   return attempt;
 }
+
+/** The attempts of the task, with this in place of the open one. */
+export const withLastAttempt = (task: TaskEntry, attempt: Attempt): readonly Attempt[] =>
+  task.status.attempts.with(-1, attempt);
+
+/** The attempts of the task, with the reason for which the open one is being stopped. */
+export const withReason = (task: TaskEntry, reason: string): readonly Attempt[] =>
+  withLastAttempt(task, { ...lastAttempt(task), reason });

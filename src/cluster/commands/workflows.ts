@@ -64,10 +64,10 @@ export function advanceGraph(context: ApplyContext): void {
 /** Returns its cost. That is 0 if nothing changes, because only a restarted replica looks again. */
 function endMember(context: ApplyContext, node: GraphNode): number {
   const { tasks, graph } = context.state;
-  const task = tasks.getForUpdate(node.id) as TaskEntry;
+  const task = tasks.get(node.id) as TaskEntry;
   const cost = getCost(context, node);
   const stop = node.parent?.record.stop ?? null;
-  if (task.state === 'pending') {
+  if (task.status.state === 'pending') {
     const ending = stop ?? findEnding(node);
     finishAs(context, task, ending, { causedBy: ending.cause });
     return cost;
@@ -75,7 +75,10 @@ function endMember(context: ApplyContext, node: GraphNode): number {
   // A task that runs is checked again when it is pending.
   graph.setStepAt(node, Number.POSITIVE_INFINITY);
   // An exclusive task stays unfinished after a forced cancel, until its lease has expired.
-  if (stop === null || (task.cancelRequested && (stop.force !== true || task.revocation !== null)))
+  if (
+    stop === null ||
+    (task.status.cancelRequested && (stop.force !== true || task.status.revocation !== null))
+  )
     return 0;
   cancel(context, node.id, stop.reason, stop.force);
   return cost;
@@ -94,7 +97,7 @@ function stepWorkflow(
 ): number {
   const { state } = context;
   const { record } = entry;
-  const task = state.tasks.getForUpdate(node.id) as TaskEntry;
+  const task = state.tasks.get(node.id) as TaskEntry;
   if (record.unexpanded > 0) return expand(context, entry, budget);
   if (record.retryFrom !== null) return retryNext(context, entry, record.retryFrom);
   const cost = getCost(context, node);
@@ -111,7 +114,7 @@ export function expandIfOrdered(context: ApplyContext, id: TaskId): void {
   const { graph, queues } = context.state;
   const entry = graph.workflows.get(id);
   const template = entry?.spec?.template;
-  if (template !== undefined && isInOrderedGroup(queues, template))
+  if (template !== undefined && isInOrderedGroup(queues, fromTemplate(template)))
     expand(context, entry as WorkflowEntry, Number.POSITIVE_INFINITY);
 }
 
@@ -120,7 +123,7 @@ function expand(context: ApplyContext, entry: WorkflowEntry, budget: number): nu
   const { id, unexpanded } = entry.record;
   const workflow = entry.spec as WorkflowSpec;
   const links = { dependsOn: [], parent: id, isElement: true } as const;
-  const element = { ...fromTemplate(workflow.template as TaskTemplate), links };
+  const element = fromTemplate({ ...(workflow.template as TaskTemplate), links });
   const cost = Math.ceil((entry.elementBytes + entry.elementPayloadBytes) / BYTES_PER_STEP);
   const count = Math.min(unexpanded, Math.ceil(budget / cost));
   const first = workflowSize(workflow) - unexpanded;
@@ -151,7 +154,7 @@ function retryNext(context: ApplyContext, entry: WorkflowEntry, index: number): 
   const isLeft = member != null && needsRetry && reopen(context, member, false) !== null;
   if (!isLeft) beginWorkflowRetry(context, id);
   graph.update(entry, { retryFrom: index + 1, notRetried: record.notRetried + Number(isLeft) });
-  const edges = member?.spec.links?.dependsOn.length ?? 0;
+  const edges = member?.own.links?.dependsOn.length ?? 0;
   return needsRetry ? STEPS_PER_RETRY + edges : 1;
 }
 

@@ -1,3 +1,4 @@
+import { withOptions } from '../../model/spec.js';
 import { attemptLimit } from '../../model/attempts.js';
 import {
   type Attempt,
@@ -30,8 +31,8 @@ export const isFailure = ({ outcome }: Attempt): boolean =>
   outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected';
 
 /** Whether the task takes this node only if no other one is free. */
-export const avoidsNode = ({ attempts }: Task, node: NodeEntry): boolean =>
-  attempts.some((attempt) => attempt.nodeId === node.id && isFailure(attempt));
+export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
+  task.status.attempts.some((attempt) => attempt.nodeId === node.id && isFailure(attempt));
 
 /** The nodes that keep failing such work, or undefined if there are none or too many to compare. */
 export function findSuspects(
@@ -49,32 +50,28 @@ export function findSuspects(
 export const shouldWithhold = (streak: FailureStreak | undefined, spec: TaskSpec): boolean =>
   streak !== undefined &&
   (streak.roundEpoch === 0 ||
-    (isDegraded(streak) && streak.probe !== 'any' && spec.maxAttempts === 1));
+    (isDegraded(streak) && streak.probe !== 'any' && spec.options.maxAttempts === 1));
 
 /** Whether the task waits for a better node, even if this one is free. */
 export function excludesNode(state: ClusterState, task: Task, node: NodeEntry): boolean {
   if (!isRetry(task)) return false;
-  const streak = findStreak(node, task.spec);
+  const streak = findStreak(node, task);
   const mayProbe =
     streak?.probe === 'any' ||
     (streak?.probe === 'spare' &&
-      (streak.confirmed >= MIN_CONFIRMED || task.attempt + 1 < attemptLimit(task)));
+      (streak.confirmed >= MIN_CONFIRMED || task.status.attempt + 1 < attemptLimit(task)));
   return hasNodeBelow(state, task, getPenalty(task, node) & (mayProbe ? ~SUSPECT : ~0));
 }
 
 /** Whether starting the task here uses up the node's probe. */
-export function isProbe(
-  state: ClusterState,
-  task: Task | Pick<Task, 'spec'>,
-  node: NodeEntry,
-): boolean {
-  const streak = findStreak(node, task.spec);
+export function isProbe(state: ClusterState, task: Task | TaskSpec, node: NodeEntry): boolean {
+  const streak = findStreak(node, task);
   if (streak === undefined || streak.probe === 'none') return false;
   return isDegraded(streak) || (isRetry(task) && hasNodeBelow(state, task, getPenalty(task, node)));
 }
 
-const isRetry = (task: Partial<Task>): task is Task =>
-  (task.attempt ?? 0) + (task.rejections?.length ?? 0) > 0;
+const isRetry = (task: Task | TaskSpec): task is Task =>
+  'status' in task && task.status.attempt + task.status.rejections.length > 0;
 
 /** Whether a node could run the task that has not rejected it. */
 export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
@@ -84,8 +81,9 @@ export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
 export const hasHealthyNode = (state: ClusterState, task: Task): boolean =>
   hasNodeBelow(state, task, SUSPECT);
 
-function getPenalty({ spec, rejections }: Task, node: NodeEntry): number {
-  let penalty = isSuspect(findStreak(node, spec)) ? SUSPECT : 0;
+function getPenalty(task: Task, node: NodeEntry): number {
+  const { rejections } = task.status;
+  let penalty = isSuspect(findStreak(node, task)) ? SUSPECT : 0;
   for (const { nodeId, variant } of rejections) {
     if (variant === variantOf(node)) penalty |= SAME_VARIANT;
     else if (variant !== null) continue;
@@ -96,15 +94,15 @@ function getPenalty({ spec, rejections }: Task, node: NodeEntry): number {
 
 const hasNodeBelow = (state: ClusterState, task: Task, penalty: number): boolean =>
   penalty > 0 &&
-  getCandidates(state, task.spec).some(
+  getCandidates(state, task).some(
     (nodes) =>
       (getPenalty(task, nodes[0] as NodeEntry) & ~HAS_REJECTED) < penalty &&
-      nodes.some((node) => canEverFit(node, task.spec) && getPenalty(task, node) < penalty),
+      nodes.some((node) => canEverFit(node, task) && getPenalty(task, node) < penalty),
   );
 
 /** Suitable nodes that are not degraded. PERF: grouped, so that equal nodes are ruled out at once. */
 function getCandidates({ nodes, health }: ClusterState, spec: TaskSpec) {
-  const key = requirementsKey({ ...spec, resources: PLACEMENT_OPTIONS.resources });
+  const key = requirementsKey(withOptions(spec, { resources: PLACEMENT_OPTIONS.resources }));
   const cached = health.candidates.get(key);
   if (cached !== undefined) return cached;
   const groups = new Map<string, NodeEntry[]>();

@@ -50,20 +50,20 @@ export const ANY_TASK: TaskQuery = {
   text: null,
 };
 
-export const getTaskTime = ({ finishedAt, submittedAt }: Task): ClusterTime =>
-  finishedAt ?? submittedAt;
+export const getTaskTime = (task: Task): ClusterTime => task.status.finishedAt ?? task.submitted.at;
 
 /** Checks all but `text`, which may need the disk: see `containsText`. */
 export function matches(filter: TaskQuery, task: Task): boolean {
   const { state, nodeId, handler, key, label } = filter;
-  const { run, unique, labels } = task.spec;
-  if (!matchesKind(filter.kind, task.spec.kind) || !canSee(filter.scope, task.spec)) return false;
-  if (filter.serviceId !== null && task.spec.serviceId !== filter.serviceId) return false;
-  if (state !== null && task.state !== state) return false;
-  if (nodeId !== null && task.nodeId !== nodeId) return false;
+  const { run } = task;
+  const { unique, labels } = task.own;
+  if (!matchesKind(filter.kind, task.options.kind) || !canSee(filter.scope, task)) return false;
+  if (filter.serviceId !== null && task.options.serviceId !== filter.serviceId) return false;
+  if (state !== null && task.status.state !== state) return false;
+  if (nodeId !== null && task.status.nodeId !== nodeId) return false;
   if (handler !== null && (run.type !== 'handler' || run.name !== handler)) return false;
-  if (filter.queue !== null && queueOf(task.spec) !== filter.queue) return false;
-  if (filter.group !== null && task.spec.group !== filter.group) return false;
+  if (filter.queue !== null && queueOf(task) !== filter.queue) return false;
+  if (filter.group !== null && task.own.group !== filter.group) return false;
   if (key !== null && unique?.key !== key) return false;
   if (label !== null && !(Object.hasOwn(labels, label.name) && labels[label.name] === label.value))
     return false;
@@ -72,15 +72,13 @@ export function matches(filter: TaskQuery, task: Task): boolean {
 }
 
 /** Does not search the environment, which may hold secrets that the caller may not read. */
-export function containsText(
-  { spec, attempts, result }: Task,
-  text: string,
-  readInput: InputReader,
-): boolean {
-  const { id, run, unique, labels } = spec;
+export function containsText(task: Task, text: string, readInput: InputReader): boolean {
+  const { attempts, result } = task.status;
+  const { id, run } = task;
+  const { unique, labels } = task.own;
   const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
   if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
-  if (run.type === 'handler' && (has(run.name) || has(readInput(run.inputText)))) return true;
+  if (run.type === 'handler' && (has(run.name) || has(readInput(task.input)))) return true;
   if (run.type === 'exec' && (has(run.argv.join(' ')) || has(run.cwd))) return true;
   if (
     run.type === 'container' &&

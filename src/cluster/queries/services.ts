@@ -24,13 +24,17 @@ export interface ObservedInstance {
 export function observe({ tasks }: ClusterState, instance: Instance): ObservedInstance {
   if (instance.failedAt > 0) return { instance, state: 'failed', nodeId: instance.nodeId };
   const task = tasks.get(instance.id) as Task;
-  return { instance, state: getState(instance, task), nodeId: task.nodeId ?? instance.nodeId };
+  return {
+    instance,
+    state: getState(instance, task),
+    nodeId: task.status.nodeId ?? instance.nodeId,
+  };
 }
 
 function getState({ status }: Instance, task: Task): InstanceState {
-  if (task.state === 'pending') return 'pending';
-  if (task.revocation !== null || getStopCause(task) !== null) return 'stopping';
-  return status?.epoch === task.epoch ? status.health : 'starting';
+  if (task.status.state === 'pending') return 'pending';
+  if (task.status.revocation !== null || getStopCause(task) !== null) return 'stopping';
+  return status?.epoch === task.status.epoch ? status.health : 'starting';
 }
 
 /** In no particular order. */
@@ -50,15 +54,15 @@ export function countDesired(state: ClusterState, service: Service): number {
   if (service.isRemoving) return 0;
   const spec = toInstanceSpec(service, getVersion(service));
   if (service.replicas === null) return findEligibleNodes(state, spec).length;
-  return spec.exclusive ? Math.min(1, service.replicas) : service.replicas;
+  return spec.options.exclusive ? Math.min(1, service.replicas) : service.replicas;
 }
 
 /** The part of a node's load that stays when its jobs have ended. */
 export function getInstanceLoad(node: NodeEntry, exceptService?: string): NodeLoad {
   const load = createLoad(node);
-  for (const { spec, schedulingClass } of node.assigned.values())
-    if (spec.kind === 'instance' && spec.serviceId !== exceptService)
-      addUsage(load, schedulingClass, 1);
+  for (const task of node.assigned.values())
+    if (task.options.kind === 'instance' && task.options.serviceId !== exceptService)
+      addUsage(load, task.schedulingClass, 1);
   return load;
 }
 
@@ -70,7 +74,7 @@ export const fitsSomeNode = (state: ClusterState, serviceId: string, spec: TaskS
 
 export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boolean =>
   services.instances.size > 0 &&
-  [...node.assigned.values()].some(({ spec }) => spec.kind === 'instance');
+  [...node.assigned.values()].some((task) => task.options.kind === 'instance');
 
 const MIN_BACKOFF_MS = 1000;
 const MAX_BACKOFF_MS = 60_000;

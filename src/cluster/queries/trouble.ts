@@ -9,7 +9,7 @@ const MAX_NAMED = 5;
 export function findStuckTasks({ nodes }: ClusterState): Task[] {
   const stuck: Task[] = [];
   for (const { assigned } of nodes.values())
-    for (const task of assigned.values()) if (task.stuckAt > 0) stuck.push(task);
+    for (const task of assigned.values()) if (task.status.stuckAt > 0) stuck.push(task);
   return stuck;
 }
 
@@ -34,10 +34,10 @@ export function listTrouble(state: ClusterState, scope?: Scope): Trouble[] {
       text: `Node ${id} is degraded for ${work.join(', ')}: it fails tasks that other nodes complete, and gets only probes until one succeeds. Check its worker's log.`,
     };
   });
-  const tasks = findStuckTasks(state).filter(({ spec }) => canSee(scope, spec));
-  const stuck = describe(tasks, 'task', 'stuck tasks', ({ spec: { id }, nodeId }) => ({
-    id,
-    text: `Task ${id} is stuck on node ${nodeId}: its code does not stop. Restart that worker, or release the task's slot and key with: quorate cancel --force ${id}`,
+  const tasks = findStuckTasks(state).filter((task) => canSee(scope, task));
+  const stuck = describe(tasks, 'task', 'stuck tasks', (task) => ({
+    id: task.id,
+    text: `Task ${task.id} is stuck on node ${task.status.nodeId}: its code does not stop. Restart that worker, or release the task's slot and key with: quorate cancel --force ${task.id}`,
   }));
   return [...degraded, ...stuck];
 }

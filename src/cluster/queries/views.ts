@@ -1,3 +1,4 @@
+import { optionsOf, withOptions } from '../../model/spec.js';
 import { findFinished } from '../state/finished.js';
 import { isDegraded } from '../state/health.js';
 import { attemptLimit } from '../../model/attempts.js';
@@ -9,7 +10,7 @@ import {
   type DeviceCounts,
   type InputReader,
   type Json,
-  NEW_TASK,
+  NEW_STATUS,
   NO_DEVICES,
   NO_HEADERS,
   type TaskHeaders,
@@ -21,7 +22,8 @@ import {
   type Run,
   RUN_OPTIONS,
   type RunOptions,
-  type StoredRun,
+  type Attempt,
+  revisionOf,
   type Task,
   TASK_OPTIONS,
   type TaskStatus,
@@ -53,11 +55,11 @@ export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup):
  * A large input is parsed only while it is read. Parsed, it can take twenty times its size, and one
  * commit can release hundreds of responses.
  */
-function runView(run: StoredRun, readInput: InputReader): Run | WorkflowRun {
+function runView({ run, input }: TaskSpec, readInput: InputReader): Run | WorkflowRun {
   if (run.type !== 'handler') return run;
   const { type, name } = run;
   // Read at once, because the task may be purged before its view is used.
-  const inputText = readInput(run.inputText);
+  const inputText = readInput(input);
   if (!isLargeInput(inputText)) return { type, name, input: parsePayload(inputText) as Json };
   return {
     type,
@@ -88,7 +90,10 @@ export class LazyHandlerRun {
   }
 }
 
-type StatusView = Omit<TaskStatus, 'finishedSeq' | 'original' | 'inheritsSeq'>;
+type StatusView = Omit<
+  TaskStatus,
+  'finishedSeq' | 'original' | 'inheritsSeq' | 'revision' | 'attempts'
+>;
 export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   id: string;
   kind: TaskKind;
@@ -99,31 +104,38 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   scheduleId?: string;
   /** Set by the API, because it depends on more than the task. */
   pendingReason: PendingReason | null;
+  attempts: Attempt[];
   submittedAt: ClusterTime;
   revision: number;
   submittedRevision: number;
 }
 
-const { finishedSeq: _, original: _original, inheritsSeq: _inheritsSeq, ...VIEW_FIELDS } = NEW_TASK;
+const {
+  finishedSeq: _,
+  original: _original,
+  inheritsSeq: _inheritsSeq,
+  revision: _revision,
+  attempts: _attempts,
+  ...VIEW_FIELDS
+} = NEW_STATUS;
 
 export function taskView(task: Task, readInput: InputReader): TaskSnapshot {
-  const { spec, submittedAt, revision, submittedRevision } = task;
   const view: TaskSnapshot = {
-    id: spec.id,
-    kind: spec.kind,
-    run: runView(spec.run, readInput),
+    id: task.id,
+    kind: task.options.kind,
+    run: runView(task, readInput),
     pendingReason: null,
-    ...pickFields<TaskSpecOptions>(TASK_OPTIONS, spec),
-    queue: queueOf(spec),
-    ...pickFields<StatusView>(VIEW_FIELDS, task),
-    attempts: task.attempts.map((attempt) => ({ ...attempt })),
-    submittedAt,
-    revision,
-    submittedRevision,
+    ...pickFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(task)),
+    queue: queueOf(task),
+    ...pickFields<StatusView>(VIEW_FIELDS, task.status),
+    attempts: [...task.status.attempts],
+    submittedAt: task.submitted.at,
+    revision: revisionOf(task),
+    submittedRevision: task.submitted.revision,
   };
-  if (spec.kind === 'instance') view.serviceId = spec.serviceId;
-  if (spec.scheduleId !== '') view.scheduleId = spec.scheduleId;
-  return spec.links === null ? view : Object.assign(view, linksView(spec, getCause(task)));
+  if (task.options.serviceId !== null) view.serviceId = task.options.serviceId;
+  if (task.options.scheduleId !== '') view.scheduleId = task.options.scheduleId;
+  return task.own.links === null ? view : Object.assign(view, linksView(task, getCause(task)));
 }
 
 /** Only tasks with links have these fields. */
@@ -133,24 +145,29 @@ interface LinksView {
   causedBy?: string;
 }
 
-const linksView = ({ links }: TaskSpec, causedBy: TaskId | null): LinksView => ({
-  ...(links?.dependsOn.length ? { dependsOn: links.dependsOn.map(dependencyView) } : null),
-  ...(links?.parent === undefined ? null : { workflowId: links.parent }),
+const linksView = (task: TaskSpec, causedBy: TaskId | null): LinksView => ({
+  ...(task.own.links?.dependsOn.length
+    ? { dependsOn: task.own.links.dependsOn.map(dependencyView) }
+    : null),
+  ...(task.own.links?.parent === undefined ? null : { workflowId: task.own.links.parent }),
   ...(causedBy === null ? null : { causedBy }),
 });
 
 /** The task of a schedule, without id and dates. For an array, that is its template. */
 export function scheduledTaskView(
-  own: TaskSpec,
+  task: TaskSpec,
   readInput: InputReader,
 ): { run: Run | WorkflowRun } & Omit<TaskSpecOptions, TimeOption> {
-  const { template, array } = workflowOf(own) ?? {};
-  const spec = template === undefined ? own : { ...fromTemplate(template), unique: own.unique };
+  const { template, array } = workflowOf(task) ?? {};
+  const spec =
+    template === undefined
+      ? task
+      : withOptions(fromTemplate(template), { unique: task.own.unique });
   return {
-    ...linksView(own, null),
+    ...linksView(task, null),
     ...(array && { array }),
-    run: runView(spec.run, readInput),
-    ...omitTimeOptions(pickFields<TaskSpecOptions>(TASK_OPTIONS, spec)),
+    run: runView(spec, readInput),
+    ...omitTimeOptions(pickFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(spec))),
     queue: queueOf(spec),
   };
 }
@@ -184,7 +201,7 @@ export function nodeView(node: NodeEntry): NodeSnapshot {
     used: { ...used },
     usedDevices: Object.fromEntries(usedDevices),
     tasks: assigned.size,
-    stuckTasks: [...assigned.values()].filter(({ stuckAt }) => stuckAt > 0).length,
+    stuckTasks: [...assigned.values()].filter((task) => task.status.stuckAt > 0).length,
     degraded: node.streaks.filter(isDegraded).map(({ work }) => work),
     drainDeadline: node.drainDeadline,
     incarnation,
@@ -209,24 +226,24 @@ export interface AssignmentView extends RunOptions {
 
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
 export function toAssignment(task: Task, readInput: InputReader): AssignmentView {
-  const { spec } = task;
-  invariant(spec.kind !== 'workflow', 'a workflow is never assigned', spec.id);
+  invariant(task.run.type !== 'workflow', 'a workflow is never assigned', task.id);
   const run =
-    spec.run.type === 'handler'
-      ? new LazyHandlerRun(spec.run.name, readInput(spec.run.inputText))
-      : spec.run;
+    task.run.type === 'handler'
+      ? new LazyHandlerRun(task.run.name, readInput(task.input))
+      : task.run;
   const assignment = {
-    taskId: spec.id,
-    epoch: task.epoch,
-    attempt: task.attempt,
+    taskId: task.id,
+    epoch: task.status.epoch,
+    attempt: task.status.attempt,
     run,
-    ...pickFields<RunOptions>(RUN_OPTIONS, spec),
+    ...pickFields<RunOptions>(RUN_OPTIONS, task.options),
   };
   assignment.maxAttempts = attemptLimit(task);
-  const { resources, devices, secrets, headers, exclusive, leaseDuration } = spec;
+  const { resources, devices, secrets, exclusive, leaseDuration } = task.options;
+  const { headers } = task.own;
   // Handlers share one process, so they cannot be limited separately.
   const limited =
-    spec.run.type !== 'handler' && (resources.cpuMillis > 0 || resources.memoryMiB > 0);
+    task.run.type !== 'handler' && (resources.cpuMillis > 0 || resources.memoryMiB > 0);
   // PERF: most assignments have none of these fields.
   if (
     !limited &&

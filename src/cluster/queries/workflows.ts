@@ -54,38 +54,41 @@ export function countActiveMembers({ nodes, graph }: ClusterState): Map<TaskId, 
     counts.set(id, (counts.get(id) ?? 0) + 1);
   };
   for (const { assigned } of nodes.values())
-    for (const { spec } of assigned.values()) add(spec.links?.parent);
+    for (const task of assigned.values()) add(task.own.links?.parent);
   return counts;
 }
 
 /** The WorkflowView (src/protocol) of a task that stands for a workflow. */
 export function workflowView(state: ClusterState, task: Task, active: ReadonlyMap<TaskId, number>) {
-  const { id, links, labels, scheduleId, submittedBy } = task.spec;
-  const workflow = workflowOf(task.spec) as WorkflowSpec;
-  const tally = state.graph.workflows.get(id)?.record ?? (task.result?.value as Tally);
+  const { id } = task;
+  const { links, labels } = task.own;
+  const { scheduleId, submittedBy } = task.options;
+  const workflow = workflowOf(task) as WorkflowSpec;
+  const tally = state.graph.workflows.get(id)?.record ?? (task.status.result?.value as Tally);
   const { succeeded, failed, cancelled, skipped, notRetried, causedBy } = tally;
   const size = workflowSize(workflow);
   const running = active.get(id) ?? 0;
   const pending = size - running - succeeded - failed - cancelled - skipped;
   return {
     id,
-    state: task.state === 'pending' && pending < size ? ('running' as const) : task.state,
+    state:
+      task.status.state === 'pending' && pending < size ? ('running' as const) : task.status.state,
     parent: links?.parent ?? null,
     size,
     counts: { pending, running, succeeded, failed, cancelled, skipped },
     array: workflow.array ?? null,
     attached: Object.fromEntries(workflow.attached ?? []),
     dependsOn: (links?.dependsOn ?? []).map(dependencyView),
-    queue: queueOf(task.spec),
+    queue: queueOf(task),
     labels,
-    cancelRequested: task.cancelRequested,
+    cancelRequested: task.status.cancelRequested,
     causedBy,
-    error: task.result?.error ?? null,
+    error: task.status.result?.error ?? null,
     notRetried,
     ...(scheduleId !== '' && { scheduleId }),
     submittedBy,
-    submittedAt: toDate(state, task.submittedAt) as number,
-    finishedAt: toDate(state, task.finishedAt),
+    submittedAt: toDate(state, task.submitted.at) as number,
+    finishedAt: toDate(state, task.status.finishedAt),
   };
 }
 
@@ -93,18 +96,19 @@ const findAny = (reader: Reader, id: TaskId): Task | null =>
   reader.state.tasks.get(id) ?? findRemains(reader, id);
 
 /** null if it was purged, even if another task has its id now. */
-function findMember(reader: Reader, { spec, submittedRevision }: Task, id: TaskId): Task | null {
+function findMember(reader: Reader, owner: Task, id: TaskId): Task | null {
+  const { revision: submittedRevision } = owner.submitted;
   const task = findAny(reader, id);
-  return task?.spec.links?.parent === spec.id && task.submittedRevision >= submittedRevision
+  return task?.own.links?.parent === owner.id && task.submitted.revision >= submittedRevision
     ? task
     : null;
 }
 
 /** The members from `from` on, with null for those that are not stored. */
 export function* listMembers(reader: Reader, owner: Task, from: number) {
-  const workflow = workflowOf(owner.spec) as WorkflowSpec;
+  const workflow = workflowOf(owner) as WorkflowSpec;
   for (let index = from; index < workflowSize(workflow); index++) {
-    const id = memberId(owner.spec.id, workflow, index);
+    const id = memberId(owner.id, workflow, index);
     yield { index, id, task: findMember(reader, owner, id) };
   }
 }
@@ -112,21 +116,20 @@ export function* listMembers(reader: Reader, owner: Task, from: number) {
 /** The WorkflowTask (src/protocol) of a member. */
 export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
   const isUnexpanded = task === null && state.graph.findReservation(id) !== null;
-  const last = task?.attempts.at(-1);
-  const spec = task?.spec;
+  const last = task?.status.attempts.at(-1);
   return {
     id,
-    state: isUnexpanded ? ('pending' as const) : (task?.state ?? null),
-    skipped: task?.state === 'cancelled' && getEnding(task).outcome === 'skipped',
-    isArray: spec?.kind === 'workflow',
-    queue: spec === undefined ? null : queueOf(spec),
-    handler: spec === undefined ? null : handlerOf(workflowOf(spec)?.uses[0]?.run ?? spec.run),
-    dependsOn: (spec?.links?.dependsOn ?? []).map(dependencyView),
+    state: isUnexpanded ? ('pending' as const) : (task?.status.state ?? null),
+    skipped: task?.status.state === 'cancelled' && getEnding(task).outcome === 'skipped',
+    isArray: task?.options.kind === 'workflow',
+    queue: task && queueOf(task),
+    handler: task && handlerOf(workflowOf(task)?.uses[0]?.run ?? task.run),
+    dependsOn: (task?.own.links?.dependsOn ?? []).map(dependencyView),
     causedBy: task && getCause(task),
-    attempt: task?.attempt ?? 0,
-    nodeId: task?.nodeId ?? null,
+    attempt: task?.status.attempt ?? 0,
+    nodeId: task?.status.nodeId ?? null,
     startedAt: toDate(state, last?.startedAt ?? last?.assignedAt),
-    finishedAt: toDate(state, task?.finishedAt),
+    finishedAt: toDate(state, task?.status.finishedAt),
   };
 }
 
@@ -143,8 +146,8 @@ export function getCountedState(
 }
 
 /** The dependencies whose results an unfinished task gets. An element has those of its array. */
-function getSources({ tasks }: ClusterState, { links }: TaskSpec): readonly Dependency[] {
-  const owner = links?.isElement === true ? tasks.get(links.parent as TaskId)?.spec.links : links;
+function getSources({ tasks }: ClusterState, { own: { links } }: TaskSpec): readonly Dependency[] {
+  const owner = links?.isElement === true ? tasks.get(links.parent as TaskId)?.own.links : links;
   return owner?.dependsOn ?? [];
 }
 
@@ -154,10 +157,10 @@ const MAX_LINKS = 32;
 /** For the links of an attempt's span; undefined without dependencies, or without a trace. */
 export function getDependencyTraces(reader: Reader, spec: TaskSpec) {
   const sources = getSources(reader.state, spec);
-  if (sources.length === 0 || spec.headers['traceparent'] === undefined) return undefined;
+  if (sources.length === 0 || spec.own.headers['traceparent'] === undefined) return undefined;
   const traceparents = sources
     .slice(0, MAX_LINKS)
-    .flatMap((source) => findAny(reader, dependencyId(source))?.spec.headers['traceparent'] ?? []);
+    .flatMap((source) => findAny(reader, dependencyId(source))?.own.headers['traceparent'] ?? []);
   return { count: sources.length, traceparents };
 }
 
@@ -185,18 +188,19 @@ function* resultsOf(
   position: number[],
   [first = 0, ...rest]: number[],
 ): Generator<{ position: number[]; result: ReturnType<typeof resultView> }> {
-  if (task?.spec.kind !== 'workflow') yield { position, result: resultView(id, task) };
+  if (task?.options.kind !== 'workflow') yield { position, result: resultView(id, task) };
   else
     for (const { index, id, task: member } of listMembers(reader, task, first))
       yield* resultsOf(reader, id, member, [...position, index], index === first ? rest : []);
 }
 
 function resultView(id: TaskId, task: Task | null) {
-  const { value, exitCode, output, error } = (task?.finishedAt != null && task.result) || NO_RESULT;
+  const { value, exitCode, output, error } =
+    (task?.status.finishedAt != null && task.status.result) || NO_RESULT;
   const isCaused = task !== null && getCause(task) !== null;
   return {
     id,
-    state: task?.state ?? null,
+    state: task?.status.state ?? null,
     value: isCaused ? null : value,
     exitCode,
     output,

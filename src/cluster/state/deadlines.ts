@@ -14,7 +14,7 @@ interface DeadlineEntry {
 const soonerFirst = (a: DeadlineEntry, b: DeadlineEntry): boolean =>
   a.at < b.at || (a.at === b.at && a.queuedSeq < b.queuedSeq);
 
-/** Task deadlines, the soonest first. Holds ids, because TaskStore may replace task objects. */
+/** Task deadlines, the soonest first. */
 export class Deadlines {
   readonly #heap = new Heap<DeadlineEntry>(soonerFirst, (due, index) => {
     due.index = index;
@@ -33,30 +33,21 @@ export class Deadlines {
     return this.#byId.get(id)?.at ?? null;
   }
 
-  /** Called when an unfinished task changes state. PERF: two comparisons if it has no deadline. */
+  /** Called when a task is added or changed. PERF: two comparisons if it has no deadline. */
   update(task: Task): void {
-    if (task.spec.startDeadline === 0 && task.spec.deadline === 0) return;
-    const { spec, queuedSeq } = task;
-    const next = nextDeadline(task);
-    const existing = this.#byId.get(spec.id);
+    if (task.own.startDeadline === 0 && task.own.deadline === 0) return;
+    const { queuedSeq } = task;
+    const next = task.status.finishedAt === null ? nextDeadline(task) : null;
+    const existing = this.#byId.get(task.id);
     if (existing?.at === next?.at) return;
     if (existing !== undefined) this.#heap.remove(existing.index);
     if (next === null) {
-      this.#byId.delete(spec.id);
+      this.#byId.delete(task.id);
       return;
     }
-    const due: DeadlineEntry = { at: next.at, queuedSeq, id: spec.id, index: -1 };
-    this.#byId.set(spec.id, due);
+    const due: DeadlineEntry = { at: next.at, queuedSeq, id: task.id, index: -1 };
+    this.#byId.set(task.id, due);
     this.#heap.push(due);
-  }
-
-  /** Removes a task that has finished. */
-  remove({ spec }: Task): void {
-    if (spec.startDeadline === 0 && spec.deadline === 0) return;
-    const existing = this.#byId.get(spec.id);
-    if (existing === undefined) return;
-    this.#heap.remove(existing.index);
-    this.#byId.delete(spec.id);
   }
 }
 
@@ -64,12 +55,14 @@ export class Deadlines {
 export function nextDeadline(
   task: Task,
 ): { readonly at: ClusterTime; readonly deadline: Deadline } | null {
-  const { startDeadline, deadline } = task.spec;
+  const { startDeadline, deadline } = task.own;
   const mustBegin =
-    startDeadline !== 0 && task.state === 'pending' && !task.attempts.some(hasBegun);
+    startDeadline !== 0 && task.status.state === 'pending' && !task.status.attempts.some(hasBegun);
   if (mustBegin && (deadline === 0 || startDeadline <= deadline))
     return { at: startDeadline, deadline: 'startDeadline' };
-  return deadline === 0 || task.deadlineMissed ? null : { at: deadline, deadline: 'deadline' };
+  return deadline === 0 || task.status.deadlineMissed
+    ? null
+    : { at: deadline, deadline: 'deadline' };
 }
 
 /** An attempt without startedAt may have begun: for a short one only the outcome is reported. */

@@ -1,6 +1,6 @@
 import type { RecordChange } from '../codec/records.js';
 import { finishedDurable } from './finished.js';
-import type { ClusterState, NodeEntry, TaskEntry } from './state.js';
+import type { ClusterState, NodeEntry } from './state.js';
 import { ENTITY_KINDS } from './entities.js';
 
 /**
@@ -8,11 +8,6 @@ import { ENTITY_KINDS } from './entities.js';
  * however often it changed before. A task that was submitted and finished between two writes is
  * written once, as finished.
  */
-
-export function markTask({ tasks, recorder }: ClusterState, task: TaskEntry): void {
-  recorder.recordTask(task);
-  tasks.markDirty(task);
-}
 
 export function markNode({ dirty, recorder, queues }: ClusterState, node: NodeEntry): void {
   recorder.recordNode(node);

@@ -1,28 +1,21 @@
 import { pickFields } from '../codec/fields.js';
-import { payloadBytes } from '../codec/payload.js';
 import * as codec from '../codec/records.js';
 import type { KeyRange, RecordChange } from '../codec/records.js';
 import { invariant } from '../../model/invariant.js';
-import {
-  NEW_TASK,
-  type Task,
-  type TaskStatus,
-  type Node,
-  type RetainedKey,
-  NODE_SPEC,
-} from '../../model/model.js';
+import { type Submission, type Node, type RetainedKey, NODE_SPEC } from '../../model/model.js';
 import { completeSchedule, type Schedule } from '../../model/schedule.js';
-import { toTaskEntry, createNodeEntry } from './entries.js';
+import { createTask } from '../../model/spec.js';
+import { createEntry } from './change-task.js';
+import { createNodeEntry } from './entries.js';
 import { restoreFinished, takeFinished } from './finished.js';
 import { getOrCreateGroup, toGroupId } from './queues/groups.js';
-import { addQueueUsage, getOrCreateQueue, joinQueue, toQueueRecord } from './queues/queue-table.js';
+import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/queue-table.js';
 import { addUsage } from './fit.js';
 import { addLabels } from './labels.js';
-import { joinClass } from './queue.js';
 import type { ClusterState, TaskEntry } from './state.js';
 import { FinishedPack } from './finished-pack.js';
 import { enqueueUnlessBlocked, settleLinkedTasks } from './unique-keys.js';
-import { nodeBytes, taskBytes } from './sizes.js';
+import { nodeBytes } from './sizes.js';
 import type { NodeOwner } from '../../model/access.js';
 import { DEFAULT_SETTINGS } from '../../model/settings.js';
 import { type QueueRecord, type GroupRecord, QUEUE_SETTINGS } from '../../model/queue.js';
@@ -360,27 +353,34 @@ function collection<Entity, Id extends string | number = string>(
 /** Loads a group at a time: tasks are enqueued in order, but its large ones are stored last. */
 function taskLoader(state: ClusterState): Loader {
   let group = 0;
-  const packs: { tasks: TaskEntry[]; record: Uint8Array }[] = [];
+  let submitted: Submission | undefined;
   const pending: TaskEntry[] = [];
   const placed: TaskEntry[] = [];
   const finishGroup = (): void => {
     for (const task of pending.splice(0).sort((a, b) => a.queuedSeq - b.queuedSeq))
       enqueueUnlessBlocked(state, task);
-    for (const { tasks, record } of packs.splice(0)) state.tasks.restored(tasks, record);
   };
   return {
     add(record, key) {
       const next = codec.groupStart(codec.parsePackKey(key));
       if (next !== group) finishGroup();
       group = next;
-      const tasks = codec.decodePack(record).map((stored) => loadTask(state, stored));
-      for (const task of tasks) (task.state === 'pending' ? pending : placed).push(task);
-      packs.push({ tasks, record });
+      for (const stored of codec.decodePack(record)) {
+        // The tasks of one batch share the object again.
+        if (submitted?.revision !== stored.submitted.revision) submitted = stored.submitted;
+        const task = createEntry(
+          state,
+          createTask(stored, submitted, stored.queuedSeq, stored.status),
+        );
+        state.tasks.restore(task);
+        if (task.own.links !== null) state.graph.add(task, null);
+        (task.status.state === 'pending' ? pending : placed).push(task);
+      }
     },
     finish() {
       finishGroup();
       // `assigned` of a node is in order of epoch.
-      for (const task of placed.splice(0).sort((a, b) => a.epoch - b.epoch))
+      for (const task of placed.splice(0).sort((a, b) => a.status.epoch - b.status.epoch))
         attachToNode(state, task);
     },
   };
@@ -400,34 +400,19 @@ function restoreEnds(
   }
 }
 
-function loadTask(state: ClusterState, stored: Task): TaskEntry {
-  const task = toTaskEntry(stored, joinClass(state.queues, stored.spec));
-  Object.assign(task, pickFields<TaskStatus>(NEW_TASK, stored));
-  task.revision = stored.revision;
-  state.tasks.restore(task);
-  joinQueue(state.queues, task);
-  state.deadlines.update(task);
-  state.uniqueKeys.acquire(task);
-  if (task.spec.links !== null) state.graph.add(task, null);
-  state.usage.taskBytes += taskBytes(task);
-  state.usage.payloadBytes += payloadBytes(task.spec);
-  return task;
-}
-
 function attachToNode(state: ClusterState, task: TaskEntry): void {
   addQueueUsage(state.queues, task, 1);
-  if (task.revocation !== null) {
+  if (task.status.revocation !== null) {
     state.revoked.add(task);
     return;
   }
-  const node = task.nodeId === null ? undefined : state.nodes.get(task.nodeId);
+  const node = task.status.nodeId === null ? undefined : state.nodes.get(task.status.nodeId);
   invariant(
     node !== undefined,
     'the node of an assigned task has a record',
-    task.spec.id,
-    task.nodeId,
+    task.id,
+    task.status.nodeId,
   );
-  task.nodeId = node.id;
-  node.assigned.set(task.spec.id, task);
+  node.assigned.set(task.id, task);
   addUsage(node, task.schedulingClass, 1);
 }

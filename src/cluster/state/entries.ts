@@ -1,43 +1,34 @@
+import type { TaskKind } from '../../model/kind.js';
 import type { Heap } from './heap.js';
 import type { StickyMap } from './sticky-map.js';
 import type { NodeId, Revision, Session, TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
-  BLANK_TASK,
   type Node,
   NODE_SPEC,
   type NodeState,
-  PLACEMENT_OPTIONS,
   type PlacementOptions,
   type Resources,
+  type SharedOptions,
   type Task,
-  type TaskSpec,
-  type TaskState,
   type WorkflowRun,
 } from '../../model/model.js';
 import type { WaitTimes } from './queues/wait-times.js';
 import type { GroupRecord, QueueRecord, QueueSettings, RateBucket } from '../../model/queue.js';
-import { idHash } from './id-hash.js';
-import { assignFields, compileComparison } from '../codec/fields.js';
-import type { TaskKind } from '../../model/kind.js';
 
 /** A task linked into the state. Never stringify it: the links lead through the whole queue. */
 export interface TaskEntry extends Task {
-  /** The hash of its id (id-hash.ts). */
-  readonly idHash: number;
   readonly schedulingClass: SchedulingClass;
   /** The list or heap that holds it while it is pending. blocked: none (unique-keys.ts). */
   queued: 'no' | 'listed' | 'requeued' | 'grouped' | 'delayed' | 'quarantined' | 'blocked';
   /** null if it has no group. */
   lane: Lane | null;
   /** Its neighbours in its priority queue or, if it has a group, among the group's tasks. */
-  previous: QueueItem | null;
-  next: QueueItem | null;
+  previous: TaskEntry | null;
+  next: TaskEntry | null;
   heapIndex: number;
   /** Private to TaskStore. */
-  pack: unknown;
-  /** Its state in its last entry of the event log (event-recorder.ts); null if it has none. */
-  recordedState: TaskState | null;
+  nextInPack: TaskEntry | null;
 }
 
 /** What the tasks of a node use. */
@@ -73,7 +64,7 @@ export interface Queues {
   readonly byName: Map<string, QueueEntry>;
   /** The queues of unfinished workflows and instances, by `schedulingQueueOf` (model/queue.ts). */
   readonly internal: Map<string, QueueEntry>;
-  /** The size of all queues, groups and lanes (sizes.ts). */
+  /** The size of all queues, scheduling classes, groups and lanes (sizes.ts). */
   bytes: number;
   /** Grows by 2 with each start. Turns are not stored: they decide no outcome. */
   turn: number;
@@ -181,17 +172,16 @@ export type RunKind =
   | { readonly type: 'container' }
   | { readonly type: 'handler'; readonly name: string };
 
-/** What a task needs of its node. */
-export interface Requirements extends PlacementOptions {
-  readonly kind: TaskKind;
+/** What a task needs of its node. Every TaskSpec is one. */
+export interface Requirements {
   readonly run: RunKind;
-  readonly pinnedNodeId: NodeId | null;
-  /** The name of the queue. A spec may leave it empty (`queueOf`), but a class never does. */
-  readonly queue: string;
+  readonly options: PlacementOptions & Pick<SharedOptions, 'queue' | 'kind' | 'pinnedNodeId'>;
 }
 
 export interface SchedulingClass extends Requirements {
   readonly key: string;
+  /** The name of the queue. A spec may leave it empty (`queueOf`), but a class never does. */
+  readonly queue: string;
   /** Where its tasks wait. Only for jobs is that the queue named `queue`. */
   readonly queueEntry: QueueEntry;
   /** The lanes whose group may start a task. */
@@ -208,86 +198,13 @@ export interface SchedulingClass extends Requirements {
 
 export interface PriorityQueue {
   priority: number;
-  first: QueueItem | null;
-  last: QueueItem | null;
+  first: TaskEntry | null;
+  last: TaskEntry | null;
   readonly requeued: TaskHeap;
-}
-
-/** An element in the list of a priority queue. */
-export type QueueItem = TaskEntry | TaskRange;
-
-/** Consecutive tasks of a priority queue, as one element. Only TaskStore links or unlinks it. */
-export interface TaskRange {
-  readonly queued: 'range';
-  readonly schedulingClass: SchedulingClass;
-  /** Returns copies. */
-  tasks(): Task[];
-  count: number;
-  /** The queuedSeq of the last of them. */
-  queuedSeq: number;
-  previous: QueueItem | null;
-  next: QueueItem | null;
 }
 
 /** Keeps `heapIndex` of its tasks up to date. */
 export type TaskHeap = Heap<TaskEntry>;
-
-const sharesPlacementOptions = compileComparison(PLACEMENT_OPTIONS);
-
-/** The spec with the scheduling class's own objects as its placement options, to save memory. */
-export const shareOptions = (spec: TaskSpec, schedulingClass: SchedulingClass): TaskSpec =>
-  sharesPlacementOptions(spec, schedulingClass)
-    ? spec
-    : assignFields<PlacementOptions, TaskSpec>({ ...spec }, PLACEMENT_OPTIONS, schedulingClass);
-
-export function createTaskEntry(
-  spec: TaskSpec,
-  idHash: number,
-  schedulingClass: SchedulingClass,
-  queuedSeq: number,
-  at: ClusterTime,
-  index: Revision,
-): TaskEntry {
-  return {
-    ...BLANK_ENTRY,
-    spec,
-    submittedAt: at,
-    submittedRevision: index,
-    revision: index,
-    queuedSeq,
-    idHash,
-    schedulingClass,
-  };
-}
-
-/** Makes an entry from a stored task, as it was submitted. It is in no queue or store yet. */
-export function toTaskEntry(stored: Task, schedulingClass: SchedulingClass): TaskEntry {
-  const spec = shareOptions(stored.spec, schedulingClass);
-  const task = createTaskEntry(
-    spec,
-    idHash(spec.id),
-    schedulingClass,
-    stored.queuedSeq,
-    stored.submittedAt,
-    stored.submittedRevision,
-  );
-  task.recordedState = stored.state;
-  return task;
-}
-
-const NO_CLASS = {} as SchedulingClass;
-const BLANK_ENTRY: TaskEntry = {
-  ...BLANK_TASK,
-  idHash: 0,
-  schedulingClass: NO_CLASS,
-  queued: 'no',
-  lane: null,
-  previous: null,
-  next: null,
-  heapIndex: -1,
-  pack: null,
-  recordedState: null,
-};
 
 export const createNodeEntry = (node: Node, recordedState: NodeState | null): NodeEntry => ({
   ...BLANK_NODE,

@@ -23,8 +23,8 @@ export const DEFAULT_EVENT_RETENTION: Retention = { ageMs: 7 * 86_400_000, maxBy
 const USER_RETENTION: Retention = { ageMs: 400 * 86_400_000, maxBytes: 64 << 20 };
 
 /**
- * The event log: who did what to which task, node or other entity. dirty-set.ts reports
- * everything that it marks as changed, so new commands need no code here. The log is stored with
+ * The event log: who did what to which task, node or other entity. It is told of each
+ * new state by change-task.ts and dirty-set.ts, so new commands need no code here. The log is stored with
  * the state, but no outcome depends on it.
  */
 export class EventRecorder {
@@ -76,21 +76,22 @@ export class EventRecorder {
     if (this.#lastCommand !== this.#command) this.record(kind, id, null, null);
   }
 
-  recordTask(task: TaskEntry): void {
-    const { state, recordedState: before, spec, schedulingClass } = task;
-    // A report of progress does not change the state.
+  /** `before` is null for a new task. Without it, the task has changed but kept its state. */
+  recordTask(task: TaskEntry, before: TaskState | null = task.status.state): void {
+    const { schedulingClass } = task;
+    const { state } = task.status;
+    // What a worker reports is an event only if it changes the state.
     if (before === state && this.#command?.type === 'report') return;
-    task.recordedState = state;
     this.#begin();
     const handler = schedulingClass.run.type === 'handler' ? schedulingClass.run.name : null;
     const node = getNodeId(task, before);
     // The writer would take an inherited queuedSeq for the replaced task.
-    const seq = task.inheritsSeq ? -1 : task.queuedSeq;
-    const queue = spec.links === null ? schedulingClass.queue : getEventQueues(spec);
-    const kind = EVENT_KINDS[spec.kind];
-    this.all.writer.task(kind, spec.id, seq, handler, queue, node, before, state);
+    const seq = task.status.inheritsSeq ? -1 : task.queuedSeq;
+    const queue = task.own.links === null ? schedulingClass.queue : getEventQueues(task);
+    const kind = EVENT_KINDS[task.options.kind];
+    this.all.writer.task(kind, task.id, seq, handler, queue, node, before, state);
     if (this.#byUser)
-      this.users.writer.task(kind, spec.id, seq, handler, queue, node, before, state);
+      this.users.writer.task(kind, task.id, seq, handler, queue, node, before, state);
   }
 
   recordNode(node: NodeEntry): void {
@@ -161,13 +162,16 @@ export class EventRecorder {
 
 /** The `queue` to record for a task. For a workflow it lists all its queues, its own first. */
 export const getEventQueues = (spec: TaskSpec): string =>
-  [...new Set([spec, ...partsOf(spec)].map(queueOf))].join(QUEUE_SEPARATOR);
+  [...new Set([queueOf(spec), ...partsOf(spec).map(({ queue }) => queue)])].join(QUEUE_SEPARATOR);
 
 /** The action of events that a deadline caused. */
 const DEADLINE = 'deadline';
 
 /** The node of the current attempt, or of the one that has just ended. */
-function getNodeId({ state, attempts }: TaskEntry, before: TaskState | null): string | null {
+function getNodeId(
+  { status: { state, attempts } }: TaskEntry,
+  before: TaskState | null,
+): string | null {
   return state === 'assigned' || before === 'assigned' || before === 'running'
     ? (attempts[attempts.length - 1]?.nodeId ?? null)
     : null;

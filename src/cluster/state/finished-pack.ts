@@ -53,6 +53,7 @@ export class FinishedPack {
         queues: [],
         finishedAt: [],
         heldUntil: [],
+        members: [],
         hashes: [],
       },
       Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10)),
@@ -88,11 +89,12 @@ export class FinishedPack {
       if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
     }
     this.#length += this.#bytes.write(line, this.#length);
-    header.ids.push(task.spec.id);
-    header.states.push(task.state as FinishedState);
-    header.kinds.push(task.spec.kind);
+    if (task.own.links?.parent !== undefined) header.members.push(header.ids.length);
+    header.ids.push(task.id);
+    header.states.push(task.status.state as FinishedState);
+    header.kinds.push(task.options.kind);
     header.queues.push(queue);
-    header.finishedAt.push(task.finishedAt as ClusterTime);
+    header.finishedAt.push(task.status.finishedAt as ClusterTime);
     header.heldUntil.push(heldUntil);
     addHashes(header.hashes, task);
     // PERF: it lives until its write, and V8 collects the whole heap for each 64 MiB of old buffers.

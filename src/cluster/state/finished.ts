@@ -72,17 +72,20 @@ export const createFinishedTasks = (): FinishedTasks => ({
   writtenSeq: 0,
 });
 
-/** PERF: encodes the task at once, so that its objects are freed while they are young. */
-export function addFinished(finished: FinishedTasks, task: Task, heldUntil: ClusterTime): void {
+/**
+ * The task is not purged before `keepUntil`. PERF: it is encoded at once, so that its objects are
+ * freed while they are young.
+ */
+export function addFinished(finished: FinishedTasks, task: Task, keepUntil: ClusterTime): void {
   if (finished.open === null || finished.open.full) {
-    finished.open = FinishedPack.create(task.finishedSeq);
+    finished.open = FinishedPack.create(task.status.finishedSeq);
     markPack(finished, finished.open);
   }
   const { open, heads } = finished;
   const { header } = open;
   const offset = header.ids.length;
   if (offset > 0) finished.headBytes -= headBytes(heads.at(-1) as PackSummary);
-  open.add(task, queueOf(task.spec), heldUntil);
+  open.add(task, queueOf(task), keepUntil);
   if (offset > 0) addToSummary(heads.at(-1) as PackSummary, header, offset);
   else heads.push(toPackSummary(header));
   finished.headBytes += headBytes(heads.at(-1) as PackSummary);
@@ -199,7 +202,7 @@ export function getPackCache(reader: FinishedReader): PackCache {
 export function findRemains(reader: FinishedReader, id: TaskId): Task | null {
   const slot = findSlot(reader.state.finished, id, reader.lookup, getPackCache(reader));
   const task = slot?.pack.getTask(slot.offset);
-  return task === undefined || task.finishedSeq === 0 ? null : task;
+  return task === undefined || task.status.finishedSeq === 0 ? null : task;
 }
 
 /** The index of the first head that reaches `finishedSeq`, or the number of heads. */

@@ -55,11 +55,9 @@ export const createLoad = (node?: NodeEntry): NodeLoad => ({
 export const NO_LOAD = createLoad();
 
 /** Adds the requirements of a task to a load, or subtracts them. */
-export function addUsage(
-  load: NodeLoad,
-  { resources, devices, run }: Requirements,
-  sign: 1 | -1,
-): void {
+export function addUsage(load: NodeLoad, task: Requirements, sign: 1 | -1): void {
+  const { resources, devices } = task.options;
+  const { run } = task;
   const { used, usedHandlers } = load;
   used.cpuMillis += sign * resources.cpuMillis;
   used.memoryMiB += sign * resources.memoryMiB;
@@ -139,7 +137,11 @@ function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolean {
   }
 }
 
-function lacksDevices(node: NodeEntry, { devices }: Requirements, load: NodeLoad): boolean {
+function lacksDevices(
+  node: NodeEntry,
+  { options: { devices } }: Requirements,
+  load: NodeLoad,
+): boolean {
   if (devices === NO_DEVICES) return false;
   for (const kind in devices)
     if ((devices[kind] as number) > countDevices(node, kind) - (load.usedDevices.get(kind) ?? 0))
@@ -194,18 +196,19 @@ export const NODE_CHECKS = [
   {
     code: 'otherNode',
     kind: 'spec',
-    fails: ({ id }, { pinnedNodeId }) => pinnedNodeId !== null && pinnedNodeId !== id,
+    fails: ({ id }, task) => task.options.pinnedNodeId !== null && task.options.pinnedNodeId !== id,
   },
   {
     code: 'labelMismatch',
     kind: 'spec',
-    fails: (node, { constraints }) => !satisfiesAll(node, constraints),
+    fails: (node, task) => !satisfiesAll(node, task.options.constraints),
   },
   {
     code: 'secretMissing',
     kind: 'spec',
-    fails: (node, { secrets }) =>
-      secrets !== NO_SECRETS && secrets.some((name) => !node.secrets.includes(name)),
+    fails: (node, task) =>
+      task.options.secrets !== NO_SECRETS &&
+      task.options.secrets.some((name) => !node.secrets.includes(name)),
   },
   { code: 'nodeDegraded', kind: 'state', fails: awaitsProbe },
   { code: 'handlerBusy', kind: 'load', fails: isHandlerBusy },
@@ -213,20 +216,20 @@ export const NODE_CHECKS = [
   {
     code: 'cpuBusy',
     kind: 'load',
-    fails: ({ capacity }, { resources }, { used }) =>
-      exceeds(resources.cpuMillis, capacity.cpuMillis - used.cpuMillis),
+    fails: ({ capacity }, task, { used }) =>
+      exceeds(task.options.resources.cpuMillis, capacity.cpuMillis - used.cpuMillis),
   },
   {
     code: 'memoryBusy',
     kind: 'load',
-    fails: ({ capacity }, { resources }, { used }) =>
-      exceeds(resources.memoryMiB, capacity.memoryMiB - used.memoryMiB),
+    fails: ({ capacity }, task, { used }) =>
+      exceeds(task.options.resources.memoryMiB, capacity.memoryMiB - used.memoryMiB),
   },
   {
     code: 'slotsBusy',
     kind: 'load',
-    fails: ({ capacity }, { resources }, { used }) =>
-      exceeds(resources.slots, capacity.slots - used.slots),
+    fails: ({ capacity }, task, { used }) =>
+      exceeds(task.options.resources.slots, capacity.slots - used.slots),
   },
 ] as const satisfies readonly NodeCheck[];
 export type CheckCode = (typeof NODE_CHECKS)[number]['code'];
@@ -255,13 +258,11 @@ export const isSuitable = (node: NodeEntry, requirements: Requirements): boolean
 export function findQuarantinedTask({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {
   if (assigned.size !== 1) return null;
   const task = assigned.values().next().value as TaskEntry;
-  return task.quarantinedUntil > nowMs ? task : null;
+  return task.status.quarantinedUntil > nowMs ? task : null;
 }
 
 /** Whether the task may run beside the tasks of the node. */
-export const canColocate = (
-  node: NodeEntry,
-  { quarantinedUntil }: Task,
-  nowMs: ClusterTime,
-): boolean =>
-  quarantinedUntil > nowMs ? node.assigned.size === 0 : findQuarantinedTask(node, nowMs) === null;
+export const canColocate = (node: NodeEntry, task: Task, nowMs: ClusterTime): boolean =>
+  task.status.quarantinedUntil > nowMs
+    ? node.assigned.size === 0
+    : findQuarantinedTask(node, nowMs) === null;

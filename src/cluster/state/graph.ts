@@ -17,7 +17,7 @@ import { pickFields } from '../codec/fields.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { elementBytes, elementPayloadBytes } from './sizes.js';
 
-/** An unfinished task with links. It holds an id, because TaskStore may replace task objects. */
+/** An unfinished task with links. */
 export interface GraphNode {
   readonly id: TaskId;
   readonly queuedSeq: number;
@@ -105,7 +105,9 @@ export class TaskGraph {
   }
 
   /** Whether a dependency or its workflow keeps the task from starting. */
-  holds({ id, links }: TaskSpec): boolean {
+  holds(task: TaskSpec): boolean {
+    const { id } = task;
+    const { links } = task.own;
     return links !== null && isHeld(this.nodes.get(id) as GraphNode);
   }
 
@@ -117,7 +119,9 @@ export class TaskGraph {
   }
 
   /** Since when nothing here has held the task back. Too late for some elements of an array. */
-  getReadyAt({ id, links }: TaskSpec): ClusterTime {
+  getReadyAt(task: TaskSpec): ClusterTime {
+    const { id } = task;
+    const { links } = task.own;
     let at: ClusterTime = 0;
     let node = links === null ? null : this.nodes.get(id);
     for (; node != null; node = node.parent?.node) {
@@ -189,10 +193,10 @@ export class TaskGraph {
    * is null during a restore, which calls `setEnd` and then `finishRestore` instead.
    */
   add(task: Task, findEnded: ((id: TaskId) => Task | null) | null): void {
-    const { id } = task.spec;
-    const links = task.spec.links as TaskLinks;
+    const { id } = task;
+    const links = task.own.links as TaskLinks;
     const parent = links.parent === undefined ? undefined : this.workflows.get(links.parent);
-    const workflow = task.spec.kind === 'workflow' ? this.workflows.get(id) : undefined;
+    const workflow = task.options.kind === 'workflow' ? this.workflows.get(id) : undefined;
     const node: GraphNode = {
       id,
       queuedSeq: task.queuedSeq,
@@ -200,7 +204,7 @@ export class TaskGraph {
       parent: parent ?? null,
       workflow: workflow ?? null,
       retriedSeq: links.retriedSeq ?? 0,
-      graceUntil: task.retriedAt + RETRY_GRACE_MS,
+      graceUntil: task.status.retriedAt + RETRY_GRACE_MS,
       unmet: 0,
       broken: 0,
       stale: 0,
@@ -222,8 +226,8 @@ export class TaskGraph {
     if (workflow !== undefined) {
       workflow.node = node;
       workflow.spec = links.workflow as WorkflowSpec;
-      workflow.elementBytes = elementBytes(task.spec);
-      workflow.elementPayloadBytes = elementPayloadBytes(task.spec);
+      workflow.elementBytes = elementBytes(task);
+      workflow.elementPayloadBytes = elementPayloadBytes(task);
       this.#reserve(workflow, 1);
     }
     if (parent === undefined) return;
@@ -242,14 +246,14 @@ export class TaskGraph {
 
   /** Called for every task that finishes. PERF: two comparisons if nothing here concerns it. */
   onFinished(task: Task): void {
-    if (task.spec.links !== null) this.#remove(task);
-    if (this.targets.size > 0) this.setEnd(task.spec.id, task);
+    if (task.own.links !== null) this.#remove(task);
+    if (this.targets.size > 0) this.setEnd(task.id, task);
   }
 
   /** Called for every finished task that is about to run again, after its workflow was reopened. */
   onRetried(task: Task): void {
-    this.setEnd(task.spec.id, null);
-    const parent = this.workflows.get(task.spec.links?.parent as TaskId);
+    this.setEnd(task.id, null);
+    const parent = this.workflows.get(task.own.links?.parent as TaskId);
     if (parent === undefined) return;
     const { record } = parent;
     const { outcome, cause } = getEnding(task);
@@ -307,7 +311,7 @@ export class TaskGraph {
   }
 
   #remove(task: Task): void {
-    const { id } = task.spec;
+    const { id } = task;
     const node = this.nodes.get(id) as GraphNode;
     this.nodes.delete(id);
     this.steps.delete(node.heapIndex);
@@ -332,7 +336,7 @@ export class TaskGraph {
       (outcome === 'failed' && (record.failed === 1 || record.causedBy === null)) ||
       (outcome === 'cancelled' && record.failed === 0 && record.causedBy === null);
     if (isCause) record.causedBy = cause;
-    this.update(parent, { lastFinishedAt: task.finishedAt as ClusterTime });
+    this.update(parent, { lastFinishedAt: task.status.finishedAt as ClusterTime });
   }
 
   /** Lets the oldest `maxParallel` elements start. */
@@ -350,8 +354,8 @@ const getMaxParallel = ({ spec }: WorkflowEntry): number => spec?.array?.maxPara
 
 const toEnd = (task: Task): Target['end'] => ({
   ...getEnding(task),
-  seq: task.finishedSeq,
-  at: task.finishedAt as ClusterTime,
+  seq: task.status.finishedSeq,
+  at: task.status.finishedAt as ClusterTime,
 });
 
 export function getEdgeState({ node, target: { end }, on }: Edge) {

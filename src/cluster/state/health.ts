@@ -20,8 +20,9 @@ export const STREAK_TTL_MS = 3_600_000;
  * begin a streak, so the work of an instance matches none.
  */
 export function describeWork(requirements: Requirements): string {
-  if (!isJob(requirements)) return requirements.kind;
-  const { run, devices } = requirements;
+  if (!isJob(requirements.options)) return requirements.options.kind;
+  const { run } = requirements;
+  const { devices } = requirements.options;
   const work =
     run.type === 'handler'
       ? `handler ${run.name}`

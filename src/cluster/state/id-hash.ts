@@ -7,9 +7,6 @@ export function hashString(id: string): number {
   return (hash ^ (hash >>> 13)) >>> 0;
 }
 
-/** The same bits as a signed integer, which V8 stores without allocating. */
-export const idHash = (id: string): number => hashString(id) | 0;
-
 /** Id tables are sharded, because doubling a table of a million ids would take 0.1 s. */
 export const SHARDS = 64;
 

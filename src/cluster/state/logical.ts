@@ -1,7 +1,9 @@
+import { optionsOf } from '../../model/spec.js';
 import { RawNumber } from '../../model/json-numbers.js';
 import {
-  BLANK_SPEC,
-  BLANK_TASK,
+  NEW_STATUS,
+  STORED_OPTIONS,
+  type TaskSpec,
   type Json,
   NEW_ATTEMPT,
   NO_RESULT,
@@ -31,7 +33,7 @@ export const kindOfKey = (key: string): string => key.split('/', 1)[0] as string
 
 export function toLogicalSchedule(stored: Schedule): unknown[] {
   const { task, ...schedule } = completeSchedule(stored);
-  return [omitDefaults(NEW_SCHEDULE, schedule), omitDefaults(BLANK_SPEC, task)];
+  return [omitDefaults(NEW_SCHEDULE, schedule), toLogicalSpec(task)];
 }
 
 /** Empty slots do not count: whether a pack still has one depends on its neighbours. */
@@ -46,12 +48,19 @@ export function readFinishedSlots(value: Uint8Array): unknown[] {
   });
 }
 
+const toLogicalSpec = (spec: TaskSpec): unknown => [
+  spec.id,
+  spec.run,
+  spec.input,
+  omitDefaults(STORED_OPTIONS, optionsOf(spec)),
+];
+
 export function toLogicalTask(task: Task): unknown {
-  const fields = omitDefaults(BLANK_TASK, task);
-  fields.spec = omitDefaults(BLANK_SPEC, task.spec);
-  fields.attempts = task.attempts.map((attempt) => omitDefaults(NEW_ATTEMPT, attempt));
-  fields.result = task.result && omitDefaults(NO_RESULT, task.result);
-  return fields;
+  const { status, submitted, queuedSeq } = task;
+  const fields = omitDefaults(NEW_STATUS, status);
+  fields.attempts = status.attempts.map((attempt) => omitDefaults(NEW_ATTEMPT, attempt));
+  fields.result = status.result && omitDefaults(NO_RESULT, status.result);
+  return [toLogicalSpec(task), submitted, queuedSeq, fields];
 }
 
 type Fields = Record<string, unknown>;

@@ -80,7 +80,8 @@ export const getSlot = (header: FinishedHeader, offset: number): SlotGroup => ({
 let cached = { name: '', hash: handlerHash('') };
 
 export function addHashes(hashes: number[], task: Task): void {
-  const { run, unique, labels } = task.spec;
+  const { run } = task;
+  const { unique, labels } = task.own;
   const cause = getCause(task);
   if (cause !== null) addHash(hashes, causeHash(cause));
   if (run.type === 'handler') {

@@ -59,20 +59,17 @@ export class PayloadStore {
 
 /** Moves a new task's large input into a record. A retried task keeps the one that it has. */
 export function storeInput(state: PayloadState, spec: TaskSpec): TaskSpec {
-  if (spec.kind !== 'job') return spec;
-  const { run } = spec;
-  if (run.type !== 'handler' || !isLargeInput(run.inputText)) return spec;
-  const { bytes, checksum, record } = toPayload(run.inputText);
+  if (!isLargeInput(spec.input)) return spec;
+  const { bytes, checksum, record } = toPayload(spec.input);
   if (record === undefined) return spec;
   const id = ++state.payloadSeq;
   state.payloads.add(id, record);
-  return { ...spec, run: { ...run, inputText: { id, bytes, checksum } } };
+  return { ...spec, input: { id, bytes, checksum } };
 }
 
 /** Called when a finished task is purged or deleted. */
-export function deleteInput({ payloads }: PayloadState, { run }: TaskSpec): void {
-  if (run.type === 'handler' && typeof run.inputText !== 'string')
-    payloads.delete(run.inputText.id);
+export function deleteInput({ payloads }: PayloadState, { input }: TaskSpec): void {
+  if (typeof input !== 'string') payloads.delete(input.id);
 }
 
 /** The JSON text of the input of a task that is in the state, or in a submit. Throws on damage. */

@@ -2,7 +2,6 @@ import type {
   RunKind,
   PriorityQueue,
   Requirements,
-  QueueItem,
   Queues,
   SchedulingClass,
   TaskEntry,
@@ -21,6 +20,7 @@ import type { ClusterTime } from '../../model/time.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import { ranksFirst, touchGroup, newcomerTurn } from './queues/groups.js';
 import { getOrCreateQueue } from './queues/queue-table.js';
+import { classBytes } from './sizes.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { StickyMap } from './sticky-map.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
@@ -30,30 +30,32 @@ const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>
   dueAt(a) < dueAt(b) || (dueAt(a) === dueAt(b) && a.queuedSeq < b.queuedSeq);
 
 const quarantineEndsFirst = (a: TaskEntry, b: TaskEntry): boolean =>
-  a.quarantinedUntil < b.quarantinedUntil ||
-  (a.quarantinedUntil === b.quarantinedUntil && olderFirst(a, b));
+  a.status.quarantinedUntil < b.status.quarantinedUntil ||
+  (a.status.quarantinedUntil === b.status.quarantinedUntil && olderFirst(a, b));
 
 /** The cluster time before which a pending task is not placed. */
-export const dueAt = ({ spec, submittedAt, backoffUntil }: Task): ClusterTime =>
-  Math.max(spec.runAt, spec.delay === 0 ? 0 : submittedAt + spec.delay, backoffUntil);
+export const dueAt = ({ own, submitted, status }: Task): ClusterTime =>
+  Math.max(own.runAt, own.delay === 0 ? 0 : submitted.at + own.delay, status.backoffUntil);
 
 /** Why a task is not due yet. */
-export const delayReason = ({ backoffUntil }: Task) => (backoffUntil > 0 ? 'backoff' : 'scheduled');
+export const delayReason = (task: Task) => (task.status.backoffUntil > 0 ? 'backoff' : 'scheduled');
 
 /** Since when a pending task has been waiting for a node. */
 export const waitsSinceMs = (task: Task): ClusterTime =>
   Math.max(
     dueAt(task),
-    task.submittedAt,
-    task.retriedAt,
-    task.attempts.length === 0 ? 0 : (task.attempts[task.attempts.length - 1]?.finishedAt ?? 0),
+    task.submitted.at,
+    task.status.retriedAt,
+    task.status.attempts.length === 0
+      ? 0
+      : (task.status.attempts[task.status.attempts.length - 1]?.finishedAt ?? 0),
   );
 
 /** The same, without the time for which it waited for other tasks. */
 export const dueSinceMs = ({ releasedAt }: Queues, task: Task): ClusterTime =>
-  task.spec.links === null
+  task.own.links === null
     ? waitsSinceMs(task)
-    : Math.max(waitsSinceMs(task), releasedAt.get(task.spec.id) ?? 0);
+    : Math.max(waitsSinceMs(task), releasedAt.get(task.id) ?? 0);
 
 /** A heap that keeps the heapIndex of its tasks. A task is in at most one heap. */
 const newTaskHeap = (before: TaskHeap['before']): TaskHeap => new Heap(before, setHeapIndex);
@@ -104,17 +106,17 @@ export const sameKind = (a: RunKind, b: RunKind): boolean =>
 /** Equal if and only if the requirements are. Relies on specFromRequest for the order of keys. */
 export const requirementsKey = (requirements: Requirements): string =>
   schedulingQueueOf(requirements) +
-  JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements)) +
+  JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements.options)) +
   formatKind(requirements.run) +
-  (requirements.pinnedNodeId === null ? '' : ` ${requirements.pinnedNodeId}`);
+  (requirements.options.pinnedNodeId === null ? '' : ` ${requirements.options.pinnedNodeId}`);
 
 /** PERF: cheaper than comparing keys. */
 export const sameRequirements = (a: Requirements, b: Requirements): boolean =>
-  a.kind === b.kind &&
-  a.pinnedNodeId === b.pinnedNodeId &&
+  a.options.kind === b.options.kind &&
+  a.options.pinnedNodeId === b.options.pinnedNodeId &&
   sameKind(a.run, b.run) &&
   queueOf(a) === queueOf(b) &&
-  sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a, b);
+  sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a.options, b.options);
 
 /** Returns the scheduling class for these requirements, and counts one more task in it. */
 export function joinClass(queues: Queues, requirements: Requirements): SchedulingClass {
@@ -124,28 +126,33 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
     latest.tasks++;
     return latest;
   }
-  const { kind, run, pinnedNodeId } = requirements;
+  const { kind, pinnedNodeId } = requirements.options;
+  const { run } = requirements;
   const key = requirementsKey(requirements);
   let schedulingClass = queues.classes.get(key);
   if (schedulingClass === undefined) {
     const queueEntry = getOrCreateQueue(queues, schedulingQueueOf(requirements), kind);
     schedulingClass = {
       key,
-      kind,
-      pinnedNodeId,
       queue: queueOf(requirements),
       queueEntry,
       openLanes: new Heap<Lane>(ranksFirst, setHeapIndex),
       heldByGroup: 0,
       // Defaults stay the shared objects, which placement compares by identity.
-      ...PLACEMENT_OPTIONS,
-      ...nonDefaultFields(PLACEMENT_OPTIONS, requirements),
+      options: {
+        queue: queueOf(requirements),
+        kind,
+        pinnedNodeId,
+        ...PLACEMENT_OPTIONS,
+        ...nonDefaultFields(PLACEMENT_OPTIONS, requirements.options),
+      },
       run: run.type === 'handler' ? { type: run.type, name: run.name } : KINDS[run.type],
       tasks: 0,
       placeable: 0,
       priorityQueues: [],
     };
     queues.classes.set(key, schedulingClass);
+    queues.bytes += classBytes(schedulingClass);
     if (queueEntry.classes.size === 0) {
       queueEntry.turn = newcomerTurn(queues);
       queueEntry.ungroupedTurn = queueEntry.turn;
@@ -161,6 +168,7 @@ export function leaveClass(queues: Queues, schedulingClass: SchedulingClass): vo
   if (--schedulingClass.tasks > 0) return;
   const { key, queueEntry } = schedulingClass;
   queues.classes.delete(key);
+  queues.bytes -= classBytes(schedulingClass);
   queueEntry.classes.delete(schedulingClass);
   if (queueEntry.classes.size === 0) queues.touched.add(queueEntry);
 }
@@ -176,7 +184,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     return false;
   }
   due.add(dueSinceMs(queues, task));
-  if (task.quarantinedUntil > nowMs) {
+  if (task.status.quarantinedUntil > nowMs) {
     task.queued = 'quarantined';
     queues.quarantined.push(task);
     return true;
@@ -189,7 +197,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     touchGroup(queues, lane.group);
     return true;
   }
-  const queue = getOrCreatePriorityQueue(schedulingClass, task.spec.priority);
+  const queue = getOrCreatePriorityQueue(schedulingClass, task.options.priority);
   const { last } = queue;
   if (last !== null && last.queuedSeq > task.queuedSeq) {
     task.queued = 'requeued';
@@ -228,7 +236,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     touchGroup(queues, lane.group);
     return;
   }
-  const index = findQueueIndex(priorityQueues, task.spec.priority);
+  const index = findQueueIndex(priorityQueues, task.options.priority);
   const queue = priorityQueues[index] as PriorityQueue;
   if (queued === 'requeued') queue.requeued.remove(task.heapIndex);
   else unlink(queue, task);
@@ -259,7 +267,7 @@ export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
   queues.hasDueBacklog = isDue(queues.delayed.first);
   for (
     let task = queues.quarantined.first;
-    task !== undefined && task.quarantinedUntil <= nowMs;
+    task !== undefined && task.status.quarantinedUntil <= nowMs;
     task = queues.quarantined.first
   ) {
     dequeue(queues, task);
@@ -269,7 +277,7 @@ export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
   return any;
 }
 
-export function unlink(queue: PriorityQueue, queued: QueueItem): void {
+function unlink(queue: PriorityQueue, queued: TaskEntry): void {
   if (queued.previous === null) queue.first = queued.next;
   else queued.previous.next = queued.next;
   if (queued.next === null) queue.last = queued.previous;
@@ -278,16 +286,8 @@ export function unlink(queue: PriorityQueue, queued: QueueItem): void {
   queued.next = null;
 }
 
-export function linkBefore(queue: PriorityQueue, next: QueueItem, queued: QueueItem): void {
-  queued.previous = next.previous;
-  queued.next = next;
-  if (next.previous === null) queue.first = queued;
-  else next.previous.next = queued;
-  next.previous = queued;
-}
-
 /** The index of the priority queue with this priority, or where it belongs. */
-export function findQueueIndex(priorityQueues: readonly PriorityQueue[], priority: number): number {
+function findQueueIndex(priorityQueues: readonly PriorityQueue[], priority: number): number {
   let low = 0;
   let high = priorityQueues.length;
   while (low < high) {

@@ -82,12 +82,13 @@ export class Schedules {
 
   /** Records the outcome of a finished task, if it is a run of a schedule. */
   onFinished(task: Task): void {
-    const { spec, state, finishedAt } = task;
-    const schedule = spec.scheduleId === '' ? undefined : this.get(spec.scheduleId as ScheduleId);
+    const { state, finishedAt } = task.status;
+    const schedule =
+      task.options.scheduleId === '' ? undefined : this.get(task.options.scheduleId as ScheduleId);
     if (schedule === undefined || !isRunOf(schedule, task)) return;
     const { id, activeTaskId } = schedule;
     this.update(id, {
-      activeTaskId: spec.id === activeTaskId ? null : activeTaskId,
+      activeTaskId: task.id === activeTaskId ? null : activeTaskId,
       recentOutcomes: appendOutcome(schedule, state as RunOutcome),
       ...(state === 'succeeded' ? { lastSucceededAt: finishedAt, runsSinceSuccess: 0 } : null),
     });

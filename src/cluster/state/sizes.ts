@@ -1,13 +1,21 @@
-import type {
-  Attempt,
-  RetainedKey,
-  NodeSpec,
-  StoredRun,
-  Task,
-  TaskLinks,
-  TaskSpec,
-  Node,
+import {
+  NEW_STATUS,
+  type Node,
+  type NodeSpec,
+  OWN_OPTIONS,
+  PLACEMENT_OPTIONS,
+  type RetainedKey,
+  SHARED_OPTIONS,
+  type SharedOptions,
+  type StoredRun,
+  type Task,
+  type TaskLinks,
+  type TaskSpec,
+  type TaskStatus,
 } from '../../model/model.js';
+import { queueOf } from '../../model/queue.js';
+import { hasDefaults, packFields } from '../codec/fields.js';
+import type { SchedulingClass } from './entries.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { isLargeInput, payloadBytes } from '../codec/payload.js';
 import type { TaskId } from '../../model/ids.js';
@@ -19,8 +27,20 @@ import { arraySize, fromTemplate } from '../../model/workflow.js';
  * after a restart. Outcomes depend on it: a change needs a new cluster version.
  */
 
-export const TASK_BYTES = 704;
-export const SCHEDULING_CLASS_BYTES = 1024;
+/**
+ * A task without its texts. In a backlog it takes about 220 bytes. This is the most that it takes,
+ * when it shares its batch, its pack and the second in which it became due with no other task.
+ */
+export const TASK_BYTES = 416;
+const OWN_OPTIONS_BYTES = 128;
+const SHARED_OPTIONS_BYTES = 512;
+/** With its entry among the tasks of its node. */
+const STATUS_BYTES = 448;
+const ATTEMPT_BYTES = 192;
+/** A task may be the only one of its priority in its scheduling class. */
+const PRIORITY_BYTES = 192;
+const DEADLINE_BYTES = 192;
+const SCHEDULING_CLASS_BYTES = 1024;
 /** With its settings, whose size is bounded. */
 export const QUEUE_BYTES = 2048;
 export const LANE_BYTES = 384;
@@ -29,7 +49,7 @@ const SCHEDULE_BYTES = 1280;
 const WAITING_RUNS_BYTES = 1024;
 export const STREAK_BYTES = 512;
 const NODE_BYTES = 2048;
-/** An attempt, or an entry in an index such as that of the deadlines. */
+/** An entry in an index, such as that of the unique keys. */
 const ENTRY_BYTES = 320;
 /** With the entry of its target, which other edges may share. */
 const EDGE_BYTES = 384;
@@ -58,16 +78,10 @@ function valueBytes(value: unknown): number {
   return bytes;
 }
 
+/** The name of a handler is part of the scheduling class. */
 function runBytes(run: StoredRun): number {
-  if (run.type === 'workflow') return 0;
-  if (run.type === 'handler') {
-    const input = run.inputText;
-    return (
-      run.name.length +
-      (typeof input === 'string' && !isLargeInput(input) ? textBytes(input) : REFERENCE_BYTES)
-    );
-  }
-  return valueBytes(
+  if (run.type === 'handler' || run.type === 'workflow') return 0;
+  const fields =
     run.type === 'exec'
       ? [run.argv, run.env, run.cwd]
       : [
@@ -79,38 +93,49 @@ function runBytes(run: StoredRun): number {
           run.mounts,
           run.user,
           run.network,
-        ],
-  );
+        ];
+  return PROPERTY_BYTES + valueBytes(fields);
 }
 
-/** The size of a new task, without its payload. */
+/** The size of a new task, without its payload and what it shares with other tasks. */
 export function specBytes(spec: TaskSpec): number {
-  let bytes =
-    TASK_BYTES +
-    spec.id.length +
-    spec.submittedBy.length +
-    spec.tokenId.length +
-    runBytes(spec.run) +
-    valueBytes(spec.labels) +
-    valueBytes(spec.headers) +
-    valueBytes(spec.nonRetryableExitCodes);
-  // The key of its scheduling class repeats these.
-  bytes += 2 * (valueBytes(spec.constraints) + valueBytes(spec.devices) + valueBytes(spec.secrets));
-  if (spec.unique !== null) bytes += ENTRY_BYTES + textBytes(spec.unique.key);
-  if (spec.queue !== '') bytes += ELEMENT_BYTES + spec.queue.length;
-  if (spec.group !== '') bytes += ELEMENT_BYTES + textBytes(spec.group);
-  if (spec.priority !== 0) bytes += ENTRY_BYTES;
-  if (spec.links !== null) bytes += linksBytes(spec.links);
-  if (spec.startDeadline !== 0 || spec.deadline !== 0) bytes += ENTRY_BYTES;
+  const { id, run, input, options, own } = spec;
+  let bytes = TASK_BYTES + id.length + runBytes(run);
+  bytes += typeof input === 'string' && !isLargeInput(input) ? textBytes(input) : REFERENCE_BYTES;
+  if (options.priority !== 0) bytes += PRIORITY_BYTES;
+  if (hasDefaults(OWN_OPTIONS, own)) return bytes;
+  bytes += OWN_OPTIONS_BYTES + valueBytes(own.labels) + valueBytes(own.headers);
+  // The index has the key once more, behind the name of the queue.
+  if (own.unique !== null)
+    bytes += ENTRY_BYTES + 2 * (textBytes(own.unique.key) + queueOf(spec).length);
+  if (own.links !== null) bytes += linksBytes(own.links);
+  if (own.startDeadline !== 0 || own.deadline !== 0) bytes += DEADLINE_BYTES;
   return bytes;
 }
 
-/** A schedule or array keeps its input in memory, however large. */
+/** The options that differ from the defaults, as JSON; empty if there are none. */
+export function optionsText(options: SharedOptions): string {
+  const packed = packFields(SHARED_OPTIONS, options);
+  return packed === 0 ? '' : JSON.stringify(packed);
+}
+
+/** The size of one entry of the OptionPool. */
+export function optionsBytes(options: SharedOptions): number {
+  const packed = packFields(SHARED_OPTIONS, options);
+  return packed === 0
+    ? 0
+    : SHARED_OPTIONS_BYTES + valueBytes(packed) + textBytes(JSON.stringify(packed));
+}
+
+export const classBytes = ({ key, options }: SchedulingClass): number =>
+  SCHEDULING_CLASS_BYTES + 2 * textBytes(key) + valueBytes(packFields(PLACEMENT_OPTIONS, options));
+
+/** A schedule or array has its own copy of all options, and keeps its input in memory. */
 const templateBytes = (spec: TaskSpec): number =>
   specBytes(spec) +
-  (spec.run.type === 'handler' && isLargeInput(spec.run.inputText)
-    ? valueBytes(spec.run.inputText)
-    : 0);
+  optionsBytes(spec.options) +
+  textBytes(spec.own.group) +
+  (isLargeInput(spec.input) ? valueBytes(spec.input) : 0);
 
 function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
   let bytes = ENTRY_BYTES + (parent?.length ?? 0) + dependsOn.length * EDGE_BYTES;
@@ -123,34 +148,34 @@ function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
 }
 
 /** The size of an array's last element, or 0 for other tasks. */
-export function elementBytes({ id, links }: TaskSpec): number {
-  const { template, array } = links?.workflow ?? {};
+export function elementBytes({ id, own }: TaskSpec): number {
+  const { template, array } = own.links?.workflow ?? {};
   if (template === undefined) return 0;
-  return specBytes({
-    ...fromTemplate(template),
-    id: `${id}:${array?.to}` as TaskId,
-    links: { dependsOn: [], parent: id },
-  });
+  const links = { dependsOn: [], parent: id };
+  return specBytes(fromTemplate({ ...template, id: `${id}:${array?.to}` as TaskId, links }));
 }
 
-/** The size of all tasks that a spec creates, before it is submitted. */
+/** The size of all tasks that a spec creates, before it is submitted, with the options in each record. */
 export function expandedBytes(spec: TaskSpec): number {
-  const { array, members = [] } = spec.links?.workflow ?? {};
-  let bytes = specBytes(spec) + (array === undefined ? 0 : arraySize(array) * elementBytes(spec));
+  const { array, template, members = [] } = spec.own.links?.workflow ?? {};
+  let bytes = specBytes(spec) + optionsText(spec.options).length;
+  if (array !== undefined && template !== undefined)
+    bytes +=
+      arraySize(array) * (elementBytes(spec) + optionsText(fromTemplate(template).options).length);
   for (const member of members)
     if (member.links?.workflow !== undefined) bytes += expandedBytes(fromTemplate(member));
   return bytes;
 }
 
 /** The size of the payload that each element of an array gets, or 0. */
-export function elementPayloadBytes({ links }: TaskSpec): number {
+export function elementPayloadBytes({ own: { links } }: TaskSpec): number {
   const template = links?.workflow?.template;
   return template === undefined ? 0 : payloadBytes(fromTemplate(template));
 }
 
 /** The size of the payloads of all tasks that a spec creates. */
 export function expandedPayloadBytes(spec: TaskSpec): number {
-  const { array, members = [] } = spec.links?.workflow ?? {};
+  const { array, members = [] } = spec.own.links?.workflow ?? {};
   return members.reduce(
     (bytes, member) => bytes + expandedPayloadBytes(fromTemplate(member)),
     payloadBytes(spec) + (array === undefined ? 0 : arraySize(array) * elementPayloadBytes(spec)),
@@ -159,17 +184,19 @@ export function expandedPayloadBytes(spec: TaskSpec): number {
 
 export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name);
 
-/** An attempt counts from its end. */
-export const attemptBytes = ({ outcome, nodeId, reason, errors }: Attempt): number =>
-  outcome === null ? 0 : ENTRY_BYTES + nodeId.length + valueBytes(reason) + valueBytes(errors);
-
-export function taskBytes({ spec, attempts, stuckAt, result, rejections }: Task): number {
-  let bytes = specBytes(spec);
-  bytes += rejections.length * ENTRY_BYTES;
-  if (stuckAt > 0) bytes += valueBytes(result);
-  for (const attempt of attempts) bytes += attemptBytes(attempt);
-  return bytes;
+/** A task has no status of its own before its first change. Its final result is only on disk. */
+export function statusBytes(status: TaskStatus): number {
+  if (status === NEW_STATUS) return 0;
+  const { attempts, rejections, progress, revocation, replacedBy, result, stuckAt } = status;
+  let bytes = STATUS_BYTES + rejections.length * ENTRY_BYTES + valueBytes(replacedBy);
+  for (const { nodeId, reason, errors } of attempts)
+    bytes += ATTEMPT_BYTES + nodeId.length + valueBytes(reason) + valueBytes(errors);
+  if (progress !== null) bytes += PROPERTY_BYTES + valueBytes(progress.message);
+  if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
+  return stuckAt > 0 ? bytes + valueBytes(result) : bytes;
 }
+
+export const taskBytes = (task: Task): number => specBytes(task) + statusBytes(task.status);
 
 /** Less than the task that held the key, so finishing a task always frees space. */
 export const retainedKeyBytes = ({ key, taskId }: RetainedKey): number =>

@@ -24,8 +24,9 @@ import {
   session,
   type TaskId,
 } from '../../model/ids.js';
-import type { TaskState } from '../../model/model.js';
+import type { Submission, TaskState } from '../../model/model.js';
 import { EventRecorder } from './event-recorder.js';
+import { OptionPool } from './queues/option-pool.js';
 import { PayloadStore } from './payloads.js';
 import { createQueues } from './queue.js';
 import { TaskStore } from './task-store.js';
@@ -59,6 +60,7 @@ export interface ClusterState {
   finishedSeq: number;
   payloadSeq: number;
   readonly tasks: TaskStore;
+  readonly optionPool: OptionPool;
   /** The tasks with a `revocation`. They are assigned or running, but not in a node's list. */
   readonly revoked: Set<TaskEntry>;
   /** Attempts of an earlier timeline, which this state may not know, can still have a lease. */
@@ -171,6 +173,8 @@ export interface ApplyResult {
 export interface ApplyContext {
   readonly state: ClusterState;
   readonly index: Revision;
+  /** For the tasks that this batch submits. */
+  readonly submitted: Submission;
   readonly lookup: RecordLookup;
   readonly events: ClusterEvent[];
   placeable: boolean;
@@ -180,9 +184,9 @@ export interface ApplyContext {
 
 export const MAX_RETAINED_ATTEMPTS = 10;
 
-/** `hotTasks` is passed to TaskStore. `retention` limits the event log. */
-export function createState(hotTasks?: number, retention?: Retention): ClusterState {
-  const state: ClusterState = {
+/** `retention` limits the event log. */
+export function createState(retention?: Retention): ClusterState {
+  return {
     revision: revision(0),
     nowMs: 0,
     clockSegments: [],
@@ -194,7 +198,8 @@ export function createState(hotTasks?: number, retention?: Retention): ClusterSt
     queuedSeq: 0,
     finishedSeq: 0,
     payloadSeq: 0,
-    tasks: new TaskStore(() => state.queuedSeq, hotTasks),
+    tasks: new TaskStore(),
+    optionPool: new OptionPool(),
     revoked: new Set(),
     hasOldLeases: false,
     payloads: new PayloadStore(),
@@ -221,5 +226,4 @@ export function createState(hotTasks?: number, retention?: Retention): ClusterSt
     },
     recorder: new EventRecorder(retention),
   };
-  return state;
 }

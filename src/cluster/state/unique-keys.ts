@@ -42,24 +42,23 @@ interface Blockers {
 
 /** Enqueues a task unless it waits for its key or for other tasks. Returns whether it is placeable. */
 export function enqueueUnlessBlocked(state: Blockers, task: TaskEntry): boolean {
-  if (task.spec.links !== null)
-    state.graph.onPending(task.spec, state.uniqueKeys.getBlocker(task) !== null);
+  if (task.own.links !== null)
+    state.graph.onPending(task, state.uniqueKeys.getBlocker(task) !== null);
   return enqueueIfFree(state, task);
 }
 
 function enqueueIfFree({ queues, uniqueKeys, graph, nowMs }: Blockers, task: TaskEntry): boolean {
-  const { spec } = task;
-  if (uniqueKeys.getBlocker(task) !== null || graph.holds(spec)) {
+  if (uniqueKeys.getBlocker(task) !== null || graph.holds(task)) {
     task.queued = 'blocked';
     return false;
   }
-  if (spec.links !== null) queues.releasedAt.set(spec.id, graph.getReadyAt(spec));
+  if (task.own.links !== null) queues.releasedAt.set(task.id, graph.getReadyAt(task));
   return enqueue(queues, task, nowMs);
 }
 
 /** Moves up to `max` tasks with links into or out of their queues. Returns whether one is placeable. */
 export function settleLinkedTasks(
-  state: Blockers & { readonly tasks: { getForUpdate(id: TaskId): TaskEntry | undefined } },
+  state: Blockers & { readonly tasks: { get(id: TaskId): TaskEntry | undefined } },
   max: number,
 ): boolean {
   const { graph, tasks, queues } = state;
@@ -67,8 +66,8 @@ export function settleLinkedTasks(
   for (let count = 0; count < max && graph.unsettled.first !== undefined; count++) {
     const node = graph.unsettled.remove() as GraphNode;
     node.isUnsettled = false;
-    const task = graph.nodes.get(node.id) === node ? tasks.getForUpdate(node.id) : undefined;
-    if (task?.state !== 'pending') continue;
+    const task = graph.nodes.get(node.id) === node ? tasks.get(node.id) : undefined;
+    if (task?.status.state !== 'pending') continue;
     if (task.queued === 'blocked') isPlaceable = enqueueIfFree(state, task) || isPlaceable;
     else if (isHeld(node)) {
       dequeue(queues, task);
@@ -109,16 +108,16 @@ export class UniqueKeys {
   }
 
   /** The task that must end before this one may run, or null. */
-  getBlocker({ spec }: Task): TaskId | null {
-    if (spec.unique === null) return null;
-    const holder = this.#holders.get(scopedKey(spec, spec.unique.key));
-    return holder?.next?.taskId === spec.id ? holder.taskId : null;
+  getBlocker(task: Task): TaskId | null {
+    if (task.own.unique === null) return null;
+    const holder = this.#holders.get(scopedKey(task, task.own.unique.key));
+    return holder?.next?.taskId === task.id ? holder.taskId : null;
   }
 
   /** Until when submits can join a task that has just finished, or 0. */
-  getExpiry({ spec }: Task): ClusterTime {
-    if (spec.unique === null) return 0;
-    return this.#holders.get(scopedKey(spec, spec.unique.key))?.retained?.expiresAt ?? 0;
+  getExpiry(task: Task): ClusterTime {
+    if (task.own.unique === null) return 0;
+    return this.#holders.get(scopedKey(task, task.own.unique.key))?.retained?.expiresAt ?? 0;
   }
 
   /** The task that waits for the key, or null. */
@@ -136,17 +135,18 @@ export class UniqueKeys {
   }
 
   /** Gives an unfinished task its key, or lets it wait for the task that has it. */
-  acquire({ spec, queuedSeq }: Task): void {
-    if (spec.unique === null) return;
-    const key = scopedKey(spec, spec.unique.key);
-    const claim = { taskId: spec.id, queuedSeq };
+  acquire(task: Task): void {
+    const { queuedSeq } = task;
+    if (task.own.unique === null) return;
+    const key = scopedKey(task, task.own.unique.key);
+    const claim = { taskId: task.id, queuedSeq };
     const holder = this.#holders.get(key);
     if (holder === undefined || holder.retained !== null) {
       if (holder !== undefined) this.#free(key, holder);
       this.#holders.set(key, { ...claim, retained: null, next: null });
       return;
     }
-    invariant(holder.next === null, 'one task at most waits for a unique key', key, spec.id);
+    invariant(holder.next === null, 'one task at most waits for a unique key', key, task.id);
     // A restart may add the two tasks in either order.
     if (holder.queuedSeq < queuedSeq) this.#holders.set(key, { ...holder, next: claim });
     else
@@ -158,13 +158,12 @@ export class UniqueKeys {
   }
 
   /** Called when a task has finished. Returns the task that has waited for its key, or null. */
-  release(
-    { spec, submittedAt, state, submittedRevision, queuedSeq, replacedBy }: Task,
-    nowMs: ClusterTime,
-  ): TaskId | null {
-    const { unique, id } = spec;
+  release(task: Task, nowMs: ClusterTime): TaskId | null {
+    const { id, submitted, queuedSeq } = task;
+    const { unique } = task.own;
+    const { state, replacedBy } = task.status;
     if (unique === null) return null;
-    const key = scopedKey(spec, unique.key);
+    const key = scopedKey(task, unique.key);
     const holder = this.#holders.get(key);
     invariant(
       holder !== undefined && FINISHED.has(state),
@@ -181,17 +180,17 @@ export class UniqueKeys {
       this.#holders.set(key, { ...next, retained: null, next: null });
       return next.taskId;
     }
-    const expiresAt = submittedAt + unique.ttl;
+    const expiresAt = submitted.at + unique.ttl;
     if (expiresAt > nowMs && replacedBy === null)
       this.retain({
         key,
-        kind: spec.kind,
-        handler: handlerOf(spec.run),
+        kind: task.options.kind,
+        handler: handlerOf(task.run),
         expiresAt,
         taskId: id,
         queuedSeq,
         state,
-        submittedRevision,
+        submittedRevision: submitted.revision,
       });
     else this.#holders.delete(key);
     return null;

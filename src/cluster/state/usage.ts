@@ -5,7 +5,6 @@ import { getStateLimit } from '../../model/settings.js';
 import {
   expandedBytes,
   expandedPayloadBytes,
-  SCHEDULING_CLASS_BYTES,
   specBytes,
   STREAK_BYTES,
   TASK_BYTES,
@@ -17,10 +16,13 @@ export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
 const MIN_NODE_LIMIT_BYTES = 8 << 20;
 /** More than the id and the deadline of any scheduled task. */
 const RUN_BYTES = 640;
+/** What the record of a finished task takes without its texts. */
+const RECORD_BYTES = 192;
 
 /** The size of the unfinished tasks, queues, schedules, services and the unique keys of finished tasks. */
 export const stateBytes = ({
   usage,
+  optionPool,
   queues,
   schedules,
   services,
@@ -29,15 +31,15 @@ export const stateBytes = ({
 }: ClusterState): number =>
   usage.taskBytes +
   graph.reservedBytes +
-  queues.classes.size * SCHEDULING_CLASS_BYTES +
+  optionPool.bytes +
   queues.bytes +
   schedules.bytes +
   services.bytes +
   uniqueKeys.retainedBytes;
 
 /** Roughly the bytes written if all unfinished tasks finish, without their results. */
-export const backlogBytes = ({ usage, tasks }: ClusterState): number =>
-  usage.taskBytes - (tasks.size * TASK_BYTES * 3) / 4;
+export const backlogBytes = ({ usage, tasks, optionPool }: ClusterState): number =>
+  usage.taskBytes + optionPool.recordChars - tasks.size * (TASK_BYTES - RECORD_BYTES);
 
 /** At most the bytes written for all tasks that a spec creates. An array multiplies its request. */
 export const storedBytes = (spec: TaskSpec): number =>
@@ -84,8 +86,14 @@ export const checkTaskSpace = (
   );
 
 /** Returns null if the next task of the schedule fits. */
-export const checkRunSpace = (state: ClusterState, { task }: ScheduleSpec): StateFull | null =>
-  checkTaskSpace(state, expandedBytes(task) + RUN_BYTES, expandedPayloadBytes(task));
+export function checkRunSpace(state: ClusterState, { id, task }: ScheduleSpec): StateFull | null {
+  const shared = state.optionPool.getAddedBytes({ ...task.options, scheduleId: id });
+  return checkTaskSpace(
+    state,
+    expandedBytes(task) + shared + RUN_BYTES,
+    expandedPayloadBytes(task),
+  );
+}
 
 /** Returns null if the nodes may grow by `bytes`. */
 export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null =>

@@ -1,11 +1,11 @@
-import type { QueueItem, Queues, SchedulingClass, TaskEntry } from './entries.js';
+import type { Queues, SchedulingClass, TaskEntry } from './entries.js';
 import { Heap } from './heap.js';
 import type { ClusterTime } from '../../model/time.js';
 import { isPaused } from './queues/paused.js';
 import type { Task } from '../../model/model.js';
 import { olderFirst } from './queue.js';
 
-/** Due tasks without a group, by priority and age; possibly copies. The state must not change. */
+/** Due tasks without a group, by priority and age. The state must not change. */
 export function* ungroupedTasks({
   priorityQueues,
 }: SchedulingClass): Generator<Task, void, undefined> {
@@ -47,18 +47,15 @@ export const firstWaiting = (schedulingClass: SchedulingClass): Task | null =>
 
 /** The first of `ungroupedTasks`, or null. */
 export function firstUngrouped({ priorityQueues: [top] }: SchedulingClass): Task | null {
-  const listed = (top?.first?.queued === 'range' ? top.first.tasks()[0] : top?.first) ?? null;
+  const listed = top?.first ?? null;
   const requeued = top?.requeued.first;
   return requeued !== undefined && (listed === null || olderFirst(requeued, listed))
     ? requeued
     : listed;
 }
 
-function* tasksInList(first: QueueItem | null): Generator<Task, void, undefined> {
-  for (let queued = first; queued !== null; queued = queued.next) {
-    if (queued.queued === 'range') yield* queued.tasks();
-    else yield queued;
-  }
+function* tasksInList(first: TaskEntry | null): Generator<Task, void, undefined> {
+  for (let task = first; task !== null; task = task.next) yield task;
 }
 
 /** The items of a task heap in order, without changing it. */
@@ -72,7 +69,7 @@ export function* byAge(items: readonly TaskEntry[]): Generator<TaskEntry, void, 
   }
 }
 
-/** Counts the due tasks without a group that go first. PERF: one step for each range. */
+/** Counts the due tasks without a group that go first. PERF: one step for each of them. */
 export function countBefore(
   { priorityQueues }: SchedulingClass,
   priority: number,
@@ -83,11 +80,8 @@ export function countBefore(
     if (queuePriority < priority) break;
     const all = queuePriority > priority;
     for (const task of requeued.items) if (all || task.queuedSeq < queuedSeq) before++;
-    let queued = first;
-    for (; queued !== null && (all || queued.queuedSeq < queuedSeq); queued = queued.next)
-      before += queued.queued === 'range' ? queued.count : 1;
-    if (queued?.queued === 'range')
-      before += queued.tasks().filter((task) => task.queuedSeq < queuedSeq).length;
+    for (let task = first; task !== null && (all || task.queuedSeq < queuedSeq); task = task.next)
+      before++;
   }
   return before;
 }

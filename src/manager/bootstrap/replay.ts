@@ -133,7 +133,7 @@ export async function replay(
     readonly onApplied?: (entry: AppliedEntry) => void;
   } = {},
 ): Promise<Replay> {
-  const state = await restoreState(storage, createState(undefined, KEEP_EVENTS));
+  const state = await restoreState(storage, createState(KEEP_EVENTS));
   let { applied } = storage.recovered;
   for (const entry of entries) {
     const { index, term, kind, data } = entry;
@@ -148,7 +148,6 @@ export async function replay(
     onApplied?.({ index, commands: batch.commands, outcomes, epochBefore });
   }
   try {
-    state.tasks.compact();
     return { state, applied, changes: takeChanges(state).changes };
   } catch (error) {
     const what = `the state cannot be written after log entry ${applied.index}`;

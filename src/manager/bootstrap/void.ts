@@ -121,11 +121,11 @@ function explainRejection(command: Command, outcome: Outcome): string | null {
 function releaseAttemptsAfter({ nodes }: ClusterState, epoch: number): VoidEffects['releases'] {
   return [...nodes.values()].flatMap(({ id, session, assigned }) => {
     const items = [...assigned.values()]
-      .filter((task) => task.epoch > epoch)
+      .filter((task) => task.status.epoch > epoch)
       .map(
         (task): ReportItem => ({
-          taskId: task.spec.id,
-          epoch: task.epoch,
+          taskId: task.id,
+          epoch: task.status.epoch,
           state: 'released',
           result: RELEASED,
           // It may be running, so an exclusive task waits until its lease has run out.

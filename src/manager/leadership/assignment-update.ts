@@ -32,9 +32,9 @@ export function withContext(
   spec: TaskSpec,
   { state, lookup }: Reader,
 ): Assignment {
-  if (spec.kind === 'instance') return withInstance(assignment, spec, state.services);
+  if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
   const limited = withRateLimits(assignment, spec, state.queues);
-  if (spec.links === null) return limited;
+  if (spec.own.links === null) return limited;
   const arrayIndex = getArrayIndex(spec);
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
@@ -61,11 +61,11 @@ function withInstance(assignment: Assignment, { id }: TaskSpec, services: Servic
 function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues): Assignment {
   const name = queueOf(spec);
   const settings = getQueueSettings(queues, name);
-  const groupLimit = spec.group === '' ? null : settings.perGroup.rateLimit;
+  const groupLimit = spec.own.group === '' ? null : settings.perGroup.rateLimit;
   if (settings.rateLimit === null && groupLimit === null) return assignment;
   const rateLimits = [
     settings.rateLimit && { key: name, ...settings.rateLimit },
-    groupLimit && { key: `${name}/${spec.group}`, ...groupLimit },
+    groupLimit && { key: `${name}/${spec.own.group}`, ...groupLimit },
   ].filter((limit) => limit !== null);
   return { ...assignment, rateLimits };
 }

@@ -278,20 +278,21 @@ export class Leadership implements ControllerContext {
     const items: ReportItem[] = [];
     for (const [epoch, taskId] of this.watches.getUnconfirmed(nodeId)) {
       const task = node.assigned.get(taskId);
-      if (task?.epoch !== epoch || task.state !== 'assigned') continue;
+      if (task?.status.epoch !== epoch || task.status.state !== 'assigned') continue;
       const item = { taskId, epoch, state: 'released', result: NEVER_SENT } as const;
       // It may be only the confirmation that is missing.
-      items.push(task.spec.exclusive ? { ...item, lease: 'held' } : item);
+      items.push(task.options.exclusive ? { ...item, lease: 'held' } : item);
     }
     return items.length === 0 ? [] : [{ type: 'report', nodeId, session: node.session, items }];
   }
 
   /** In a new timeline, an attempt starts only after any predecessor from the old one is dead. */
-  mayGrantLease({ state, spec }: Task): boolean {
+  mayGrantLease(task: Task): boolean {
+    const { state } = task.status;
     return (
       !this.host.state.hasOldLeases ||
       state === 'running' ||
-      this.host.clock.nowMs() - this.startedAt >= leaseWaitMs(spec.leaseDuration)
+      this.host.clock.nowMs() - this.startedAt >= leaseWaitMs(task.options.leaseDuration)
     );
   }
 

@@ -199,9 +199,9 @@ export class Watch
         const task = state.tasks.get(taskId);
         if (
           task === undefined ||
-          task.epoch !== epoch ||
-          task.nodeId !== this.nodeId ||
-          task.state !== 'assigned'
+          task.status.epoch !== epoch ||
+          task.status.nodeId !== this.nodeId ||
+          task.status.state !== 'assigned'
         )
           continue;
         const assignment = this.#toAssignment(task);
@@ -220,7 +220,7 @@ export class Watch
   }
 
   #toAssignment(task: Task): Assignment {
-    return withContext(toAssignment(task, this.#source.readInput), task.spec, this.#source);
+    return withContext(toAssignment(task, this.#source.readInput), task, this.#source);
   }
 
   /** Assignments that do not fit into this update follow in the next ones. */
@@ -235,15 +235,15 @@ export class Watch
     let bytes = 0;
     for (const task of node?.assigned.values() ?? []) {
       const reason = getStopCause(task);
-      if (reason !== null) stop.push({ taskId: task.spec.id, epoch: task.epoch, reason });
+      if (reason !== null) stop.push({ taskId: task.id, epoch: task.status.epoch, reason });
       if (bytes < MAX_UPDATE_BYTES) {
         const assignment = this.#toAssignment(task);
         bytes += assignmentBytes(assignment);
         assignments.push(assignment);
       } else {
-        later.push(task.epoch);
+        later.push(task.status.epoch);
         // The worker already has those that are running.
-        if (task.state === 'assigned') this.#starts.set(task.spec.id, task.epoch);
+        if (task.status.state === 'assigned') this.#starts.set(task.id, task.status.epoch);
       }
     }
     return later.length === 0 ? { assignments, stop } : { assignments, stop, later };

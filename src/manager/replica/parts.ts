@@ -59,8 +59,6 @@ export interface ReplicaOptions {
   readonly disk?: () => DiskSpace | null;
   /** Absent if a divergence need not survive a restart. */
   readonly divergenceStore?: DivergenceStore;
-  /** Passed to TaskStore. Set by tests. */
-  readonly hotTasks?: number;
 }
 
 /** What the parts may ask of their replica. No part calls it during its construction. */
@@ -158,7 +156,6 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     timing.flushIntervalMs,
     limits.logRetentionBytes,
     {
-      hotTasks: options.hotTasks,
       eventRetention: config.eventRetention,
       versions: members.versions.own,
     },

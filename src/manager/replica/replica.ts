@@ -67,7 +67,6 @@ export class Replica {
   #iterationScheduled = false;
   #iterating = false;
   #heartbeatRoundAt: MonotonicTime = 0;
-  #compactionScheduled = false;
   #stopped: Promise<void> | null = null;
 
   constructor(options: ReplicaOptions) {
@@ -427,7 +426,6 @@ export class Replica {
       this.#iterating = false;
     }
     if (more) this.#wake();
-    this.#compactTasksSoon();
     this.work.wake();
   }
 
@@ -469,20 +467,6 @@ export class Replica {
     } catch (error) {
       this.#fail(error);
     }
-  }
-
-  /** PERF: compacts tasks only after the responses of this iteration are sent. */
-  #compactTasksSoon(): void {
-    if (this.#compactionScheduled || !this.#machine.state.tasks.needsCompaction) return;
-    this.#compactionScheduled = true;
-    this.#clock.soon(() => {
-      this.#compactionScheduled = false;
-      try {
-        this.#machine.writer.compactTasks(this.#machine.state);
-      } catch (error) {
-        this.#fail(error);
-      }
-    });
   }
 
   #checkRole(raft: Raft): void {

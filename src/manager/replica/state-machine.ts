@@ -45,11 +45,9 @@ export class StateMachine {
     flushIntervalMs: number,
     logRetentionBytes: number,
     {
-      hotTasks,
       eventRetention,
       versions = VERSIONS,
     }: {
-      readonly hotTasks?: number | undefined;
       readonly eventRetention?: Retention | undefined;
       readonly versions?: Versions | undefined;
     } = {},
@@ -57,7 +55,7 @@ export class StateMachine {
     const { applied } = storage.recovered;
     this.#storage = storage;
     this.#versions = versions;
-    this.#empty = () => createState(hotTasks, eventRetention);
+    this.#empty = () => createState(eventRetention);
     this.state = this.#empty();
     this.index = applied.index;
     this.term = applied.term;

@@ -156,11 +156,6 @@ export class StateWriter {
     return true;
   }
 
-  /** Packs tasks in memory, which encodes them. */
-  compactTasks({ tasks }: ClusterState): void {
-    this.#encode(() => tasks.compact());
-  }
-
   /** Throws a FatalError that names the entries whose changes are not written yet. */
   #encode<T>(work: () => T): T {
     try {

@@ -79,7 +79,7 @@ function getExpansionBytes({ schedules }: ClusterState, commands: readonly Comma
   let bytes = 0;
   for (const command of commands) {
     const spec =
-      command.type === 'submit' && command.task.kind === 'workflow'
+      command.type === 'submit' && command.task.options.kind === 'workflow'
         ? command.task
         : command.type === 'triggerSchedule' && schedules.get(command.id)?.task;
     if (spec) bytes += storedBytes(spec);

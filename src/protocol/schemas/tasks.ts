@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import type { SerializedError, Task } from '../../model/model.js';
+import type { SerializedError, TaskStatus } from '../../model/model.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
 import { Duration, Id, Nullable, Time, closed, FieldProblemFields } from './common.js';
@@ -224,7 +224,7 @@ export const TaskViewFields = {
       { description: 'How its exclusive attempt will end, once its lease has run out' },
     ),
   ),
-  rejections: Type.Unsafe<Task['rejections']>(
+  rejections: Type.Unsafe<TaskStatus['rejections']>(
     Type.Array(Type.Object({ nodeId: Type.String(), variant: Nullable(Type.String()) }), {
       description: 'The nodes that could not run it',
     }),

@@ -9,10 +9,10 @@ import {
   wasStable,
 } from '../../cluster/queries/services.js';
 import { findHold } from '../../cluster/state/queues/holds.js';
-import type { NodeEntry } from '../../cluster/state/state.js';
+import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
-import type { Task, TaskSpec } from '../../model/model.js';
+import type { TaskSpec } from '../../model/model.js';
 import {
   findSingleWriterMount,
   getVersion,
@@ -111,7 +111,7 @@ class Planner {
     const update = this.#update;
     // An exclusive instance never exists beside another, whichever of the two is the exclusive one.
     const isExclusive =
-      this.#spec.exclusive ||
+      this.#spec.options.exclusive ||
       this.#live().some(
         ({ instance }) => getVersion(this.#service, instance.version).template.task.exclusive,
       );
@@ -258,7 +258,7 @@ class Planner {
   #isMisplaced({ instance }: ObservedInstance, spread: Spread): boolean {
     const { state, nowMs } = this.#context;
     if (instance.nodeId !== null && isLeaving(state.nodes.get(instance.nodeId))) return true;
-    if (findHold(state, state.tasks.get(instance.id) as Task, nowMs) !== null) return false;
+    if (findHold(state, state.tasks.get(instance.id) as TaskEntry, nowMs) !== null) return false;
     const waitedMs = nowMs - instance.createdAt;
     // A single writer always waits for a certain node, so it gives way only to one with room.
     if (instance.nodeId !== null)

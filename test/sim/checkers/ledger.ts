@@ -1,3 +1,4 @@
+import { optionsOf, specOf, withOptions } from '../../../src/model/spec.js';
 import type { CommandBatch, Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
@@ -22,7 +23,7 @@ export interface Account {
   isUpdated: boolean;
   /** After its removal, its id must be remembered until this time. */
   rememberedUntil: number;
-  state: Task['state'];
+  state: Task['status']['state'];
   epoch: number;
   attempt: number;
   nodeId: string | null;
@@ -417,8 +418,8 @@ export class Ledger {
         final: null,
         finishedSeq: 0,
         retriedAt: 0,
-        atMostOnce: command.task.maxAttempts === 1,
-        exclusive: command.task.exclusive,
+        atMostOnce: command.task.options.maxAttempts === 1,
+        exclusive: command.task.options.exclusive,
         revoked: false,
         forgottenAt: null,
       });
@@ -528,19 +529,20 @@ export class Ledger {
     }
     if (account.forgottenAt !== null)
       fail('records', `block ${index} brings ${id} back, forgotten at ${account.forgottenAt}`);
-    const specText = JSON.stringify(task.spec);
+    const specText = JSON.stringify(specOf(task));
     if (specText !== account.specText) {
       if (
-        canonicalSpec({ ...task.spec, ...(account.isUpdated ? task.original : null) }) !==
-        account.spec
+        canonicalSpec(
+          withOptions(task, (account.isUpdated ? task.status.original : null) ?? {}),
+        ) !== account.spec
       )
         fail('acknowledged is never lost', `block ${index} changes the spec of ${id}`);
       account.specText = specText;
     }
-    if (task.retriedAt !== account.retriedAt) {
+    if (task.status.retriedAt !== account.retriedAt) {
       // The task may have finished and been retried in the same block.
       reopen(account);
-      account.retriedAt = task.retriedAt;
+      account.retriedAt = task.status.retriedAt;
     }
     if (account.final !== null) {
       if (canonical(task) !== account.final)
@@ -550,56 +552,59 @@ export class Ledger {
         );
       return;
     }
-    if (task.epoch < account.epoch)
+    if (task.status.epoch < account.epoch)
       fail(
         'epochs only grow',
-        `block ${index} lowers the epoch of ${id} from ${account.epoch} to ${task.epoch}`,
+        `block ${index} lowers the epoch of ${id} from ${account.epoch} to ${task.status.epoch}`,
       );
-    if (task.epoch > account.epoch)
+    if (task.status.epoch > account.epoch)
       fail(
         'epochs only grow',
-        `block ${index} gives ${id} epoch ${task.epoch} outside of an assignment`,
+        `block ${index} gives ${id} epoch ${task.status.epoch} outside of an assignment`,
       );
-    const outcome = task.attempts.at(-1)?.outcome;
+    const outcome = task.status.attempts.at(-1)?.outcome;
     if (outcome === 'rejected' && account.state !== 'pending') this.stats.rejected++;
     const back =
       account.ends.get(account.epoch)?.state === 'released' || outcome === 'rejected' ? 1 : 0;
-    if (task.attempt < account.attempt - back)
-      fail('records', `block ${index} lowers the attempt count of ${id} to ${task.attempt}`);
+    if (task.status.attempt < account.attempt - back)
+      fail('records', `block ${index} lowers the attempt count of ${id} to ${task.status.attempt}`);
     if (
       back === 1 &&
       outcome !== 'postponed' &&
-      task.state === 'pending' &&
-      task.backoffUntil > this.#atMs
+      task.status.state === 'pending' &&
+      task.status.backoffUntil > this.#atMs
     )
       fail(
         'records',
-        `block ${index} makes ${id} back off until ${task.backoffUntil}, although its worker returned the attempt`,
+        `block ${index} makes ${id} back off until ${task.status.backoffUntil}, although its worker returned the attempt`,
       );
-    if (task.attempt - (account.atMostOnce ? 0 : task.lostAttempts) > task.spec.maxAttempts)
+    if (
+      task.status.attempt - (account.atMostOnce ? 0 : task.status.lostAttempts) >
+      task.options.maxAttempts
+    )
       fail(
         'records',
-        `block ${index} gives ${id} attempt ${task.attempt} of ${task.spec.maxAttempts}`,
+        `block ${index} gives ${id} attempt ${task.status.attempt} of ${task.options.maxAttempts}`,
       );
-    const held = task.state === 'assigned' || task.state === 'running';
+    const held = task.status.state === 'assigned' || task.status.state === 'running';
     if (account.revoked && !held)
       fail('exclusive attempts never overlap', `block ${index} ends ${id} before its lease`);
     if (held && !account.open && !account.revoked)
       fail(
         'records',
-        `block ${index} leaves ${id} ${task.state} under epoch ${task.epoch}, which has already ended`,
+        `block ${index} leaves ${id} ${task.status.state} under epoch ${task.status.epoch}, which has already ended`,
       );
     if (!held && account.open)
       fail(
         'records',
-        `block ${index} moves ${id} from ${account.state} to ${task.state}, although epoch ${account.epoch} has not ended`,
+        `block ${index} moves ${id} from ${account.state} to ${task.status.state}, although epoch ${account.epoch} has not ended`,
       );
-    if (task.state === 'assigned' && account.state === 'running')
+    if (task.status.state === 'assigned' && account.state === 'running')
       fail(
         'records',
-        `block ${index} moves ${id} back from running to assigned within epoch ${task.epoch}`,
+        `block ${index} moves ${id} back from running to assigned within epoch ${task.status.epoch}`,
       );
-    if (task.result?.error?.startsWith('poisonous: ') === true) {
+    if (task.status.result?.error?.startsWith('poisonous: ') === true) {
       this.stats.poisonous++;
       if (account.deaths < 2)
         fail(
@@ -607,33 +612,33 @@ export class Ledger {
           `block ${index} stops ${id} as poisonous after ${account.deaths} deaths of its workers`,
         );
     }
-    if (task.state === 'succeeded') {
-      const end = account.ends.get(task.epoch);
+    if (task.status.state === 'succeeded') {
+      const end = account.ends.get(task.status.epoch);
       if (end?.state !== 'succeeded')
         fail(
           'one completion',
-          `block ${index} finishes ${id} as succeeded under epoch ${task.epoch} without an accepted report`,
+          `block ${index} finishes ${id} as succeeded under epoch ${task.status.epoch} without an accepted report`,
         );
-      else if (canonical(task.result) !== end.result)
+      else if (canonical(task.status.result) !== end.result)
         fail(
           'one completion',
           `block ${index} finishes ${id} with a result that differs from the reported one`,
         );
     }
-    if (task.state === 'failed' || task.state === 'cancelled')
+    if (task.status.state === 'failed' || task.status.state === 'cancelled')
       this.unsuccessfulUntil.set(id, NEVER);
     else if (this.unsuccessfulUntil.get(id) === NEVER) this.unsuccessfulUntil.set(id, index);
-    account.state = task.state;
-    account.attempt = task.attempt;
-    if (!FINISHED.has(task.state)) return;
+    account.state = task.status.state;
+    account.attempt = task.status.attempt;
+    if (!FINISHED.has(task.status.state)) return;
     account.final = canonical(task);
-    account.finishedSeq = task.finishedSeq;
-    if (this.#finished.has(task.finishedSeq))
+    account.finishedSeq = task.status.finishedSeq;
+    if (this.#finished.has(task.status.finishedSeq))
       fail(
         'records',
-        `block ${index} finishes ${id} with finishedSeq ${task.finishedSeq}, which was already used`,
+        `block ${index} finishes ${id} with finishedSeq ${task.status.finishedSeq}, which was already used`,
       );
-    this.#finished.set(task.finishedSeq, account);
+    this.#finished.set(task.status.finishedSeq, account);
   }
 }
 
@@ -656,18 +661,12 @@ const withoutDates = (spec: string): string =>
   spec.replace(/"(runAt|startDeadline|deadline)":[1-9]\d*/g, '"$1":1');
 
 const canonicalSpec = (spec: TaskSpec): string =>
-  canonical(
-    spec.run.type === 'handler'
-      ? {
-          ...spec,
-          run: {
-            type: 'handler',
-            name: spec.run.name,
-            input: JSON.parse(spec.run.inputText as string) as unknown,
-          },
-        }
-      : spec,
-  );
+  canonical({
+    ...optionsOf(spec),
+    id: spec.id,
+    run: spec.run,
+    input: JSON.parse(spec.input as string) as unknown,
+  });
 
 /** JSON with sorted keys, so that equal values give equal text. */
 export function canonical(value: unknown): string {

@@ -10,7 +10,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
   for (const { spec, indexed } of reservations.all) {
     const holder = state.tasks.get(spec.id);
     if (
-      holder?.state !== 'pending' ||
+      holder?.status.state !== 'pending' ||
       findHold(state, holder, nowMs) !== null ||
       !canEverFit(indexed.node, spec)
     )
@@ -18,12 +18,12 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
   }
   for (const task of state.tasks.values()) {
     // Time takes effect with the next tick.
-    if (task.state !== 'pending' || findHold(state, task, state.nowMs) !== null) continue;
-    if (scheduler.findKeeper(task.spec, nowMs) !== undefined) continue;
+    if (task.status.state !== 'pending' || findHold(state, task, state.nowMs) !== null) continue;
+    if (scheduler.findKeeper(task, nowMs) !== undefined) continue;
     for (const node of state.nodes.values()) {
       if (
         !scheduler.isConnected(node.id) ||
-        !canPlace(node, task.spec) ||
+        !canPlace(node, task) ||
         !canColocate(node, task, state.nowMs) ||
         excludesNode(state, task, node) ||
         quarantine.reserved?.node === node
@@ -32,11 +32,11 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
       const reservation = reservations.all.find(({ indexed }) => indexed.node === node);
       if (
         reservation === undefined ||
-        reservation.spec.id === task.spec.id ||
-        reservation.spec.priority < task.spec.priority ||
-        reservations.admits(reservation, task.spec, nowMs)
+        reservation.spec.id === task.id ||
+        reservation.spec.options.priority < task.options.priority ||
+        reservations.admits(reservation, task, nowMs)
       )
-        fail('no capacity idles', `task ${task.spec.id} stays parked, but fits on ${node.id}`);
+        fail('no capacity idles', `task ${task.id} stays parked, but fits on ${node.id}`);
     }
   }
 }

@@ -46,7 +46,7 @@ export class QueueChecker {
     if (action === 'resetQueue') this.#configure(id, {});
     const spec = this.#specs.get(id);
     if (kind !== 'task' || spec === undefined || before === after || after === 'running') return;
-    for (const group of spec.group === '' ? [null] : [null, spec.group]) {
+    for (const group of spec.own.group === '' ? [null] : [null, spec.own.group]) {
       const account = this.#getAccount(queueOf(spec), group);
       account.active.delete(id);
       if (after === 'assigned') this.#start(spec, group, account);

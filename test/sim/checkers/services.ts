@@ -21,16 +21,18 @@ function listLive({ tasks, nodes, services }: ClusterState, serviceId: string): 
   return [...services.instancesOf(serviceId).values()].flatMap(({ id, version, ...instance }) => {
     const task = tasks.get(id);
     if (task === undefined) return [];
-    const nodeId = task.nodeId ?? instance.nodeId;
+    const nodeId = task.status.nodeId ?? instance.nodeId;
     const node = nodeId === null ? undefined : nodes.get(nodeId);
     const isHealthy =
-      task.state === 'running' &&
-      !task.cancelRequested &&
-      task.revocation === null &&
-      instance.status?.epoch === task.epoch &&
+      task.status.state === 'running' &&
+      !task.status.cancelRequested &&
+      task.status.revocation === null &&
+      instance.status?.epoch === task.status.epoch &&
       instance.status.health === 'healthy';
     const isOnLeavingNode = nodeId !== null && (node?.state !== 'ready' || node.stopping);
-    return [{ id, version, nodeId, isExclusive: task.spec.exclusive, isHealthy, isOnLeavingNode }];
+    return [
+      { id, version, nodeId, isExclusive: task.options.exclusive, isHealthy, isOnLeavingNode },
+    ];
   });
 }
 

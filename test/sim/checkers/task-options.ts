@@ -1,3 +1,4 @@
+import { optionsOf, withOptions } from '../../../src/model/spec.js';
 import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
@@ -94,7 +95,7 @@ export class TaskOptionsChecker {
       case 'updateTask': {
         const task = this.#tasks.get(command.taskId);
         if (outcome.code === 'ok' && task !== undefined && command.runAt !== undefined)
-          task.spec = { ...task.spec, runAt: command.runAt, delay: 0 };
+          task.spec = withOptions(task.spec, { runAt: command.runAt, delay: 0 });
         return;
       }
       case 'deleteTask': {
@@ -116,14 +117,15 @@ export class TaskOptionsChecker {
   }
 
   #submit(spec: TaskSpec, outcome: Outcome, index: number): void {
-    const { id, unique } = spec;
+    const { id } = spec;
+    const { unique } = spec.own;
     if (outcome.code === 'uniqueConflict')
       this.#checkKeyHolder(outcome.holder, outcome.key, id, index);
     if (outcome.code === 'existing' && outcome.taskId !== id)
       this.#checkKeyHolder(outcome.taskId, unique?.key ?? '', id, index);
     if (outcome.code === 'deadlineExceeded') {
-      const soonestMs = Math.max(this.#atMs, spec.runAt, this.#atMs + spec.delay);
-      if (spec[outcome.deadline] === 0 || spec[outcome.deadline] > soonestMs)
+      const soonestMs = Math.max(this.#atMs, spec.own.runAt, this.#atMs + spec.own.delay);
+      if (spec.own[outcome.deadline] === 0 || spec.own[outcome.deadline] > soonestMs)
         fail(
           'deadlines',
           `block ${index} refuses ${id}, which can still meet its ${outcome.deadline}`,
@@ -134,7 +136,8 @@ export class TaskOptionsChecker {
   }
 
   #submitted(spec: TaskSpec, index: number): void {
-    const { id, unique } = spec;
+    const { id } = spec;
+    const { unique } = spec.own;
     const task: TrackedTask = {
       spec,
       submittedAt: this.#atMs,
@@ -155,7 +158,10 @@ export class TaskOptionsChecker {
   }
 
   #leave(task: TrackedTask, isReplaced = false): void {
-    const { id, unique } = task.spec;
+    const {
+      id,
+      own: { unique },
+    } = task.spec;
     task.alive = false;
     if (unique === null) return;
     this.#alive.get(unique.key)?.delete(task);
@@ -177,7 +183,7 @@ export class TaskOptionsChecker {
     const task = this.#tasks.get(holder);
     const kept = this.#heldKeys.get(key);
     if (
-      task?.spec.unique?.key !== key ||
+      task?.spec.own.unique?.key !== key ||
       !(task.alive || (kept?.id === holder && kept.untilMs > this.#atMs))
     )
       fail(
@@ -191,7 +197,7 @@ export class TaskOptionsChecker {
     const task = this.#tasks.get(id);
     if (task === undefined) return;
     const { spec, submittedAt, begun } = task;
-    const { runAt, delay, startDeadline, deadline, unique } = spec;
+    const { runAt, delay, startDeadline, deadline, unique } = spec.own;
     const soonestMs = Math.max(runAt, delay === 0 ? 0 : submittedAt + delay);
     if (soonestMs > submittedAt) this.stats.waited++;
     if (this.#atMs < soonestMs)
@@ -226,26 +232,26 @@ export class TaskOptionsChecker {
   record(id: string, now: Task | null, index: number): void {
     const task = this.#tasks.get(id);
     if (task === undefined || now === null) return;
-    const { unique, startDeadline, deadline, maxAttempts } = task.spec;
-    task.cancelRequested = now.cancelRequested;
-    const alive = !FINISHED.has(now.state);
-    const ended = !alive && now.finishedSeq !== task.finishedSeq;
+    const { unique, startDeadline, deadline, maxAttempts } = optionsOf(task.spec);
+    task.cancelRequested = now.status.cancelRequested;
+    const alive = !FINISHED.has(now.status.state);
+    const ended = !alive && now.status.finishedSeq !== task.finishedSeq;
     if (alive && !task.alive && unique !== null) this.#join(task, unique.key);
     task.alive = alive;
     if (!ended) return;
-    task.finishedSeq = now.finishedSeq;
-    this.#leave(task, now.replacedBy !== null);
-    const atMs = now.finishedAt as number;
-    if (now.state === 'succeeded' && deadline !== 0 && atMs >= deadline)
+    task.finishedSeq = now.status.finishedSeq;
+    this.#leave(task, now.status.replacedBy !== null);
+    const atMs = now.status.finishedAt as number;
+    if (now.status.state === 'succeeded' && deadline !== 0 && atMs >= deadline)
       fail(
         'deadlines',
         `block ${index} accepts the success of ${id} at ${atMs}, past its deadline of ${deadline}`,
       );
-    if (now.state !== 'failed') return;
-    const error = now.result?.error ?? '';
+    if (now.status.state !== 'failed') return;
+    const error = now.status.result?.error ?? '';
     if (error.startsWith('startDeadline: ')) {
       this.stats.startMissed++;
-      if ((task.begun && now.rejections.length === 0) || atMs < startDeadline)
+      if ((task.begun && now.status.rejections.length === 0) || atMs < startDeadline)
         fail(
           'deadlines',
           `block ${index} fails ${id} at ${atMs} for missing its startDeadline of ${startDeadline}, although it ${task.begun ? 'had started' : 'still has time'}`,
@@ -257,15 +263,24 @@ export class TaskOptionsChecker {
           'deadlines',
           `block ${index} fails ${id} at ${atMs} for missing its deadline of ${deadline}, although it still has time`,
         );
-    } else if (now.attempts.at(-1)?.outcome === 'lost') {
+    } else if (now.status.attempts.at(-1)?.outcome === 'lost') {
       if (
         !error.startsWith('poisonous: ') &&
         maxAttempts > 1 &&
-        now.lostAttempts !== task.spec.maxLostAttempts
+        now.status.lostAttempts !== task.spec.options.maxLostAttempts
       )
-        fail('retries', `block ${index} fails ${id} after only ${now.lostAttempts} lost attempts`);
-    } else if (now.attempt - now.lostAttempts !== maxAttempts && now.result?.nonRetryable !== true)
-      fail('retries', `block ${index} fails ${id} after ${now.attempt} of ${maxAttempts} attempts`);
+        fail(
+          'retries',
+          `block ${index} fails ${id} after only ${now.status.lostAttempts} lost attempts`,
+        );
+    } else if (
+      now.status.attempt - now.status.lostAttempts !== maxAttempts &&
+      now.status.result?.nonRetryable !== true
+    )
+      fail(
+        'retries',
+        `block ${index} fails ${id} after ${now.status.attempt} of ${maxAttempts} attempts`,
+      );
   }
 
   /** Called after all changed records of the block. */
@@ -282,7 +297,7 @@ export class TaskOptionsChecker {
       const [first, second] = [...alive].sort(
         (a, b) => Number(b.cancelRequested) - Number(a.cancelRequested),
       ) as [TrackedTask, TrackedTask];
-      const mode = second.spec.unique?.onConflict;
+      const mode = second.spec.own.unique?.onConflict;
       if (alive.size > 2 || !(mode === 'coalesce' || (mode === 'replace' && first.cancelRequested)))
         fail(
           'unique',

@@ -54,7 +54,8 @@ export class WorkflowChecker {
     this.#nowMs = Math.max(this.#nowMs, at);
     for (const [index, command] of commands.entries())
       if (command.type === 'submit' && outcomes[index]?.code === 'submitted')
-        if (isWorkflowId(command.task.id)) this.#upcoming.set(command.task.id, command.task.links);
+        if (isWorkflowId(command.task.id))
+          this.#upcoming.set(command.task.id, command.task.own.links);
   }
 
   event({ kind, id, action, before, after }: Event): void {
@@ -108,10 +109,9 @@ export class WorkflowChecker {
       if (members !== null) {
         if ((isReady || task.isStopping) && members.every(({ state }) => isFinished(state)))
           fail(CHECK, `all tasks of ${id} have finished, but it has not`);
-      } else if (isReady && !mustEnd && tasks.getPosition(id as TaskId)?.queued === 'blocked') {
+      } else if (isReady && !mustEnd && tasks.get(id as TaskId)?.queued === 'blocked') {
         const admitted = parent?.members?.filter(
-          (each) =>
-            !isFinished(each.state) && tasks.getPosition(each.id as TaskId)?.queued !== 'blocked',
+          (each) => !isFinished(each.state) && tasks.get(each.id as TaskId)?.queued !== 'blocked',
         );
         if (admitted?.length !== parent?.maxParallel || parent === null)
           fail(CHECK, `${id} may start, but is not queued`);

@@ -27,17 +27,17 @@ t.test('the defaults that a manager applies are given in --help', async (t) => {
   const { command } = await import('../../../src/cli/commands/tasks/submit.js');
   const spec = specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('x'));
   const values = {
-    '--priority': spec.priority,
-    '--max-attempts': spec.maxAttempts,
-    '--backoff': spec.backoff.delay,
-    '--max-backoff': spec.backoff.maxDelay,
-    '--backoff-jitter': spec.backoff.jitter,
-    '--run-at': spec.runAt,
-    '--delay': spec.delay,
-    '--start-deadline': spec.startDeadline,
-    '--deadline': spec.deadline,
-    '--timeout': spec.timeout,
-    '--stop-timeout': spec.stopTimeout,
+    '--priority': spec.options.priority,
+    '--max-attempts': spec.options.maxAttempts,
+    '--backoff': spec.options.backoff.delay,
+    '--max-backoff': spec.options.backoff.maxDelay,
+    '--backoff-jitter': spec.options.backoff.jitter,
+    '--run-at': spec.own.runAt,
+    '--delay': spec.own.delay,
+    '--start-deadline': spec.own.startDeadline,
+    '--deadline': spec.own.deadline,
+    '--timeout': spec.options.timeout,
+    '--stop-timeout': spec.options.stopTimeout,
   };
   for (const [flag, value] of Object.entries(values)) {
     const help = command().options.find(({ long }) => long === flag)?.description ?? '';

@@ -460,7 +460,7 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
       unique: options.unique,
       submittedBy: '',
     });
-    t.match(spec.run, run.type !== 'handler' ? run : { inputText: '{"deep":[1]}' });
+    t.match(spec, run.type !== 'handler' ? { run } : { input: '{"deep":[1]}' });
   }
   const hidden = task({ run: { type: 'exec', argv: ['true'], env: { A: '(hidden)' }, cwd: null } });
   t.throws(() => parseTaskLine(JSON.stringify(hidden), {}), {

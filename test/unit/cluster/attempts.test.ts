@@ -21,7 +21,7 @@ t.test('lost nodes leave a task all its attempts, unless it may start only once'
     c.place();
     lose(c);
   }
-  t.match(c.task('once'), { state: 'failed', attempt: 1, lostAttempts: 0 });
+  t.match(c.task('once').status, { state: 'failed', attempt: 1, lostAttempts: 0 });
   c.register('n');
   for (const state of ['pending', 'pending', 'failed']) {
     c.place();
@@ -31,7 +31,7 @@ t.test('lost nodes leave a task all its attempts, unless it may start only once'
     t.equal(c.stateOf('a'), state);
   }
   c.one({ type: 'retry', taskId: taskId('a') }, 'ok');
-  t.match(c.task('a'), { attempt: 0, lostAttempts: 0 });
+  t.match(c.task('a').status, { attempt: 0, lostAttempts: 0 });
 });
 
 t.test('a kill during a shutdown costs nothing, however often it happens', async (t) => {
@@ -41,12 +41,17 @@ t.test('a kill during a shutdown costs nothing, however often it happens', async
   for (let start = 1; start <= 12; start++) {
     const incarnation = `worker.${start}`;
     c.register('n', { incarnation });
-    t.match(c.task('a'), { state: 'pending', attempt: 0, lostAttempts: 0, quarantinedUntil: 0 });
+    t.match(c.task('a').status, {
+      state: 'pending',
+      attempt: 0,
+      lostAttempts: 0,
+      quarantinedUntil: 0,
+    });
     c.place();
     c.register('n', { incarnation, stopping: true });
     if (start % 3 === 0) lose(c);
   }
-  t.match(c.task('once'), { state: 'failed', attempt: 1 }, 'it may have finished its work');
+  t.match(c.task('once').status, { state: 'failed', attempt: 1 }, 'it may have finished its work');
 });
 
 t.test("the response to a report has the cluster's decision, also if it is repeated", async (t) => {
@@ -75,17 +80,23 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
     c.submit('a', { unique, deadline: c.at + 10 });
     c.submit('next');
     c.place();
-    const { spec, epoch } = c.task('a');
+    const task = c.task('a');
     const stuck = { ...NOTHING, output: 'so far' };
-    send(c.wait(10), { taskId: spec.id, epoch, state: 'running', progress: null, stuck });
+    send(c.wait(10), {
+      taskId: task.id,
+      epoch: task.status.epoch,
+      state: 'running',
+      progress: null,
+      stuck,
+    });
     c.one(submit('copy', { unique }), 'uniqueConflict');
     t.same(c.place(), {});
     t.match(describeTrouble(c.state), [/^Task a is stuck on node n/]);
 
-    if (end === 'force') c.one({ type: 'cancel', taskId: spec.id, reason: '', force: true }, 'ok');
+    if (end === 'force') c.one({ type: 'cancel', taskId: task.id, reason: '', force: true }, 'ok');
     else if (end === 'restart') c.register('n', { incarnation: 'second' });
     else lose(c);
-    t.match(c.task('a'), {
+    t.match(c.task('a').status, {
       state: end === 'force' ? 'cancelled' : 'failed',
       result: { output: 'so far', error: end === 'force' ? /by force/ : /^deadline: / },
     });
@@ -103,7 +114,11 @@ t.test('a handler postpones its task, or its queue, without using an attempt', a
     c.place();
     const report = { ...item('a', 1, 'released'), postpone: { delay: 1000, queue } };
     send(c, report);
-    t.match(c.task('a'), { state: 'pending', attempt: 0, attempts: [{ outcome: 'postponed' }] });
+    t.match(c.task('a').status, {
+      state: 'pending',
+      attempt: 0,
+      attempts: [{ outcome: 'postponed' }],
+    });
     t.same(send(c.wait(999), report).verdicts, ['accepted'], 'a repeat does not extend the wait');
     c.submit('b');
     t.same(c.place(), queue ? {} : { b: 'n' });
@@ -149,7 +164,7 @@ t.test('at a drain deadline, tasks are stopped and run elsewhere at no cost', as
   t.same(stopsAfter(99), []);
   t.same(stopsAfter(1), ['drain', 'drain', 'drain']);
   send(c, item('a', 1, 'released'), item('once', 2, 'released'), item('done', 3, 'succeeded'));
-  t.match(c.task('a'), { state: 'pending', attempt: 0, evicted: false });
-  t.match(c.task('once'), { state: 'failed', result: { error: /drain deadline/ } });
+  t.match(c.task('a').status, { state: 'pending', attempt: 0, evicted: false });
+  t.match(c.task('once').status, { state: 'failed', result: { error: /drain deadline/ } });
   t.equal(c.stateOf('done'), 'succeeded');
 });

@@ -67,7 +67,7 @@ for (const mode of ['replace', 'coalesce'] as const) {
       submit('filler'),
     );
     c.one(keyed('a', mode), 'queueFull');
-    t.notOk(c.task('first').cancelRequested);
+    t.notOk(c.task('first').status.cancelRequested);
     start(c);
     c.one(keyed('a', mode), 'submitted');
     c.one(keyed('b', mode), 'submitted');
@@ -77,7 +77,7 @@ for (const mode of ['replace', 'coalesce'] as const) {
 t.test('U3, U6: one task runs with all its attempts, and then the newest', async (t) => {
   const c = withRunning();
   c.apply(keyed('a'), keyed('b'));
-  t.match(c.task('a'), { state: 'cancelled', replacedBy: 'b' });
+  t.match(c.task('a').status, { state: 'cancelled', replacedBy: 'b' });
   t.same(start(c), []);
   c.report('first', 'failed');
   c.wait(60_000).apply(keyed('c'));
@@ -90,7 +90,8 @@ t.test('replace cancels both the running and the waiting task', async (t) => {
   const c = withRunning();
   c.apply(keyed('a'), keyed('b', 'replace'));
   c.report('first', 'failed');
-  for (const id of ['first', 'a']) t.match(c.task(id), { state: 'cancelled', replacedBy: 'b' });
+  for (const id of ['first', 'a'])
+    t.match(c.task(id).status, { state: 'cancelled', replacedBy: 'b' });
   t.same(start(c), ['b']);
 });
 

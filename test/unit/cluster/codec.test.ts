@@ -1,4 +1,6 @@
 /** Encoding and decoding of log entries and state records. */
+import { specOf, withStatus } from '../../../src/model/spec.js';
+import type { TaskStatus } from '../../../src/model/model.js';
 import t from '../../exact-tap.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
@@ -157,13 +159,13 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
   for (const { key, value } of takeChanges(state).changes) {
     if (/^[tf]/.test(key)) {
       for (const task of decodePack(value as Uint8Array)) {
-        const known = findTask(state, task.spec.id, () => undefined);
+        const known = findTask(state, task.id, () => undefined);
         t.equal(
           JSON.stringify(taskView(task, readInline)),
           JSON.stringify(taskView(known as never, readInline)),
-          `${key} ${task.spec.id}`,
+          `${key} ${task.id}`,
         );
-        checked.push(task.spec.id);
+        checked.push(task.id);
       }
     }
     if (key.startsWith('n/'))
@@ -268,7 +270,7 @@ t.test('default options are encoded in one character, and other options by name'
   for (const { key, value } of takeChanges(state).changes) {
     if (!/^[tf]/.test(key)) continue;
     for (const task of decodePack(value as Uint8Array)) {
-      t.equal(JSON.stringify(taskView(task, readInline)), views.get(task.spec.id), task.spec.id);
+      t.equal(JSON.stringify(taskView(task, readInline)), views.get(task.id), task.id);
       seen += 1;
     }
   }
@@ -420,8 +422,8 @@ t.test(
     apply(...commands);
     const tasks = [...state.tasks.values()] as Task[];
     t.same(
-      JSON.stringify(decodePack(encodeUnfinishedPack(tasks)).map(({ spec }) => spec)),
-      JSON.stringify(tasks.map(({ spec }) => spec)),
+      JSON.stringify(decodePack(encodeUnfinishedPack(tasks)).map(specOf)),
+      JSON.stringify(tasks.map(specOf)),
     );
   },
 );
@@ -546,29 +548,24 @@ t.test(
     t.equal(back(tasks), views(tasks));
     t.same(decodeTaskIds(encodeUnfinishedPack(tasks)), ['a', 'b', 'c', 'd', 'e', 'f']);
     t.equal(
-      decodePack(encodeUnfinishedPack(tasks)).find(({ spec }) => spec.id === 'd')
-        ?.submittedRevision,
+      decodePack(encodeUnfinishedPack(tasks)).find((task) => task.id === 'd')?.submitted.revision,
       2,
     );
-    const gap = tasks.filter(({ spec }) => spec.id !== 'd' && spec.id !== 'c');
+    const gap = tasks.filter((task) => task.id !== 'd' && task.id !== 'c');
     t.same(runsIn(gap), [2, 1, 1]);
     t.equal(back(gap), views(gap), 'a pack with a gap');
     const apart = [tasks[0], tasks[4]] as Task[];
     t.same(runsIn(apart), [1, 1]);
     t.equal(back(apart), views(apart));
     for (const mixed of [
-      tasks.map((task) => ({ ...task, attempt: task.spec.id === 'b' ? 1 : 0 })),
+      tasks.map((task) => (task.id === 'b' ? withStatus(task, { attempt: 1 }) : task)),
+      tasks.map((task) => (task.id === 'e' ? { ...task, id: taskId('e\te') } : task)),
       tasks.map((task) =>
-        task.spec.id === 'e' ? { ...task, spec: { ...task.spec, id: taskId('e\te') } } : task,
-      ),
-      tasks.map((task) =>
-        task.spec.kind === 'job' && task.spec.id === 'e'
+        task.id === 'e'
           ? {
               ...task,
-              spec: {
-                ...task.spec,
-                run: { type: 'exec' as const, argv: ['x'], env: {}, cwd: null },
-              },
+              run: { type: 'exec' as const, argv: ['x'], env: {}, cwd: null },
+              input: 'null',
             }
           : task,
       ),
@@ -581,7 +578,7 @@ t.test(
       t.equal(back(mixed), views(mixed));
       t.same(
         decodeTaskIds(encodeUnfinishedPack(mixed)),
-        mixed.map(({ spec }) => spec.id),
+        mixed.map((task) => task.id),
       );
     }
   },
@@ -604,8 +601,7 @@ t.test(
       reason: null,
       errors: [],
     };
-    const done: Task = {
-      ...fresh,
+    const done = withStatus(fresh, {
       state: 'succeeded',
       attempt: 1,
       epoch: epoch(9),
@@ -615,8 +611,8 @@ t.test(
       finishedSeq: 4,
       attempts: [first],
       result: NO_RESULT,
-    };
-    const odd: Partial<Task>[] = [
+    });
+    const odd: Partial<TaskStatus>[] = [
       { state: 'failed' },
       { attempt: 2 },
       { epoch: epoch(8) },
@@ -624,12 +620,9 @@ t.test(
       { nodeId: null },
       { cancelRequested: true },
       { backoffUntil: 10 },
-      { submittedAt: 2 },
       { finishedAt: 6 },
       { finishedAt: null },
-      { submittedRevision: revision(3) },
       { revision: revision(8) },
-      { queuedSeq: 77 },
       { finishedSeq: 9 },
       { attempts: [first, first] },
       { attempts: [] },
@@ -650,17 +643,21 @@ t.test(
         .concat([{ outcome: 'lost' }, { outcome: null }, { reason: 'x' }])
         .map((one) => ({ attempts: [{ ...first, ...one }] })),
     ];
-    const tasks = [fresh, done].flatMap((one) => [one, ...odd.map((but) => ({ ...one, ...but }))]);
+    const tasks = [fresh, done].flatMap((one) => [
+      one,
+      ...odd.map((but) => withStatus(one, but)),
+      { ...one, submitted: { at: 2, revision: revision(3) }, queuedSeq: 77 },
+    ]);
     const read = decodePack(encodeUnfinishedPack(tasks));
     t.equal(read.length, tasks.length);
     for (let at = 0; at < tasks.length; at++)
       t.equal(
         JSON.stringify(read[at]),
         JSON.stringify(tasks[at]),
-        JSON.stringify(odd[(at % (odd.length + 1)) - 1] ?? 'as usual'),
+        JSON.stringify(odd[(at % (odd.length + 2)) - 1] ?? 'as usual'),
       );
     const sizeOf = (task: Task): number => encodeUnfinishedPack([task]).length;
-    t.ok(sizeOf(fresh) + 30 < sizeOf({ ...fresh, cancelRequested: true }), 'short');
-    t.ok(sizeOf(done) + 30 < sizeOf({ ...done, cancelRequested: true }), 'short');
+    t.ok(sizeOf(fresh) + 30 < sizeOf(withStatus(fresh, { cancelRequested: true })), 'short');
+    t.ok(sizeOf(done) + 30 < sizeOf(withStatus(done, { cancelRequested: true })), 'short');
   },
 );

@@ -39,7 +39,7 @@ t.test(
     c.wait(99).one(tick, 'ok');
     t.equal(c.stateOf('waits'), 'pending');
     c.wait(1).one(tick, 'ok');
-    t.match(c.task('waits'), {
+    t.match(c.task('waits').status, {
       state: 'failed',
       attempts: [],
       result: { error: /^startDeadline: the task did not start/ },
@@ -86,7 +86,7 @@ t.test(
       [0],
       'it can no longer be assigned',
     );
-    t.match(c.task('a'), { state: 'failed', result: { error: /^startDeadline/ } });
+    t.match(c.task('a').status, { state: 'failed', result: { error: /^startDeadline/ } });
   },
 );
 
@@ -109,15 +109,15 @@ t.test(
     t.equal(nextDueMs(c.state), null);
     c.report('runs', 'timedOut', { output: 'so far', error: 'stopped' });
     c.report('unwanted', 'cancelled');
-    t.equal(c.task('runs').result?.output, 'so far');
-    t.match(c.task('runs'), {
+    t.equal(c.task('runs').status.result?.output, 'so far');
+    t.match(c.task('runs').status, {
       state: 'failed',
       attempt: 1,
       attempts: [{ outcome: 'timedOut', reason: /^deadline: the task did not finish/ }],
       result: { error: /^deadline/ },
     });
     t.equal(c.stateOf('unwanted'), 'cancelled', 'a requested cancellation takes precedence');
-    t.match(c.task('waits'), { state: 'failed', result: { error: /^deadline/ } });
+    t.match(c.task('waits').status, { state: 'failed', result: { error: /^deadline/ } });
     t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
   },
 );
@@ -127,7 +127,7 @@ t.test('a success exactly at the deadline is too late, and an earlier one counts
   c.register('n');
   for (const id of ['in-time', 'late']) c.submit(id, { deadline: c.at + 100 });
   c.place();
-  const { epoch } = c.task('late');
+  const { epoch } = c.task('late').status;
   c.wait(99).report('in-time', 'succeeded');
   c.wait(1);
   t.equal(c.reportAs('n', c.node('n').session, 'late', epoch, 'succeeded'), 'accepted');
@@ -137,7 +137,7 @@ t.test('a success exactly at the deadline is too late, and an earlier one counts
 t.test(
   'thousands of tasks that expire together fail in batches, and none is placed meanwhile',
   async (t) => {
-    const { state, apply } = bare(10);
+    const { state, apply } = bare();
     const submits = Array.from({ length: 4500 }, (_, at) => submit(`t${at}`, { startDeadline: 3 }));
     apply(register('n', { capacity: { slots: 10_000 } }), ...submits);
     apply(tick);

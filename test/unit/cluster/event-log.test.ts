@@ -1,4 +1,5 @@
 /** The event log: what it contains, what it never contains, and how much of it is kept. */
+import { withOptions } from '../../../src/model/spec.js';
 import t from '../../exact-tap.js';
 import { EventReader } from '../../../src/cluster/codec/event-reader.js';
 import {
@@ -44,7 +45,9 @@ t.test(
     cluster.submit('a', { maxAttempts: 2, backoff: { delay: 0 } });
     cluster.apply(submit('b'), {
       ...submit('c'),
-      task: { ...(submit('c') as Extract<Command, { type: 'submit' }>).task, submittedBy: 'ci' },
+      task: withOptions((submit('c') as Extract<Command, { type: 'submit' }>).task, {
+        submittedBy: 'ci',
+      }),
     } as Command);
     cluster.register('n');
     cluster.place(1);
@@ -172,7 +175,7 @@ t.test(
       { ageMs: 500, maxBytes: 1e12 },
     ]) {
       const replica = new Replica();
-      replica.state = createState(undefined, kept);
+      replica.state = createState(kept);
       replica.apply(
         {
           at: 1,
@@ -216,7 +219,7 @@ t.test(
   'a reader in the dropped part of the record is told so, and a reader after it continues',
   async (t) => {
     const replica = new Replica();
-    replica.state = createState(undefined, { ageMs: 1e12, maxBytes: 10_000 });
+    replica.state = createState({ ageMs: 1e12, maxBytes: 10_000 });
     const { all } = replica.state.recorder;
     busy(replica, 1, 1);
     const lost = new EventTail(all, { revision: 1, index: 3 }, {}, replica.finished);

@@ -18,13 +18,13 @@ function start(options: object = {}): Cluster {
 const expire = (c: Cluster): Command => ({
   type: 'expireLease',
   taskId: a,
-  epoch: c.task('a').epoch,
+  epoch: c.task('a').status.epoch,
 });
 const report = (c: Cluster, lease: 'held' | 'expired'): Command => ({
   type: 'report',
   nodeId: n,
   session: c.node('n').session,
-  items: [{ ...item('a', c.task('a').epoch, 'released'), lease } as never],
+  items: [{ ...item('a', c.task('a').status.epoch, 'released'), lease } as never],
 });
 
 t.test('an exclusive attempt without proof of its end waits for its lease', async (t) => {
@@ -42,16 +42,16 @@ t.test('an exclusive attempt without proof of its end waits for its lease', asyn
     c.apply(command(c));
     c.register('other');
     t.same(c.wait(60_000).place(), {});
-    t.match(c.task('a'), { state: 'running', revocation: { outcome } });
+    t.match(c.task('a').status, { state: 'running', revocation: { outcome } });
     c.one(expire(c), 'ok');
-    t.match(c.task('a'), { revocation: null, attempts: [{ outcome }] });
+    t.match(c.task('a').status, { revocation: null, attempts: [{ outcome }] });
     c.one(expire(c), 'stale');
   }
 });
 
 t.test('nothing shortens the wait for a revoked lease', async (t) => {
   const c = start({ timeout: 10, unique: { key: 'k', ttl: 0, onConflict: 'replace' } });
-  const { epoch } = c.task('a');
+  const { epoch } = c.task('a').status;
   c.one({ type: 'removeNode', nodeId: n }, 'ok');
   c.register('n');
   c.submit('b', { run, unique: { key: 'k', ttl: 0, onConflict: 'replace' } });
@@ -66,5 +66,5 @@ t.test('nothing shortens the wait for a revoked lease', async (t) => {
 t.test('an attempt that its worker has killed for want of a lease is lost at once', async (t) => {
   const c = start({ maxAttempts: 1 });
   c.apply(report(c, 'expired'));
-  t.match(c.task('a'), { state: 'failed', attempts: [{ outcome: 'lost' }] });
+  t.match(c.task('a').status, { state: 'failed', attempts: [{ outcome: 'lost' }] });
 });

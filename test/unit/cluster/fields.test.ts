@@ -6,14 +6,14 @@
 import t from '../../exact-tap.js';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
 import {
-  BLANK_SPEC,
-  BLANK_TASK,
   NEW_ATTEMPT,
-  NEW_TASK,
+  NEW_STATUS,
   NO_RESULT,
   NODE_SPEC,
   PLACEMENT_OPTIONS,
+  OWN_OPTIONS,
   RUN_OPTIONS,
+  SHARED_OPTIONS,
   TASK_OPTIONS,
   STORED_OPTIONS,
   TIME_OPTION_NAMES,
@@ -25,17 +25,16 @@ for (const table of [
   TASK_OPTIONS,
   STORED_OPTIONS,
   RUN_OPTIONS,
-  NEW_TASK,
+  NEW_STATUS,
   NEW_ATTEMPT,
   NO_RESULT,
   NODE_SPEC,
-  BLANK_SPEC,
-  BLANK_TASK,
+  SHARED_OPTIONS,
 ])
   Object.assign(table, { probe: 'usual' });
-for (const table of [PLACEMENT_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, BLANK_SPEC])
+for (const table of [PLACEMENT_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, SHARED_OPTIONS])
   Object.assign(table, { rack: 'any' });
-for (const table of [TIME_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, BLANK_SPEC])
+for (const table of [TIME_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, OWN_OPTIONS])
   Object.assign(table, { remindAt: 0 });
 (TIME_OPTION_NAMES as string[]).push('remindAt');
 Object.assign(REQUEST_ROWS, {
@@ -49,7 +48,6 @@ const { Cluster, handler, readInline, register, submit } = await import('./helpe
 const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');
 const { specFromRequest } = await import('../../../src/cluster/commands/spec.js');
 const { toClusterTime } = await import('../../../src/model/dates.js');
-const { markTask } = await import('../../../src/cluster/state/dirty-set.js');
 const { nodeId, taskId } = await import('../../../src/model/ids.js');
 const { toAssignment, findTask, nodeView, taskView } = await import(
   '../../../src/cluster/queries/views.js'
@@ -75,8 +73,8 @@ t.test('a field added only to its table reaches every replica, record and view',
     submit('b', OWN),
     submit('exec', { run: { type: 'exec', argv: ['true'] }, ...OWN }),
   );
-  everywhere(task('usual'), { spec: USUAL });
-  for (const id of ['a', 'b', 'exec']) everywhere(task(id), { spec: OWN });
+  everywhere(task('usual'), { options: USUAL });
+  for (const id of ['a', 'b', 'exec']) everywhere(task(id), { options: OWN });
   c.one(submit('a', OWN), 'existing');
   c.one(submit('a'), 'taskConflict');
   c.one(submit('usual', OWN), 'taskConflict');
@@ -93,14 +91,14 @@ t.test('a field added only to its table reaches every replica, record and view',
   // replica.
   c.place();
   for (const { state } of Object.values(replicas)) {
-    const entry = state.tasks.getForUpdate(taskId('a')) as TaskEntry;
-    Object.assign(entry, OWN);
-    Object.assign(entry.attempts[0] as object, OWN);
-    markTask(state, entry);
+    const entry = state.tasks.get(taskId('a')) as TaskEntry;
+    Object.assign(entry.status, OWN);
+    Object.assign(entry.status.attempts[0] as object, OWN);
+    state.tasks.markDirty(entry);
   }
   c.apply({ type: 'tick' });
-  everywhere(task('a'), { ...OWN, attempts: [OWN], spec: OWN });
-  everywhere(task('b'), { ...USUAL, attempts: [USUAL], spec: OWN });
+  everywhere(task('a'), { status: { ...OWN, attempts: [OWN] }, options: OWN });
+  everywhere(task('b'), { status: { ...USUAL, attempts: [USUAL] }, options: OWN });
   t.match(taskView(c.task('a'), readInline), { ...OWN, attempts: [OWN] });
   t.match(toAssignment(c.task('a'), readInline), OWN);
   t.match(toAssignment(c.task('usual'), readInline), USUAL);
@@ -109,18 +107,18 @@ t.test('a field added only to its table reaches every replica, record and view',
   for (const id of ['a', 'b', 'usual']) c.report(id, 'running');
   c.report('a', 'succeeded', OWN);
   c.report('b', 'succeeded');
-  everywhere(task('a'), { state: 'succeeded', ...OWN, attempts: [OWN], result: OWN, spec: OWN });
+  everywhere(task('a'), {
+    status: { state: 'succeeded', ...OWN, attempts: [OWN], result: OWN },
+    options: OWN,
+  });
   everywhere(task('b'), {
-    state: 'succeeded',
-    ...USUAL,
-    attempts: [USUAL],
-    result: USUAL,
-    spec: OWN,
+    status: { state: 'succeeded', ...USUAL, attempts: [USUAL], result: USUAL },
+    options: OWN,
   });
   t.match(taskView(c.task('a'), readInline), { result: OWN });
 });
 
-t.test('an added option survives in a long, dehydrated backlog', async (t) => {
+t.test('an added option survives in a backlog of several packs', async (t) => {
   const c = new Cluster();
   c.apply(
     ...Array.from({ length: 40 }, (_, at) =>
@@ -131,10 +129,9 @@ t.test('an added option survives in a long, dehydrated backlog', async (t) => {
   c.place();
   for (const replica of [c.leader, c.follower, c.restarted])
     for (let at = 0; at < 40; at++)
-      t.match(
-        findTask(replica.state, taskId(`t${at}`), replica.finished)?.spec,
-        at % 7 === 0 ? OWN : USUAL,
-      );
+      t.match(findTask(replica.state, taskId(`t${at}`), replica.finished), {
+        options: at % 7 === 0 ? OWN : USUAL,
+      });
 });
 
 t.test('an added placement option separates queues', async (t) => {
@@ -143,8 +140,8 @@ t.test('an added placement option separates queues', async (t) => {
   t.match(
     [...c.state.queues.classes.values()],
     [
-      { rack: 'any', tasks: 2 },
-      { rack: 'r1', tasks: 1 },
+      { options: { rack: 'any' }, tasks: 2 },
+      { options: { rack: 'r1' }, tasks: 1 },
     ],
   );
 });
@@ -163,7 +160,7 @@ t.test(
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
     c.one(submitNow(), 'submitted');
     const task = c.state.tasks.get(taskId('a')) as TaskEntry;
-    t.match(task.spec, { remindAt: 2e12 - 5000 });
+    t.match(task.own, { remindAt: 2e12 - 5000 });
     t.match(taskWithDates(taskView(task, readInline), c.state.clockSegments), request);
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 9000 });
     c.one(submitNow(), 'existing');

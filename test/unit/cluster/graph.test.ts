@@ -30,7 +30,7 @@ const linked = (id: string, links: Links): Command => ({ type: 'submit', task: t
 /** Names and dependencies within the workflow begin with a colon. */
 function workflow(id: string, tasks: readonly (readonly [string, Links])[]): Command {
   const members = tasks.map(([name, links]) => toSpec(name, links));
-  const own = specFromRequest({ run: handler }, taskId(id));
+  const own = { id: taskId(id), labels: {}, unique: null, submittedBy: '', tokenId: '' };
   const spec = { digest: '', members: members.map(toTemplate) };
   return { type: 'submit', task: toWorkflowTask(own, members, { dependsOn: [] }, spec) };
 }
@@ -42,7 +42,7 @@ t.test(
   'expansions, cascades and retries take bounded steps, and a restart changes none',
   async (t) => {
     const size = 1.2 * MAX_STEPS_PER_BATCH;
-    const replicas = [new Replica(), new Replica(0)] as const;
+    const replicas = [new Replica(), new Replica()] as const;
     const [live, restarted] = replicas;
     let index = 0;
     const apply = (...commands: Command[]) => {
@@ -104,7 +104,7 @@ t.test('the batch that ends a task also assigns what it releases', async (t) => 
   );
   const running = Object.keys(c.place()).sort();
   t.same(running, ['array:1', 'w:a']);
-  const items = running.map((id) => item(id, c.task(id).epoch, 'succeeded'));
+  const items = running.map((id) => item(id, c.task(id).status.epoch, 'succeeded'));
   const report: Command = { type: 'report', nodeId: nodeId('n'), session, items };
   const pairs = c.scheduler.plan(
     10,
@@ -178,15 +178,17 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
       apply({ type: 'assign', pairs });
       for (const { taskId } of pairs) {
         const reader = { state: c.state, lookup: c.leader.finished };
-        const results = [...listResults(reader, c.task(taskId).spec, [])].map(
-          ({ result }) => result,
-        );
+        const results = [...listResults(reader, c.task(taskId), [])].map(({ result }) => result);
         starts.push(`${taskId} ${JSON.stringify(results)}`);
       }
     } else if (what === 'report' && running.length > 0) {
-      const { spec, epoch } = random.pick(running);
+      const task = random.pick(running);
       const state = random.weighted({ succeeded: 6, failed: 2, released: 1 });
-      const items = [item(spec.id, epoch, state, { value: state === 'succeeded' ? epoch : null })];
+      const items = [
+        item(task.id, task.status.epoch, state, {
+          value: state === 'succeeded' ? task.status.epoch : null,
+        }),
+      ];
       apply({ type: 'report', nodeId: nodeId('n'), session: c.node('n').session, items });
     } else if (what === 'cancel' && unfinished.length > 0)
       apply({ ...cancel(random.pick(unfinished)), ...(random.chance(0.3) && { force: true }) });
@@ -266,7 +268,7 @@ t.test('a restart does not repeat the forced cancel of an exclusive member', asy
   c.place();
   c.one({ type: 'cancel', taskId: taskId('a'), reason: '', force: true }, 'ok');
   c.apply({ type: 'tick' });
-  c.one({ type: 'expireLease', taskId: taskId('a:1'), epoch: c.task('a:1').epoch }, 'ok');
+  c.one({ type: 'expireLease', taskId: taskId('a:1'), epoch: c.task('a:1').status.epoch }, 'ok');
   t.equal(c.stateOf('a'), 'cancelled');
 });
 

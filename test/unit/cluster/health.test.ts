@@ -73,7 +73,7 @@ class Fleet {
       this.starts[nodeId] = (this.starts[nodeId] ?? 0) + 1;
       const fate = this.fate(nodeId, task, this.at - START);
       const rejected = fate === 'reject';
-      const end = item(taskId, task.epoch, fate === 'ok' ? 'succeeded' : 'failed', {
+      const end = item(taskId, task.status.epoch, fate === 'ok' ? 'succeeded' : 'failed', {
         nonRetryable: rejected,
       });
       const items = [{ ...end, rejected }];
@@ -108,7 +108,7 @@ t.test('broken nodes are degraded, and no task fails for good', async (t) => {
 
 t.test('a degraded node gets only probes of that work, and recovers by itself', async (t) => {
   const fleet = new Fleet(4);
-  fleet.fate = (node, { spec }) => failIf(node === 'n0' && spec.priority === 0);
+  fleet.fate = (node, task) => failIf(node === 'n0' && task.options.priority === 0);
   fleet.submit(200).run().restart();
   t.match(describeTrouble(fleet.state), [/^Node n0 is degraded for handler work:/]);
   fleet.starts['n0'] = 0;
@@ -163,7 +163,7 @@ t.test('bad tasks that fit on one node only do not degrade it', async (t) => {
   const fleet = new Fleet(2);
   fleet.apply(register('large', { capacity: { memoryMiB: 1e6 } }));
   fleet.runMs = 100;
-  fleet.fate = (_, { spec }) => failIf(spec.resources.memoryMiB > 100);
+  fleet.fate = (_, task) => failIf(task.options.resources.memoryMiB > 100);
   for (let i = 0; i < 30; i++)
     for (const memoryMiB of [100, 1e6]) fleet.submit(1, { resources: { memoryMiB } }).run();
   t.same([fleet.state.counts.failed, ...fleet.everDegraded], [30]);
@@ -176,8 +176,8 @@ t.test('bad tasks and shared outages degrade no node', async (t) => {
     'every fourth is bad': (_, { queuedSeq }) => failIf(queuedSeq % 4 === 0),
     'most are bad': (_, { queuedSeq }) => failIf(scramble(queuedSeq) < 80),
     'a burst is bad': (_, { queuedSeq }) => failIf(queuedSeq > 35 && queuedSeq < 150),
-    'attempts fail at random': (_, { epoch }) => failIf(scramble(epoch) < 30),
-    'first attempts fail': (_, { attempt }) => failIf(attempt === 1),
+    'attempts fail at random': (_, task) => failIf(scramble(task.status.epoch) < 30),
+    'first attempts fail': (_, task) => failIf(task.status.attempt === 1),
     'an outage': (_, __, ms) => failIf(ms > 3000 && ms < 15_000),
     'repeated outages': (_, __, ms) => failIf(ms % 9000 < 2500),
   };

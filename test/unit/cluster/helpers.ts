@@ -1,3 +1,4 @@
+import { createSpec } from '../../../src/model/spec.js';
 import assert from 'node:assert/strict';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
@@ -39,20 +40,17 @@ import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { withCompressedInput } from '../../../src/cluster/codec/payload.js';
 import { readInput } from '../../../src/cluster/state/payloads.js';
 
+/** A task for a handler without a name, with the default options. */
+export const BLANK_SPEC = createSpec('' as TaskId, { type: 'handler', name: '' });
+
 /** A cluster state and the records it has written: a manager without log, disk or network. */
 export class Replica {
-  readonly #hotTasks: number | undefined;
-  state: ClusterState;
+  state: ClusterState = createState();
   readonly records = new Map<string, Uint8Array>();
   #writes: {
     readonly writeSeq: number;
     readonly changes: ReturnType<typeof takeChanges>['changes'];
   }[] = [];
-
-  constructor(hotTasks?: number) {
-    this.#hotTasks = hotTasks;
-    this.state = createState(hotTasks);
-  }
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
 
@@ -67,7 +65,6 @@ export class Replica {
   /** Skips the invariants, whose check scans the whole state. */
   applyUnchecked(batch: CommandBatch, index = this.state.revision + 1): ApplyResult {
     const applied = applyBatch(this.state, batch, revision(index), this.finished);
-    this.state.tasks.compact();
     return applied;
   }
 
@@ -91,7 +88,7 @@ export class Replica {
   restart(): void {
     this.take();
     while (this.#writes.length > 0) this.durable();
-    const restore = new StateRestorer(createState(this.#hotTasks));
+    const restore = new StateRestorer();
     const keys = [...this.records.keys()].sort();
     for (const { gte, lt } of RESTORE_RANGES) {
       for (const key of keys)
@@ -112,8 +109,8 @@ export class Replica {
     );
     for (const [key, value] of this.records)
       if (key >= FINISHED_RANGE.gte && key < FINISHED_RANGE.lt)
-        for (const task of decodePack(value)) ids.add(task.spec.id);
-    const tasks = [...this.state.tasks.values()];
+        for (const task of decodePack(value)) ids.add(task.id);
+    const tasks: Task[] = [...this.state.tasks.values()];
     for (const id of [...ids].sort()) {
       if (this.state.tasks.has(id)) continue;
       const task = findTask(this.state, id, this.finished);
@@ -121,9 +118,7 @@ export class Replica {
       text.push(`finished ${JSON.stringify(task)}`);
       tasks.push(task);
     }
-    const inputs = tasks.flatMap(({ spec: { run } }) =>
-      run.type === 'handler' && typeof run.inputText !== 'string' ? [run.inputText] : [],
-    );
+    const inputs = tasks.flatMap(({ input }) => (typeof input === 'string' ? [] : [input]));
     for (const input of inputs.sort((a, b) => a.id - b.id))
       text.push(`payload ${input.id} ${this.readInput(input)}`);
     return text.join('\n');
@@ -146,8 +141,8 @@ export function changesIn(
 }
 
 /** One unchecked replica, for large states. The time of a batch in `apply` is its log index. */
-export const bare = (hotTasks?: number) => {
-  const replica = new Replica(hotTasks);
+export const bare = () => {
+  const replica = new Replica();
   const { state, records } = replica;
   const applyAt = (at: number, ...commands: Command[]) => replica.applyUnchecked({ at, commands });
   const apply = (...commands: Command[]) => applyAt(state.revision + 1, ...commands);
@@ -156,14 +151,13 @@ export const bare = (hotTasks?: number) => {
 
 /**
  * Applies commands to three replicas, which must agree after every step: a leader, a follower that
- * decodes each batch from bytes, and a replica that restarts after every batch. The last two
- * dehydrate waiting tasks (task-store.ts); the leader does not.
+ * decodes each batch from bytes, and a replica that restarts after every batch.
  */
 export class Cluster {
   static readonly codes = new Set<Outcome['code']>();
   readonly leader = new Replica();
-  readonly follower = new Replica(0);
-  readonly restarted = new Replica(1);
+  readonly follower = new Replica();
+  readonly restarted = new Replica();
   index = 0;
   at = 1_000_000;
   events: ClusterEvent[] = [];
@@ -234,9 +228,9 @@ export class Cluster {
   /** Reports as the node that holds the attempt, with the current session and epoch. */
   report(id: string, state: ReportItem['state'], result: Partial<AttemptResult> = {}): string {
     const task = this.task(id);
-    const node = this.state.nodes.get(task.nodeId ?? nodeId(''));
+    const node = this.state.nodes.get(task.status.nodeId ?? nodeId(''));
     assert.ok(node !== undefined, `task ${id} is on a node`);
-    return this.reportAs(node.id, node.session, id, task.epoch, state, result);
+    return this.reportAs(node.id, node.session, id, task.status.epoch, state, result);
   }
 
   reportAs(
@@ -273,7 +267,7 @@ export class Cluster {
 
   /** The state of a task, such as 'pending'. */
   stateOf(id: string): string {
-    return this.task(id).state;
+    return this.task(id).status.state;
   }
 }
 

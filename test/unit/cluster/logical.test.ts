@@ -1,16 +1,15 @@
+import { createTask, withOptions, withStatus } from '../../../src/model/spec.js';
 import t from '../../exact-tap.js';
 import * as codec from '../../../src/cluster/codec/records.js';
 import { COMPARED_RANGES } from '../../../src/cluster/state/logical.js';
 import { RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
 import { DigestBuilder } from '../../../src/manager/replica/digest.js';
 import type { Command } from '../../../src/model/command.js';
-import { taskId } from '../../../src/model/ids.js';
+import { revision, taskId } from '../../../src/model/ids.js';
 import { RawNumber } from '../../../src/model/json-numbers.js';
 import {
-  BLANK_SPEC,
-  BLANK_TASK,
   NEW_ATTEMPT,
-  NEW_TASK,
+  NEW_STATUS,
   NO_RESULT,
   NODE_SPEC,
   STORED_OPTIONS,
@@ -19,7 +18,7 @@ import {
 import { QUEUE_SETTINGS } from '../../../src/model/queue.js';
 import { NEW_SCHEDULE } from '../../../src/model/schedule.js';
 import { DEFAULT_SETTINGS } from '../../../src/model/settings.js';
-import { Replica, submit } from './helpers.js';
+import { BLANK_SPEC, Replica, submit } from './helpers.js';
 
 type Records = Iterable<readonly [string, Uint8Array]>;
 
@@ -34,7 +33,7 @@ const json = (value: unknown): Uint8Array =>
   Buffer.from(String.fromCharCode(codec.RECORD_VERSION) + JSON.stringify(value));
 const pack = (...tasks: Task[]): Records => [['t/0', codec.encodeUnfinishedPack(tasks)]];
 const SPEC = { ...BLANK_SPEC, id: taskId('a') };
-const TASK: Task = { ...BLANK_TASK, spec: SPEC, queuedSeq: 1 };
+const TASK: Task = createTask(SPEC, { at: 0, revision: revision(0) }, 0);
 
 t.test('the digest does not depend on when and how a replica writes', async (t) => {
   const ids = Array.from({ length: 150 }, (_, n) => taskId(`t${n}`));
@@ -48,7 +47,7 @@ t.test('the digest does not depend on when and how a replica writes', async (t) 
     { type: 'purge', upTo: 10, seqs: [20, 21, 22, 23, 24, 25, 26, 27] },
   ];
   const replicas = [1, 7, commands.length].map((writeEvery) => {
-    const replica = new Replica(writeEvery === 7 ? 0 : undefined);
+    const replica = new Replica();
     for (const [n, command] of commands.entries()) {
       replica.apply({ at: 1000 + n, commands: [command] }, n + 1);
       if (n % writeEvery !== 0) continue;
@@ -102,17 +101,23 @@ t.test('every kind of entity counts, also one that this build does not know', as
 t.test('every field of every table counts, unless it has its default', async (t) => {
   const schedule = { id: 's', task: BLANK_SPEC };
   const tables: Record<string, [table: object, toRecords: (fields: object) => Records]> = {
-    option: [STORED_OPTIONS, (fields) => pack({ ...TASK, spec: { ...SPEC, ...fields } })],
-    status: [NEW_TASK, (fields) => pack({ ...TASK, ...fields })],
+    option: [STORED_OPTIONS, (fields) => pack({ ...TASK, ...withOptions(SPEC, fields) })],
+    status: [NEW_STATUS, (fields) => pack(withStatus(TASK, fields))],
     attempt: [
       NEW_ATTEMPT,
-      (fields) => pack({ ...TASK, attempts: [{ ...NEW_ATTEMPT, ...fields }] }),
+      (fields) => pack(withStatus(TASK, { attempts: [{ ...NEW_ATTEMPT, ...fields }] })),
     ],
-    result: [NO_RESULT, (fields) => pack({ ...TASK, result: { ...NO_RESULT, ...fields } })],
+    result: [
+      NO_RESULT,
+      (fields) => pack(withStatus(TASK, { result: { ...NO_RESULT, ...fields } })),
+    ],
     node: [NODE_SPEC, (fields) => [['n/a', json({ id: 'a', ...fields })]]],
     queue: [QUEUE_SETTINGS, (settings) => [['q/a', json({ name: 'a', settings })]]],
     schedule: [NEW_SCHEDULE, (fields) => [['s/s', json({ ...schedule, ...fields })]]],
-    template: [STORED_OPTIONS, (task) => [['s/s', json({ ...schedule, task })]]],
+    template: [
+      STORED_OPTIONS,
+      (fields) => [['s/s', json({ ...schedule, task: withOptions(BLANK_SPEC, fields) })]],
+    ],
     setting: [DEFAULT_SETTINGS, (settings) => [['m', json({ revision: 1, settings })]]],
   };
   for (const [label, [table, toRecords]] of Object.entries(tables)) {
@@ -129,7 +134,9 @@ t.test('every field of every table counts, unless it has its default', async (t)
     );
   }
   const withValue = (text: string): string =>
-    digestOf(pack({ ...TASK, result: { ...NO_RESULT, value: new RawNumber(text) as never } }));
+    digestOf(
+      pack(withStatus(TASK, { result: { ...NO_RESULT, value: new RawNumber(text) as never } })),
+    );
   t.not(withValue('9007199254740993'), withValue('9007199254740992'), 'numbers are exact');
 });
 
@@ -138,15 +145,14 @@ t.test(
   async (t) => {
     const records: Records = [
       ...pack({
-        ...TASK,
-        spec: { ...SPEC, priority: 5 },
-        attempts: [{ ...NEW_ATTEMPT, attempt: 1 }],
+        ...withStatus(TASK, { attempts: [{ ...NEW_ATTEMPT, attempt: 1 }] }),
+        ...withOptions(SPEC, { priority: 5 }),
       }),
       ['n/a', json({ ...NODE_SPEC, id: 'a', state: 'ready' })],
       ['p', json([['mail', 7]])],
       ['x/1', Uint8Array.of(1, 2, 3)],
     ];
-    t.equal(digestOf(records), '4c47de9b0a52ac3a9baa878f340541d5');
+    t.equal(digestOf(records), '4f1154ec760d24802771e4fac328d9e3');
     t.not(digestOf(records, 2), digestOf(records));
   },
 );

@@ -97,7 +97,7 @@ t.test(
       { taskId: 'c', epoch: 3 },
     ]);
     t.equal(states(c), 'running pending assigned assigned', 'b was held under a wrong epoch');
-    t.match(c.task('b').attempts[0], {
+    t.match(c.task('b').status.attempts[0], {
       outcome: 'lost',
       reason: 'the worker does not have it any more',
     });
@@ -112,7 +112,10 @@ t.test(
     const { keep } = c.register('n', { incarnation: 'second', held: [['d', 4]] });
     t.same(keep, [{ taskId: 'd', epoch: 4 }]);
     t.equal(states(c), 'pending pending pending assigned');
-    t.match(c.task('c').attempts[0], { outcome: 'lost', reason: 'the worker was restarted' });
+    t.match(c.task('c').status.attempts[0], {
+      outcome: 'lost',
+      reason: 'the worker was restarted',
+    });
     t.same(c.place(), {}, 'tasks that ran there are retried alone (quarantine.test.ts)');
     c.report('d', 'succeeded');
     for (const id of ['a', 'b', 'c']) {
@@ -159,7 +162,7 @@ t.test(
 t.test('a node cannot claim the attempt of another node', async (t) => {
   const c = busy();
   t.same(c.register('m', { held: [['a', 1]] }).keep, []);
-  t.equal(c.task('a').nodeId, 'n');
+  t.equal(c.task('a').status.nodeId, 'n');
 });
 
 t.test('the tasks of a lost node run elsewhere, and the node returns empty', async (t) => {
@@ -269,7 +272,7 @@ t.test('removing a node ends its attempts', async (t) => {
     { type: 'placeable' },
   ]);
   t.equal(states(c), 'pending pending pending pending');
-  t.match(c.task('a').attempts[0], { outcome: 'lost', reason: 'node n was removed' });
+  t.match(c.task('a').status.attempts[0], { outcome: 'lost', reason: 'node n was removed' });
   t.same(c.one(remove('n'), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'n' });
   t.equal(c.register('n', { held: [['a', 1]] }).session, 2, 'it can register again as a new node');
   t.equal(c.node('n').draining, false);

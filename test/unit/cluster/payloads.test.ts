@@ -9,8 +9,7 @@ import { taskView } from '../../../src/cluster/queries/views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { scheduleId, taskId } from '../../../src/model/ids.js';
-import { BLANK_SPEC } from '../../../src/model/model.js';
-import { Cluster, handler, submit } from './helpers.js';
+import { BLANK_SPEC, Cluster, handler, submit } from './helpers.js';
 
 const large = (seed: string, length = 5000) => ({
   run: { ...handler, input: { a: 1, text: ''.padEnd(length, `${seed}\t語\0`) } },
@@ -43,7 +42,7 @@ t.test('a payload is written once, whatever happens to its task, until it is pur
   t.equal(storedPayloads(c), 0);
 });
 
-t.test('inputs of all sizes are read back, also from a dehydrated backlog', async (t) => {
+t.test('inputs of all sizes are read back', async (t) => {
   const c = new Cluster();
   const run = (n: number) => ({ ...handler, input: 'x'.repeat(2030 + n) });
   c.apply(...Array.from({ length: 40 }, (_, n) => submit(`t${n}`, { run: run(n) })));
@@ -88,7 +87,7 @@ t.test('each run of a schedule has its own payload, which outlives the schedule'
     trigger: { type: 'every', everyMs: 1000 },
     overlap: 'allow',
     catchUp: 'all',
-    task: { ...BLANK_SPEC, run: { type: 'handler', name: 'work', inputText } },
+    task: { ...BLANK_SPEC, run: { type: 'handler', name: 'work' }, input: inputText },
   } as const;
   c.one({ type: 'upsertSchedule', schedule, dueAt: c.at }, 'ok');
   t.ok(stateBytes(c.state) > 50_000, 'the input of a schedule is in memory');

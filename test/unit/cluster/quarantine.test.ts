@@ -36,7 +36,7 @@ t.test(
   async (t) => {
     const c = afterDeath(['a', 'poison', 'b']);
     c.submit('new', { priority: 1000 });
-    t.match(c.task('a'), {
+    t.match(c.task('a').status, {
       state: 'pending',
       attempt: 1,
       attempts: [{ outcome: 'lost', reason: 'the worker was restarted' }],
@@ -55,7 +55,7 @@ t.test(
 
     t.same(c.place(), { poison: 'n' });
     dies(c);
-    t.match(c.task('poison'), {
+    t.match(c.task('poison').status, {
       state: 'failed',
       attempt: 2,
       result: { error: /^poisonous: / },
@@ -65,7 +65,7 @@ t.test(
 
     t.same(c.place(), { b: 'n' });
     c.report('b', 'succeeded');
-    t.match(c.task('b'), { attempt: 2, quarantinedUntil: 0 });
+    t.match(c.task('b').status, { attempt: 2, quarantinedUntil: 0 });
     t.same(c.place(), { new: 'n' });
   },
 );
@@ -79,7 +79,7 @@ t.test(
     c.place();
     goesSilent(c);
     dies(c);
-    t.match(c.task('a'), { state: 'pending', attempt: 1, quarantinedUntil: 0 });
+    t.match(c.task('a').status, { state: 'pending', attempt: 1, quarantinedUntil: 0 });
     c.submit('new', { backoff: { delay: 0 } });
     t.same(c.place(), { a: 'n', poison: 'n', b: 'n', new: 'n' }, 'they run together as usual');
     goesSilent(c);
@@ -89,18 +89,18 @@ t.test(
     t.same(c.place(), { poison: 'n' });
     goesSilent(c);
     t.match(
-      c.task('poison'),
+      c.task('poison').status,
       { state: 'pending', attempt: 3 },
       'silence is no evidence that a process ended',
     );
-    t.match(c.task('new'), { state: 'pending', attempt: 1, quarantinedUntil: 0 });
+    t.match(c.task('new').status, { state: 'pending', attempt: 1, quarantinedUntil: 0 });
 
     const alone = afterDeath(['a', 'b']);
     alone.place();
     goesSilent(alone);
     dies(alone);
     t.match(
-      alone.task('a'),
+      alone.task('a').status,
       { state: 'pending', attempt: 2 },
       'one silent node does not convict a task, even if it ran alone',
     );
@@ -112,16 +112,16 @@ t.test('takeovers of its node by another worker never make a task poisonous', as
   const c = afterDeath(['a']);
   t.same(c.place(), { a: 'n' });
   c.register('n', { incarnation: 'other.1' });
-  t.match(c.task('a'), { state: 'pending', result: null });
+  t.match(c.task('a').status, { state: 'pending', result: null });
   t.same(c.place(), { a: 'n' });
   c.register('n', { incarnation: 'without' });
-  t.match(c.task('a'), { state: 'pending', attempt: 3 });
+  t.match(c.task('a').status, { state: 'pending', attempt: 3 });
 });
 
 t.test('suspicion expires', async (t) => {
   const c = afterDeath(['a', 'b'], 10_000);
   const untilMs = c.at + 60_000 + 2 * 20_000;
-  t.equal(c.task('a').quarantinedUntil, untilMs, 'a minute plus twice their running time');
+  t.equal(c.task('a').status.quarantinedUntil, untilMs, 'a minute plus twice their running time');
   c.submit('new');
   t.same(c.place(), { a: 'n' });
   c.wait(99_999).one({ type: 'tick' }, 'ok');
@@ -132,13 +132,13 @@ t.test('suspicion expires', async (t) => {
   t.same(c.place(), { b: 'n', new: 'n' }, 'a keeps running, and others may join it');
   dies(c);
   t.match(
-    c.task('a'),
+    c.task('a').status,
     { state: 'pending', quarantinedUntil: c.at + 60_000 + 2 * 100_000 },
     'it was not alone: nothing is proved',
   );
 
   const long = afterDeath(['a', 'b', 'c', 'd'], 86_400_000);
-  t.equal(long.task('a').quarantinedUntil, long.at + 600_000, 'ten minutes at most');
+  t.equal(long.task('a').status.quarantinedUntil, long.at + 600_000, 'ten minutes at most');
 });
 
 t.test('any result that the worker reports clears the suspicion', async (t) => {
@@ -150,7 +150,7 @@ t.test('any result that the worker reports clears the suspicion', async (t) => {
     const c = afterDeath(['a']);
     c.place();
     c.report('a', end);
-    t.equal(c.task('a').quarantinedUntil > 0, left, end);
+    t.equal(c.task('a').status.quarantinedUntil > 0, left, end);
   }
 });
 
@@ -165,17 +165,14 @@ t.test('if every node is busy, one is reserved for quarantined tasks', async (t)
     {
       type: 'assign',
       pairs: [
-        { taskId: c.task('l1').spec.id, nodeId: nodeId('l') },
-        { taskId: c.task('l2').spec.id, nodeId: nodeId('l') },
+        { taskId: c.task('l1').id, nodeId: nodeId('l') },
+        { taskId: c.task('l2').id, nodeId: nodeId('l') },
       ],
     },
     'assigned',
   );
   c.submit('m1');
-  c.one(
-    { type: 'assign', pairs: [{ taskId: c.task('m1').spec.id, nodeId: nodeId('m') }] },
-    'assigned',
-  );
+  c.one({ type: 'assign', pairs: [{ taskId: c.task('m1').id, nodeId: nodeId('m') }] }, 'assigned');
   c.submit('new');
   t.same(c.place(), {}, 'm has a free slot, and gets nothing');
   t.match(
@@ -196,7 +193,7 @@ t.test(
   async (t) => {
     const c = afterDeath(['a', 'b']);
     c.submit('new');
-    const pair = (id: string) => ({ taskId: c.task(id).spec.id, nodeId: nodeId('n') });
+    const pair = (id: string) => ({ taskId: c.task(id).id, nodeId: nodeId('n') });
     t.same(
       c
         .one({ type: 'assign', pairs: [pair('a'), pair('b'), pair('new')] }, 'assigned')
@@ -208,7 +205,7 @@ t.test(
       c.one({ type: 'assign', pairs: [pair('new'), pair('b')] }, 'assigned').epochs.map(Boolean),
       [true, false],
     );
-    c.one({ type: 'cancel', taskId: c.task('b').spec.id, reason: '' }, 'ok');
+    c.one({ type: 'cancel', taskId: c.task('b').id, reason: '' }, 'ok');
     t.equal(c.stateOf('b'), 'cancelled');
   },
 );
@@ -221,7 +218,7 @@ t.test('a task that excludes the only empty node does not keep others from it', 
   c.place();
   dies(c);
   const items = ['a', 'b'].map((id) => ({
-    ...item(id, c.task(id).epoch, 'failed'),
+    ...item(id, c.task(id).status.epoch, 'failed'),
     rejected: true as const,
   }));
   const { id: other, session: current } = c.node('other');

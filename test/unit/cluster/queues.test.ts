@@ -1,4 +1,5 @@
 /** Settings, limits, order and counts of queues. Each step runs on three replicas; one restarts. */
+import type { TaskEntry } from '../../../src/cluster/state/state.js';
 import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
@@ -42,8 +43,8 @@ class Queues extends Cluster {
   /** The same for a node with free slots: `apply` must reject all other tasks too. */
   startAll(): string[] {
     const started = this.start();
-    const pairs = [...this.state.tasks.values()].map(({ spec }) => ({
-      taskId: spec.id,
+    const pairs = [...this.state.tasks.values()].map((task) => ({
+      taskId: task.id,
       nodeId: nodeId('n'),
     }));
     assert.ok(
@@ -63,7 +64,7 @@ class Queues extends Cluster {
   }
 
   view(name = 'work') {
-    return queueView(this.state, name, this.at, ({ resources }) => resources.slots < 99);
+    return queueView(this.state, name, this.at, (task) => task.options.resources.slots < 99);
   }
 }
 
@@ -83,7 +84,7 @@ for (const [scope, limit] of Object.entries(SCOPES)) {
     t.same(c.startAll(), []);
     c.report('a0', 'cancelled');
     t.same(c.startAll(), ['a1']);
-    c.apply({ type: 'timeoutAttempt', taskId: taskId('a1'), epoch: c.task('a1').epoch });
+    c.apply({ type: 'timeoutAttempt', taskId: taskId('a1'), epoch: c.task('a1').status.epoch });
     t.same(c.startAll(), []);
     c.apply({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: '' });
     c.register('n');
@@ -181,7 +182,10 @@ t.test(
     t.same(plain.run(3), ['a0', 'a1', '']);
     const c = new Queues(9, ...tasks, upsert({ ordered: true }));
     t.same(c.startAll(), []);
-    t.match(findHold(c.state, c.task('a1'), c.at), { limit: 'ordered', ahead: 'late' });
+    t.match(findHold(c.state, c.task('a1') as TaskEntry, c.at), {
+      limit: 'ordered',
+      ahead: 'late',
+    });
     t.same(c.wait(HOUR).startAll(), ['late']);
     c.report('late', 'failed');
     t.same(c.startAll(), [], 'the group waits for the backoff');
@@ -329,7 +333,7 @@ t.test(
     );
     t.same(
       ['before', 'open', 'own', 'builtIn'].map(
-        (id) => `${c.task(id).spec.maxAttempts} ${c.task(id).spec.timeout}`,
+        (id) => `${c.task(id).options.maxAttempts} ${c.task(id).options.timeout}`,
       ),
       ['3 0', '8 30', '5 30', '3 0'],
     );

@@ -2,6 +2,7 @@
  * Random commands with fixed seeds: every guarantee holds in any order, and a restart changes
  * nothing.
  */
+import { fromTemplate } from '../../../src/model/workflow.js';
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from '../../exact-tap.js';
@@ -144,15 +145,16 @@ function commandOf(replica: Replica, what: Step): Command {
       return { type: 'assign', pairs: [{ taskId: task(what.task), nodeId: node(what.node) }] };
     case 'report': {
       const on = [...state.tasks.values()]
-        .filter(({ nodeId: at }) => at !== null)
-        .sort((a, b) => a.epoch - b.epoch);
+        .filter((task) => task.status.nodeId !== null)
+        .sort((a, b) => a.status.epoch - b.status.epoch);
       const current = on[what.pick % Math.max(1, on.length)];
-      const of = current?.spec.id ?? taskId(TASKS[what.pick % 7] as string);
+      const of = current?.id ?? taskId(TASKS[what.pick % 7] as string);
       const at = state.nodes.get(
-        what.stale === 1 ? node(what.pick % 3) : (current?.nodeId ?? node(what.pick % 3)),
+        what.stale === 1 ? node(what.pick % 3) : (current?.status.nodeId ?? node(what.pick % 3)),
       );
       const text = ENDS[what.outcome] ?? 'running';
-      const given = (current?.epoch ?? 1) - (what.stale === 2 ? 1 : 0) + (what.stale === 3 ? 1 : 0);
+      const given =
+        (current?.status.epoch ?? 1) - (what.stale === 2 ? 1 : 0) + (what.stale === 3 ? 1 : 0);
       return {
         type: 'report',
         nodeId: at?.id ?? node(0),
@@ -168,7 +170,10 @@ function commandOf(replica: Replica, what: Step): Command {
       const at = state.nodes.get(nodeId(name));
       const held = [...(at?.assigned.values() ?? [])]
         .filter((_, i) => i % 4 <= what.hold)
-        .map(({ spec, epoch: of }): [string, number] => [spec.id, what.hold === 0 ? of - 1 : of]);
+        .map((task): [string, number] => [
+          task.id,
+          what.hold === 0 ? task.status.epoch - 1 : task.status.epoch,
+        ]);
       return register(name, {
         incarnation: what.again ? 'worker.0' : `worker.${state.session}`,
         capacity: { slots: what.slots },
@@ -213,7 +218,7 @@ function commandOf(replica: Replica, what: Step): Command {
         type: 'timeoutAttempt',
         taskId: task(what.task),
         epoch: epoch(
-          (state.tasks.getForUpdate(task(what.task))?.epoch ?? 1) - (what.stale === 0 ? 1 : 0),
+          (state.tasks.get(task(what.task))?.status.epoch ?? 1) - (what.stale === 0 ? 1 : 0),
         ),
       };
     case 'purge':
@@ -264,67 +269,76 @@ class Promises {
           before.word,
           'a finished task stays as it finished',
         );
-      if (task !== null && FINISHED.has(task.state))
-        this.#done.set(id, { word: wordOf(task), seq: task.finishedSeq });
+      if (task !== null && FINISHED.has(task.status.state))
+        this.#done.set(id, { word: wordOf(task), seq: task.status.finishedSeq });
       else this.#done.delete(id);
       if (task !== null) this.#checkTask(task);
     }
   }
 
   #checkTask(task: Task): void {
-    this.#count(task.state);
-    const succeeded = task.attempts.filter(({ outcome }) => outcome === 'succeeded').length;
+    this.#count(task.status.state);
+    const succeeded = task.status.attempts.filter(({ outcome }) => outcome === 'succeeded').length;
     assert.equal(
       succeeded,
-      task.state === 'succeeded' ? 1 : 0,
+      task.status.state === 'succeeded' ? 1 : 0,
       'one accepted completion, and only of a task that succeeded',
     );
-    const poisonous = task.result?.error?.startsWith('poisonous: ') === true;
+    const poisonous = task.status.result?.error?.startsWith('poisonous: ') === true;
     if (poisonous) {
       this.#count('poisonous');
-      const ends = task.attempts.map(({ outcome }) => outcome).filter((end) => end !== 'released');
+      const ends = task.status.attempts
+        .map(({ outcome }) => outcome)
+        .filter((end) => end !== 'released');
       assert.deepEqual(
         ends.slice(-2),
         ['lost', 'lost'],
         'nothing but the death of workers makes a task poisonous',
       );
-    } else if (/^(startDeadline|deadline): /.test(task.result?.error ?? '')) {
+    } else if (/^(startDeadline|deadline): /.test(task.status.result?.error ?? '')) {
       const missed =
-        task.result?.error?.startsWith('start') === true ? 'startDeadline' : 'deadline';
+        task.status.result?.error?.startsWith('start') === true ? 'startDeadline' : 'deadline';
       this.#count(missed);
       assert.ok(
-        (task.finishedAt as number) >= task.spec[missed],
+        (task.status.finishedAt as number) >= task.own[missed],
         'a deadline ends nothing before its time',
       );
       if (missed === 'startDeadline')
         assert.ok(
-          !task.attempts.some(({ startedAt }) => startedAt !== null),
+          !task.status.attempts.some(({ startedAt }) => startedAt !== null),
           'a task that started in time continues',
         );
-    } else if (task.state === 'failed' && task.lostAttempts < task.spec.maxLostAttempts)
+    } else if (
+      task.status.state === 'failed' &&
+      task.status.lostAttempts < task.options.maxLostAttempts
+    )
       assert.equal(
-        task.attempt - task.lostAttempts,
-        task.spec.maxAttempts,
+        task.status.attempt - task.status.lostAttempts,
+        task.options.maxAttempts,
         'a task fails when its attempts are used up',
       );
-    const { deadline } = task.spec;
-    if (task.state === 'succeeded' && deadline !== 0)
-      assert.ok((task.finishedAt as number) < deadline, 'a successful task finished in time');
-    const last = task.attempts.at(-1);
-    if (task.state !== 'pending') this.#hurried.delete(task.spec.id);
+    const { deadline } = task.own;
+    if (task.status.state === 'succeeded' && deadline !== 0)
+      assert.ok(
+        (task.status.finishedAt as number) < deadline,
+        'a successful task finished in time',
+      );
+    const last = task.status.attempts.at(-1);
+    if (task.status.state !== 'pending') this.#hurried.delete(task.id);
     if (
-      task.state === 'pending' &&
-      !this.#hurried.has(task.spec.id) &&
+      task.status.state === 'pending' &&
+      !this.#hurried.has(task.id) &&
       (last?.outcome === 'failed' || last?.outcome === 'timedOut')
     ) {
       assert.equal(
-        task.backoffUntil,
-        task.spec.backoff.delay === 0
+        task.status.backoffUntil,
+        task.options.backoff.delay === 0
           ? 0
           : (last.finishedAt as number) +
               Math.min(
-                task.spec.backoff.delay * 2 ** (task.attempt - task.lostAttempts - 1),
-                task.spec.backoff.maxDelay,
+                task.options.backoff.delay *
+                  2 ** (task.status.attempt - task.status.lostAttempts - 1),
+                task.options.backoff.maxDelay,
               ),
       );
     }
@@ -340,8 +354,8 @@ class Promises {
   }
 }
 
-const wordOf = ({ state, finishedSeq, epoch: of, finishedAt }: Task): string =>
-  `${state} ${finishedSeq} ${of} ${finishedAt}`;
+const wordOf = (task: Task): string =>
+  `${task.status.state} ${task.status.finishedSeq} ${task.status.epoch} ${task.status.finishedAt}`;
 
 /** The event log alone must give the state of every task and node. */
 function checkRecord(record: readonly Event[], { state, finished }: Replica): void {
@@ -363,7 +377,7 @@ function checkRecord(record: readonly Event[], { state, finished }: Replica): vo
   });
   for (const name of TASKS) {
     const task = findTask(state, taskId(name), finished);
-    if (task !== null) assert.equal(states.get(`task ${name}`), task.state);
+    if (task !== null) assert.equal(states.get(`task ${name}`), task.status.state);
   }
   for (const name of NODES)
     assert.equal(states.get(`node ${name}`) ?? null, state.nodes.get(nodeId(name))?.state ?? null);
@@ -373,8 +387,8 @@ const seen = new Map<string, number>();
 
 function run(turns: readonly Turn[]): void {
   const leader = new Replica();
-  const follower = new Replica(0);
-  const restarted = new Replica(1);
+  const follower = new Replica();
+  const restarted = new Replica();
   const promises = new Promises();
   let at = 1000;
   turns.forEach((now, i) => {
@@ -488,7 +502,7 @@ t.test('any command that decodes gets an outcome', async (t) => {
     values: fc.array(fc.string(), { maxLength: 2 }),
   });
   const run = fc.oneof(
-    fc.record({ type: fc.constant('handler'), name: fc.string(), inputText: fc.json() }),
+    fc.record({ type: fc.constant('handler'), name: fc.string() }),
     fc.record(
       {
         type: fc.constant('exec'),
@@ -541,20 +555,25 @@ t.test('any command that decodes gets an outcome', async (t) => {
     }),
     fc.record({ taskId: id, epoch: number, state: fc.constantFrom(...ENDS), result }),
   );
-  const spec = fc.record({
-    id,
-    run,
-    priority: number,
-    resources,
-    constraints: fc.array(constraint, { maxLength: 2 }),
-    maxAttempts: number,
-    backoff: fc.record({ delay: number, maxDelay: number, jitter: fc.constant(0) }),
-    timeout: number,
-    stopTimeout: number,
-    delay: number,
-    startDeadline: number,
-    deadline: number,
-  });
+  const spec = fc
+    .record({
+      id,
+      run,
+      input: fc.json(),
+      priority: number,
+      resources,
+      constraints: fc.array(constraint, { maxLength: 2 }),
+      maxAttempts: number,
+      backoff: fc.record({ delay: number, maxDelay: number, jitter: fc.constant(0) }),
+      timeout: number,
+      stopTimeout: number,
+      delay: number,
+      startDeadline: number,
+      deadline: number,
+    })
+    .map((flat) =>
+      fromTemplate({ ...flat, input: flat.run.type === 'handler' ? flat.input : 'null' } as never),
+    );
   const command = fc.oneof(
     fc.record({ type: fc.constant('submit'), task: spec }),
     fc.record({ type: fc.constant('cancel'), taskId: id, reason: fc.string() }),
@@ -593,7 +612,7 @@ t.test('any command that decodes gets an outcome', async (t) => {
       }),
       (batches) => {
         const one = new Replica();
-        const other = new Replica(0);
+        const other = new Replica();
         batches.forEach(([commands, at], i) => {
           const batch = decodeBatch(
             encodeBatch({ at, commands: commands as unknown as Command[] }),

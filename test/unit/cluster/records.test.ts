@@ -10,7 +10,7 @@ import {
 } from '../../../src/cluster/codec/records.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
-import { STORED_OPTIONS } from '../../../src/model/model.js';
+import { OWN_OPTIONS, SHARED_OPTIONS } from '../../../src/model/model.js';
 import { handlerHash } from '../../../src/cluster/state/pack-header.js';
 import { ANY_TASK, listFromIndex, type TaskQuery } from '../../../src/cluster/queries/pages.js';
 import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
@@ -24,7 +24,6 @@ import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { toAssignment, nodeView } from '../../../src/cluster/queries/views.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { bare, Cluster, item, register, submit, readInline } from './helpers.js';
-import type { TaskPack } from '../../../src/cluster/state/task-store.js';
 
 /** Without the event log, which has tests of its own. */
 const keys = (state: ReturnType<typeof createState>) =>
@@ -156,9 +155,7 @@ t.test('a task counts as large by the size of what it runs', async (t) => {
   ] as const;
   apply(...runs.map((run, at) => submit(`t${at}`, { run })));
   t.same(
-    runs.map(
-      (_, at) => (state.tasks.getForUpdate(taskId(`t${at}`))?.pack as TaskPack | undefined)?.large,
-    ),
+    runs.map((_, at) => state.tasks.inspect().packs.has(-(at + 1))),
     [false, false, true, true, false, true, true, false],
   );
 });
@@ -178,7 +175,7 @@ t.test(
   async (t) => {
     const { state, records, apply } = bare();
     const lookup = (key: string) => records.get(key);
-    const found = (id = 'a') => findTask(state, taskId(id), lookup)?.state ?? null;
+    const found = (id = 'a') => findTask(state, taskId(id), lookup)?.status.state ?? null;
     apply(submit('a'), submit('b'));
     apply(cancel('a'));
     t.equal(found(), 'cancelled');
@@ -247,12 +244,13 @@ t.test(
       kinds: Array(22).fill('job'),
       queues: Array(22).fill('work'),
       heldUntil: Array(22).fill(0),
+      members: [],
       finishedAt: Array(22).fill(2),
       hashes: [handlerHash('work')],
     });
     for (const { value } of packs)
       for (const task of decodePack(value as Uint8Array))
-        t.equal(task.spec.id, ids[150 - task.finishedSeq]);
+        t.equal(task.id, ids[150 - task.status.finishedSeq]);
 
     apply(...ids.map((id) => submit(`large-${id}`)), register('n', { capacity: { slots: 1000 } }));
     apply({
@@ -312,7 +310,9 @@ t.test('a request gets its defaults, and its maps are sorted', async (t) => {
   t.same(specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('a')), {
     id: 'a',
     run: { type: 'exec', argv: ['true'], env: {}, cwd: null },
-    ...STORED_OPTIONS,
+    input: 'null',
+    options: SHARED_OPTIONS,
+    own: OWN_OPTIONS,
   });
   const env = JSON.parse('{"b":"2","__proto__":"x","a":"1"}') as Record<string, string>;
   const spec = specFromRequest(
@@ -327,16 +327,9 @@ t.test('a request gets its defaults, and its maps are sorted', async (t) => {
     JSON.stringify(spec.run),
     '{"type":"exec","argv":["true"],"env":{"__proto__":"x","a":"1","b":"2"},"cwd":null}',
   );
-  t.same(spec.constraints, [{ label: 'gpu', operator: 'exists', values: [] }]);
-  t.same(spec.resources, { cpuMillis: 5, memoryMiB: 0, slots: 1 });
-  t.equal(
-    (
-      specFromRequest({ run: { type: 'handler', name: 'x' } }, taskId('a')).run as {
-        inputText: string;
-      }
-    ).inputText,
-    'null',
-  );
+  t.same(spec.options.constraints, [{ label: 'gpu', operator: 'exists', values: [] }]);
+  t.same(spec.options.resources, { cpuMillis: 5, memoryMiB: 0, slots: 1 });
+  t.equal(specFromRequest({ run: { type: 'handler', name: 'x' } }, taskId('a')).input, 'null');
 });
 
 t.test('views match the protocol schemas, and do not change with the state', async (t) => {
@@ -377,7 +370,7 @@ t.test(
         const page = listFromIndex(state, { ...ANY_TASK, ...filter }, from, limit, newestFirst);
         if (page === null) return null;
         t.ok(page.length <= limit);
-        seen.push(...page.map((task) => task.spec.id));
+        seen.push(...page.map((task) => task.id));
         if (page.length === 0) break;
         from = state.tasks.get(taskId(seen.at(-1) as string))?.queuedSeq as number;
       }

@@ -25,7 +25,7 @@ function run(c: Cluster, ids: string[], request: Partial<SpecRequest> = {}): voi
   c.place();
   const { id: nodeId, session } = c.node('n');
   const items = ids.map((id) =>
-    item(id, c.task(id).epoch, id.startsWith('bad') ? 'failed' : 'succeeded', {
+    item(id, c.task(id).status.epoch, id.startsWith('bad') ? 'failed' : 'succeeded', {
       value: `result of ${id}`,
     }),
   );
@@ -125,7 +125,7 @@ for (const command of [
         run(c, ['a'], request);
         run(c, ['b']);
         c.one(command, 'ok');
-        t.same([has(c, 'a'), c.task('b').result?.value], [false, 'result of b']);
+        t.same([has(c, 'a'), c.task('b').status.result?.value], [false, 'result of b']);
         t.notMatch(readPacks(c), /private|result of a/);
         c.one(remove('a'), 'taskNotFound');
         c.wait(WINDOW_MS - 1).one({ type: 'purge', upTo: 1 }, 'ok');

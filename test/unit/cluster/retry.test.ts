@@ -27,20 +27,21 @@ t.test(
       c.place();
       c.report('a', 'failed');
     }
-    const { submittedAt, submittedRevision } = c.task('a');
+    const { at: submittedAt, revision: submittedRevision } = c.task('a').submitted;
     c.submit('b');
     c.wait(60_000).one(retry('a'), 'ok');
     t.match(c.task('a'), {
-      state: 'pending',
-      attempt: 0,
-      submittedAt,
-      submittedRevision,
-      retriedAt: c.at,
-      result: null,
-      finishedAt: null,
-      finishedSeq: 0,
+      status: {
+        state: 'pending',
+        attempt: 0,
+        retriedAt: c.at,
+        result: null,
+        finishedAt: null,
+        finishedSeq: 0,
+      },
+      submitted: { at: submittedAt, revision: submittedRevision },
     });
-    t.equal(c.task('a').attempts.length, 2, 'the earlier attempts are still visible');
+    t.equal(c.task('a').status.attempts.length, 2, 'the earlier attempts are still visible');
     t.match(c.state.counts, { pending: 2, failed: 0 });
     c.one(retry('a'), 'ok');
     t.equal(c.state.counts.pending, 2, 'two requests cause one retry');
@@ -58,7 +59,7 @@ t.test(
     );
     c.report('a', 'failed');
     c.place();
-    t.match(c.task('a'), { state: 'assigned', attempt: 2 });
+    t.match(c.task('a').status, { state: 'assigned', attempt: 2 });
     c.report('a', 'succeeded');
     t.match(c.state.counts, { pending: 0, failed: 0, succeeded: 2 });
     c.one(retry('a'), 'taskFinished');
@@ -123,7 +124,7 @@ t.test('retrying a task in backoff ends the backoff', async (t) => {
   c.one(retry('a'), 'ok');
   t.match(c.events, [{ type: 'placeable' }]);
   t.same(c.place(), { a: 'n' });
-  t.equal(c.task('a').attempt, 2, 'the attempt count is not reset');
+  t.equal(c.task('a').status.attempt, 2, 'the attempt count is not reset');
   c.one(retry('a'), 'ok');
   t.same(c.events, [], 'retrying a running task changes nothing');
 });
@@ -136,7 +137,7 @@ t.test(
     c.register('n', { capacity: { slots: 400 } });
     c.apply(...ids.map((id) => submit(id, { backoff: { delay: 1000, maxDelay: 0, jitter: 0.5 } })));
     c.place();
-    const epochs = ids.map((id) => c.task(id).epoch);
+    const epochs = ids.map((id) => c.task(id).status.epoch);
     c.one(
       {
         type: 'report',
@@ -146,7 +147,7 @@ t.test(
       },
       'reported',
     );
-    const pauses = ids.map((id) => c.task(id).backoffUntil - c.at);
+    const pauses = ids.map((id) => c.task(id).status.backoffUntil - c.at);
     t.ok(
       Math.min(...pauses) < 520 &&
         Math.min(...pauses) >= 500 &&
@@ -171,7 +172,7 @@ t.test('the backoff is constant if its maximum is no larger than its first value
   for (let attempt = 1; attempt <= 3; attempt++) {
     c.place();
     c.report('a', 'failed');
-    t.equal(c.task('a').backoffUntil - c.at, 120_000);
+    t.equal(c.task('a').status.backoffUntil - c.at, 120_000);
     c.wait(120_000).one({ type: 'tick' }, 'ok');
   }
 });
@@ -180,7 +181,7 @@ t.test('a report from an attempt before the retry does not count', async (t) => 
   const c = new Cluster();
   c.register('n');
   failed(c, 'a');
-  const { epoch } = c.task('a');
+  const { epoch } = c.task('a').status;
   c.one(retry('a'), 'ok');
   t.equal(c.reportAs('n', c.node('n').session, 'a', epoch, 'succeeded'), 'superseded');
   c.place();
@@ -204,6 +205,6 @@ t.test(
     c.submit('b', { nonRetryableExitCodes: [64, 78] });
     c.place();
     c.report('b', 'failed', { exitCode: 78 });
-    t.match(c.task('b'), { state: 'failed', attempt: 1 });
+    t.match(c.task('b').status, { state: 'failed', attempt: 1 });
   },
 );

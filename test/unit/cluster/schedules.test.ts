@@ -1,8 +1,8 @@
+import { withOptions } from '../../../src/model/spec.js';
 import t from '../../exact-tap.js';
 import { scheduleId, taskId } from '../../../src/model/ids.js';
-import { BLANK_SPEC } from '../../../src/model/model.js';
 import { NEW_SCHEDULE, type Schedule, type ScheduleSpec } from '../../../src/model/schedule.js';
-import { Cluster, submit } from './helpers.js';
+import { BLANK_SPEC, Cluster, submit } from './helpers.js';
 
 const id = scheduleId('nightly');
 const HOUR = 3_600_000;
@@ -19,7 +19,7 @@ class Story extends Cluster {
       trigger: { type: 'every', everyMs: HOUR },
       overlap: 'allow',
       catchUp: 'latest',
-      task: { ...BLANK_SPEC },
+      task: BLANK_SPEC,
       ...more,
     };
     return this.one({ type: 'upsertSchedule', schedule, dueAt }, 'ok');
@@ -95,8 +95,8 @@ t.test('updating a schedule keeps its due time unless the trigger changes', asyn
   const { revision } = c.put();
   t.equal(c.wait(10).put({}, c.at + HOUR).revision, revision, 'nothing changed');
   t.equal(c.schedule.dueAt, first);
-  c.put({ task: { ...BLANK_SPEC, priority: 3 } }, c.at + HOUR);
-  t.match(c.schedule, { dueAt: first, task: { priority: 3 } });
+  c.put({ task: withOptions(BLANK_SPEC, { priority: 3 }) }, c.at + HOUR);
+  t.match(c.schedule, { dueAt: first, task: { options: { priority: 3 } } });
   c.wait(HOUR);
   t.equal(
     c.run(['late'], { revision }),
@@ -128,7 +128,7 @@ t.test(
     const c = new Story();
     c.put({
       overlap: 'skip',
-      task: { ...BLANK_SPEC, unique: { key: 'k', ttl: 0, onConflict: 'reject' } },
+      task: withOptions(BLANK_SPEC, { unique: { key: 'k', ttl: 0, onConflict: 'reject' } }),
     });
     t.same(c.wait(HOUR).run(['a', 'b']), ['a']);
     t.same(c.wait(HOUR).run(['c']), []);

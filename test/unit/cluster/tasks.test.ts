@@ -6,11 +6,11 @@ import t from '../../exact-tap.js';
 import { type Token, MAX_TOKENS } from '../../../src/model/access.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
-import { BLANK_SPEC, TASK_OPTIONS } from '../../../src/model/model.js';
+import { TASK_OPTIONS } from '../../../src/model/model.js';
 import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
 import { toAssignment, taskView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { Cluster, item, submit, readInline } from './helpers.js';
+import { BLANK_SPEC, Cluster, item, submit, readInline } from './helpers.js';
 
 const cancel = (id: string, reason = 'not needed any more'): Command => ({
   type: 'cancel',
@@ -18,7 +18,7 @@ const cancel = (id: string, reason = 'not needed any more'): Command => ({
   reason,
 });
 const ended = (c: Cluster, id: string) =>
-  c.task(id).attempts.map(({ epoch: of, nodeId: on, outcome }) => [of, on, outcome]);
+  c.task(id).status.attempts.map(({ epoch: of, nodeId: on, outcome }) => [of, on, outcome]);
 
 t.test('a task is submitted, assigned, run and finished, and each step is visible', async (t) => {
   const c = new Cluster();
@@ -137,7 +137,7 @@ t.test('a fast handler reports only the end', async (t) => {
   c.register('n');
   c.place();
   t.equal(c.report('a', 'succeeded'), 'accepted');
-  t.equal(c.task('a').attempts[0]?.startedAt, null);
+  t.equal(c.task('a').status.attempts[0]?.startedAt, null);
 });
 
 t.test(
@@ -157,13 +157,13 @@ t.test(
     });
     c.one(progress(0.5, 'half'), 'reported');
     t.equal(c.stateOf('a'), 'running');
-    t.same(c.task('a').progress, { fraction: 0.5, message: 'half' });
-    const { revision } = c.task('a');
+    t.same(c.task('a').status.progress, { fraction: 0.5, message: 'half' });
+    const { revision } = c.task('a').status;
     c.one(progress(0.5, 'half'), 'reported');
     t.equal(c.report('a', 'running'), 'accepted');
-    t.equal(c.task('a').revision, revision, 'repeating it changes nothing');
+    t.equal(c.task('a').status.revision, revision, 'repeating it changes nothing');
     c.one(progress(null, 'unsure'), 'reported');
-    t.same(c.task('a').progress, { fraction: null, message: 'unsure' });
+    t.same(c.task('a').status.progress, { fraction: null, message: 'unsure' });
   },
 );
 
@@ -275,8 +275,8 @@ t.test(
     c.submit('a');
     c.one(cancel('a'), 'ok');
     t.match(c.events, [{ type: 'finished', taskId: 'a' }]);
-    t.equal(c.task('a').result?.error, 'not needed any more');
-    t.equal(c.task('a').nodeId, null);
+    t.equal(c.task('a').status.result?.error, 'not needed any more');
+    t.equal(c.task('a').status.nodeId, null);
     t.same(c.one(cancel('a'), 'taskFinished'), {
       code: 'taskFinished',
       taskId: 'a',
@@ -289,7 +289,7 @@ t.test(
       c.place();
       if (reportFirst) c.report(id, 'running');
       c.one(cancel(id), 'ok');
-      const of = c.task(id).epoch;
+      const of = c.task(id).status.epoch;
       t.same(c.events, [{ type: 'stop', nodeId: 'n', taskId: id, epoch: of, reason: 'cancelled' }]);
       t.equal(
         c.stateOf(id),
@@ -301,7 +301,7 @@ t.test(
       c.report(id, 'cancelled');
       t.equal(c.stateOf(id), 'cancelled');
       t.same(ended(c, id), [[of, 'n', 'cancelled']]);
-      t.equal(c.task(id).attempts[0]?.reason, 'not needed any more');
+      t.equal(c.task(id).status.attempts[0]?.reason, 'not needed any more');
     }
   },
 );
@@ -315,9 +315,9 @@ t.test(
     for (let round = 1; round <= 12; round++) {
       t.same(c.place(), { a: 'n' });
       if (round % 2 === 0) c.report('a', 'running');
-      t.equal(c.task('a').attempt, 1, 'still the first attempt');
+      t.equal(c.task('a').status.attempt, 1, 'still the first attempt');
       t.equal(c.report('a', 'released'), 'accepted');
-      t.match(c.task('a'), {
+      t.match(c.task('a').status, {
         state: 'pending',
         attempt: 0,
         backoffUntil: 0,
@@ -339,13 +339,13 @@ t.test(
     t.same(c.place(), { a: 'n' });
     c.report('a', 'failed');
     t.match(
-      c.task('a'),
+      c.task('a').status,
       { state: 'pending', attempt: 1, backoffUntil: c.state.nowMs + 1000 },
       'a failure counts as usual',
     );
     c.wait(1000).one({ type: 'tick' }, 'ok');
     t.same(c.place(), { a: 'n' });
-    t.equal(c.task('a').attempt, 2);
+    t.equal(c.task('a').status.attempt, 2);
     c.report('a', 'released');
     t.same(c.place(), { a: 'n' });
     c.report('a', 'failed');
@@ -353,7 +353,7 @@ t.test(
     t.same(
       c
         .task('a')
-        .attempts.slice(-4)
+        .status.attempts.slice(-4)
         .map(({ attempt, outcome }) => [attempt, outcome]),
       [
         [1, 'released'],
@@ -407,8 +407,8 @@ t.test('the final state of a cancelled task depends on how its attempt ends', as
     c.one(cancel('a', ''), 'ok');
     then(c);
     t.equal(c.stateOf('a'), state, name);
-    t.equal(c.task('a').attempts[0]?.outcome, end, name);
-    t.equal(c.task('a').attempts[0]?.reason, 'cancellation was requested', name);
+    t.equal(c.task('a').status.attempts[0]?.outcome, end, name);
+    t.equal(c.task('a').status.attempts[0]?.reason, 'cancellation was requested', name);
   }
 });
 
@@ -433,21 +433,21 @@ t.test(
     t.equal(say('succeeded', 1), 'superseded', 'a result other than the accepted one');
     t.equal(say('running', 1), 'superseded', 'a late report for a finished attempt');
     t.equal(say('failed', 1, 'n'), 'unknown', 'the same report from another node');
-    t.equal(c.task('a').attempt, 1, 'none of these counted as an attempt');
+    t.equal(c.task('a').status.attempt, 1, 'none of these counted as an attempt');
     c.place();
     t.equal(say('succeeded', 1), 'superseded', 'while the next attempt is on the same node');
     for (let tries = 2; tries <= 12; tries++) {
       t.equal(c.report('a', 'failed'), 'accepted');
       c.place();
     }
-    t.equal(c.task('a').attempt, 13);
-    t.equal(c.task('a').attempts.length, 10);
+    t.equal(c.task('a').status.attempt, 13);
+    t.equal(c.task('a').status.attempts.length, 10);
     t.equal(
       say('failed', 1),
       'superseded',
       'an attempt that is no longer in the history is superseded',
     );
-    const last = c.task('a').epoch;
+    const last = c.task('a').status.epoch;
     t.equal(say('succeeded', last), 'accepted');
     for (const where of ['in memory', 'being written', 'in its record']) {
       t.equal(say('succeeded', last), 'accepted', `the accepted result again, ${where}`);
@@ -470,9 +470,9 @@ t.test(
     c.place();
     c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok');
     t.equal(c.stateOf('a'), 'failed');
-    t.match(c.task('a').attempts[0], { outcome: 'lost', reason: 'node n was lost: silent' });
+    t.match(c.task('a').status.attempts[0], { outcome: 'lost', reason: 'node n was lost: silent' });
     t.match(
-      c.task('a').result,
+      c.task('a').status.result,
       { error: 'node n was lost: silent', exitCode: null },
       'an unsuccessful task has an error',
     );
@@ -505,7 +505,7 @@ t.test('every unsuccessful task has an error, even if no result was reported', a
   t.strictSame(
     ['timed', 'silent', 'stopped', 'waits', 'unwanted'].map((id) => [
       c.stateOf(id),
-      c.task(id).result?.error,
+      c.task(id).status.result?.error,
     ]),
     [
       ['failed', 'timedOut'],
@@ -523,7 +523,7 @@ t.test('a failure marked as final is not retried', async (t) => {
   c.register('n');
   c.place();
   c.report('a', 'failed', { error: 'invalid input', nonRetryable: true });
-  t.match(c.task('a'), { state: 'failed', attempt: 1, result: { error: 'invalid input' } });
+  t.match(c.task('a').status, { state: 'failed', attempt: 1, result: { error: 'invalid input' } });
 });
 
 t.test('reports count only with the current session of a node that is not lost', async (t) => {
@@ -568,11 +568,11 @@ t.test(
           t.same(c.place(), { a: 'n' });
           c.report('a', end);
           t.equal(
-            c.task('a').backoffUntil,
+            c.task('a').status.backoffUntil,
             wait === 0 ? 0 : c.at + wait,
             `${backoffMs}..${backoffMaxMs} after ${end}`,
           );
-          t.equal(c.task('a').nodeId, null);
+          t.equal(c.task('a').status.nodeId, null);
           if (wait === 0) continue;
           t.same(c.wait(wait - 1).place(), {}, 'not a millisecond before');
           t.same(
@@ -589,8 +589,8 @@ t.test(
         c.place();
         c.report('a', end, { error: 'broken' });
         t.equal(c.stateOf('a'), 'failed', 'no attempts left');
-        t.equal(c.task('a').result?.error, 'broken');
-        t.equal(c.task('a').attempts.at(-1)?.reason, 'broken');
+        t.equal(c.task('a').status.result?.error, 'broken');
+        t.equal(c.task('a').status.attempts.at(-1)?.reason, 'broken');
       }
     }
     const c = new Cluster();
@@ -599,13 +599,13 @@ t.test(
     for (let n = 1; n < 40; n++) {
       c.place();
       c.report('a', 'failed', { exitCode: n });
-      t.equal(c.task('a').backoffUntil, c.at + 86_400_000);
+      t.equal(c.task('a').status.backoffUntil, c.at + 86_400_000);
       c.wait(86_400_000).one({ type: 'tick' }, 'ok');
     }
     t.same(
       c
         .task('a')
-        .attempts.map(({ reason }) => reason)
+        .status.attempts.map(({ reason }) => reason)
         .slice(0, 2),
       ['exit code 30', 'exit code 31'],
     );
@@ -622,8 +622,8 @@ t.test(
       t.same(c.place(), { a: 'n' });
       c.one({ type: 'loseNode', nodeId: nodeId('n'), session: of, reason: 'silent' }, 'ok');
       t.equal(c.stateOf('a'), state);
-      t.equal(c.task('a').attempt, n);
-      t.equal(c.task('a').backoffUntil, waitMs === 0 ? 0 : c.at + waitMs);
+      t.equal(c.task('a').status.attempt, n);
+      t.equal(c.task('a').status.backoffUntil, waitMs === 0 ? 0 : c.at + waitMs);
       c.wait(waitMs).one({ type: 'tick' }, 'ok');
     };
     lose('pending', 1, 0);
@@ -646,12 +646,12 @@ t.test(
       c.wait(10).register('n', { incarnation: at % 2 === 0 ? 'one' : 'two' });
       c.place();
     }
-    t.match(c.task('a'), {
+    t.match(c.task('a').status, {
       state: 'pending',
       attempt: 2,
       attempts: [{ reason: 'the worker was restarted' }, { reason: 'the worker was restarted' }],
     });
-    t.ok(c.task('a').backoffUntil > c.at, 'it waits out the flapping');
+    t.ok(c.task('a').status.backoffUntil > c.at, 'it waits out the flapping');
   },
 );
 
@@ -693,7 +693,7 @@ t.test('a timeout stops the attempt it was meant for, and no other', async (t) =
   c.place();
   c.one(over('a', 1), 'stale');
   c.one(over('a', 3), 'ok');
-  t.equal(c.task('a').stuckAt, c.at);
+  t.equal(c.task('a').status.stuckAt, c.at);
 });
 
 t.test(
@@ -764,12 +764,12 @@ t.test(
     }
     c.leader.restart();
     t.equal(c.state.counts.cancelled, 3, 'tasks that finish later are not affected');
-    t.equal(c.task('fresh').spec.priority, 9);
+    t.equal(c.task('fresh').options.priority, 9);
     c.one(forget(5), 'ok');
     c.leader.restart();
     t.equal(c.state.counts.cancelled, 1, 'a task in a partly forgotten pack');
     c.one(cancel('written'), 'taskNotFound');
-    t.equal(c.task('underway').spec.priority, 9);
+    t.equal(c.task('underway').options.priority, 9);
     c.one(forget(6), 'ok');
     c.leader.restart();
     t.same(
@@ -788,7 +788,7 @@ t.test('time never runs backwards', async (t) => {
   c.report('a', 'failed');
   c.wait(200).one({ type: 'tick' }, 'ok');
   c.wait(-1000).submit('b');
-  t.equal(c.task('b').submittedAt, 1_000_200);
+  t.equal(c.task('b').submitted.at, 1_000_200);
   t.same(Object.keys(c.place()), ['a', 'b'], 'an expired backoff stays expired');
 });
 

@@ -52,7 +52,7 @@ t.test(
     const c = new Cluster();
     c.submit('a', unique());
     c.submit('b', unique('replace'));
-    t.match(c.task('a'), { state: 'cancelled', result: { error: /replaced by task b/ } });
+    t.match(c.task('a').status, { state: 'cancelled', result: { error: /replaced by task b/ } });
     c.register('n');
     c.place();
     c.report('b', 'running');

@@ -31,7 +31,7 @@ t.test('now ends a delay and a backoff, but no pause and no wait for a key', asy
   c.register('n');
   c.submit('a', { delay: 5000, deadline: c.at + 9000, unique });
   c.one(update('a', { runAt: c.at + 9000, priority: 3 }), 'deadlineExceeded');
-  t.equal(c.task('a').spec.priority, 0);
+  t.equal(c.task('a').options.priority, 0);
   c.apply({ type: 'pause', queue: 'work' }, update('a', { runAt: 0 }));
   t.same(c.place(), {});
   c.apply({ type: 'resume', queue: 'work' });
@@ -57,6 +57,6 @@ t.test('the original submit is recognized after updates, a retry and a delete', 
   check(update('a', { priority: 2 }));
   check(update('a', { runAt: 0 }));
   check(cancel, { type: 'retry', taskId: taskId('a') });
-  t.match(c.task('a').spec, { priority: 2, delay: 0 });
+  t.match(c.task('a'), { options: { priority: 2 }, own: { delay: 0 } });
   check(cancel, { type: 'deleteTask', taskId: taskId('a'), retryWindowMs: 1000 });
 });

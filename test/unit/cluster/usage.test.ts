@@ -1,12 +1,12 @@
 /**
  * The size limit of the state. Each step runs on a leader, a follower and a replica that restarts.
  */
+import { withOptions } from '../../../src/model/spec.js';
 import t from '../../exact-tap.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { nodeId, scheduleId, taskId } from '../../../src/model/ids.js';
-import { BLANK_SPEC } from '../../../src/model/model.js';
 import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
-import { Cluster, handler, register, submit } from './helpers.js';
+import { BLANK_SPEC, Cluster, handler, register, submit } from './helpers.js';
 
 const leaveSpace = (c: Cluster, bytes: number) =>
   c.one({ type: 'updateSettings', settings: { maxStateBytes: stateBytes(c.state) + bytes } }, 'ok');
@@ -54,7 +54,7 @@ t.test('text counts in bytes, wherever it is in a task', async () => {
 
 t.test('a unique key counts until it expires', async () => {
   const c = new Cluster();
-  leaveSpace(c, 1100);
+  leaveSpace(c, 1000);
   c.submit('a', { unique: { key: 'k', ttl: 1000, onConflict: 'reject' } });
   cancel(c, 'a');
   c.one(submit('b'), 'stateFull');
@@ -70,9 +70,10 @@ t.test('failed attempts do not make a full state grow', async (t) => {
   for (let attempt = 1; attempt <= 13; attempt++) {
     c.place();
     c.report('a', 'failed', { error });
-    t.ok(stateBytes(c.state) < c.state.settings.maxStateBytes + 500);
+    // By no more than its status and one short attempt.
+    t.ok(stateBytes(c.state) < c.state.settings.maxStateBytes + 750);
   }
-  t.ok(c.task('a').result?.error === error, 'the final error is whole');
+  t.ok(c.task('a').status.result?.error === error, 'the final error is whole');
 });
 
 t.test('schedules count, and runs that do not fit stay due', async (t) => {
@@ -96,7 +97,7 @@ t.test('schedules count, and runs that do not fit stay due', async (t) => {
   c.one(
     {
       type: 'upsertSchedule',
-      schedule: { ...schedule, task: { ...BLANK_SPEC, labels: { a: 'b' } } },
+      schedule: { ...schedule, task: withOptions(BLANK_SPEC, { labels: { a: 'b' } }) },
       dueAt: null,
     },
     'stateFull',

@@ -171,7 +171,7 @@ t.test(
         runAt,
       );
       const dueInMs =
-        (sim.leader.replica.state.tasks.get('new' as never)?.spec.runAt ?? 0) -
+        (sim.leader.replica.state.tasks.get('new' as never)?.own.runAt ?? 0) -
         sim.leader.replica.state.nowMs;
       t.ok(Math.abs(dueInMs - 60_000) < 2500, `it is due in ${dueInMs} ms`);
       const passedMs = sim.leader.replica.state.nowMs - timeMs;

@@ -70,7 +70,7 @@ t.test(
     const scheduled = (): number =>
       sim.leader.replica.state.schedules.get('often' as never)?.submitted ?? 0;
     const getState = (id: string): string | undefined =>
-      sim.leader.replica.state.tasks.get(id as never)?.state;
+      sim.leader.replica.state.tasks.get(id as never)?.status.state;
     await sim.until(() => getState('runs') === 'assigned', 'assigned');
 
     await fill(1 * GB);
@@ -99,7 +99,7 @@ t.test(
     t.equal(scheduled(), before, 'schedules submit nothing either');
 
     await fill(0.1 * GB);
-    const { epoch } = sim.leader.replica.state.tasks.get('runs' as never) as { epoch: number };
+    const epoch = sim.leader.replica.state.tasks.get('runs' as never)?.status.epoch as number;
     t.equal(
       await sim.codeOf(sim.report(sim.leader, 'n1', session, [succeeded('runs', epoch)])),
       'ok',

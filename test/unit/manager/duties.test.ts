@@ -38,8 +38,10 @@ t.test(
           stopTimeout: 0,
         }),
       );
-    await sim.until(() => task('runs-on')?.state === 'assigned', 'all are assigned');
-    const epochs = ['done-1', 'done-2', 'fails', 'runs-on'].map((id) => task(id)?.epoch as number);
+    await sim.until(() => task('runs-on')?.status.state === 'assigned', 'all are assigned');
+    const epochs = ['done-1', 'done-2', 'fails', 'runs-on'].map(
+      (id) => task(id)?.status.epoch as number,
+    );
     await sim.wait(
       sim.report(leader, 'n1', session, [
         succeeded('done-1', epochs[0] as number),
@@ -51,7 +53,7 @@ t.test(
     // The worker's line is closed, so this leader assigns it nothing more.
     leader.replica.leadership?.watches.get('n1' as never)?.close();
     await sim.wait(sim.submit(leader, { id: 'waits' }));
-    t.equal(task('waits')?.state, 'pending', 'one more, which is not placed yet');
+    t.equal(task('waits')?.status.state, 'pending', 'one more, which is not placed yet');
 
     // From here on a second leader decides from the same state, and all its proposals fail.
     const written: { type: Command['type']; at: number }[] = [];
@@ -193,12 +195,14 @@ for (const [name, hours] of [
       const task = (manager: VirtualManager, id: string) =>
         manager.replica.state.tasks.get(id as never);
       await sim.until(
-        () => task(old, 'retried')?.state === 'assigned' && task(old, 'done')?.state === 'assigned',
+        () =>
+          task(old, 'retried')?.status.state === 'assigned' &&
+          task(old, 'done')?.status.state === 'assigned',
         'assigned',
       );
       const items = [
-        succeeded('done', task(old, 'done')?.epoch as number),
-        { taskId: 'retried', epoch: task(old, 'retried')?.epoch, state: 'failed' },
+        succeeded('done', task(old, 'done')?.status.epoch as number),
+        { taskId: 'retried', epoch: task(old, 'retried')?.status.epoch, state: 'failed' },
       ];
       await sim.wait(sim.report(old, 'n1', session, items));
       const endedMs = sim.scheduler.nowMs;
@@ -219,7 +223,11 @@ for (const [name, hours] of [
           await sim.scheduler.sleep(1000);
         }
       })();
-      await sim.until(() => task(leader, 'retried')?.state === 'assigned', 'the next try', 100_000);
+      await sim.until(
+        () => task(leader, 'retried')?.status.state === 'assigned',
+        'the next try',
+        100_000,
+      );
       const backoffMs = sim.scheduler.nowMs - endedMs;
       t.ok(Math.abs(backoffMs - 60_000) < 1500, `the backoff of 60 s took ${backoffMs} ms`);
       await sim.until(

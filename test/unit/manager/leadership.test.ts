@@ -84,10 +84,10 @@ t.test(
 
     const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 1000 }));
     const task = () => sim.leader.replica.state.tasks.get('through-a-follower' as never);
-    await sim.until(() => task()?.state === 'assigned', 'assigned by the new leader');
+    await sim.until(() => task()?.status.state === 'assigned', 'assigned by the new leader');
     await sim.wait(
       sim.report(sim.leader, 'n1', session, [
-        succeeded('through-a-follower', task()?.epoch as number),
+        succeeded('through-a-follower', task()?.status.epoch as number),
       ]),
     );
     t.equal(
@@ -436,8 +436,10 @@ t.test(
       sim.submit(sim.leader, { id: 'a', timeout: 1000, stopTimeout: 0, maxAttempts: 1 }),
     );
     const task = () => sim.leader.replica.state.tasks.get('a' as never);
-    await sim.until(() => task()?.state === 'assigned', 'assigned');
-    await sim.wait(sim.report(sim.leader, 'n1', session, [running('a', task()?.epoch as number)]));
+    await sim.until(() => task()?.status.state === 'assigned', 'assigned');
+    await sim.wait(
+      sim.report(sim.leader, 'n1', session, [running('a', task()?.status.epoch as number)]),
+    );
     const old = sim.leader;
     sim.crash(old);
     await sim.until(() => sim.leading !== null && sim.leading !== old, 'a new leader');
@@ -448,6 +450,9 @@ t.test(
     }
     const view = await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'a' } }));
     t.match(view, { state: 'running', attempts: [{ outcome: null }] });
-    t.ok(Number(task()?.stuckAt) > 0, 'it is stuck: it holds its slot until its code has stopped');
+    t.ok(
+      Number(task()?.status.stuckAt) > 0,
+      'it is stuck: it holds its slot until its code has stopped',
+    );
   },
 );

@@ -43,7 +43,7 @@ async function filled() {
     ) as Task;
   const end = async (from: number, to: number): Promise<void> => {
     const items = ids.slice(from, to).map((id, at) => {
-      const item = succeeded(id, find(id).epoch);
+      const item = succeeded(id, find(id).status.epoch);
       return at % 4 === 0
         ? {
             ...(item as object),
@@ -69,44 +69,44 @@ async function filled() {
 t.test('every filter matches a full scan, in every order and across pages', async (t) => {
   const { sim, leader, tasks } = await filled();
   const ofHandler = (name: string) => (task: Task) =>
-    task.spec.run.type === 'handler' && task.spec.run.name === name;
+    task.run.type === 'handler' && task.run.name === name;
   const since = getTaskTime(tasks[65] as Task);
   const until = getTaskTime(tasks[130] as Task);
   const cases: [Record<string, unknown>, (task: Task) => boolean][] = [
     [{}, () => true],
-    [{ state: 'failed' }, ({ state }) => state === 'failed'],
+    [{ state: 'failed' }, (task) => task.status.state === 'failed'],
     [
       { state: 'assigned', handler: 'h1' },
-      (task) => task.state === 'assigned' && ofHandler('h1')(task),
+      (task) => task.status.state === 'assigned' && ofHandler('h1')(task),
     ],
     [{ state: 'pending' }, () => false],
     [{ handler: 'rare' }, ofHandler('rare')],
     [
       { handler: 'h2', state: 'succeeded', label: 'team=1' },
       (task) =>
-        ofHandler('h2')(task) && task.state === 'succeeded' && task.spec.labels.team === '1',
+        ofHandler('h2')(task) && task.status.state === 'succeeded' && task.own.labels.team === '1',
     ],
     [{ handler: 'none' }, () => false],
-    [{ key: 'key 40' }, ({ spec }) => spec.id === 't40'],
-    [{ key: 'key 290' }, ({ spec }) => spec.id === 't290'],
-    [{ label: 'only one=a "quoted" \u00e9' }, ({ spec }) => spec.id === 't7'],
+    [{ key: 'key 40' }, (task) => task.id === 't40'],
+    [{ key: 'key 290' }, (task) => task.id === 't290'],
+    [{ label: 'only one=a "quoted" \u00e9' }, (task) => task.id === 't7'],
     [{ since, until }, (task) => getTaskTime(task) >= since && getTaskTime(task) <= until],
     [{ since: new Date(since).toISOString(), nodeId: 'n1' }, (task) => getTaskTime(task) >= since],
-    [{ text: 'photo 12' }, ({ spec }) => /^t12\d?$/.test(spec.id)],
+    [{ text: 'photo 12' }, (task) => /^t12\d?$/.test(task.id)],
     [{ text: 't150 went\n"wrong"' }, () => false],
-    [{ text: 't160 went\n"wrong"' }, ({ spec }) => spec.id === 't160'],
-    [{ text: '"quoted" \u00e9' }, ({ spec }) => spec.id === 't7'],
+    [{ text: 't160 went\n"wrong"' }, (task) => task.id === 't160'],
+    [{ text: '"quoted" \u00e9' }, (task) => task.id === 't7'],
   ];
   const numbers = { oldest: 1, newest: -1 };
   for (const [query, expected] of cases) {
     const found = tasks.filter(expected);
     for (const order of [undefined, 'newest', 'oldest'] as const) {
       const alive = found
-        .filter(({ finishedSeq }) => finishedSeq === 0)
+        .filter((task) => task.status.finishedSeq === 0)
         .sort((a, b) => (a.queuedSeq - b.queuedSeq) * numbers[order ?? 'oldest']);
       const ended = found
-        .filter(({ finishedSeq }) => finishedSeq !== 0)
-        .sort((a, b) => (a.finishedSeq - b.finishedSeq) * numbers[order ?? 'newest']);
+        .filter((task) => task.status.finishedSeq !== 0)
+        .sort((a, b) => (a.status.finishedSeq - b.status.finishedSeq) * numbers[order ?? 'newest']);
       for (const limit of [7, 1000]) {
         const ids: string[] = [];
         let cursor: string | null = null;
@@ -126,7 +126,7 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
         } while (cursor !== null);
         t.same(
           ids,
-          [...alive, ...ended].map(({ spec }) => spec.id),
+          [...alive, ...ended].map((task) => task.id),
           `${JSON.stringify(query)} ${order} by ${limit}`,
         );
       }
@@ -198,7 +198,7 @@ t.test(
       place = page.next;
     }
     t.ok(pages >= 1, `${pages} more pages`);
-    t.equal(seen.length, tasks.filter(({ state }) => state === 'succeeded').length);
+    t.equal(seen.length, tasks.filter((task) => task.status.state === 'succeeded').length);
   },
 );
 

@@ -45,10 +45,10 @@ t.test(
     const one = await sim.wait(sim.register(sim.leader, 'n1'));
     await sim.wait(sim.submit(sim.leader, { id: 'a' }));
     await sim.until(
-      () => sim.leader.replica.state.tasks.get('a' as never)?.nodeId === 'n1',
+      () => sim.leader.replica.state.tasks.get('a' as never)?.status.nodeId === 'n1',
       'assigned',
     );
-    const epoch = sim.leader.replica.state.tasks.get('a' as never)?.epoch as number;
+    const epoch = sim.leader.replica.state.tasks.get('a' as never)?.status.epoch as number;
     const two = await sim.wait(sim.register(sim.leader, 'n2'));
     const heartbeat = async (): Promise<void> => {
       await sim.wait(sim.report(sim.leader, 'n2', two.session));
@@ -70,10 +70,10 @@ t.test(
     );
     t.ok(sim.scheduler.nowMs - silentSinceMs < 6500);
     await sim.until(
-      () => sim.leader.replica.state.tasks.get('a' as never)?.nodeId === 'n2',
+      () => sim.leader.replica.state.tasks.get('a' as never)?.status.nodeId === 'n2',
       'it runs elsewhere',
     );
-    t.ok((sim.leader.replica.state.tasks.get('a' as never)?.epoch as number) > epoch);
+    t.ok((sim.leader.replica.state.tasks.get('a' as never)?.status.epoch as number) > epoch);
     t.equal(
       await sim.codeOf(sim.report(sim.leader, 'n1', one.session)),
       'sessionSuperseded',

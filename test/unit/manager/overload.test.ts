@@ -11,7 +11,10 @@ async function setUp() {
   const sim = await VirtualCluster.open({ managers: 3 });
   const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
   await sim.wait(sim.submit(sim.leader, { id: 'a' }));
-  const attempt = { taskId: 'a', epoch: sim.leader.replica.state.tasks.get(taskId('a'))?.epoch };
+  const attempt = {
+    taskId: 'a',
+    epoch: sim.leader.replica.state.tasks.get(taskId('a'))?.status.epoch,
+  };
   const running = { ...attempt, state: 'running', progress: null };
   await sim.wait(sim.report(sim.leader, 'n1', session, [running]));
   return { sim, body: { ...NODE, session, held: [attempt] } };

@@ -26,9 +26,12 @@ import { Watches } from '../../../src/manager/leadership/watches.js';
 import { ManualClock } from '../../manual-clock.js';
 import { SimRandom } from '../../sim/random.js';
 import { track, tick } from './promises.js';
-import { idHash } from '../../../src/cluster/state/id-hash.js';
-import { BLANK_SPEC } from '../../../src/model/model.js';
-import { readInline } from '../cluster/helpers.js';
+import { NEW_STATUS } from '../../../src/model/model.js';
+import { BLANK_SPEC, readInline } from '../cluster/helpers.js';
+
+/** A task with this status, for a state in which only `tasks` is filled. */
+const fakeTask = (id: string, status: object, input = 'null'): never =>
+  ({ ...BLANK_SPEC, id, input, queuedSeq: 1, status: { ...NEW_STATUS, ...status } }) as never;
 
 t.test(
   'an unread watch omits assignments that were withdrawn again, but keeps the stop of an earlier one',
@@ -47,20 +50,7 @@ t.test(
       ['a', 5],
       ['b', 6],
     ] as const) {
-      state.tasks.add({
-        spec: {
-          ...BLANK_SPEC,
-          id,
-          run: { type: 'handler', name: 'x', inputText: 'null' },
-          timeout: 0,
-          stopTimeout: 0,
-        },
-        idHash: idHash(id as never),
-        epoch,
-        nodeId: 'n',
-        state: 'assigned',
-        attempt: 1,
-      } as never);
+      state.tasks.add(fakeTask(id, { epoch, nodeId: 'n', state: 'assigned', attempt: 1 }));
       watches.assigned('n' as never, id as never, epoch as never);
     }
     watches.stop('n' as never, { taskId: 'a', epoch: 5, reason: 'superseded' });
@@ -98,23 +88,9 @@ t.test(
     const inputText = JSON.stringify('x'.repeat(1_500_000));
     const assign = (epoch: number, taskState: string, cancelRequested = false): void => {
       const id = `t${epoch}`;
-      const spec = {
-        ...BLANK_SPEC,
-        id,
-        run: { type: 'handler', name: 'x', inputText },
-        timeout: 0,
-        stopTimeout: 0,
-      };
-      const task = {
-        spec,
-        idHash: idHash(id as never),
-        epoch,
-        nodeId: 'n',
-        state: taskState,
-        attempt: 1,
-        cancelRequested,
-      };
-      state.tasks.add(task as never);
+      const status = { epoch, nodeId: 'n', state: taskState, attempt: 1, cancelRequested };
+      const task = fakeTask(id, status, inputText);
+      state.tasks.add(task);
       node.assigned.set(id, task);
     };
     for (let epoch = 1; epoch <= 6; epoch++)
@@ -210,18 +186,12 @@ t.test(
   async (t) => {
     const state = createState();
     const finish = (id: string): void => {
-      const task = state.tasks.getForUpdate(id as never);
+      const task = state.tasks.get(id as never);
       if (task !== undefined) state.tasks.delete(task);
     };
     const run = (id: string, epoch: number): void => {
       finish(id);
-      state.tasks.add({
-        spec: { ...BLANK_SPEC, id },
-        idHash: idHash(id as never),
-        epoch,
-        stuckAt: 0,
-        state: 'running',
-      } as never);
+      state.tasks.add(fakeTask(id, { epoch, state: 'running' }));
     };
     const timeouts = new AttemptTimeouts();
     for (const [id, timeoutMs] of [

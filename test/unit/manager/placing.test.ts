@@ -9,7 +9,11 @@ import { VirtualCluster } from './helpers.js';
 const getTask = (manager: VirtualManager, id: string) =>
   manager.replica.state.tasks.get(id as never);
 const ended = (manager: VirtualManager, ...ids: string[]) =>
-  ids.map((taskId) => ({ taskId, epoch: getTask(manager, taskId)?.epoch, state: 'succeeded' }));
+  ids.map((taskId) => ({
+    taskId,
+    epoch: getTask(manager, taskId)?.status.epoch,
+    state: 'succeeded',
+  }));
 
 t.test(
   'a task that fits is assigned in the batch that submits it, and reaches its worker after one commit',
@@ -23,19 +27,19 @@ t.test(
     const batches = leader.replica.stats.proposals.batches;
     const { revision, state } = await sim.wait(sim.submit(leader, { id: 'a' }));
     t.equal(state, 'pending', 'the response shows the state at submission');
-    t.match(getTask(leader, 'a'), { state: 'assigned', revision });
+    t.match(getTask(leader, 'a')?.status, { state: 'assigned', revision });
     t.equal(leader.replica.stats.proposals.batches, batches + 1);
     await sim.until(() => reader.ofType('change').length > 0, 'the worker hears it');
     t.match(reader.ofType('change')[0], { revision, start: [{ taskId: 'a' }], stop: [] });
     const again = await sim.wait(sim.submit(leader, { id: 'a' }));
     t.match(
-      [again.existing, getTask(leader, 'a')?.revision],
+      [again.existing, getTask(leader, 'a')?.status.revision],
       [true, revision],
       'a repeated submit changes nothing',
     );
     await sim.wait(Promise.all(['b', 'c'].map((id) => sim.submit(leader, { id }))));
     t.same(
-      ['b', 'c'].map((id) => getTask(leader, id)?.state),
+      ['b', 'c'].map((id) => getTask(leader, id)?.status.state),
       ['assigned', 'pending'],
       'only one fitted',
     );
@@ -50,7 +54,7 @@ t.test(
     const { leader } = sim;
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 2 }));
     for (const id of ['a', 'b', 'c', 'd', 'e']) await sim.wait(sim.submit(leader, { id }));
-    await sim.until(() => getTask(leader, 'b')?.state === 'assigned', 'two are assigned');
+    await sim.until(() => getTask(leader, 'b')?.status.state === 'assigned', 'two are assigned');
     const reader = await sim.watch(leader, 'n1', session);
     void reader.drain();
     await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker hears what it has');
@@ -58,13 +62,13 @@ t.test(
     const { revision } = await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'a', 'b')));
     for (const id of ['c', 'd'])
       t.match(
-        getTask(leader, id),
+        getTask(leader, id)?.status,
         { state: 'assigned', revision },
         `${id} was assigned by the block of the report`,
       );
     t.equal(leader.replica.stats.leadership?.planned, planned + 2, 'and by no other');
     await sim.until(
-      () => sim.followers.every((manager) => getTask(manager, 'd')?.revision === revision),
+      () => sim.followers.every((manager) => getTask(manager, 'd')?.status.revision === revision),
       'so they are everywhere',
     );
     await sim.until(() => reader.ofType('change').length > 0, 'the worker hears it');
@@ -74,7 +78,7 @@ t.test(
       stop: [],
     });
     await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'c', 'd')));
-    t.match(getTask(leader, 'e'), { state: 'assigned' });
+    t.match(getTask(leader, 'e')?.status, { state: 'assigned' });
     t.equal(
       (await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'e')))).verdicts[0],
       'accepted',
@@ -112,11 +116,11 @@ t.test(
       cancelled: 0,
     });
     t.same(
-      ids.filter((id) => getTask(leader, id)?.state === 'assigned'),
+      ids.filter((id) => getTask(leader, id)?.status.state === 'assigned'),
       ids.slice(4, 8),
     );
     t.equal(
-      new Set(ids.slice(4, 8).map((id) => getTask(leader, id)?.revision)).size > 1,
+      new Set(ids.slice(4, 8).map((id) => getTask(leader, id)?.status.revision)).size > 1,
       true,
       'by more than one batch',
     );
@@ -131,7 +135,7 @@ t.test(
     const { leader } = sim;
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 1 }));
     for (const id of ['a', 'b', 'c']) await sim.wait(sim.submit(leader, { id }));
-    await sim.until(() => getTask(leader, 'a')?.state === 'assigned', 'assigned');
+    await sim.until(() => getTask(leader, 'a')?.status.state === 'assigned', 'assigned');
     const items = ended(leader, 'a');
     const first = sim.report(leader, 'n1', session, items);
     await sim.elapse(1);
@@ -141,10 +145,10 @@ t.test(
       responses.map(({ verdicts }) => verdicts),
       [['accepted'], ['accepted']],
     );
-    t.equal(getTask(leader, 'b')?.state, 'assigned');
-    t.equal(getTask(leader, 'c')?.state, 'pending');
+    t.equal(getTask(leader, 'b')?.status.state, 'assigned');
+    t.equal(getTask(leader, 'c')?.status.state, 'pending');
     await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'b')));
-    t.equal(getTask(leader, 'c')?.state, 'assigned');
+    t.equal(getTask(leader, 'c')?.status.state, 'assigned');
     sim.checkAll();
   },
 );

@@ -121,7 +121,7 @@ t.test('figures ignore retention, and say how far they reach after a failover', 
   await submit('gone', 1);
   await submit('kept', 3, { maxAttempts: 1 });
   const items = ['gone-0', 'kept-0', 'kept-1', 'kept-2'].map((id) => ({
-    ...(succeeded(id, sim.leader.replica.state.tasks.get(taskId(id))?.epoch ?? 0) as object),
+    ...(succeeded(id, sim.leader.replica.state.tasks.get(taskId(id))?.status.epoch ?? 0) as object),
     state: id === 'kept-2' ? 'failed' : 'succeeded',
   }));
   await sim.wait(sim.report(sim.leader, 'n', session, items));

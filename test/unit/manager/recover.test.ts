@@ -147,7 +147,7 @@ for (const stored of [0, 1])
 
     const states = async (path: string) => {
       const { tasks, epoch } = await readState(path);
-      return [epoch, ...['old', 'next', 'last'].map((id) => tasks.get(taskId(id))?.state)];
+      return [epoch, ...['old', 'next', 'last'].map((id) => tasks.get(taskId(id))?.status.state)];
     };
     t.strictSame(await states(directory), [2 + 2 ** 40, 'assigned', 'pending', 'pending']);
     const copy = recovery.backup as string;

@@ -82,7 +82,7 @@ t.test(
           sim.leader,
           'n1',
           session,
-          running.map((task) => succeeded(task.spec.id, task.epoch)),
+          running.map((task) => succeeded(task.id, task.status.epoch)),
         ),
       );
       await sim.elapse(150);
@@ -147,9 +147,10 @@ t.test(
     const finish = (id: string, epoch: number) =>
       sim.wait(sim.report(sim.leader, 'n1', session, [succeeded(id, epoch)]));
     const awaited = assigned.pop();
-    t.equal(awaited?.spec.id, 'awaited');
-    for (const { spec, epoch } of assigned) {
-      await finish(spec.id, epoch);
+    t.equal(awaited?.id, 'awaited');
+    for (const task of assigned) {
+      const { epoch } = task.status;
+      await finish(task.id, epoch);
       await sim.until(
         () => late.replica.state.revision === sim.leader.replica.state.revision,
         'it follows',
@@ -158,7 +159,7 @@ t.test(
       await sim.wait(late.replica.flush());
     }
     sim.crash(late);
-    await finish('awaited', awaited?.epoch as number);
+    await finish('awaited', awaited?.status.epoch as number);
     for (let round = 0; round < 20; round += 1) {
       const body = Array.from({ length: 20 }, (_, at) => ({
         id: `r${round}-${at}`,

@@ -106,12 +106,15 @@ t.test('result fields that a report omits default to null, empty or false', asyn
   ];
   for (const [id] of reply) await sim.wait(sim.submit(leader, { id }));
   await sim.until(
-    () => reply.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
+    () =>
+      reply.every(
+        ([id]) => leader.replica.state.tasks.get(id as never)?.status.state === 'assigned',
+      ),
     'assigned',
   );
   const items = reply.map(([taskId, result]) => ({
     taskId,
-    epoch: leader.replica.state.tasks.get(taskId as never)?.epoch,
+    epoch: leader.replica.state.tasks.get(taskId as never)?.status.epoch,
     state: 'succeeded',
     ...(result === undefined ? {} : { result }),
   }));
@@ -172,10 +175,12 @@ t.test(
       ['own', { value: deep, error: 'its own' }, { value: null, error: 'its own' }],
     ];
     for (const [id] of reply) await sim.wait(sim.submit(leader, { id }));
-    const getEpoch = (id: string) => leader.replica.state.tasks.get(id as never)?.epoch;
+    const getEpoch = (id: string) => leader.replica.state.tasks.get(id as never)?.status.epoch;
     await sim.until(
       () =>
-        reply.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
+        reply.every(
+          ([id]) => leader.replica.state.tasks.get(id as never)?.status.state === 'assigned',
+        ),
       'assigned',
     );
     const items = reply.map(([taskId, result]) => ({
@@ -337,9 +342,9 @@ t.test(
     await bounded({ state: 'assigned' }, ids);
     const assigned = [...(leader.replica.state.nodes.get('n1' as never)?.assigned.values() ?? [])];
     for (const task of assigned)
-      await sim.wait(sim.report(leader, 'n1', session, [succeeded(task.spec.id, task.epoch)]));
-    await bounded({ state: 'succeeded' }, assigned.map(({ spec }) => spec.id as string).reverse());
-    await bounded({}, assigned.map(({ spec }) => spec.id as string).reverse());
+      await sim.wait(sim.report(leader, 'n1', session, [succeeded(task.id, task.status.epoch)]));
+    await bounded({ state: 'succeeded' }, assigned.map((task) => task.id as string).reverse());
+    await bounded({}, assigned.map((task) => task.id as string).reverse());
   },
 );
 
@@ -359,7 +364,7 @@ t.test(
     const assigned = [...(leader.replica.state.nodes.get('n1' as never)?.assigned.values() ?? [])];
     const ended = assigned.slice(0, 12);
     for (const task of ended)
-      await sim.wait(sim.report(leader, 'n1', session, [succeeded(task.spec.id, task.epoch)]));
+      await sim.wait(sim.report(leader, 'n1', session, [succeeded(task.id, task.status.epoch)]));
     const [follower] = sim.followers as [typeof leader];
     const collect = async (
       query: Record<string, unknown>,
@@ -379,7 +384,7 @@ t.test(
       } while (cursor !== null);
       return { ids: seen, pages };
     };
-    const finishedIds = ended.map(({ spec }) => spec.id as string);
+    const finishedIds = ended.map((task) => task.id as string);
     // Submitted in reverse.
     const alive = [...ids].reverse().filter((id) => !finishedIds.includes(id));
     const everything = await collect({ limit: 7 });
@@ -387,11 +392,13 @@ t.test(
     t.same((await collect({ limit: 5, state: 'succeeded' })).ids, [...finishedIds].reverse());
     t.same(
       (await collect({ limit: 5, state: 'pending' })).ids,
-      alive.filter((id) => leader.replica.state.tasks.get(id as never)?.state === 'pending'),
+      alive.filter((id) => leader.replica.state.tasks.get(id as never)?.status.state === 'pending'),
     );
     t.same(
       (await collect({ limit: 5, state: 'assigned' })).ids,
-      alive.filter((id) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
+      alive.filter(
+        (id) => leader.replica.state.tasks.get(id as never)?.status.state === 'assigned',
+      ),
     );
     t.same((await collect({ limit: 4, nodeId: 'n1' })).ids.length, 42);
     t.same((await collect({ nodeId: 'n1', state: 'running' })).ids, []);
@@ -575,10 +582,10 @@ t.test(
     const { session } = await sim.wait(sim.register(leader, 'n1'));
     await sim.wait(sim.submit(leader, { id: 'r' }));
     await sim.until(
-      () => leader.replica.state.tasks.get('r' as never)?.state === 'assigned',
+      () => leader.replica.state.tasks.get('r' as never)?.status.state === 'assigned',
       'assigned',
     );
-    const epoch = leader.replica.state.tasks.get('r' as never)?.epoch as number;
+    const epoch = leader.replica.state.tasks.get('r' as never)?.status.epoch as number;
     await sim.wait(sim.report(leader, 'n1', session, [succeeded('r', epoch)]));
     t.equal(
       await sim.codeOf(sim.call(leader, 'cancelTask', { params: { id: 'r' }, body: {} })),
@@ -608,7 +615,7 @@ t.test('retention: finished tasks are forgotten by count and by age, oldest firs
       leader,
       'n1',
       session,
-      tasks.map((task) => succeeded(task.spec.id, task.epoch)),
+      tasks.map((task) => succeeded(task.id, task.status.epoch)),
     ),
   );
   await sim.until(
@@ -619,14 +626,12 @@ t.test('retention: finished tasks are forgotten by count and by age, oldest firs
   await sim.elapse(12_000);
   t.equal(leader.replica.state.counts.succeeded, 500);
   t.equal(
-    await sim.codeOf(sim.call(leader, 'getTask', { params: { id: tasks[0]?.spec.id as string } })),
+    await sim.codeOf(sim.call(leader, 'getTask', { params: { id: tasks[0]?.id as string } })),
     'taskNotFound',
     'the oldest went first',
   );
   t.equal(
-    await sim.codeOf(
-      sim.call(leader, 'getTask', { params: { id: tasks.at(-1)?.spec.id as string } }),
-    ),
+    await sim.codeOf(sim.call(leader, 'getTask', { params: { id: tasks.at(-1)?.id as string } })),
     'ok',
   );
   await sim.until(() => leader.replica.state.counts.succeeded === 0, 'age', 70_000);
@@ -651,29 +656,31 @@ t.test(
       }),
     );
     const task = () => sim.leader.replica.state.tasks.get('a' as never);
-    await sim.until(() => task()?.state === 'assigned', 'assigned');
+    await sim.until(() => task()?.status.state === 'assigned', 'assigned');
     const reader = await sim.watch(sim.leader, 'n1', session);
     void reader.drain();
-    await sim.wait(sim.report(sim.leader, 'n1', session, [running('a', task()?.epoch as number)]));
+    await sim.wait(
+      sim.report(sim.leader, 'n1', session, [running('a', task()?.status.epoch as number)]),
+    );
     const startedAt = sim.scheduler.nowMs;
     const heartbeat = async (): Promise<void> => {
       await sim.elapse(1000);
       await sim.wait(sim.report(sim.leader, 'n1', session));
     };
-    while (task()?.stuckAt === 0) {
+    while (task()?.status.stuckAt === 0) {
       if (sim.scheduler.nowMs - startedAt > 12_000) break;
       await heartbeat();
     }
     const tookMs = sim.scheduler.nowMs - startedAt;
     t.ok(tookMs >= 8000 && tookMs < 9500, `timeout + grace + 5 s: ended after ${tookMs} ms`);
-    t.equal(task()?.state, 'running');
+    t.equal(task()?.status.state, 'running');
     t.match(reader.ofType('change').at(-1), { stop: [{ taskId: 'a', reason: 'timeout' }] });
-    const epoch = task()?.epoch as number;
+    const epoch = task()?.status.epoch as number;
     const { decisions } = await sim.wait(
       sim.report(sim.leader, 'n1', session, [{ taskId: 'a', epoch, state: 'timedOut' }]),
     );
     t.same(decisions, [{ epoch, state: 'pending' }]);
-    await sim.until(() => task()?.state === 'assigned', 'tried again', 6000);
+    await sim.until(() => task()?.status.state === 'assigned', 'tried again', 6000);
     t.ok(sim.scheduler.nowMs - startedAt - tookMs >= 1900, 'not before its backoff is over');
     t.ok(sim.leader.replica.stats.leadership?.ticks === 1);
   },
@@ -697,10 +704,11 @@ t.test(
     );
     await sim.until(() => leader.replica.state.counts.assigned === 40, 'assigned');
     const lists: ReturnType<typeof sim.call<'listTasks'>>[] = [];
-    for (const { spec, epoch } of [
+    for (const task of [
       ...(leader.replica.state.nodes.get('n1' as never)?.assigned.values() ?? []),
     ]) {
-      void sim.report(leader, 'n1', session, [succeeded(spec.id, epoch)]);
+      const { epoch } = task.status;
+      void sim.report(leader, 'n1', session, [succeeded(task.id, epoch)]);
       for (const query of [{}, { nodeId: 'n1' }])
         lists.push(sim.call(leader, 'listTasks', { query }));
       await sim.elapse(1.3);
@@ -745,13 +753,13 @@ t.test(
     await sim.until(() => scans === 1, 'the alive ones were read');
     const [first] = [...(leader.replica.state.nodes.get('n1' as never)?.assigned.values() ?? [])];
     if (first === undefined) throw new Error('nothing is assigned');
-    await sim.wait(sim.report(leader, 'n1', session, [succeeded(first.spec.id, first.epoch)]));
+    await sim.wait(sim.report(leader, 'n1', session, [succeeded(first.id, first.status.epoch)]));
     t.equal(leader.replica.state.counts.succeeded, 1);
     resume();
     const { tasks } = await sim.wait(list);
     t.same(tasks.map(({ id }) => id).sort(), [...ids].sort());
     t.match(
-      tasks.find(({ id }) => id === first.spec.id),
+      tasks.find(({ id }) => id === first.id),
       { state: 'assigned' },
       'it has the state in which it was listed',
     );

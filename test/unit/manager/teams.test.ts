@@ -332,7 +332,7 @@ t.test("explain names no other team's work on a shared worker", async (t) => {
     queue: 'foreign-busy',
   });
   await until(
-    () => m1.replica.state.tasks.get('foreign-running' as never)?.state === 'running',
+    () => m1.replica.state.tasks.get('foreign-running' as never)?.status.state === 'running',
     'a busy node',
   );
   const { id } = await team.submit('billing-echo', null, options);
@@ -527,7 +527,7 @@ t.test('what the dashboard offers a token is what the manager lets it do', async
       await admin.submitWorkflow({ id: `${id}-w`, tasks });
       await admin.upsertSchedule({ id, every: '1h', workflow: { tasks } });
       const offered = [
-        findDenial(rights, { queue, run }) === null,
+        findDenial(rights, { run, options: { queue } }) === null,
         (await client.getTask(`${id}-w`)).canChange,
         (await client.getSchedule(id)).canChange,
       ];

@@ -14,7 +14,7 @@ function plantRule({ replica }: VirtualManager, localMs: number): void {
   const { recorder } = replica.state;
   const recordTask = recorder.recordTask.bind(recorder);
   recorder.recordTask = (task) => {
-    Object.assign(task, { submittedAt: task.submittedAt + localMs });
+    Object.assign(task, { submittedAt: task.submitted.at + localMs });
     recordTask(task);
   };
 }

@@ -19,14 +19,14 @@ t.test('tasks are assigned only to connected workers, and as soon as a line open
   const { session } = await sim.wait(sim.register(leader, 'n1', { reads: false }));
   await sim.wait(sim.submit(leader, { id: 'a' }));
   await sim.elapse(2000);
-  t.equal(task(leader, 'a')?.state, 'pending');
+  t.equal(task(leader, 'a')?.status.state, 'pending');
   const reason = await sim.wait(sim.call(leader, 'explainTask', { params: { id: 'a' } }));
   t.match(reason, {
     unblock: [/Wait for the worker of node n1/],
     nodes: [{ nodeId: 'n1', fits: false, reasons: [{ code: 'nodeNotConnected' }] }],
   });
   open(leader, 'n1', session);
-  await sim.until(() => task(leader, 'a')?.state === 'assigned', 'assigned', 100);
+  await sim.until(() => task(leader, 'a')?.status.state === 'assigned', 'assigned', 100);
 });
 
 t.test(
@@ -42,7 +42,7 @@ t.test(
         const watch = open(leader, 'n1', session);
         await watch.next();
         await sim.wait(sim.submit(leader, { id: 'a', maxAttempts: 2 }));
-        await sim.until(() => task(leader, 'a')?.state === 'assigned', 'assigned');
+        await sim.until(() => task(leader, 'a')?.status.state === 'assigned', 'assigned');
         t.match((await watch.next()).value, { type: 'change', start: [{ taskId: 'a' }] });
         // The previous message is confirmed, but not the one with the task.
         watch.received();
@@ -151,33 +151,33 @@ t.test(
     const able = await join('able', ['resize', 'crop']);
     open(leader, 'able', able.session);
     await sim.until(
-      () => task(leader, 'a')?.nodeId === 'able',
+      () => task(leader, 'a')?.status.nodeId === 'able',
       'it goes to the one that has it',
       1000,
     );
     await sim.wait(
       sim.call(leader, 'leaveNode', { params: { id: 'able' }, body: { session: able.session } }),
     );
-    t.equal(task(leader, 'a')?.state, 'pending');
+    t.equal(task(leader, 'a')?.status.state, 'pending');
     t.match(await reason('a'), {
       summary: /No worker has the handler resize; 1 had it until \d{4}-\d\d-\d\d \d\d:\d\d UTC\./,
     });
     const programs = await join('programs', [], true);
     open(leader, 'programs', programs.session);
     await sim.until(
-      () => task(leader, 'p')?.nodeId === 'programs',
+      () => task(leader, 'p')?.status.nodeId === 'programs',
       'programs go where they may run',
       1000,
     );
     t.equal(
-      task(leader, 'c')?.state,
+      task(leader, 'c')?.status.state,
       'pending',
       'a node that runs programs does not thereby run containers',
     );
     const containers = await join('containers', [], false, true);
     open(leader, 'containers', containers.session);
     await sim.until(
-      () => task(leader, 'c')?.nodeId === 'containers',
+      () => task(leader, 'c')?.status.nodeId === 'containers',
       'containers go where an engine answers',
       1000,
     );

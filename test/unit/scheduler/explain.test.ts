@@ -32,7 +32,7 @@ t.test('a pending task has one reason, on leader and follower', async (t) => {
   );
   c.place();
   for (const reason of PENDING_REASONS) {
-    const { id } = c.task(reason).spec;
+    const { id } = c.task(reason);
     t.equal(findPendingReason(c.state, id, c.at, c.scheduler), reason);
     t.equal(findPendingReason(c.follower.state, id, c.at, null), reason);
   }

@@ -59,7 +59,7 @@ class Leader {
   ): Command {
     const at = this.state.nodes.get(nodeId(node));
     const items = ends.map(([id, end]) =>
-      item(id, this.state.tasks.getForUpdate(id as never)?.epoch ?? 0, end),
+      item(id, this.state.tasks.get(id as never)?.status.epoch ?? 0, end),
     );
     return { type: 'report', nodeId: nodeId(node), session: at?.session ?? session(0), items };
   }
@@ -139,7 +139,7 @@ t.test(
     t.equal(leader.state.counts.assigned, 0, 'a plan changes nothing');
     t.equal(rejected([...leader.commit(), ...leader.commit()]), 0);
     t.same(
-      [...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(),
+      [...leader.state.tasks.values()].map((task) => `${task.id} ${task.status.state}`).sort(),
       ['a assigned', 'b pending', 'c assigned', 'd assigned', 'e pending', 'waits assigned'],
     );
     t.ok(leader.empty());
@@ -179,14 +179,16 @@ t.test('a wrong prediction costs only one rejected pair', async (t) => {
   t.same(leader.propose(text), ['c:n'], 'the planner cannot tell that a report is a duplicate');
   t.equal(rejected(leader.commit()), 0);
   t.equal(rejected(leader.commit()), 1);
-  t.same([...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(), [
+  t.same([...leader.state.tasks.values()].map((task) => `${task.id} ${task.status.state}`).sort(), [
     'b assigned',
     'c pending',
   ]);
   t.ok(leader.empty());
 
   const old = leader.report('n', [['b', 'succeeded']]);
-  const { epoch } = leader.state.tasks.getForUpdate('b' as never) as TaskEntry;
+  const {
+    status: { epoch },
+  } = leader.state.tasks.get('b' as never) as TaskEntry;
   leader.apply(register('n', { capacity: { slots: 1 }, held: [['b', epoch]] }));
   t.same(leader.propose(old), [], 'a report from an old session');
   t.same(
@@ -206,7 +208,7 @@ t.test('a wrong prediction costs only one rejected pair', async (t) => {
     'a report for an old attempt',
   );
   while (leader.flight.length > 0) leader.commit();
-  t.equal(leader.state.tasks.getForUpdate('b' as never)?.state, 'assigned');
+  t.equal(leader.state.tasks.get('b' as never)?.status.state, 'assigned');
   t.ok(leader.empty());
 });
 

@@ -20,11 +20,11 @@ const assign = (id: string): Command => ({
   type: 'assign',
   pairs: [{ taskId: taskId(id), nodeId: NODE }],
 });
-const report = ({ spec, epoch }: TaskEntry, state: 'succeeded' | 'failed'): Command => ({
+const report = (task: TaskEntry, state: 'succeeded' | 'failed'): Command => ({
   type: 'report',
   nodeId: NODE,
   session: session(1),
-  items: [item(spec.id, epoch, state)],
+  items: [item(task.id, task.status.epoch, state)],
 });
 
 function drawCommand(random: SimRandom, state: ClusterState, id: string): Command {
@@ -55,7 +55,7 @@ function drawCommand(random: SimRandom, state: ClusterState, id: string): Comman
   if (type === 'report' && assigned(state).length > 0)
     return report(random.pick(assigned(state)), random.chance(0.2) ? 'failed' : 'succeeded');
   if (type === 'cancel' && tasks.length > 0)
-    return { type, taskId: random.pick(tasks).spec.id, reason: '' };
+    return { type, taskId: random.pick(tasks).id, reason: '' };
   return submit(id, {
     queue,
     group: random.pick(['', 'x', 'y', 'z']),
@@ -74,12 +74,14 @@ function findNext(state: ClusterState): string | undefined {
     tasks
       .sort(
         (a, b) =>
-          keys.reduce((lead, key) => lead || key(a) - key(b), b.spec.priority - a.spec.priority) ||
-          a.queuedSeq - b.queuedSeq,
+          keys.reduce(
+            (lead, key) => lead || key(a) - key(b),
+            b.options.priority - a.options.priority,
+          ) || a.queuedSeq - b.queuedSeq,
       )
       .slice(0, 1);
   const free = ([...state.tasks.values()] as TaskEntry[]).filter(
-    (task) => task.state === 'pending' && findHold(state, task, state.nowMs) === null,
+    (task) => task.status.state === 'pending' && findHold(state, task, state.nowMs) === null,
   );
   const heads = [...state.queues.byName.values()].flatMap((queue) =>
     best(
@@ -91,7 +93,7 @@ function findNext(state: ClusterState): string | undefined {
     heads,
     (task) => queueOf(task).slots / queueOf(task).settings.weight,
     (task) => queueOf(task).turn,
-  )[0]?.spec.id;
+  )[0]?.id;
 }
 
 t.test('a plan equals the naive order, whatever is batched, purged or restarted', async (t) => {
@@ -102,7 +104,7 @@ t.test('a plan equals the naive order, whatever is batched, purged or restarted'
       new Replica(),
       new Replica(),
       new Replica(),
-      new Replica(0),
+      new Replica(),
     ];
     let at = 1_000_000;
     const apply = (replica: Replica, ...commands: Command[]) =>

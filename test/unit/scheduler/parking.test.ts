@@ -104,7 +104,7 @@ t.test('classes that are read lazily give the same order as all classes at once'
       const pairs = scheduler.plan(20);
       assert.equal(pairs.length, 20);
       for (const pair of pairs) {
-        assert.equal(pair.taskId, order.peek()?.task.spec.id);
+        assert.equal(pair.taskId, order.peek()?.task.id);
         order.take();
       }
       apply({ type: 'assign', pairs });
@@ -155,7 +155,7 @@ t.test('after any changes, no task stays parked that a full scan would start', a
       }
       if (draw < 20) return { type: 'cancel', taskId: taskId(`t${below(count + 1)}`), reason: '' };
       if (draw < 60 && task !== undefined) {
-        const items = [item(task.spec.id, task.epoch, pick('succeeded', 'succeeded', 'failed'))];
+        const items = [item(task.id, task.status.epoch, pick('succeeded', 'succeeded', 'failed'))];
         return { type: 'report', nodeId: id, session: node.session, items };
       }
       const operator = pick('in', 'notIn', 'exists', 'notExists') as Constraint['operator'];

@@ -114,7 +114,7 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
     apply({ type: 'assign', pairs } as never);
     apply({ type: 'reconcileService', id: 'api', revision: service.revision, step });
     t.same(
-      [...state.tasks.values()].map((task) => task.state),
+      [...state.tasks.values()].map((task) => task.status.state),
       ['assigned'],
     );
   });

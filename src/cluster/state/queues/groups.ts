@@ -11,10 +11,10 @@ import { groupBytes, LANE_BYTES } from '../sizes.js';
 export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>
   (b.priority - a.priority || a.turn - b.turn || a.queuedSeq - b.queuedSeq) < 0;
 
-type Ranked = Pick<Task, 'spec' | 'queuedSeq'>;
+type Ranked = Pick<Task, 'options' | 'queuedSeq'>;
 /** The order of tasks within a group. */
 export const urgentFirst = (a: Ranked, b: Ranked): boolean =>
-  (b.spec.priority - a.spec.priority || a.queuedSeq - b.queuedSeq) < 0;
+  (b.options.priority - a.options.priority || a.queuedSeq - b.queuedSeq) < 0;
 
 /** A new queue or group goes just before the one that started last, so it starves no other. */
 export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
@@ -63,13 +63,14 @@ export function setGroupBucket(queues: Queues, group: GroupEntry, bucket: RateBu
 /** Adds an unfinished task to its group. */
 export function joinGroup(queues: Queues, task: TaskEntry): void {
   const { schedulingClass } = task;
-  const group = getOrCreateGroup(queues, schedulingClass.queueEntry, task.spec.group);
+  const group = getOrCreateGroup(queues, schedulingClass.queueEntry, task.own.group);
+  // The text stays the same, but all tasks of the group now share one copy of it.
+  (task.own as { group: string }).group = group.name;
   if (group.first === null) group.turn = newcomerTurn(queues);
   // A restart reads a large task after up to 15 later ones.
   let previous = group.last;
-  while (previous !== null && previous.queuedSeq > task.queuedSeq)
-    previous = previous.previous as TaskEntry | null;
-  link(group, task, previous === null ? group.first : (previous.next as TaskEntry | null));
+  while (previous !== null && previous.queuedSeq > task.queuedSeq) previous = previous.previous;
+  link(group, task, previous === null ? group.first : previous.next);
   link(group, previous, task);
   let lane = group.lanes.get(schedulingClass);
   if (lane === undefined) {
@@ -93,7 +94,7 @@ export function joinGroup(queues: Queues, task: TaskEntry): void {
 
 export function leaveGroup(queues: Queues, task: TaskEntry, lane: Lane): void {
   const { group } = lane;
-  link(group, task.previous as TaskEntry | null, task.next as TaskEntry | null);
+  link(group, task.previous, task.next);
   task.previous = null;
   task.next = null;
   touchGroup(queues, group);
@@ -152,7 +153,7 @@ function indexLane(queues: Queues, lane: Lane, next: TaskEntry | undefined, held
   lane.held = held;
   if (next === undefined) schedulingClass.openLanes.delete(lane.heapIndex);
   else {
-    lane.priority = next.spec.priority;
+    lane.priority = next.options.priority;
     lane.turn = lane.group.turn;
     lane.queuedSeq = next.queuedSeq;
     schedulingClass.openLanes.upsert(lane, lane.heapIndex);

@@ -1,14 +1,13 @@
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import { type PendingReason, schedulingQueueOf } from '../../../model/queue.js';
+import type { PendingReason } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
-import type { GroupEntry, QueueEntry, TaskEntry } from '../entries.js';
+import type { Lane, QueueEntry, TaskEntry } from '../entries.js';
 import { findGroupLimit } from './groups.js';
 import { isPaused } from './paused.js';
 import { delayReason, dueAt } from '../queue.js';
 import { rateOpensAt } from '../../../model/rate.js';
 import type { ClusterState } from '../state.js';
-import { findQueue } from './queue-table.js';
 
 /** Why a pending task may not start on any node. */
 export interface Hold {
@@ -32,20 +31,18 @@ const hold = (
  * The one check before every start. Returns null if the pending task only needs a node. It reads
  * no index in which replicas may differ after a restart.
  */
-export function findHold(state: ClusterState, task: Task, nowMs: ClusterTime): Hold | null {
-  const { spec } = task;
+export function findHold(state: ClusterState, task: TaskEntry, nowMs: ClusterTime): Hold | null {
   const blocker = state.uniqueKeys.getBlocker(task);
   if (blocker !== null) return hold('dependency', null, null, blocker);
-  if (state.graph.holds(spec)) return hold('dependency');
+  if (state.graph.holds(task)) return hold('dependency');
   if (dueAt(task) > nowMs) return hold(delayReason(task), null, dueAt(task));
-  const queue = findQueue(state.queues, schedulingQueueOf(spec)) as QueueEntry;
+  const queue = task.schedulingClass.queueEntry;
   const queueHold = findQueueHold(state, queue, nowMs);
-  if (queueHold !== null || spec.group === '') return queueHold;
+  if (queueHold !== null || task.own.group === '') return queueHold;
   const { ordered, perGroup } = queue.settings;
-  // PERF: only a copy of a task needs the lookup.
-  const group = (task as TaskEntry).lane?.group ?? (queue.groups.get(spec.group) as GroupEntry);
-  const oldest = (group.first as Task).spec.id;
-  if (ordered && oldest !== spec.id) return hold('limit', 'ordered', null, oldest);
+  const group = (task.lane as Lane).group;
+  const oldest = (group.first as Task).id;
+  if (ordered && oldest !== task.id) return hold('limit', 'ordered', null, oldest);
   const limit = findGroupLimit(group, nowMs);
   if (limit === 'perGroup.rateLimit')
     return hold('limit', limit, rateOpensAt(group.bucket, perGroup.rateLimit));

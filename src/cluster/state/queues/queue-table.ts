@@ -30,8 +30,8 @@ export const getQueueSettings = ({ byName }: Queues, name: string): QueueSetting
 
 export const isInOrderedGroup = (
   queues: Queues,
-  task: Parameters<typeof queueOf>[0] & { readonly group?: string },
-): boolean => Boolean(task.group) && getQueueSettings(queues, queueOf(task)).ordered;
+  task: Parameters<typeof queueOf>[0] & { readonly own: { readonly group: string } },
+): boolean => task.own.group !== '' && getQueueSettings(queues, queueOf(task)).ordered;
 
 /** The entry for a name from `schedulingQueueOf`. */
 export const findQueue = ({ byName, internal }: Queues, name: string): QueueEntry | undefined =>
@@ -112,27 +112,27 @@ export function holdQueue(queues: Queues, queue: QueueEntry, until: ClusterTime)
 
 /** Adds a new or restored task to the counts of its queue, and to its group. */
 export function joinQueue(queues: Queues, task: TaskEntry): void {
-  countState(task, 1);
-  if (task.spec.group !== '') joinGroup(queues, task);
+  countState(task, task.status.state, 1);
+  if (task.own.group !== '') joinGroup(queues, task);
 }
 
-/** Changes the state of an unfinished task, and all counts. A finished task leaves its group. */
-export function setTaskState(
+/** Updates all counts after the state of a task has changed. A finished task leaves its group. */
+export function countStateChange(
   { queues, counts }: { readonly queues: Queues; readonly counts: Record<TaskState, number> },
   task: TaskEntry,
-  next: TaskState,
+  before: TaskState,
 ): void {
-  if (isJob(task.spec)) {
-    counts[task.state]--;
-    counts[next]++;
+  const { state } = task.status;
+  if (isJob(task.options)) {
+    counts[before]--;
+    counts[state]++;
   }
-  countState(task, -1);
-  task.state = next;
-  if (!countState(task, 1) && task.lane !== null) leaveGroup(queues, task, task.lane);
+  countState(task, before, -1);
+  if (!countState(task, state, 1) && task.lane !== null) leaveGroup(queues, task, task.lane);
 }
 
 /** Returns false for a finished task, which is not counted here. */
-function countState({ state, schedulingClass }: TaskEntry, sign: 1 | -1): boolean {
+function countState({ schedulingClass }: TaskEntry, state: TaskState, sign: 1 | -1): boolean {
   const { counts } = schedulingClass.queueEntry;
   if (state === 'pending') counts.pending += sign;
   else if (state === 'assigned') counts.assigned += sign;
@@ -152,7 +152,7 @@ export function addQueueUsage(
 ): void {
   const queue = schedulingClass.queueEntry;
   queue.active += sign;
-  queue.slots += sign * fairSlots(schedulingClass.resources);
+  queue.slots += sign * fairSlots(schedulingClass.options.resources);
   if (sign === 1) {
     queues.turn += 2;
     queue.turn = queues.turn;

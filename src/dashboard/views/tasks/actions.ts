@@ -73,7 +73,7 @@ export function describeRunDenial(
   queue: string,
   run: { readonly type: string; readonly name?: string },
 ): string | null {
-  const denial = findDenial(toRights(caller), { queue, run });
+  const denial = findDenial(toRights(caller), { run, options: { queue } });
   if (denial === null) return null;
   if (denial.code === 'scope')
     return `Your token cannot change this task: it is not for ${denial.subject}.`;

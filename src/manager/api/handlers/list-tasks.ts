@@ -176,13 +176,13 @@ class Page {
     const { readInput } = this.#source;
     if (!matches(filter, task) || accepts?.(task) === false) return;
     if (filter.text !== null) {
-      this.#searchedBytes += payloadBytes(task.spec);
+      this.#searchedBytes += payloadBytes(task);
       if (!containsText(task, filter.text, readInput)) return;
     }
     const view = taskView(task, readInput);
     if (fingerprint !== undefined) {
       if (!isRootFailure(task)) return;
-      this.#searchedBytes += payloadBytes(task.spec) + (task.result?.output.length ?? 0);
+      this.#searchedBytes += payloadBytes(task) + (task.status.result?.output.length ?? 0);
       if (getFingerprint(view) !== fingerprint) return;
     }
     this.tasks.push(view);
@@ -193,7 +193,7 @@ class Page {
   /** Adds a task unless this page already has it in an earlier state. */
   addOnce(task: Task): void {
     this.#shown ??= new Set(this.tasks.map(({ id }) => id));
-    if (!this.#shown.has(task.spec.id)) this.add(task);
+    if (!this.#shown.has(task.id)) this.add(task);
   }
 }
 
@@ -329,7 +329,8 @@ async function scanFinished(
       else page.checked += 1;
     } else {
       const now = findFinished(state.finished, id, lookup);
-      if (now !== null && newest && now.finishedSeq > position.finishedSeq) page.addOnce(now);
+      if (now !== null && newest && now.status.finishedSeq > position.finishedSeq)
+        page.addOnce(now);
       else page.checked += 1;
     }
   }

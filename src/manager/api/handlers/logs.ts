@@ -48,9 +48,9 @@ export function logHandlers(options: HandlersOptions) {
     const local = findTask(replica.state, taskId(id), replica.finished);
     if (
       local !== null &&
-      canSee(caller?.queues, local.spec) &&
+      canSee(caller?.queues, local) &&
       !replica.isReplacing &&
-      (from <= 0 || epoch <= local.epoch)
+      (from <= 0 || epoch <= local.status.epoch)
     )
       return local;
     await replica.read();
@@ -69,9 +69,9 @@ export function logHandlers(options: HandlersOptions) {
     let position = first;
     for (;;) {
       const task = await loadTask(id, position, context);
-      const attempt = task.attempts.find(({ epoch }) => epoch >= position.epoch);
+      const attempt = task.status.attempts.find(({ epoch }) => epoch >= position.epoch);
       if (attempt === undefined) position = { epoch: position.epoch, from: 0 };
-      if (attempt === undefined && FINISHED.has(task.state))
+      if (attempt === undefined && FINISHED.has(task.status.state))
         return toPage(task, null, { written: NO_OUTPUT, from: 0, to: null, missing: null }, null);
       if (attempt !== undefined) {
         const { epoch } = attempt;
@@ -84,7 +84,7 @@ export function logHandlers(options: HandlersOptions) {
           remainingMs(),
           context,
         );
-        const isLast = FINISHED.has(task.state) && epoch === task.epoch;
+        const isLast = FINISHED.has(task.status.state) && epoch === task.status.epoch;
         const next =
           chunk.to !== null
             ? { epoch, from: chunk.to }
@@ -121,7 +121,7 @@ export function logHandlers(options: HandlersOptions) {
         await untilConsistent(replica, query.consistency);
         const { epoch, from = 0 } = query;
         const waitMs = requireDuration('wait', query.wait);
-        const latest = epoch ?? (await loadTask(id, { epoch: 0, from: 0 }, context)).epoch;
+        const latest = epoch ?? (await loadTask(id, { epoch: 0, from: 0 }, context)).status.epoch;
         return await read(id, { epoch: latest, from }, waitMs, context);
       } finally {
         readers -= 1;
@@ -131,12 +131,12 @@ export function logHandlers(options: HandlersOptions) {
 }
 
 const toPage = (
-  { state }: Task,
+  task: Task,
   attempt: Attempt | null,
   { written, from, missing }: Chunk,
   next: LogOffset | null,
 ): LogPage => ({
-  state,
+  state: task.status.state,
   attempt: attempt?.attempt ?? 0,
   epoch: attempt?.epoch ?? 0,
   nodeId: attempt?.nodeId ?? null,
@@ -164,7 +164,7 @@ async function readChunk(
   if (outcome === null && startedAt === null) return empty;
   const response = await fetchOutput(
     options,
-    task.spec.id,
+    task.id,
     attempt,
     from,
     outcome === null ? waitMs : 0,
@@ -185,7 +185,7 @@ async function readChunk(
     return { written, from: offset, to: hasMore ? to : null, missing: null };
   }
   if (result !== null) return readStoredTail(result, from, null);
-  if (response === null && outcome !== null && task.spec.run.type !== 'handler')
+  if (response === null && outcome !== null && task.run.type !== 'handler')
     return {
       ...empty,
       to: null,
@@ -196,8 +196,8 @@ async function readChunk(
 
 /** The stored result, if this attempt finished the task and has output; otherwise null. */
 function findResult(task: Task, { epoch }: Attempt): AttemptResult | null {
-  const { result, state } = task;
-  if (result === null || epoch !== task.epoch) return null;
+  const { result, state } = task.status;
+  if (result === null || epoch !== task.status.epoch) return null;
   return state === 'succeeded' ||
     result.output !== '' ||
     result.exitCode !== null ||

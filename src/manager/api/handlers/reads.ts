@@ -38,7 +38,7 @@ export function requireLeadership(replica: Replica): Leadership {
 /** A task outside the caller's scope does not exist for it. */
 export function requireTask(replica: Replica, id: string, caller: Caller | null | undefined): Task {
   const task = findTask(replica.state, toTaskId(id), replica.finished);
-  if (task === null || !canSee(caller?.queues, task.spec)) throw taskNotFound(id);
+  if (task === null || !canSee(caller?.queues, task)) throw taskNotFound(id);
   return task;
 }
 

@@ -149,10 +149,10 @@ export async function parseSchedule(
     options;
   const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
   const { task, bytes } = await toScheduledTask(deps, body, caller);
-  if (task.kind === 'workflow' && body.startWithin !== undefined)
+  if (task.options.kind === 'workflow' && body.startWithin !== undefined)
     throw invalidField(['startWithin'], 'a workflow or array cannot expire: remove it');
   const startWithin = options.startWithin ?? 0;
-  if (startWithin > 0 && startWithin < task.delay + MIN_START_MS)
+  if (startWithin > 0 && startWithin < task.own.delay + MIN_START_MS)
     throw invalidField(
       ['startWithin'],
       `${JSON.stringify(body.startWithin)} leaves no time to start: give at least a second more than the task's delay`,

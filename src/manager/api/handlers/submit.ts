@@ -77,12 +77,12 @@ export async function submitSpec(
   task: TaskSpec,
   bytes: number,
 ): Promise<SubmitResult> {
-  const weight = task.links === null ? bytes : bytes + getLinksWeight(task);
+  const weight = task.own.links === null ? bytes : bytes + getLinksWeight(task);
   const command = toCommand(task);
   const [outcome] = await replica.propose([command], weight + COMMAND_OVERHEAD);
   const proposal = { replica, command, caller: null };
   const result = toResult(requireSuccess(outcome, proposal), proposal);
-  if (task.links !== null) await untilExpanded(replica, task.id);
+  if (task.own.links !== null) await untilExpanded(replica, task.id);
   if (result.error !== null)
     throw new QuorateError(result.error.code as ErrorCode, result.error.detail);
   return result;
@@ -117,7 +117,7 @@ export async function submitMany(
       continue;
     }
     const task = toTaskSpec(deps.replica, request, id, caller);
-    const weight = task.links === null ? size : size + getLinksWeight(task);
+    const weight = task.own.links === null ? size : size + getLinksWeight(task);
     if (commands.length >= MAX_BATCH_COMMANDS || (bytes > 0 && bytes + weight > MAX_BATCH_BYTES)) {
       send();
       await deps.replica.work.resume('submit');
@@ -168,7 +168,7 @@ export async function submitMany(
 
 /** Counts the ids that `apply` must look up as bytes, so that a batch has few large submits. */
 const getLinksWeight = (task: TaskSpec): number =>
-  10 * countTasks(task) + 100 * (task.links?.dependsOn.length ?? 0);
+  10 * countTasks(task) + 100 * (task.own.links?.dependsOn.length ?? 0);
 
 /** How long a result waits for the other tasks of its request. */
 const LINGER_MS = 20;
@@ -198,10 +198,10 @@ export async function awaitResults(
   for (const submitted of results) {
     if (submitted.error !== null || bytes >= MAX_PAGE_BYTES) continue;
     const task = findTask(replica.state, taskId(submitted.id), replica.finished);
-    if (task === null || !canSee(caller?.queues, task.spec)) continue;
-    submitted.state = task.state;
-    if (!FINISHED.has(task.state)) continue;
-    submitted.result = (task.result ?? NO_RESULT) as NonNullable<SubmitResult['result']>;
+    if (task === null || !canSee(caller?.queues, task)) continue;
+    submitted.state = task.status.state;
+    if (!FINISHED.has(task.status.state)) continue;
+    submitted.result = (task.status.result ?? NO_RESULT) as NonNullable<SubmitResult['result']>;
     bytes += measureJson(submitted.result, Number.POSITIVE_INFINITY);
   }
 }

@@ -53,7 +53,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     // The view does not say what the members run, so only the manager can apply the rule.
     const workflow =
       view.kind === 'workflow' && findTask(replica.state, toTaskId(view.id), replica.finished);
-    if (workflow) view.canChange = findDenial(caller ?? null, workflow.spec) === null;
+    if (workflow) view.canChange = findDenial(caller ?? null, workflow) === null;
     return view;
   };
   const getView = (caller: Caller | null | undefined, id: string): TaskView =>
@@ -82,7 +82,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const pageOptions: TaskPageOptions = {
         filter: taskFilter(query, replica.state.clockSegments, caller?.queues),
         ...(pendingReason && {
-          accepts: ({ spec }) => matchesPendingFilter(pendingReason, getPendingReason(spec.id)),
+          accepts: (task) => matchesPendingFilter(pendingReason, getPendingReason(task.id)),
         }),
         fingerprint: query.fingerprint,
         limit: query.limit ?? DEFAULT_PAGE_SIZE,
@@ -109,8 +109,10 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const waitMs = requireDuration('wait', query.wait);
       const { progressAfter } = query;
       const progressed =
-        progressAfter !== undefined && task.progress !== null && task.revision > progressAfter;
-      if (waitMs === 0 || progressed || FINISHED.has(task.state))
+        progressAfter !== undefined &&
+        task.status.progress !== null &&
+        task.status.revision > progressAfter;
+      if (waitMs === 0 || progressed || FINISHED.has(task.status.state))
         return toView(context.caller, taskView(task, replica.readInput));
       const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
       if (waiters.full)
@@ -151,7 +153,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (outcome.code !== 'taskFinished') requireSuccess(outcome, { replica, command, caller });
       const view = getView(caller, params.id);
       const shouldRetry = query.dependents === 'retry';
-      const cause = getCause(task) ?? task.spec.id;
+      const cause = getCause(task) ?? task.id;
       const dependents = await visitDependents(replica, cause, shouldRetry, caller);
       // It may have succeeded since an earlier retry that left its dependents out.
       if (!shouldRetry || dependents.length === 0)
@@ -169,9 +171,9 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           `${JSON.stringify(runAt)} is not valid: ${TIME_ADVICE}, or now`,
         );
       const task = replica.state.tasks.get(toTaskId(id));
-      if (task?.spec.kind === 'workflow' && canSee(caller?.queues, task.spec))
+      if (task?.options.kind === 'workflow' && canSee(caller?.queues, task))
         throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
-      if (task?.spec.kind === 'instance' && canSee(caller?.queues, task.spec))
+      if (task?.options.kind === 'instance' && canSee(caller?.queues, task))
         throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
       await proposeOrThrow(
         replica,

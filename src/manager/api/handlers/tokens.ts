@@ -83,7 +83,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
         caller,
       );
       const schedules = [...replica.state.schedules.values()]
-        .filter(({ task }) => task.tokenId === params.id)
+        .filter(({ task }) => task.options.tokenId === params.id)
         .map(({ id }) => id);
       return { revision, schedules: schedules.sort() };
     },

@@ -147,7 +147,7 @@ export function workerHandlers(options: HandlersOptions) {
       const node = requireOwnedNode(replica, params.id, caller);
       const renewable = body.attempts.filter((attempt) => {
         const task = node.assigned.get(toTaskId(attempt.taskId));
-        return task?.epoch === attempt.epoch && leadership.mayGrantLease(task);
+        return task?.status.epoch === attempt.epoch && leadership.mayGrantLease(task);
       });
       return { renewed: renewable.map((attempt) => attempt.epoch) };
     },

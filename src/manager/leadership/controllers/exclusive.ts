@@ -17,12 +17,14 @@ export function revocationController({ host, startedAt }: ControllerContext): Co
       const nowMs = host.clock.nowMs();
       const commands: Command[] = [];
       const expired: Epoch[] = [];
-      for (const { spec, epoch } of revoked) {
+      for (const task of revoked) {
+        const { epoch } = task.status;
         const expiresAt = expiries.get(epoch);
-        if (expiresAt === undefined) expiries.set(epoch, nowMs + leaseWaitMs(spec.leaseDuration));
+        if (expiresAt === undefined)
+          expiries.set(epoch, nowMs + leaseWaitMs(task.options.leaseDuration));
         else if (expiresAt <= nowMs && expired.length < MAX_EXPIRED_PER_TICK) {
           expired.push(epoch);
-          commands.push({ type: 'expireLease', taskId: spec.id, epoch });
+          commands.push({ type: 'expireLease', taskId: task.id, epoch });
         }
       }
       if (hasOldLeases && nowMs - startedAt >= leaseWaitMs(MAX_LEASE_DURATION_MS))

@@ -23,10 +23,11 @@ export function timeoutController({ host }: ControllerContext): Controller {
   const startedAt = host.clock.nowMs();
   const track = (task: Task | undefined, nowMs: MonotonicTime): void => {
     if (task === undefined) return;
-    const { id, timeout, stopTimeout } = task.spec;
+    const { id } = task;
+    const { timeout, stopTimeout } = task.options;
     const isStopping = getStopCause(task) !== null;
-    if (isStopping || task.state === 'running')
-      timeouts.add(id, task.epoch, isStopping ? 1 : timeout, stopTimeout, nowMs, host.state);
+    if (isStopping || task.status.state === 'running')
+      timeouts.add(id, task.status.epoch, isStopping ? 1 : timeout, stopTimeout, nowMs, host.state);
   };
   for (const node of host.state.nodes.values())
     for (const task of node.assigned.values()) track(task, startedAt);
@@ -118,6 +119,9 @@ export class AttemptTimeouts {
 function isRunning(due: TimeoutEntry, state: ClusterState): boolean {
   const task = state.tasks.get(due.taskId);
   return (
-    task !== undefined && task.epoch === due.epoch && task.state !== 'pending' && task.stuckAt === 0
+    task !== undefined &&
+    task.status.epoch === due.epoch &&
+    task.status.state !== 'pending' &&
+    task.status.stuckAt === 0
   );
 }

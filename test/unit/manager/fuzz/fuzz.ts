@@ -85,7 +85,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
     // Only a connected node gets tasks.
     const watch = m1.replica.leadership?.watch(nodeId(NODE.id), toSession(session));
     const { id: taskId } = await admin.submit('team', null, { maxAttempts: 1 });
-    const getEpoch = () => m1.replica.state.tasks.get(toTaskId(taskId))?.epoch ?? 0;
+    const getEpoch = () => m1.replica.state.tasks.get(toTaskId(taskId))?.status.epoch ?? 0;
     await until(() => getEpoch() > 0, `an assignment after ${JSON.stringify(registered)}`);
     watch?.close();
     const attempt = () => ({ taskId, epoch: getEpoch() });

@@ -19,7 +19,7 @@ export type FailedTask = Pick<
 
 /** Only these are in error groups. A workflow or a dependent merely repeats the failure of another. */
 export const isRootFailure = (task: Task): boolean =>
-  task.state === 'failed' && task.spec.kind !== 'workflow' && getCause(task) === null;
+  task.status.state === 'failed' && task.options.kind !== 'workflow' && getCause(task) === null;
 
 /** One error of a chain. */
 interface Link {

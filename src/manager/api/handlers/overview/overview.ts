@@ -105,7 +105,7 @@ export function findUnschedulable(
   const { queues, nodes, paused } = state;
   const all = [...nodes.values()];
   const largest = [...queues.active]
-    .filter(isJob)
+    .filter(({ options }) => isJob(options))
     .filter(({ queue }) => inScope(scope, queue) && !isPaused(paused, queue))
     .sort((a, b) => b.placeable - a.placeable);
   const stuck = largest
@@ -121,7 +121,7 @@ export function findUnschedulable(
             {
               tasks: schedulingClass.placeable,
               run: schedulingClass.run,
-              id: first.spec.id,
+              id: first.id,
               help: explain(state, first).unblock[0] ?? '',
             },
           ];

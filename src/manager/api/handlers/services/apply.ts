@@ -229,10 +229,11 @@ function checkFit(
   const instances = state.services.instancesOf(id);
   for (const { id: instanceId } of instances.values()) {
     const task = state.tasks.get(instanceId);
-    const node = task?.nodeId && !task.revocation && state.nodes.get(task.nodeId);
-    if (!node || task.spec.serviceId !== id) continue;
+    const node =
+      task?.status.nodeId && !task.status.revocation && state.nodes.get(task.status.nodeId);
+    if (!node || task.options.serviceId !== id) continue;
     loads.set(node, getLoad(node));
-    addUsage(getLoad(node), task.spec, -1);
+    addUsage(getLoad(node), task, -1);
   }
   const mount = findSingleWriterMount(spec);
   if (mount !== undefined && nodes.length < desired)

@@ -1,3 +1,4 @@
+import { optionsOf } from '../../../../model/spec.js';
 import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
 import type { TaskId } from '../../../../model/ids.js';
 import { type Mount, TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
@@ -259,7 +260,11 @@ function parseTask(
       `it has about ${size} bytes, and at most ${MAX_TEMPLATE_BYTES} are allowed: put the data into a file`,
     );
   const spec = toTaskSpec(replica, request, '' as TaskId, null);
-  return { id: spec.id, run: spec.run, ...nonDefaultFields<TaskSpecOptions>(TASK_OPTIONS, spec) };
+  return {
+    id: spec.id,
+    run: spec.run,
+    ...nonDefaultFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(spec)),
+  };
 }
 
 /** The definition that gives this service, with its defaults spelled out. */

@@ -30,20 +30,21 @@ export async function visitDependents(
     const page = findEndedBy({ state: replica.state, lookup: replica.finished }, cause, from);
     from = shouldRetry ? page.next : null;
     const tasks = page.tasks.filter(
-      ({ spec, finishedSeq }) =>
+      (task) =>
         // A workflow is reopened by the retry of a member.
-        finishedSeq <= last && spec.kind !== 'workflow' && canSee(caller?.queues, spec),
+        task.status.finishedSeq <= last &&
+        task.options.kind !== 'workflow' &&
+        canSee(caller?.queues, task),
     );
-    if (!shouldRetry) ids.push(...tasks.map(({ spec }) => spec.id));
+    if (!shouldRetry) ids.push(...tasks.map((task) => task.id));
     while (shouldRetry && tasks.length > 0) {
       const batch = tasks.splice(0, RETRIES_PER_BATCH);
       const outcomes = await replica.propose(
-        batch.map(({ spec }) => withCaller({ type: 'retry', taskId: spec.id }, caller)),
+        batch.map((task) => withCaller({ type: 'retry', taskId: task.id }, caller)),
         batch.reduce((bytes, task) => bytes + taskBytes(task), 0),
       );
-      for (const [index, { spec }] of batch.entries())
-        if (outcomes[index]?.code === 'ok' && ids.length < MAX_REPORTED_DEPENDENTS)
-          ids.push(spec.id);
+      for (const [index, { id }] of batch.entries())
+        if (outcomes[index]?.code === 'ok' && ids.length < MAX_REPORTED_DEPENDENTS) ids.push(id);
     }
   }
   return ids.slice(0, MAX_REPORTED_DEPENDENTS);
@@ -56,15 +57,15 @@ export async function deleteMembers(
   retryWindowMs: number,
   caller: Caller | null | undefined,
 ): Promise<void> {
-  const workflow = workflowOf(owner.spec);
+  const workflow = workflowOf(owner);
   for (let from = 0; workflow && from < workflowSize(workflow); from += MAX_PURGED_TASKS) {
     const members: Task[] = [];
     const reader = { state: replica.state, lookup: replica.finished };
     for (const { index, task } of listMembers(reader, owner, from)) {
       if (index >= from + MAX_PURGED_TASKS) break;
-      if (task !== null && task.finishedSeq > 0) members.push(task);
+      if (task !== null && task.status.finishedSeq > 0) members.push(task);
     }
-    const seqs = members.map(({ finishedSeq }) => finishedSeq).sort((a, b) => a - b);
+    const seqs = members.map((task) => task.status.finishedSeq).sort((a, b) => a - b);
     await proposeOrThrow(replica, { type: 'purge', upTo: 0, seqs, retryWindowMs }, caller);
     for (const member of members) await deleteMembers(replica, member, retryWindowMs, caller);
   }

@@ -71,10 +71,15 @@ export class WorkflowGraphs {
 
   /** A graph from before the workflow's end or retry is never returned after it. */
   get(owner: Task): Promise<ComputedGraph> {
-    const workflow = workflowOf(owner.spec) as WorkflowSpec;
+    const workflow = workflowOf(owner) as WorkflowSpec;
     const maxAgeMs = workflow.array === undefined ? getGraphMaxAge(workflowSize(workflow)) : 0;
     if (maxAgeMs === 0) return this.#compute(owner);
-    const key = [owner.spec.id, owner.submittedRevision, owner.queuedSeq, owner.finishedSeq].join();
+    const key = [
+      owner.id,
+      owner.submitted.revision,
+      owner.queuedSeq,
+      owner.status.finishedSeq,
+    ].join();
     const atMs = this.#source.clock.nowMs();
     const cached = this.#cache.get(key);
     if (cached !== undefined && atMs - cached.atMs < maxAgeMs) return cached.result;
@@ -90,10 +95,10 @@ export class WorkflowGraphs {
   async #compute(owner: Task): Promise<ComputedGraph> {
     const { createReader, now, yieldLoop } = this.#source;
     const at = now();
-    const isArray = workflowOf(owner.spec)?.array !== undefined;
+    const isArray = workflowOf(owner)?.array !== undefined;
     const active = countActiveMembers(createReader().state);
     const members = isArray
-      ? [readMember(createReader(), owner.spec.id, owner, active)]
+      ? [readMember(createReader(), owner.id, owner, active)]
       : await this.#readMembers(owner, active);
     const indexes = new Map(members.map(({ id }, index) => [id, index]));
     const nodes = members.map(({ kind, dependsOn }) => ({
@@ -120,7 +125,7 @@ export class WorkflowGraphs {
 
   async #readMembers(owner: Task, active: ReadonlyMap<TaskId, number>): Promise<Member[]> {
     const { clock, createReader, yieldLoop } = this.#source;
-    const size = workflowSize(workflowOf(owner.spec) as WorkflowSpec);
+    const size = workflowSize(workflowOf(owner) as WorkflowSpec);
     const members: Member[] = [];
     while (members.length < size) {
       if (members.length > 0) await yieldLoop();
@@ -144,7 +149,8 @@ function readMember(
   const view = memberView(reader.state, id, task);
   const state = getCountedState(reader.state, task, view, active);
   const queuedAt =
-    task && toWallTime(reader.state.clockSegments, Math.max(task.submittedAt, task.retriedAt));
+    task &&
+    toWallTime(reader.state.clockSegments, Math.max(task.submitted.at, task.status.retriedAt));
   const member: Member = {
     id,
     type: 'task',
@@ -174,7 +180,7 @@ function readMember(
 }
 
 function getProgram(task: Task | null): string {
-  const run = task?.spec.run as { argv?: readonly string[]; image?: string } | undefined;
+  const run = task?.run as { argv?: readonly string[]; image?: string } | undefined;
   return run?.argv?.[0] ?? run?.image ?? '';
 }
 

@@ -1,3 +1,4 @@
+import { createSpec, optionsOf, withOptions } from '../../../../model/spec.js';
 import { createHash } from 'node:crypto';
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/workflows.js';
@@ -9,10 +10,9 @@ import {
   handlerOf,
   type TaskLinks,
   type TaskSpec,
+  type TaskSpecOptions,
   type WorkflowSpec,
-  BLANK_SPEC,
   WORKFLOW_RUN,
-  type WorkflowTaskSpec,
 } from '../../../../model/model.js';
 import { queueOf } from '../../../../model/queue.js';
 import { partsOf } from '../../../../model/scope.js';
@@ -77,10 +77,13 @@ export function validateLinks(
 }
 
 /** The steps of creating an array in an ordered group, or 0. `bytes` is the size of the request. */
-export const countOrderedSteps = (replica: Replica, request: TaskRequest, bytes: number): number =>
-  request.array !== undefined && isInOrderedGroup(replica.state.queues, request)
-    ? arraySize(request.array) * Math.ceil(bytes / BYTES_PER_STEP)
+export function countOrderedSteps(replica: Replica, request: TaskRequest, bytes: number): number {
+  const { array, run, queue = '', group = '' } = request;
+  return array !== undefined &&
+    isInOrderedGroup(replica.state.queues, { run, options: { queue }, own: { group } })
+    ? arraySize(array) * Math.ceil(bytes / BYTES_PER_STEP)
     : 0;
+}
 
 /** One entry of the log creates all elements in ordered groups. */
 export const validateOrderedSteps = (
@@ -105,12 +108,12 @@ export const validateIdLength = (id: string): FieldProblem | null =>
 /** Adds the links of a valid request to its spec. An array becomes the template of a workflow. */
 export function withLinks(spec: TaskSpec, request: TaskRequest, caller: Caller | null): TaskSpec {
   const links = toLinks(request.dependsOn, caller);
-  if (request.array === undefined) return { ...spec, links };
+  if (request.array === undefined) return withOptions(spec, { links });
   const { from, to, maxParallel = null } = request.array;
-  return toWorkflowTask(spec, [spec], links, {
+  return toWorkflowTask({ id: spec.id, ...optionsOf(spec) }, [spec], links, {
     digest: digestRequests([request]),
     array: { from, to, maxParallel },
-    template: toTemplate({ ...spec, id: taskId(''), unique: null }),
+    template: toTemplate(withOptions({ ...spec, id: taskId('') }, { unique: null })),
   });
 }
 
@@ -121,29 +124,26 @@ export const toLinks = (dependsOn: TaskRequest['dependsOn'], caller: Caller | nu
 
 /** The task that stands for a workflow. Its `queue` is that of the first member. */
 export function toWorkflowTask(
-  own: Pick<TaskSpec, 'id' | 'labels' | 'unique' | 'submittedBy' | 'tokenId'>,
+  own: Pick<TaskSpec & TaskSpecOptions, 'id' | 'labels' | 'unique' | 'submittedBy' | 'tokenId'>,
   members: readonly TaskSpec[],
   links: TaskLinks,
   workflow: Omit<WorkflowSpec, 'uses'>,
-): WorkflowTaskSpec {
+): TaskSpec {
   const uses = new Map<string, WorkflowSpec['uses'][number]>();
   for (const part of members.flatMap(partsOf)) {
-    const [queue, name, { type }] = [queueOf(part), handlerOf(part.run), part.run];
+    const [queue, name, { type }] = [part.queue, handlerOf(part.run), part.run];
     uses.set(`${queue} ${type} ${name}`, { queue, run: name === null ? { type } : { type, name } });
   }
   const { id, labels, unique, submittedBy, tokenId } = own;
-  return {
-    ...BLANK_SPEC,
-    id,
+  return withOptions(createSpec(id, WORKFLOW_RUN), {
     kind: 'workflow',
-    run: WORKFLOW_RUN,
     queue: queueOf(members[0] as TaskSpec),
     labels,
     unique,
     submittedBy,
     tokenId,
     links: { ...links, workflow: { ...workflow, uses: [...uses.values()] } },
-  };
+  });
 }
 
 /** A hash of requests. As for one task, the headers and the order of keys do not matter. */

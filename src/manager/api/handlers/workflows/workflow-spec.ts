@@ -1,3 +1,4 @@
+import { withOptions } from '../../../../model/spec.js';
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import { scopedKey } from '../../../../cluster/state/unique-keys.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
@@ -81,22 +82,22 @@ export async function toWorkflowSpec(
     if (typeof bytes !== 'number') throw nestError(['tasks', index], fromProblem(bytes));
     const spec = toTaskSpec(deps.replica, task, taskId(`:${task.id}`), caller);
     const local: number[] = [];
-    const own = (spec.links?.dependsOn ?? []).map((dependency) => {
+    const own = (spec.own.links?.dependsOn ?? []).map((dependency) => {
       const name = dependencyId(dependency);
       const target = indexes.get(name);
       if (target === undefined) earlier.add(name);
       else local.push(target);
       return target === undefined ? dependency : withId(dependency, `:${name}`);
     });
-    const { scope: _, ...links } = { ...spec.links, dependsOn: own };
-    members.push(spec.links === null ? spec : { ...spec, links });
+    const { scope: _, ...links } = { ...spec.own.links, dependsOn: own };
+    members.push(spec.own.links === null ? spec : withOptions(spec, { links }));
     edges.push(local);
-    if (spec.unique !== null) {
-      const key = scopedKey(spec, spec.unique.key);
-      if (keys.has(key) || spec.unique.key === unique?.key)
+    if (spec.own.unique !== null) {
+      const key = scopedKey(spec, spec.own.unique.key);
+      if (keys.has(key) || spec.own.unique.key === unique?.key)
         throw invalid(
           ['tasks', index, 'unique'],
-          `task ${task.id} repeats the unique key ${JSON.stringify(spec.unique.key)}`,
+          `task ${task.id} repeats the unique key ${JSON.stringify(spec.own.unique.key)}`,
         );
       keys.add(key);
     }

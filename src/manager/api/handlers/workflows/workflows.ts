@@ -51,7 +51,7 @@ export function workflowHandlers(options: HandlersOptions) {
 
   const findWorkflow = (id: string, caller: Caller | null | undefined): Task | null => {
     const task = findTask(replica.state, taskId(id), replica.finished);
-    return task?.spec.kind === 'workflow' && canSee(caller?.queues, task.spec) ? task : null;
+    return task?.options.kind === 'workflow' && canSee(caller?.queues, task) ? task : null;
   };
   const requireWorkflow = (id: string, caller: Caller | null | undefined): Task => {
     const task = findWorkflow(id, caller);
@@ -72,7 +72,7 @@ export function workflowHandlers(options: HandlersOptions) {
     if (wanted >= 0) return (index: number) => (stepIndexes[index] ?? 0) === wanted;
     throw new QuorateError(
       'invalidRequest',
-      `workflow ${owner.spec.id} has no step ${step}: take the id of a step from its graph`,
+      `workflow ${owner.id} has no step ${step}: take the id of a step from its graph`,
     );
   }
 
@@ -145,14 +145,14 @@ export function workflowHandlers(options: HandlersOptions) {
       await untilConsistent(replica, query.consistency);
       const waitMs = requireDuration('wait', query.wait);
       const { finished } = replica.waiters;
-      if (requireWorkflow(id, caller).state === 'pending' && waitMs > 0) {
+      if (requireWorkflow(id, caller).status.state === 'pending' && waitMs > 0) {
         if (finished.full)
           throw new QuorateError('overloaded', 'too many calls wait here: ask without wait', 1000);
         await finished.wait(taskId(id), waitMs, signal);
         if (replica.isReplacing) await replica.read();
       }
       const task = requireWorkflow(id, caller);
-      return { ...toView(task), canChange: findDenial(caller ?? null, task.spec) === null };
+      return { ...toView(task), canChange: findDenial(caller ?? null, task) === null };
     },
 
     getWorkflowGraph: async ({ params, query }, { caller }) => {
@@ -189,13 +189,13 @@ export function workflowHandlers(options: HandlersOptions) {
       if (credential !== null && !ownsNode(replica.state, node.id, credential))
         throw ownershipError(replica, { code: 'nodeOwned', nodeId: node.id, reason: 'otherToken' });
       const task = node.assigned.get(query.task as TaskId);
-      if (task?.epoch !== query.epoch)
+      if (task?.status.epoch !== query.epoch)
         throw new QuorateError(
           'taskNotFound',
           `node ${node.id} does not run task ${query.task} under epoch ${query.epoch}: the attempt is over`,
         );
       const { views, next } = takePage(
-        listResults(createReader(), task.spec, parsePosition(query.cursor ?? null)),
+        listResults(createReader(), task, parsePosition(query.cursor ?? null)),
         MAX_RESULTS,
         ({ result }) => result,
       );

@@ -1,0 +1,101 @@
+import {
+  NEW_STATUS,
+  OWN_OPTIONS,
+  type OwnOptions,
+  type Task,
+  type TaskStatus,
+} from '../../model/model.js';
+import { type OptionChanges, withOptions } from '../../model/spec.js';
+import { hasDefaults } from '../codec/fields.js';
+import { payloadBytes } from '../codec/payload.js';
+import type { TaskEntry } from './entries.js';
+import { joinClass, leaveClass } from './queue.js';
+import { countStateChange, joinQueue } from './queues/queue-table.js';
+import { specBytes, statusBytes, taskBytes } from './sizes.js';
+import type { ApplyContext, ClusterState } from './state.js';
+
+/*
+ * The only code that creates, changes and removes unfinished tasks. It keeps up to date what follows
+ * from a task: sizes, counts, shared options, deadlines, its revision and its record.
+ */
+
+type Writable<Fields> = { -readonly [Name in keyof Fields]: Fields[Name] };
+
+/** Makes a new or restored task part of the state. The caller adds it to `tasks`, and enqueues it. */
+export function createEntry(state: ClusterState, task: Task): TaskEntry {
+  const schedulingClass = joinClass(state.queues, task);
+  // PERF: each field takes 8 MB in a backlog of a million.
+  const entry: TaskEntry = {
+    id: task.id,
+    run: schedulingClass.run.type === 'handler' ? schedulingClass.run : task.run,
+    input: task.input,
+    options: state.optionPool.acquire(task.options),
+    own: orDefaults(task.own),
+    status: task.status,
+    submitted: task.submitted,
+    queuedSeq: task.queuedSeq,
+    schedulingClass,
+    queued: 'no',
+    lane: null,
+    previous: null,
+    next: null,
+    heapIndex: -1,
+    nextInPack: null,
+  };
+  joinQueue(state.queues, entry);
+  state.deadlines.update(entry);
+  state.uniqueKeys.acquire(entry);
+  state.usage.taskBytes += taskBytes(entry);
+  state.usage.payloadBytes += payloadBytes(entry);
+  return entry;
+}
+
+const orDefaults = (own: OwnOptions): OwnOptions =>
+  hasDefaults(OWN_OPTIONS, own) ? OWN_OPTIONS : own;
+
+/**
+ * Changes the status of a task. A new state is recorded in the event log. Dequeue a pending task
+ * before changing its times.
+ */
+export function changeTask(
+  { state, index }: ApplyContext,
+  task: TaskEntry,
+  changes: Partial<TaskStatus>,
+): void {
+  const before = task.status.state;
+  state.usage.taskBytes -= statusBytes(task.status);
+  if (task.status === NEW_STATUS) (task as Writable<Task>).status = { ...NEW_STATUS };
+  const status: Writable<TaskStatus> = Object.assign(task.status, changes);
+  status.revision = index;
+  state.usage.taskBytes += statusBytes(status);
+  state.tasks.markDirty(task);
+  state.deadlines.update(task);
+  if (status.state === before) return;
+  countStateChange(state, task, before);
+  state.recorder.recordTask(task, before);
+}
+
+/** Changes options on which the task's class and group do not depend. Dequeue the task first. */
+export function changeOptions(
+  context: ApplyContext,
+  task: TaskEntry,
+  changes: Pick<OptionChanges, 'priority' | 'runAt' | 'delay' | 'unique'>,
+): void {
+  const { optionPool, usage } = context.state;
+  const { options, own } = withOptions(task, changes);
+  usage.taskBytes -= specBytes(task);
+  const previous = task.options;
+  Object.assign(task, { options: optionPool.acquire(options), own: orDefaults(own) });
+  optionPool.release(previous);
+  usage.taskBytes += specBytes(task);
+  changeTask(context, task, {});
+}
+
+/** Removes a task that `changeTask` has finished. */
+export function removeEntry(state: ClusterState, task: TaskEntry): void {
+  leaveClass(state.queues, task.schedulingClass);
+  state.optionPool.release(task.options);
+  state.usage.taskBytes -= taskBytes(task);
+  state.usage.payloadBytes -= payloadBytes(task);
+  state.tasks.delete(task);
+}

@@ -1,0 +1,78 @@
+import { SHARED_OPTIONS, type SharedOptions } from '../../../model/model.js';
+import { nonDefaultFields } from '../../codec/fields.js';
+import { optionsBytes, optionsText } from '../sizes.js';
+import { StickyMap } from '../sticky-map.js';
+
+interface PoolEntry {
+  /** The options that differ from the defaults, as JSON. */
+  readonly key: string;
+  readonly options: SharedOptions;
+  readonly bytes: number;
+  /** The number of unfinished tasks that have these options. It is deleted with the last one. */
+  tasks: number;
+}
+
+/**
+ * The shared options of the unfinished tasks: one object for all tasks in which they are equal.
+ * What it holds follows from the values alone, so its size is the same on all replicas and after a
+ * restart. The defaults are not in it.
+ */
+export class OptionPool {
+  /** The size of all entries (sizes.ts). */
+  bytes = 0;
+  /** How many characters the options add to the records of all tasks, if each has its own line. */
+  recordChars = 0;
+  readonly #byKey = new StickyMap<string, PoolEntry>();
+  readonly #byOptions = new Map<SharedOptions, PoolEntry>();
+  /** PERF: a submit asks twice for the same object, and so does each element of an array. */
+  #latest = { options: SHARED_OPTIONS as SharedOptions, key: '' };
+
+  get size(): number {
+    return this.#byOptions.size;
+  }
+
+  /** By how much new tasks with these options would increase `bytes`. */
+  getAddedBytes(options: SharedOptions): number {
+    const key = this.#getKey(options);
+    return key === '' || this.#byKey.get(key) !== undefined ? 0 : optionsBytes(options);
+  }
+
+  /** Counts one more task with these options, and returns the object that the task must use. */
+  acquire(options: SharedOptions): SharedOptions {
+    const key = this.#getKey(options);
+    if (key === '') return SHARED_OPTIONS;
+    let entry = this.#byKey.get(key);
+    if (entry === undefined) {
+      // Defaults stay the objects of the table, which some readers compare by identity.
+      entry = {
+        key,
+        options: { ...SHARED_OPTIONS, ...nonDefaultFields(SHARED_OPTIONS, options) },
+        bytes: optionsBytes(options),
+        tasks: 0,
+      };
+      this.#byKey.set(key, entry);
+      this.#byOptions.set(entry.options, entry);
+      this.bytes += entry.bytes;
+    }
+    entry.tasks++;
+    this.recordChars += key.length;
+    return entry.options;
+  }
+
+  /** `options` must have come from `acquire`. */
+  release(options: SharedOptions): void {
+    if (options === SHARED_OPTIONS) return;
+    const entry = this.#byOptions.get(options) as PoolEntry;
+    this.recordChars -= entry.key.length;
+    if (--entry.tasks > 0) return;
+    this.#byKey.delete(entry.key);
+    this.#byOptions.delete(options);
+    this.bytes -= entry.bytes;
+  }
+
+  #getKey(options: SharedOptions): string {
+    if (options === SHARED_OPTIONS) return '';
+    if (options !== this.#latest.options) this.#latest = { options, key: optionsText(options) };
+    return this.#latest.key;
+  }
+}

@@ -55,6 +55,12 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     containing('"existing":true'),
   );
 
+  const faulty = `${file}.yaml`;
+  writeFileSync(faulty, 'tasks:\n  - id: a\n    run: echo hi\n    timout: 1s\n');
+  const stderr = `error [invalidRequest]: ${faulty}:4: tasks[0].timout: unknown field; did you mean timeout?\n`;
+  for (const command of ['run', 'submit', 'schedules add s --every 1h'])
+    t.match(await cli(`${command} --file ${faulty}`), { code: 2, stderr }, command);
+
   const failSecond = ['sh', '-c', 'echo $QUORATE_ARRAY_INDEX; [ $QUORATE_ARRAY_INDEX != 2 ]'];
   t.match(await cli('run --id a --array 1-3 --max-parallel 2 --', ...failSecond), {
     code: 1,

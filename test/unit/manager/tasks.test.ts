@@ -478,7 +478,7 @@ t.test('a cursor is valid for one timeline only', async (t) => {
   };
   const expected = ['ok', 'cursorExpired', 'cursorExpired', 'staleTimeline'];
   t.same(await responses('a:7:7', 'listTasks'), expected);
-  t.same(await responses('n:n1', 'listNodes'), expected);
+  t.same(await responses('n0:n1', 'listNodes'), expected);
 });
 
 t.test(

@@ -5,6 +5,7 @@ import { basename, join } from 'node:path';
 import { type BuildOptions, build, type Plugin, transform } from 'esbuild';
 import { packageRoot, packageVersion } from '../package.js';
 import { THREADS } from '../worker/shared/assets.js';
+import { addDocstrings } from './docstrings.js';
 
 const ROOT = packageRoot();
 const OUT = join(ROOT, 'dist/lib');
@@ -153,3 +154,4 @@ for (const [name, path] of Object.entries(ENTRIES)) {
   );
 }
 write('LICENSES.txt', collectLicenses());
+await addDocstrings(ROOT);

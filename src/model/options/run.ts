@@ -150,4 +150,4 @@ export const CONTAINER_ROWS = {
   }),
 };
 
-export const RUN_ROWS = { exec: PROGRAM_ROWS, container: CONTAINER_ROWS };
+export const ROWS_BY_RUN_TYPE = { exec: PROGRAM_ROWS, container: CONTAINER_ROWS };

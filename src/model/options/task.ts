@@ -29,7 +29,7 @@ import {
 } from './types.js';
 import { formatExactDuration } from '../durations.js';
 import { MAX_LEASE_DURATION_MS } from '../lease.js';
-import { RUN_ROWS } from './run.js';
+import { ROWS_BY_RUN_TYPE } from './run.js';
 
 const LABEL_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$';
 export const LABEL = text({ minLength: 1, maxLength: 128, pattern: LABEL_PATTERN });
@@ -223,7 +223,8 @@ export const TASK_ROWS = {
   // A delay is often computed from a date, which may have passed.
   delay: option(duration({ max: '36500d', allowsNegative: true }), {
     default: 0,
-    description: 'The time between the submit and the earliest start',
+    description:
+      'The time between the submit and the earliest start. A negative number counts as 0',
   }),
   startDeadline: option(time, {
     default: 0,
@@ -292,7 +293,7 @@ export function formatOtherOptions(
   alreadyShown: readonly string[],
 ): [label: string, text: string][] {
   const run = task.run as { readonly type: string };
-  const runRows = RUN_ROWS[run.type as keyof typeof RUN_ROWS] ?? {};
+  const runRows = ROWS_BY_RUN_TYPE[run.type as keyof typeof ROWS_BY_RUN_TYPE] ?? {};
   return [
     ...formatOptions(runRows, run, formatTime, ['command', 'entrypoint', ...alreadyShown]),
     ...formatOptions(REQUEST_ROWS, task, formatTime, alreadyShown),

@@ -20,6 +20,8 @@ import {
   type ValueType,
 } from './option.js';
 
+const asGiven = <Value>(value: Value): Value => value;
+
 /** A value that is stored as it is given. */
 const plain = <Value>(
   syntax: Syntax,
@@ -29,7 +31,7 @@ const plain = <Value>(
   schema: { ...type, ...bounds },
   viewSchema: type,
   syntax,
-  toStored: (value) => value,
+  toStored: asGiven,
   format: String,
 });
 
@@ -148,12 +150,12 @@ export const list = <Input, Stored>(
 
 export type MapOf<Value> = { readonly [key: string]: Value };
 
-/** Strings or numbers by name, stored as they are given. */
-export const map = <Value extends string | number>(
+/** Strings or numbers by name. */
+export const map = <Input, Stored extends string | number>(
   keyPattern: string,
-  value: ValueType<Value, Value>,
+  value: ValueType<Input, Stored>,
   maxProperties: number,
-): ValueType<MapOf<Value>, MapOf<Value>> => ({
+): ValueType<MapOf<Input>, MapOf<Stored>> => ({
   schema: {
     type: 'object',
     patternProperties: { [keyPattern]: value.schema },
@@ -162,7 +164,15 @@ export const map = <Value extends string | number>(
   },
   viewSchema: { type: 'object', patternProperties: { '^.*$': value.viewSchema } },
   syntax: 'pair',
-  toStored: (entries) => (Object.keys(entries).length === 0 ? EMPTY_MAP : entries),
+  ...checkEach(value),
+  toStored(entries, parseTime) {
+    if (Object.keys(entries).length === 0) return EMPTY_MAP;
+    // PERF: labels and headers are not copied.
+    if (value.toStored === asGiven) return entries as MapOf<never>;
+    return Object.fromEntries(
+      Object.entries(entries).map(([key, each]) => [key, value.toStored(each, parseTime)]),
+    );
+  },
   format: (entries) =>
     Object.entries(entries)
       .map((entry) => entry.join('='))

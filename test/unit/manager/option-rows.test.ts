@@ -24,7 +24,7 @@ import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../src/model/options/run.js'
 import { SCHEDULE_ROWS } from '../../../src/model/options/schedule.js';
 import { SERVICE_ROWS } from '../../../src/model/options/service.js';
 import { REQUEST_ROWS } from '../../../src/model/options/task.js';
-import { duration, object } from '../../../src/model/options/types.js';
+import { duration, list, map, object } from '../../../src/model/options/types.js';
 import { QueueOptionsSchema, QueueViewSchema } from '../../../src/protocol/schemas/queues.js';
 import { ScheduleBodySchema } from '../../../src/protocol/schemas/schedules.js';
 import { ServiceDefinitionSchema } from '../../../src/protocol/schemas/services.js';
@@ -235,4 +235,16 @@ t.test('a row that names a later cluster version is rejected until then', async 
   t.equal(findGatedOption(request, 99, versions), null);
   t.same(parseOptions(replica, rows, { outer: {} }), { outer: { later: 0 } });
   t.throws(() => parseOptions(replica, rows, request), { code: 'upgradeUnfinished' });
+});
+
+t.test('durations in a list or map are checked and converted too', async (t) => {
+  const wait = duration({ max: '1h' });
+  const rows = {
+    all: option(list(wait, 9), { default: [], description: 'A list' }),
+    each: option(map('^.*$', wait, 9), { default: {}, description: 'A map' }),
+  };
+  const parse = (request: object) => parseOptions(replica, rows, request);
+  t.same(parse({ all: ['1s'], each: { a: '2s' } }), { all: [1000], each: { a: 2000 } });
+  t.throws(() => parse({ all: [0, '2h'] }), { code: 'invalidRequest' });
+  t.throws(() => parse({ each: { a: '2h' } }), { code: 'invalidRequest' });
 });

@@ -10,7 +10,7 @@ import {
   type Values,
   versionsOf,
 } from '../../../model/options/option.js';
-import { RUN_ROWS } from '../../../model/options/run.js';
+import { ROWS_BY_RUN_TYPE } from '../../../model/options/run.js';
 import { REQUEST_ROWS } from '../../../model/options/task.js';
 import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import { type DurationField, REQUEST_DURATIONS } from '../../../protocol/schemas/common.js';
@@ -23,7 +23,7 @@ export function validateTaskOptions(request: TaskRequest): Problem | null {
   const problem = findProblem(REQUEST_ROWS, request, timeMs);
   if (problem !== null) return problem;
   const { run, exclusive, leaseDuration, runAt = 0, startDeadline = 0, deadline = 0 } = request;
-  const runProblem = run.type === 'handler' ? null : findProblem(RUN_ROWS[run.type], run, timeMs);
+  const runProblem = run.type === 'handler' ? null : findProblem(ROWS_BY_RUN_TYPE[run.type], run, timeMs);
   if (runProblem !== null) return { ...runProblem, path: ['run', ...runProblem.path] };
   if (exclusive === true && run.type === 'handler')
     return {

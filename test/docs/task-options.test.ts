@@ -1,0 +1,77 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Node } from 'typescript/unstable/ast';
+import { API, type Project, type Symbol as TsSymbol, type Type } from 'typescript/unstable/sync';
+import t from '../exact-tap.js';
+import { documentRow, type Row, type Rows } from '../../src/model/options/option.js';
+import { REQUEST_ROWS } from '../../src/model/options/task.js';
+import { packageRoot } from '../package-root.js';
+import { checkFile, formatTable } from './generated.js';
+import { QUEUE_ROWS } from '../../src/model/options/queue.js';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.js';
+
+const GENERATED = /(?<=<!-- Generated from the rows .*-->\n)(?:\|.*\n)*/;
+
+function describe({ description, defaultText, see, fields = {} }: Row): string {
+  const parts = Object.entries(fields).map(
+    ([name, field]) => `<br>\`${name}\`: ${documentRow({ ...field, hint: '' })}`,
+  );
+  const notes = [description, defaultText && `Default: ${defaultText}`, see && `[More](${see})`];
+  return notes.filter(Boolean).join('. ') + parts.join('');
+}
+
+t.test('the table of options in docs/tasks.md follows their rows', async (t) => {
+  const table = formatTable(
+    ['option', 'default', ''],
+    Object.entries(REQUEST_ROWS).map(([name, row]) => [
+      `\`${name}\``,
+      `\`${JSON.stringify(row.default)}\``,
+      describe(row),
+    ]),
+  );
+  const page = readFileSync(join(packageRoot(), 'docs/tasks.md'), 'utf8');
+  t.match(page, GENERATED);
+  checkFile(
+    t,
+    'docs/tasks.md',
+    page.replace(GENERATED, () => `${table}\n`),
+  );
+});
+
+t.test('editors show the description of each option in the types of the SDK', async (t) => {
+  const types: { readonly [type: string]: Rows } = {
+    TaskRequest: REQUEST_ROWS,
+    TaskOptions: REQUEST_ROWS,
+    TaskView: REQUEST_ROWS,
+    QueueOptions: QUEUE_ROWS,
+    "TaskRequest['backoff'] & {}": REQUEST_ROWS.backoff.fields as Rows,
+    "Extract<TaskRequest['run'], { type: 'exec' }>": PROGRAM_ROWS,
+    "Extract<TaskRequest['run'], { type: 'container' }>": CONTAINER_ROWS,
+  };
+  const directory = t.testdir();
+  const [file, config] = [join(directory, 'use.ts'), join(directory, 'tsconfig.json')];
+  const source = [
+    `import type { QueueOptions, TaskOptions, TaskRequest, TaskView } from '${packageRoot()}/dist/src/client/index.js';`,
+    ...Object.keys(types).map((type, index) => `export type T${index} = ${type};`),
+  ];
+  writeFileSync(file, source.join('\n'));
+  writeFileSync(config, JSON.stringify({ files: [file], compilerOptions: { module: 'nodenext' } }));
+  const api = new API({ cwd: packageRoot() });
+  t.teardown(() => api.close());
+  const { program, checker } = api
+    .updateSnapshot({ openProjects: [config] })
+    .getProject(config) as Project;
+  const module = checker.getSymbolAtLocation(program.getSourceFile(file) as Node) as TsSymbol;
+  const exported = checker.getExportsOfModule(module);
+  for (const [index, [title, rows]] of Object.entries(types).entries()) {
+    const symbol = exported.find(({ name }) => name === `T${index}`) as TsSymbol;
+    const type: Type = checker.getDeclaredTypeOfSymbol(symbol);
+    t.same(
+      Object.keys(rows).map((name) =>
+        checker.getPropertyOfType(type, name)?.getDocumentationComment(checker),
+      ),
+      Object.values(rows).map(documentRow),
+      title,
+    );
+  }
+});

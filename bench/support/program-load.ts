@@ -7,6 +7,7 @@ import { pathToFileURL } from 'node:url';
 import type { createExecExecutor } from '../../src/worker/executors/exec/exec.js';
 import { serve } from './processes.js';
 import { AttemptOutput } from '../../src/worker/executors/output.js';
+import { RUN_OPTIONS } from '../../src/model/model.js';
 
 const from = async (path: string) =>
   import(pathToFileURL(join(process.argv[2] as string, 'dist', 'src', path)).href);
@@ -30,10 +31,8 @@ serve<{ slots: number; seconds: number }, { rate: number }>(async ({ slots, seco
           epoch,
           attempt: 1,
           run,
-          timeout: 0,
+          ...RUN_OPTIONS,
           stopTimeout: 1000,
-          maxAttempts: 3,
-          logRetention: 0,
         },
         { progress() {}, output: new AttemptOutput() },
       ).done;

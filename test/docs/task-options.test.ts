@@ -7,7 +7,7 @@ import { documentRow, type Row, type Rows } from '../../src/model/options/option
 import { REQUEST_ROWS } from '../../src/model/options/task.js';
 import { packageRoot } from '../package-root.js';
 import { checkFile, formatTable } from './generated.js';
-import { QUEUE_ROWS } from '../../src/model/options/queue.js';
+import { DEFAULTABLE_ROWS, QUEUE_ROWS } from '../../src/model/options/queue.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.js';
 
 const GENERATED = /(?<=<!-- Generated from the rows .*-->\n)(?:\|.*\n)*/;
@@ -35,6 +35,18 @@ t.test('the table of options in docs/tasks.md follows their rows', async (t) => 
     t,
     'docs/tasks.md',
     page.replace(GENERATED, () => `${table}\n`),
+  );
+});
+
+t.test('docs/queues.md lists the options for which a queue can have defaults', async (t) => {
+  const list = /(?<=A queue can have defaults for )[^.]*/;
+  const names = Object.keys(DEFAULTABLE_ROWS).map((name) => `\`${name}\``);
+  const page = readFileSync(join(packageRoot(), 'docs/queues.md'), 'utf8');
+  t.match(page, list);
+  checkFile(
+    t,
+    'docs/queues.md',
+    page.replace(list, `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`),
   );
 });
 

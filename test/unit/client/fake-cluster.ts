@@ -17,6 +17,7 @@ import type {
   ReportsBody,
 } from '../../../src/protocol/schemas/workers.js';
 import { LineQueue } from '../../../src/client/lines.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 
 type Item = ReportsBody['items'][number];
 
@@ -132,10 +133,8 @@ export class FakeCluster {
       epoch: ++this.epoch,
       attempt: 1,
       run,
-      timeout: 0,
+      ...RUN_OPTIONS,
       stopTimeout: 1000,
-      maxAttempts: 3,
-      logRetention: 0,
       ...more,
     };
     node.assigned.set(assignment.epoch, assignment);

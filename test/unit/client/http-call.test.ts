@@ -12,6 +12,7 @@ import { problem } from '../../../src/protocol/errors.js';
 import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import { freePort } from '../manager/process-helpers.js';
 import { ManualClock } from '../../manual-clock.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 
 t.setTimeout(300_000);
 
@@ -365,10 +366,8 @@ t.test(
             epoch: 1,
             attempt: 1,
             run: { type: 'handler', name: 'h', input: 'x'.repeat(100_000) },
-            timeout: 0,
+            ...RUN_OPTIONS,
             stopTimeout: 0,
-            maxAttempts: 3,
-            logRetention: 0,
           },
         ],
         stop: [],

@@ -26,7 +26,7 @@ import { Watches } from '../../../src/manager/leadership/watches.js';
 import { ManualClock } from '../../manual-clock.js';
 import { SimRandom } from '../../sim/random.js';
 import { track, tick } from './promises.js';
-import { NEW_STATUS } from '../../../src/model/model.js';
+import { NEW_STATUS, RUN_OPTIONS } from '../../../src/model/model.js';
 import { BLANK_SPEC, readInline } from '../cluster/helpers.js';
 
 /** A task with this status, for a state in which only `tasks` is filled. */
@@ -365,10 +365,8 @@ t.test('an assignment line built from parts equals the JSON of the whole', async
     epoch: 7,
     attempt: 2,
     run: what,
-    timeout: 0,
+    ...RUN_OPTIONS,
     stopTimeout: 5000,
-    maxAttempts: 3,
-    logRetention: 0,
   });
   const exec = { type: 'exec', argv: ['true', '"\n'], env: { A: '1' }, cwd: null } as const;
   const some = [

@@ -3,6 +3,7 @@ import { silentLogger } from '../../../src/logger.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 
 /**
  * A stand-in for a worker process. Runs each argument after the first as a shell script, prints
@@ -23,10 +24,8 @@ for (const [at, script] of scripts.entries()) {
       epoch: at + 1,
       attempt: 1,
       run,
-      timeout: 0,
+      ...RUN_OPTIONS,
       stopTimeout: 1000,
-      maxAttempts: 3,
-      logRetention: 0,
     },
     { progress() {}, output: new AttemptOutput() },
   );

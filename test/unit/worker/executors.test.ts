@@ -20,6 +20,7 @@ import {
 } from '../../../src/worker/executors/output.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 
 function assignment(run: Assignment['run'], more: Partial<Assignment> = {}): Assignment {
   return {
@@ -27,10 +28,8 @@ function assignment(run: Assignment['run'], more: Partial<Assignment> = {}): Ass
     epoch: 7,
     attempt: 2,
     run,
-    timeout: 0,
+    ...RUN_OPTIONS,
     stopTimeout: 1000,
-    maxAttempts: 3,
-    logRetention: 0,
     ...more,
   };
 }

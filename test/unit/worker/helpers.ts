@@ -11,6 +11,7 @@ import { FakeCluster } from '../client/fake-cluster.js';
 import { ManualClock } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';
 import { createFakeConnection } from './fake-connection.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 
 /** One attempt of handler `h`, as a manager gives it to a worker. */
 export const assignment = (epoch: number, taskId = `t${epoch}`): Assignment => ({
@@ -18,10 +19,8 @@ export const assignment = (epoch: number, taskId = `t${epoch}`): Assignment => (
   epoch,
   attempt: 1,
   run: { type: 'handler', name: 'h', input: null },
-  timeout: 0,
+  ...RUN_OPTIONS,
   stopTimeout: 100,
-  maxAttempts: 3,
-  logRetention: 0,
 });
 
 export const handler = (name: string, input: unknown = null): Assignment['run'] => ({

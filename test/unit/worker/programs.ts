@@ -10,6 +10,7 @@ import { createExecExecutor, type ExecExecutor } from '../../../src/worker/execu
 import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 
 /** Helpers for tests that run real programs. */
 
@@ -108,10 +109,8 @@ export function launcher(t: Test, isolation: Isolation | null = null): Launched 
         epoch: ++epoch,
         attempt: 1,
         run,
-        timeout: 0,
+        ...RUN_OPTIONS,
         stopTimeout: 1000,
-        maxAttempts: 3,
-        logRetention: 0,
         ...more,
       },
       { progress() {}, output: new AttemptOutput() },

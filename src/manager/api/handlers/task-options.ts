@@ -23,7 +23,8 @@ export function validateTaskOptions(request: TaskRequest): Problem | null {
   const problem = findProblem(REQUEST_ROWS, request, timeMs);
   if (problem !== null) return problem;
   const { run, exclusive, leaseDuration, runAt = 0, startDeadline = 0, deadline = 0 } = request;
-  const runProblem = run.type === 'handler' ? null : findProblem(ROWS_BY_RUN_TYPE[run.type], run, timeMs);
+  const runProblem =
+    run.type === 'handler' ? null : findProblem(ROWS_BY_RUN_TYPE[run.type], run, timeMs);
   if (runProblem !== null) return { ...runProblem, path: ['run', ...runProblem.path] };
   if (exclusive === true && run.type === 'handler')
     return {

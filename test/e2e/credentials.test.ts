@@ -210,11 +210,12 @@ async function walk(
     if (code !== (direct === 'ok' && actsForOtherManager ? 'permissionDenied' : direct))
       wrong.push(`${route} (${path}) at ${manager.config.name}: ${code}`);
   };
-  // An authorized request fails validation, and so changes nothing.
+  // An authorized request fails validation, and so changes nothing. The id is invalid too, because
+  // the routes of workers drop unknown fields.
   const knock = async (route: RouteName, who = caller): Promise<string> => {
     const { method, path } = routes[route];
     return getCode(
-      await send(who, manager, method, `${path.replace(':id', 'nobody')}?nonsense=1`),
+      await send(who, manager, method, `${path.replace(':id', 'no%20body')}?nonsense=1`),
     ).replace('invalidRequest', 'ok');
   };
   // Followers forward this call, so the leader's decision applies at once.

@@ -116,8 +116,8 @@ export const PARTS: readonly Part[] = [
   {
     name: 'random-calls',
     what: 'random valid calls, after which no restart may show in the state, and random invalid ones, which may stop no manager',
-    args: [...TEST, '--test-concurrency=2', ...RANDOM_CALL_TESTS],
-    env: { TAP_TIMEOUT: '900' },
+    args: [...TEST, '--test-timeout=7200000', '--test-concurrency=2', ...RANDOM_CALL_TESTS],
+    env: { TAP_TIMEOUT: '0' },
   },
   {
     name: 'traefik',

@@ -23,7 +23,11 @@ t.test(
       createdAt: 0,
       expiresAt: null,
     });
-    const replica = { state, leadershipConfirmed: true, propose: async () => [{ code: 'ok' }] };
+    const replica = {
+      state,
+      leadershipConfirmed: true,
+      propose: async () => [{ code: 'ok', revision: 1 }],
+    };
     const { issueCertificate } = certificateHandlers({
       replica,
       config: { clusterId: 'c' },

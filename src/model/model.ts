@@ -198,8 +198,13 @@ export const OWN_OPTIONS = {
 };
 export type OwnOptions = Readonly<typeof OWN_OPTIONS>;
 /** All other options. Unfinished tasks in which they are equal share one object for them. */
-export const SHARED_OPTIONS = { ...shared };
-export type SharedOptions = Readonly<typeof SHARED_OPTIONS>;
+export const SHARED_OPTIONS = { ...shared } as SharedOptions;
+export type SharedOptions = Readonly<typeof shared> & KindOptions;
+
+/** What each kind of task (kind.ts) has. A test of `kind` narrows the other fields. */
+type KindOptions =
+  | { readonly kind: 'job' | 'workflow'; readonly serviceId: null; readonly pinnedNodeId: null }
+  | { readonly kind: 'instance'; readonly serviceId: string };
 
 /** A submit with all defaults filled in. Use `withOptions` (spec.ts) to get one with other options. */
 export interface TaskSpec {

@@ -46,7 +46,10 @@ export class OptionPool {
       // Defaults stay the objects of the table, which some readers compare by identity.
       entry = {
         key,
-        options: { ...SHARED_OPTIONS, ...nonDefaultFields(SHARED_OPTIONS, options) },
+        options: {
+          ...SHARED_OPTIONS,
+          ...nonDefaultFields(SHARED_OPTIONS, options),
+        } as SharedOptions,
         bytes: optionsBytes(options),
         tasks: 0,
       };

@@ -664,8 +664,11 @@ const canonicalSpec = (spec: TaskSpec): string =>
   canonical({
     ...optionsOf(spec),
     id: spec.id,
-    run: spec.run,
-    input: JSON.parse(spec.input as string) as unknown,
+    // As in a request.
+    run:
+      spec.run.type === 'handler'
+        ? { ...spec.run, input: JSON.parse(spec.input as string) as unknown }
+        : spec.run,
   });
 
 /** JSON with sorted keys, so that equal values give equal text. */

@@ -154,11 +154,12 @@ export class ReadChecker {
 
 /**
  * Omits dates, because a clock correction changes them without changing the task. The state checker
- * compares the underlying times. The pending reason, too, changes without the task.
+ * compares the underlying times. The pending reason, too, changes without the task, and `canChange`
+ * depends on the caller.
  */
 const getText = (view: TaskView): string =>
   JSON.stringify(view, (name, value) =>
-    DATES.has(name) || name === 'pendingReason' ? undefined : value,
+    DATES.has(name) || name === 'pendingReason' || name === 'canChange' ? undefined : value,
   );
 const DATES: ReadonlySet<string> = new Set([
   'submittedAt',

@@ -9,7 +9,6 @@ import {
   withCommandDefaults,
 } from './task-flags.js';
 import type { DefinitionFile } from './config/definition-file.js';
-import { nearest } from '../../protocol/nearest.js';
 
 export const isWorkflowFile = (path: string): boolean => /\.ya?ml$/i.test(path);
 
@@ -28,6 +27,7 @@ export async function readWorkflowFile(
   const file = new (await import('./config/definition-file.js')).DefinitionFile(path);
   const written = file.content as WorkflowRequest;
   if (!Array.isArray(written.tasks)) {
+    const { nearest } = await import('../../protocol/nearest.js');
     const typo = nearest('tasks', Object.keys(written)) ?? 'tasks';
     throw file.errorAt(
       [typo],

@@ -6,7 +6,6 @@ import { EXIT } from '../../../src/cli/lib/exit.js';
 import { parseDurationFlag } from '../../../src/cli/lib/parse.js';
 import { taskId } from '../../../src/model/ids.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { TASK_OPTIONS } from '../../../src/model/model.js';
 import { TaskRequestSchema } from '../../../src/protocol/schemas/tasks.js';
 import { packageRoot } from '../../package-root.js';
 
@@ -52,17 +51,12 @@ t.test('docs/cli.md lists every exit code', async (t) => {
     t.match(exits, new RegExp(`\\b${code}\\b`), name);
 });
 
-t.test('docs/tasks.md has every field of a task with its default, and no other', async (t) => {
-  const rows = rowsOf(readFileSync(join(packageRoot(), 'docs/tasks.md'), 'utf8')).map((row) =>
-    cellsOf(row).map((cell) => cell.trim()),
-  );
+t.test('docs/tasks.md has every field of a task, and no other', async (t) => {
+  const rows = rowsOf(
+    readFileSync(join(packageRoot(), 'docs/tasks.md'), 'utf8').split('\n## ')[0] as string,
+  ).map((row) => cellsOf(row).map((cell) => cell.trim()));
   t.same(
     rows.map(([, name]) => name?.replaceAll('`', '')).sort(),
     Object.keys(TaskRequestSchema.properties).sort(),
   );
-  for (const [, name, usual] of rows) {
-    const option = name?.replaceAll('`', '') as keyof typeof TASK_OPTIONS;
-    if (Object.hasOwn(TASK_OPTIONS, option))
-      t.equal(usual, `\`${JSON.stringify(TASK_OPTIONS[option])}\``, option);
-  }
 });

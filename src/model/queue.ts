@@ -58,9 +58,6 @@ export const DEFAULTABLE_OPTIONS: readonly DefaultableOption[] = (
   Object.keys(DEFAULTABLE_ROWS) as DefaultableOption[]
 ).sort((a, b) => versionOf(a) - versionOf(b));
 
-/** Milliseconds for which finished tasks are kept, by outcome. null: the managers' retention. */
-export type QueueRetention = QueueSettings['retention'];
-
 /** Whether a queue rejects submits because of `maxPending`. */
 export const isFull = (queue: {
   readonly counts: { readonly pending: number };

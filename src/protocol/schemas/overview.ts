@@ -119,7 +119,6 @@ export const ErrorGroupViewSchema = Type.Object({
   nodes: FailureCounts,
   ids: Type.Array(Type.String(), { description: 'All of them, newest first' }),
 });
-export type ErrorGroupView = Static<typeof ErrorGroupViewSchema>;
 
 export const FailuresResponseSchema = Type.Object({
   groups: Type.Array(ErrorGroupViewSchema),

@@ -6,9 +6,7 @@ import { Duration, Id, Nullable, Time, closed, FieldProblemFields } from './comm
 import { RunSchema } from './run.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
-import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
-
-export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);
+import { REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
 
 const ConditionSchema = Type.Enum(['succeeded', 'failed', 'finished']);
 export const DependsOn = Type.Array(

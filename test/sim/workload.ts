@@ -807,12 +807,13 @@ export class Workload {
         `${who} got an acknowledgement at revision ${result.revision}, but the commit index is only ${raft.committed.length}`,
       );
     const spec = JSON.parse(account.spec) as {
-      run: unknown;
+      run: object;
+      input: unknown;
       priority: number;
       maxAttempts: number;
     };
     if (
-      canonical(spec.run) !== canonical(request.run) ||
+      canonical({ ...spec.run, input: spec.input }) !== canonical(request.run) ||
       (!known.disputed && spec.priority !== (request.priority ?? 0))
     ) {
       fail(

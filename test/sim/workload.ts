@@ -807,13 +807,12 @@ export class Workload {
         `${who} got an acknowledgement at revision ${result.revision}, but the commit index is only ${raft.committed.length}`,
       );
     const spec = JSON.parse(account.spec) as {
-      run: object;
-      input: unknown;
+      run: unknown;
       priority: number;
       maxAttempts: number;
     };
     if (
-      canonical({ ...spec.run, input: spec.input }) !== canonical(request.run) ||
+      canonical(spec.run) !== canonical(request.run) ||
       (!known.disputed && spec.priority !== (request.priority ?? 0))
     ) {
       fail(

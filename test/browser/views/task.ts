@@ -48,8 +48,10 @@ async function checkData(t: Test, demo: Demo, show: Show, page: Page): Promise<v
   const task = { ...own, id: 'invoice', run: handler('chargeInvoice', input), delay: '3d' };
   // The SDK takes no bigint.
   const body = JSON.stringify(task).replace('"cents":0', `"cents":${BIG}`);
-  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body };
-  await page.evaluate(`fetch('/v1/tasks', ${JSON.stringify(request)}).then(({ ok }) => ok)`);
+  const login = await page.evaluate(`localStorage.getItem('quorate-login')`);
+  const headers = { 'content-type': 'application/json', authorization: `Login ${login}` };
+  const request = JSON.stringify({ method: 'POST', headers, body });
+  t.ok(await page.evaluate(`fetch('/v1/tasks', ${request}).then(({ ok }) => ok)`), 'submitted');
   await show('invoice');
   await section(page, 'Scheduling').getByText('Due in 3 d').waitFor();
   const text = section(page, 'Input').locator('pre');

@@ -136,14 +136,17 @@ export function describeThrown(thrown: unknown): ErrorReport {
   return { error: summarize(chain), errors };
 }
 
-/** The thrown error, and its root cause unless the message repeats that. */
+/** The thrown error, its root cause, and the first member of that, unless the message has them. */
 function summarize(chain: readonly SerializedError[]): string {
-  const [thrown, ...others] = chain.flatMap((each) => [each, ...(each.members ?? [])]);
-  const own = formatTitle(thrown as SerializedError);
-  const root = others.at(-1);
-  return root === undefined || own.includes(formatTitle({ ...root, name: '' }))
-    ? own
-    : `${own}${/[:.]$/.test(own) ? '' : ','} caused by ${formatTitle(root)}`;
+  const root = chain.at(-1) as SerializedError;
+  let text = formatTitle(chain[0] as SerializedError);
+  for (const [relation, error] of [
+    ['caused by', root],
+    ['including', root.members?.[0]],
+  ] as const)
+    if (error !== undefined && error !== chain[0] && !text.includes(formatTitle({ ...error, name: '' })))
+      text += `${/[:.]$/.test(text) ? '' : ','} ${relation} ${formatTitle(error)}`;
+  return text;
 }
 
 const shorten = (error: SerializedError): SerializedError => ({

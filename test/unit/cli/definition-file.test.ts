@@ -52,6 +52,7 @@ t.test('texts stay as they are written, also through a merge, and inputs stay da
   const base = { priority: 7, labels: { v: '1.10' }, run: { type: 'exec', argv: ['a', '007'] } };
   const handler = { type: 'handler', input: { run: 'a b', env: { A: 1 } } };
   t.same(content, { tasks: [base, { ...base, devices: { run: 1 } }, { run: handler }] });
+  t.same(read('labels: { v: 1.50 }').content, { labels: { v: '1.50' } }, 'those of a workflow');
 });
 
 t.test('a command in another form gets the form to write', async (t) => {
@@ -100,6 +101,7 @@ t.test('what a manager rejects gets its line and field', async (t) => {
     [['run: a', 'timeout: soon'], /^:5: tasks\[1\]\.timeout: "soon" /],
     [['run: a', 'placement: spred'], /^:5: tasks\[1\]\.placement: .*did you mean spread\?$/],
     [['priority: 1', 'run: [""]'], /^:5: tasks\[1\]\.run\[0\]: it is empty/],
+    [['run:', '  typ: exec'], /^:5: tasks\[1\]\.run\.typ: unknown field; did you mean type\?$/],
     [['priority: 1'], /^:3: tasks\[1\]\.run: is missing; expected an object whose type is /],
     [
       ['run: a', 'dependsOn: [test]'],
@@ -115,6 +117,11 @@ t.test('what a manager rejects gets its line and field', async (t) => {
     [...tasks, '    run: a', '    dependsOn: [buld]'],
     (body) => client.submitWorkflow(body),
     /^:5: tasks\[1\]\.dependsOn\[0\]: .*did you mean build\?$/,
+  );
+  await check(
+    [...tasks, '    run: a', '    deadline: 1971-01-01T00:00:00Z'],
+    (body) => client.submitWorkflow(body),
+    /^:5: tasks\[1\]\.deadline: task \S+:test cannot end before its deadline/,
   );
   for (const [text, expected] of [
     ['services:\n  a:\n    run: [""]', /^:3: services\.a\.run\[0\]: it is empty/],

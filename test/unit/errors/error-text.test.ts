@@ -73,6 +73,15 @@ t.test('the text of a chain has members, causes, statuses and stacks', async (t)
   t.equal(formatErrorChain({ error: 'only\ntext', errors: [] }), 'only\ntext');
 });
 
+t.test('a member of an AggregateError is not called its cause', async (t) => {
+  const many = new AggregateError([new RangeError('first'), new Error('second')], 'many');
+  t.equal(describeThrown(many).error, 'AggregateError: many, including RangeError: first');
+  t.equal(
+    describeThrown(new Error('no result', { cause: many })).error,
+    'Error: no result, caused by AggregateError: many, including RangeError: first',
+  );
+});
+
 t.test('secrets are masked in every field, also where a message is cut', async (t) => {
   const secret = 'correct-horse-battery';
   const leak = () =>

@@ -45,7 +45,7 @@ export class DefinitionFile {
     this.content = mapFields(content, (section, name) =>
       SECTIONS.includes(name)
         ? mapFields(section, (each, id) => this.#convertDefinition(each, [name, id]))
-        : this.#convert(section, [name]),
+        : this.#convertField(section, [], name),
     ) as Fields;
   }
 
@@ -104,15 +104,17 @@ export class DefinitionFile {
       const words = this.#toWords(value['command'], [...path, 'command']);
       throw this.errorAt([...path, 'command'], `write run: ${JSON.stringify(words)}`);
     }
-    return mapFields(value, (field, key) => {
-      const at = [...path, key];
-      if (DATA_FIELDS.includes(key)) return field;
-      if (TEXT_MAPS.includes(key))
-        return mapFields(field, (text, name) => this.#toText(text, [...at, name]));
-      if (!COMMAND_FIELDS.includes(key) || isFields(field)) return this.#convert(field, at);
-      const words = this.#toWords(field, at);
-      return key === 'run' ? { type: 'exec', argv: words } : words;
-    });
+    return mapFields(value, (field, key) => this.#convertField(field, path, key));
+  }
+
+  #convertField(field: unknown, parent: FieldPath, key: string): unknown {
+    const path = [...parent, key];
+    if (DATA_FIELDS.includes(key)) return field;
+    if (TEXT_MAPS.includes(key))
+      return mapFields(field, (text, name) => this.#toText(text, [...path, name]));
+    if (!COMMAND_FIELDS.includes(key) || isFields(field)) return this.#convert(field, path);
+    const words = this.#toWords(field, path);
+    return key === 'run' ? { type: 'exec', argv: words } : words;
   }
 
   #toWords(command: unknown, path: FieldPath): unknown[] {

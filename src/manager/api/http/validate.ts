@@ -167,9 +167,15 @@ function unionMismatch(union: JsonSchema, value: unknown, path: FieldPath): Fiel
   const tag = findTag(open);
   if (tag !== null && isObject(value)) {
     const branch = open.find((each) => tagsMatch(each, value));
-    return branch === undefined
+    if (branch !== undefined) return mismatch(branch, value, path);
+    const names = value[tag.name] === undefined ? Object.keys(value) : [];
+    const misspelled = names.find((name) => didYouMean(name, [tag.name]) !== '');
+    return misspelled === undefined
       ? { path: [...path, tag.name], reason: expected({ enum: tag.values }, value[tag.name]) }
-      : mismatch(branch, value, path);
+      : {
+          path: [...path, misspelled.slice(0, 128)],
+          reason: `unknown field; did you mean ${tag.name}?`,
+        };
   }
   if (open.length === 0) return { path, reason: expected(union, value) };
   const found = open.map((branch) => mismatch(branch, value, path));

@@ -78,11 +78,6 @@ export const CONNECT_RULE: AccessRule = {
   role: 'worker',
   scoped: 'filter',
 };
-/** The route of each call. Workers of 0.1.0 ask for their registration under the name getNode. */
-const CALLS: ReadonlyMap<unknown, WorkerRoute> = new Map<unknown, WorkerRoute>([
-  ...WORKER_ROUTES.map((name) => [name, name] as const),
-  ['getNode', 'getRegistration'],
-]);
 const validateCluster = compileValidator(ClusterRefSchema);
 const validateId = compileValidator(Id);
 
@@ -329,7 +324,7 @@ export class WorkerGateway {
 
   /** Sends the response or a problem. Never rejects. */
   async #call(connection: Connection, id: number, call: unknown, raw: unknown): Promise<void> {
-    const name = CALLS.get(call);
+    const name = WORKER_ROUTES.find((route) => route === call);
     const registers = name === 'registerNode';
     if (registers) {
       this.#invited.delete(connection);

@@ -129,14 +129,14 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       t.equal((await port.call('getRegistration', other)).code, 'certificateUntrusted');
       t.equal(
         (await port.call('getNode', other)).code,
-        port instanceof HttpPort ? 'permissionDenied' : 'certificateUntrusted',
+        port instanceof HttpPort ? 'permissionDenied' : 'invalidRequest',
       );
     }
     for (const socket of sockets)
       t.strictSame(
-        (await socket.call('getNode', { params: NODE })).content,
+        (await socket.call('getRegistration', { params: NODE })).content,
         { ...NODE, session, incarnation: 'key.start' },
-        'a worker of 0.1.0 still finds out who has its own node',
+        'a worker finds out who has its own node',
       );
   });
 

@@ -140,13 +140,19 @@ export async function toWorkflowSpec(
   return { spec, bytes: totals.bytes };
 }
 
-/** Adds to `dependencyNotFound` the field that names the dependency, and a task with a similar name. */
-export function locateDependency(
+/** Adds to the rejection of workflow `id` the field of the definition that caused it, if any. */
+export function locateRejection(
+  id: TaskId,
   { tasks, dependsOn }: WorkflowDefinition,
   error: unknown,
 ): unknown {
   if (!(error instanceof QuorateError)) return error;
   const rejection = error.cause as Rejection | undefined;
+  if (rejection?.code === 'deadlineExceeded') {
+    const index = tasks.findIndex((task) => `${id}:${task.id}` === rejection.taskId);
+    const path = [...(index < 0 ? [] : ['tasks', index]), rejection.deadline];
+    return new QuorateError(error.code, error.message, null, { path });
+  }
   if (rejection?.code !== 'dependencyNotFound') return error;
   const reason =
     error.message +

@@ -28,7 +28,7 @@ import { taskFilter } from '../task-filter.js';
 import { TaskIds } from '../task-ids.js';
 import { requireDuration } from '../task-options.js';
 import { WorkflowGraphs } from './graphs.js';
-import { toWorkflowSpec, locateDependency } from './workflow-spec.js';
+import { toWorkflowSpec, locateRejection } from './workflow-spec.js';
 import { findDenial } from '../../../../model/permissions.js';
 
 const MAX_RESULTS = 1000;
@@ -107,7 +107,7 @@ export function workflowHandlers(options: HandlersOptions) {
       const limits = { id, maxBytes: MAX_WORKFLOW_BYTES, unique: null };
       const { spec, bytes } = await toWorkflowSpec(deps, body, limits, caller);
       const { existing } = await submitSpec(replica, spec, bytes).catch((error: unknown) => {
-        throw locateDependency(body, error);
+        throw locateRejection(id, body, error);
       });
       return { ...toView(requireWorkflow(id, caller)), existing };
     },

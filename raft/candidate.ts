@@ -18,8 +18,8 @@ export function checkCanCampaign(state: RaftState): string | null {
   if (state.gapFetch !== 0) return 'its log is being read from storage';
   if (state.installing !== null) return 'a snapshot is being installed';
   if (state.term >= MAX_TERM_OR_INDEX) return 'there are no terms left';
-  // With a stalled disk it could never make its vote durable, and would only disturb the others
-  // (trap A22).
+  // A server with a stalled disk could never make its vote durable, so its campaign would only
+  // disturb the others (trap A22).
   if (oldestWriteTicks(state) >= state.options.electionTicks) return 'its disk has stalled';
   return null;
 }

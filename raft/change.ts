@@ -87,10 +87,10 @@ export function advanceChange(state: RaftState, leader: Leader): void {
   if (!leader.changing || state.commit < leader.first) return;
   const { index, configuration } = newestConfiguration(state);
   if (index > state.commit || leader.transferTo !== NO_SERVER) return;
-  // Not before both majorities have committed the joint configuration (trap A38).
+  // The joint configuration is committed by both majorities, so it may be left now (trap A38).
   if (configuration.outgoing !== null) {
-    // A leader that leaves hands over first, so that it never has the configuration without itself
-    // before that is committed (trap A41).
+    // A leader that is no voter in the new configuration transfers leadership first, so that it
+    // never holds an uncommitted configuration that excludes itself (trap A41).
     if (configuration.voters.includes(state.id))
       appendConfiguration(state, leader, leaveJoint(configuration));
     else onTransferLeadership(state, NO_SERVER);
@@ -112,7 +112,10 @@ export function advanceCatchUpRounds(state: RaftState, leader: Leader): void {
   for (const peer of leader.peers) advanceCatchUpRound(state, peer);
 }
 
-/** Runs once the newest configuration is committed. Removed peers stay until they have it. */
+/**
+ * Runs once the newest configuration is committed. Drops the peers that it has removed, except
+ * those that can still learn of their removal from the log.
+ */
 function finishChange(state: RaftState, leader: Leader): void {
   const { configuration } = newestConfiguration(state);
   const all = members(configuration);

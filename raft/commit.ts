@@ -11,13 +11,13 @@ import { endRepair } from './repair.js';
 import { fetch, type Leader, findPeer, type RaftState } from './state.js';
 
 /**
- * Commits what a quorum has durably, if it is of the leader's own term (paper figure 2, last rule
- * for leaders; section 5.4.2; trap A24).
+ * Commits the entries that are durable on a quorum, provided that the last of them is from the
+ * leader's own term (paper figure 2, last rule for leaders; section 5.4.2; trap A24).
  */
 export function advanceLeaderCommit(state: RaftState, leader: Leader): void {
   const reached = reachedByQuorum(state.configuration, state, getMatchIndex) as LogIndex;
-  // Entries of its own term begin with its noop. Earlier entries are committed only together with
-  // one of these.
+  // The leader's term begins with its noop at `leader.first`. Entries of earlier terms are
+  // committed only together with an entry of this term.
   if (reached <= state.commit || reached < leader.first) return;
   for (let index = plus(state.commit, 1); index <= reached; index = plus(index, 1))
     leader.uncommittedBytes -= entryCost(state.log.entryAt(index));
@@ -46,7 +46,10 @@ function setCommit(state: RaftState, index: LogIndex): void {
   endRepair(state);
 }
 
-/** Entries stay in memory until they are durable, so a disk may lag only by a limited size. */
+/**
+ * Whether a leader may apply entries that its own disk is still writing. They stay in memory until
+ * they are durable, so this is allowed only while the tail is within its size limit.
+ */
 const mayApplyBeforeDurable = ({ options, role, log }: RaftState): boolean =>
   options.applyBeforeDurable &&
   role.name === 'leader' &&

@@ -67,7 +67,7 @@ export interface SendSnapshotRequest {
 export interface Effects {
   readonly writes: WriteRequest[];
   readonly send: Message[];
-  /** Committed, locally durable entries, in order. Apply them, then report `applied`. */
+  /** Committed entries, in order (see `applyBeforeDurable`). Apply them, then report `applied`. */
   readonly apply: Entry[];
   readonly reads: ReadGrant[];
   readonly fetch: FetchRequest[];

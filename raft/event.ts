@@ -37,7 +37,7 @@ export type RaftEvent =
   /** A write or sync failed. The core halts for good (R4). */
   | { readonly type: 'writeFailed' }
   | { readonly type: 'applied'; readonly index: LogIndex }
-  /** Responses a FetchRequest. Empty if the entries are compacted. */
+  /** The response to a FetchRequest. `entries` is empty if they have been compacted. */
   | { readonly type: 'fetched'; readonly id: number; readonly entries: readonly Entry[] }
   /** The shell has durably deleted the applied entries up to and including `meta.index`. */
   | { readonly type: 'compacted'; readonly meta: SnapshotMeta }

@@ -47,7 +47,7 @@ export function onAppendRequest(state: RaftState, message: AppendRequest): StepR
   const last = plus(prevIndex, entries.length);
   if (prevIndex < state.commit) {
     // Committed entries are in every leader's log (paper figure 3, leader completeness), so only
-    // the rest matters.
+    // the entries after the commit index need to be appended.
     if (contradicts(state, prevIndex, prevTerm, entries))
       return ignored('it contradicts what is committed');
     if (last <= state.commit) acknowledge(state, message.from, state.commit);
@@ -136,8 +136,9 @@ function rejectAppend(state: RaftState, message: AppendRequest): StepResult {
 export function onHeartbeat(state: RaftState, message: Heartbeat): StepResult {
   const error = acceptLeader(state, message.from);
   if (error !== null) return ignored(error);
-  // The leader names only entries that this server has acknowledged, so the log has lost its tail
-  // (trap A6). It must not count as healthy, nor vote.
+  // A heartbeat's commit index covers only entries that this server has acknowledged. If that entry
+  // is missing, the log has lost its tail (trap A6), and the server must neither count as healthy
+  // nor vote.
   if (!hasCommittedEntry(state, message)) {
     beginRepair(state);
     sendTailLost(state, message.from, minIndex(state.log.last, plus(message.commit, -1)));
@@ -165,7 +166,10 @@ export function onDown(state: RaftState, server: ServerId): StepResult {
   return OK;
 }
 
-/** A stale copy of a disk may lack the entry, or hold one that the leader has replaced. */
+/**
+ * Whether the log contains the entry that the heartbeat names as committed. A stale copy of a disk
+ * may lack that entry, or hold one that the leader has since replaced.
+ */
 function hasCommittedEntry(
   { log, commit: committed }: RaftState,
   { commit, commitTerm }: Heartbeat,

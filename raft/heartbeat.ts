@@ -11,7 +11,7 @@ export function startRound(state: RaftState, leader: Leader): void {
   for (const peer of leader.peers) sendHeartbeat(state, leader, peer);
 }
 
-/** Names no commit index beyond the entries that the peer has acknowledged (trap A23). */
+/** Sends a heartbeat whose commit index is at most the peer's match index (trap A23). */
 export function sendHeartbeat(state: RaftState, leader: Leader, peer: FollowerProgress): void {
   const commit = minIndex(state.commit, peer.match);
   peer.commitSent = maxIndex(peer.commitSent, commit);

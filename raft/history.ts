@@ -67,10 +67,10 @@ export function rebaseConfigurations(state: RaftState, meta: SnapshotMeta, kept:
 }
 
 /**
- * Updates state.configuration after a change of the list. If this server was a member and is not
- * any more, it was removed for good, because leaders send it such a configuration only when it is
- * committed (sendLimit in leader.ts). A new server reads configurations from before its time, but
- * was never a member then.
+ * Updates `state.configuration` after `state.configurations` has changed. If this server was a
+ * member and no longer is, its removal is final: a leader sends it such a configuration only once
+ * that is committed (sendLimit in leader.ts). A new server also reads configurations from before it
+ * joined, but was not a member before those, so they do not count as a removal.
  */
 function applyNewest(state: RaftState): void {
   const wasMember = includesServer(state.configuration, state.id);

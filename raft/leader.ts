@@ -46,7 +46,7 @@ export function propose(state: RaftState, commands: readonly Uint8Array[]): Step
   const { role, options, log } = state;
   if (role.name !== 'leader') return { code: 'notLeader', leader: getLeader(state) };
   if (commands.length === 0) return ignored('nothing was proposed');
-  // The successor could not catch up with a growing log.
+  // Proposals are rejected during a transfer, or the successor might never catch up with the log.
   if (role.transferTo !== NO_SERVER) return { code: 'transferring', to: role.transferTo };
   // The limits are checked before appending, so that a single large proposal can exceed them
   // instead of being rejected for ever.
@@ -62,8 +62,9 @@ export function propose(state: RaftState, commands: readonly Uint8Array[]): Step
 }
 
 /**
- * A leader with a hung disk must not prevent an election by its heartbeats (trap A22). If the other
- * disks are no further, an election would probably wait for them too, so it holds on for longer.
+ * Whether a write has been pending for so long that the leader must step down: its heartbeats would
+ * prevent an election (trap A22). If the others have not committed beyond its disk, their disks are
+ * probably slow too and an election would not help, so the limit is four times as long.
  */
 export function hasHungDisk(state: RaftState): boolean {
   const { maxWriteTicks } = state.options;
@@ -94,7 +95,8 @@ export function leaderTick(
     )
       becomeProbe(peer, plus(peer.match, 1));
   }
-  // A stall counts as one tick here, but the followers have waited for all of it.
+  // A stall counts as a single tick here, but the followers have waited for its whole duration, so
+  // heartbeats are sent at once.
   if (stalled || tick - leader.heartbeatAt >= options.heartbeatTicks) {
     leader.heartbeatAt = tick;
     startRound(state, leader);
@@ -119,8 +121,8 @@ export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse
     settleLeaderReads(state, role);
   }
   if (peer.state === 'replicate' && peer.window.count > 0 && peer.match === peer.matchAtHeartbeat) {
-    // No append was acknowledged since the last heartbeat. If they are lost, the peer rejects the
-    // empty append that follows them (trap A29).
+    // No append was acknowledged since the last heartbeat, so the appends in flight may be lost. An
+    // empty append finds out: the peer rejects it if they are (trap A29).
     const before = plus(peer.next, -1);
     const beforeTerm = termBefore(state, peer, before);
     if (beforeTerm === null) becomeProbe(peer, plus(peer.match, 1));
@@ -150,7 +152,7 @@ function onAccepted(
 ): void {
   const advanced = advanceMatch(peer, message.matchIndex);
   if (peer.state === 'probe') {
-    // The logs agree up to `match`, so appends need no longer wait for each other.
+    // The logs agree up to `match`, so appends can be pipelined from now on.
     if (message.matchIndex === peer.match) becomeReplicate(peer);
   } else if (peer.state === 'snapshot' && peer.match >= state.log.baseIndex) {
     becomeReplicate(peer);
@@ -279,8 +281,8 @@ export function onSnapshotSent(state: RaftState, to: ServerId, ok: boolean): Ste
   const { role } = state;
   const peer = role.name === 'leader' ? findPeer(role, to) : null;
   if (peer === null || peer.state !== 'snapshot') return ignored('it is not being sent a snapshot');
-  // The peer's next response shows what it has. Until then probe at the first entry that this log
-  // can send.
+  // The peer's next response will show how much of the log it has. Until then, assume that it has
+  // the snapshot if sending succeeded, and wait in the state probe.
   becomeProbe(peer, plus(ok ? maxIndex(peer.match, state.log.baseIndex) : peer.match, 1));
   peer.probeSent = true;
   return OK;
@@ -310,8 +312,8 @@ function canSend(state: RaftState, peer: FollowerProgress): boolean {
 }
 
 /**
- * The last entry that a peer may get. Servers that do not vote get committed entries only. So a
- * removed server gets the configuration without it only when that is final, and can rely on it.
+ * The last index that may be sent to a peer. Non-voters receive committed entries only, so a
+ * removed server sees the configuration that excludes it only when its removal is final.
  */
 function sendLimit(state: RaftState, peer: FollowerProgress): LogIndex {
   return isVoter(state.configuration, peer.server) ? state.log.last : state.commit;

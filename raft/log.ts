@@ -27,7 +27,7 @@ export class RaftLog {
   /** The sum of entryCost over the tail. */
   bytes: number;
   #tail: Entry[];
-  /** The offset of the first entry in #tail. PERF: it is copied only when half is unused. */
+  /** The offset of the first entry in #tail. PERF: #tail is compacted only when half unused. */
   #head: number;
 
   constructor(
@@ -122,7 +122,7 @@ export class RaftLog {
     this.lastTerm = before;
   }
 
-  /** Storage has dropped everything up to meta.index, which this log holds. */
+  /** Called when storage has deleted the entries up to `meta.index`, which this log contains. */
   compact(meta: SnapshotMeta): void {
     this.baseIndex = meta.index;
     this.baseTerm = meta.term;
@@ -130,7 +130,7 @@ export class RaftLog {
     if (meta.index === this.first - 1) this.beforeTerm = meta.term;
   }
 
-  /** The log is now nothing but the snapshot. */
+  /** Discards all entries, so that the log is empty and begins after the snapshot `meta`. */
   reset(meta: SnapshotMeta): void {
     this.baseIndex = meta.index;
     this.baseTerm = meta.term;
@@ -170,7 +170,7 @@ export class RaftLog {
     this.beforeTerm = this.first - 1 === this.baseIndex ? this.baseTerm : null;
   }
 
-  /** The last index up to `index` with at most this `term` (end of paper section 5.3). */
+  /** The last index <= `index` whose entry may have a term <= `term` (end of paper section 5.3). */
   lastPossibleMatch(index: LogIndex, term: Term): LogIndex {
     let i = index < this.last ? index : this.last;
     while (i >= this.first && this.entryAt(i).term > term) i = plus(i, -1);

@@ -227,7 +227,7 @@ function onTick(state: RaftState, stalled: boolean, graceTicks: number): StepRes
     expireTransfer(state, state.role);
     return leaderTick(state, state.role, stalled, graceTicks);
   }
-  // An election has not timed out while it waits for this server's own disk.
+  // The election timer does not run while this server's own term and vote are being written.
   if (!hardStateDurable(state.writes)) restartTimer(state);
   const timeout = state.timerTicks + (getLeader(state) === NO_SERVER ? 0 : graceTicks);
   if (state.tick - state.timerAt < timeout) return OK;
@@ -416,7 +416,7 @@ function fill(state: RaftState, effects: Effects, canApply: boolean): boolean {
   move(state.fetches, effects.fetch);
   move(state.rejected, effects.rejected);
   move(state.snapshots, effects.snapshots);
-  // Entries that wait for a slow shell are read from the storage later.
+  // If the shell cannot apply now, undelivered entries may be evicted too, and fetched later.
   const evictable = canApply ? state.delivered : state.commit;
   state.log.trim(minIndex(evictable, state.writes.durableIndex), state.options.maxTailBytes);
   return (

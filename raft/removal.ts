@@ -30,8 +30,8 @@ export function onMembershipRequest(state: RaftState, message: MembershipRequest
 }
 
 /**
- * Names the committed index on which the response is based, because the other server may have a
- * later configuration that includes it again.
+ * Sends `removed` to a server that is no longer a member. The notice includes the commit index on
+ * which it is based, because the receiver may have a later configuration that includes it again.
  */
 export function notifyIfRemoved(state: RaftState, server: ServerId): void {
   const { id, term, commit, log } = state;
@@ -44,8 +44,8 @@ export function onRemoved(state: RaftState, message: RemovalNotice): StepResult 
   const { index, configuration } = newestConfiguration(state);
   if (!members(configuration).includes(state.id))
     return ignored('already known, or this server has not been added yet');
-  // A configuration after `message.index` counts, unless its term is older: such an entry will be
-  // replaced.
+  // A local configuration after `message.index` overrides the notice, unless its term is older than
+  // the notice's: such an entry is going to be replaced.
   const isNewer =
     message.index >= index || message.indexTerm > (state.log.termAt(index) ?? message.indexTerm);
   if (!isNewer) return ignored('this server has a later configuration that includes it');

@@ -51,7 +51,10 @@ export function sendTailLost(state: RaftState, leader: ServerId, lastIndex: LogI
   });
 }
 
-/** Called on each heartbeat: an idle cluster would never reach a mark beyond its last entry. */
+/**
+ * Asks the leader where its log ends, to lower the repair mark. Called on each heartbeat, because
+ * in an idle cluster the commit index would never reach a mark beyond the last entry.
+ */
 export function requestRepairBound(state: RaftState, leader: ServerId): void {
   if (state.repair !== null)
     state.outbox.push({
@@ -66,8 +69,8 @@ export function requestRepairBound(state: RaftState, leader: ServerId): void {
 export function onRepairRequest(state: RaftState, { from, context }: RepairRequest): StepResult {
   if (state.role.name !== 'leader')
     return ignored('only a leader knows what may have been acknowledged');
-  // The commit index would not do: the leader may still count an old acknowledgement of a later
-  // entry.
+  // The bound is the end of the log, not the commit index: the leader may still count an old
+  // acknowledgement of an uncommitted entry.
   state.outbox.push({
     type: 'repairResponse',
     from: state.id,

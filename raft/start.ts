@@ -91,7 +91,7 @@ function validateConfigurations({
   lastIndex,
   configurations,
 }: RaftInit): string | null {
-  // UNKNOWN_CLUSTER has no members.
+  // An empty configuration (UNKNOWN_CLUSTER) is allowed here, so it is not validated.
   const first =
     members(snapshot.configuration).length === 0
       ? null

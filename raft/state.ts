@@ -48,8 +48,8 @@ export interface PreCandidate {
   readonly yes: ServerId[];
   readonly no: ServerId[];
   /**
-   * The votes of its election in the current term, or null if it held none. That election has timed
-   * out, but slow disks may only have delayed the remaining votes.
+   * The votes from this server's election in the current term, or null if it held none. That
+   * election has timed out, but can still be won if slow disks have only delayed the other votes.
    */
   readonly votes: ServerId[] | null;
 }

@@ -25,14 +25,15 @@ export const hasRecentLeader = (state: RaftState): boolean =>
     state.tick - state.timerAt < state.options.electionTicks);
 
 /**
- * Changes neither term nor vote. Responds with its term, so that a stale candidate catches up (trap
- * A16). While term or vote are being written, an election is in progress and must not be overtaken.
+ * Responds to a pre-vote without changing term or vote. The response carries this server's term, so
+ * that a stale candidate catches up (trap A16). No pre-vote is granted while term or vote are being
+ * written, because an election is then in progress and must not be disrupted.
  */
 export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): StepResult {
   const granted =
     state.repair === null &&
     hardStateDurable(state.writes) &&
-    // A hung disk could not follow up with a vote.
+    // A server with a hung disk could not make the real vote durable afterwards.
     oldestWriteTicks(state) < state.options.maxWriteTicks &&
     !hasRecentLeader(state) &&
     message.term > state.term &&
@@ -44,7 +45,8 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): Ste
     term: state.term,
     granted,
   });
-  // If two pre-votes cross and both succeed, the vote is split, which costs syncs and a timeout.
+  // Give up this server's own pre-vote. If two concurrent pre-votes both succeed, the real vote is
+  // split, which costs syncs and an election timeout.
   if (granted && state.role.name === 'preCandidate' && state.role.votes === null)
     becomeFollower(state, state.term, NO_SERVER);
   notifyIfRemoved(state, message.from);
@@ -56,8 +58,8 @@ export function onVoteRequest(state: RaftState, message: VoteRequest): StepResul
   // During a repair acknowledged entries may be missing, so a comparison with the candidate's log
   // proves nothing.
   if (state.role.name === 'leader' || state.repair !== null) return rejectVote(state, message);
-  // The logs are compared even if this candidate already has the vote: it may have returned with a
-  // shorter log (trap A14).
+  // The logs are compared even if this server has already voted for the candidate, which may have
+  // restarted with a shorter log since (trap A14).
   const free = state.vote === NO_SERVER || state.vote === message.from;
   if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm))
     return rejectVote(state, message);

@@ -18,7 +18,7 @@ export interface Timer {
   cancel(): void;
 }
 
-/** Timers of Node.js with a longer time (25 days) fire at once. */
+/** The longest delay of a Node.js timer (about 25 days). A longer timer would fire at once. */
 const MAX_TIMER_MS = 0x7fff_ffff;
 
 export const systemClock: Clock = {

@@ -76,7 +76,7 @@ function adaptLogger(to: ExternalLogger, fields: Record<string, unknown>): Logge
       const all = { ...fields, ...more };
       if (fieldsFirst) methods[level]?.(all, message);
       else if ('info' in to) methods[level]?.(message, all);
-      // NestJS takes a second argument for a stack, or for another message.
+      // NestJS reads a second argument as a stack or another message, so the fields go in the text.
       else methods[level === 'info' ? 'log' : level]?.(`${message} ${JSON.stringify(all)}`);
     },
     child: (more) => adaptLogger(to, { ...fields, ...more }),

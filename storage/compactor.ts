@@ -28,8 +28,8 @@ const POLL_MS = 50;
  */
 export class Compactor {
   /**
-   * Deleted records that a view can still read would move to the last level and stay there. So
-   * nothing is compacted while one is open.
+   * The number of open read views. Nothing is compacted while one is open, because deleted records
+   * that a view can still read would move to the last level and stay there.
    */
   openViews = 0;
   /** An open iterator keeps the files that a compaction has replaced. */
@@ -40,11 +40,11 @@ export class Compactor {
 
   constructor(database: Compactable, isNew: boolean) {
     this.#database = database;
-    // An earlier process may have deleted anything.
+    // It is unknown what an earlier process has deleted, so the whole key range is marked.
     if (!isNew) this.#deleted.set('', { first: Buffer.from(HEAD_KEY), last: Buffer.from(END_KEY) });
   }
 
-  /** Called when the deletion is written. Keeps `key`. */
+  /** Records a written deletion for the next compaction. The caller must not reuse `key`. */
   deleted(key: Buffer): void {
     const kind = key.toString('latin1', 0, key[0] === LOG ? 1 : KIND_BYTES);
     const range = this.#deleted.get(kind);
@@ -76,7 +76,7 @@ export class Compactor {
         first = last;
       }
     }
-    // LevelDB deletes the files that an iterator has kept only at its next compaction.
+    // An empty compaction: only a compaction deletes the old files that an iterator kept open.
     await this.#compact(END_KEY, END_KEY);
   }
 
@@ -86,7 +86,7 @@ export class Compactor {
     const isBlocked = (): boolean =>
       this.openViews > 0 ||
       earlier.some((iterator) => this.openIterators.has(iterator)) ||
-      // Manual compactions displace LevelDB's own, which keep level 1 small.
+      // Let LevelDB's automatic compactions shrink level 1 first: manual ones would displace them.
       this.#levelBytes(1) > LEVEL_1_BYTES;
     while (this.#isOpen && isBlocked()) await sleep(POLL_MS);
     if (this.#isOpen) await this.#database.compactRange(first, last);

@@ -10,13 +10,12 @@ import { StorageError } from './storage.js';
  *   position   term, vote and last batch of this server (position-file.ts)
  *   peers      addresses and last known starts of the other managers (peer-book.ts)
  *   start      the history of this disk's starts (peer-book.ts)
- *   joining how this disk joins a cluster; exists until it has joined
- *     (src/manager/bootstrap/)
+ *   joining    how this disk joins a cluster; exists until it has joined (src/manager/bootstrap/)
  *   reserve    space that is freed when the disk is full (src/manager/disk-watch.ts)
  *   retired.N  the data of this disk as server N, before it joined again
  *   creating   exists until first boot is finished; until then nothing was acknowledged
- *   damaged why the database is damaged; exists until it was replaced, because LevelDB reports
- *     damage only once
+ *   damaged    why the database is damaged; exists until it was replaced, because LevelDB reports
+ *              damage only once
  *   db.damaged the damaged database, kept until the other managers have restored its data
  *   db.lock    exists while db/ is moved (prepareLockDirectory)
  */

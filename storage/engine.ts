@@ -55,7 +55,7 @@ class Engine implements Storage {
   #headHash: number;
   #slotSequence: number;
   #nextSlot: 0 | 1;
-  /** The newest slot, whose reach limits the notes. Null until begin() has written one. */
+  /** The newest slot. Its `reach` limits which positions may be notes. Null before begin(). */
   #slot: Position | null = null;
   #nextGeneration: number;
   readonly #stages = new Set<Stage>();
@@ -94,8 +94,8 @@ class Engine implements Storage {
   }
 
   /**
-   * Writes the position that was found to a slot, before the first batch. Otherwise the slot of a
-   * write that a crash interrupted could name a lost batch whose number a new batch then takes.
+   * Writes the recovered position to a slot, before the first batch. Otherwise a slot from a write
+   * that a crash interrupted could refer to a lost batch, whose sequence number a new batch reuses.
    */
   async begin(): Promise<void> {
     await this.#settle(withReach).catch((error: unknown) => {
@@ -419,8 +419,8 @@ class Engine implements Storage {
     await this.#pendingWrite?.catch(() => undefined);
     await this.#sweeper.stop();
     try {
-      // Without a pending write in the slot, the next open can detect that even the last batch was
-      // lost.
+      // Record that no write is pending, so that the next open can detect the loss of even the last
+      // batch.
       if (this.#failure === null) await this.#settle((position) => position);
     } finally {
       await this.#device.close();

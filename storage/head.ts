@@ -82,7 +82,7 @@ export function decodeHead(value: Uint8Array): Head {
 
 export const headHash = readChecksum;
 
-/** Stands in for the previous record's checksum if the base of the log has no record. */
+/** Used as the previous record's checksum when the base of the log has no record of its own. */
 export function hashMeta(meta: SnapshotMeta): number {
   const bytes = Buffer.allocUnsafe(16);
   writeUint53(bytes, meta.index, 0);

@@ -89,7 +89,7 @@ async function openLevelDevice(
   }
   try {
     if (position !== null) {
-      // Checked first, because LevelDB changes its files as soon as it is opened.
+      // The identity is checked first, because LevelDB changes its files as soon as it is opened.
       verifyIdentity(position.identityBytes, options);
       const opened = await openChecked(directory, options.serverId).catch((error: unknown) => {
         if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;

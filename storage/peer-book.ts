@@ -41,8 +41,8 @@ interface Content {
  */
 export class PeerStore {
   /**
-   * Why the file could not be read, or null. The book then starts empty: it is a second line of
-   * defence, the log is the first.
+   * Why the file could not be read, or null. The store then starts empty, which is tolerable
+   * because this file is only a second line of defence after the log.
    */
   readonly damage: string | null;
   readonly #path: string;
@@ -76,9 +76,9 @@ export class PeerStore {
   }
 
   /**
-   * Survives a crash of the process when it returns, and a power cut after `flush`. It syncs in the
-   * background, or on a slow disk each restart of a peer would stop the leader's heartbeats. Throws
-   * the error of the file system.
+   * Saves the boots seen. They survive a process crash once this returns, and a power cut after
+   * `flush`. The sync runs in the background, because on a slow disk each restart of a peer would
+   * otherwise hold up the leader's heartbeats. Throws the error of the file system.
    */
   save(seen: ReadonlyMap<ServerId, BootRecord>): void {
     const content = { ...this.#content, seen: Object.fromEntries(seen) };

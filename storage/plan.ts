@@ -232,7 +232,8 @@ class LogModel {
     if (meta.index <= this.#kept) {
       this.#setBase(meta, this.#old(meta.index).hash);
     } else {
-      // The entry at the base is new and never written, so the chain starts again after it.
+      // The new base is an entry of this batch and will never be written, so it has no checksum.
+      // The hash chain starts again after it.
       this.#entries = this.#entries.slice(meta.index - this.#firstNew + 1);
       this.#setBase(meta, hashMeta(meta));
     }

@@ -150,7 +150,7 @@ export const withReach = (position: Position): Position => ({
   },
 });
 
-/** Whether no newer note can be lost: there was no reboot since, or no note could follow. */
+/** Whether `newest` is certainly the last position written, so that no later note was lost. */
 function isExact(newest: Position, { note, boot }: Slots): boolean {
   const damagedNote = note?.some((byte) => byte !== 0) === true && decodePosition(note) === null;
   if (!damagedNote && boot !== 0 && newest.boot === boot) return true;
@@ -187,7 +187,7 @@ export function isHeadConsistent(
   if (head.sequence === acknowledged.sequence) return hash === acknowledged.hash;
   if (head.sequence === next.sequence) return hash === next.hash;
   if (head.sequence === next.sequence + 1) return head.previousHash === next.hash;
-  // Plus 1, because the next slot may be lost while its batch is not.
+  // The limit is `reach` + 1, because a crash may lose the next slot but keep its batch.
   return (
     head.sequence > next.sequence &&
     head.sequence <= reach.sequence + 1 &&

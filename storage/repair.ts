@@ -54,7 +54,7 @@ export async function repairDevice(
   const damage = device.damage ?? describeDamage(cause);
   const found = hasIdentity(device, identityBytes) ? readHead(device) : null;
   const isConsistent = found !== null && isHeadConsistent(found.head, found.hash, newest, device);
-  // The head is newer than the slots, or differs from the one that they name.
+  // The head is newer than the slots allow, or differs from the head that they record.
   if (found !== null && !isConsistent && found.head.sequence >= newest.acknowledged.sequence)
     throw unrepairable(cause, TWO_HISTORIES);
   if (!isConsistent) {

@@ -39,7 +39,7 @@ const invalidSnapshot = (description: string): StorageError =>
     `${description}. It was not used: request the snapshot again.`,
   );
 
-/** The first key of a chunk, and the sums before it. Takes about 100 bytes for each chunk. */
+/** Where a chunk begins: its first key, and the totals before it. About 100 bytes each. */
 interface Checkpoint {
   readonly key: Uint8Array;
   readonly recordCount: number;
@@ -56,7 +56,7 @@ export class ChunkSource {
   readonly #pages: (gte: Uint8Array) => AsyncIterable<readonly DeviceRecord[]>;
   readonly #end: Uint8Array;
   readonly #mapValue: (key: string, value: Uint8Array) => Uint8Array;
-  /** #marks[n] belongs to chunk n + 1. */
+  /** `#checkpoints[n]` is the beginning of chunk n + 1. */
   readonly #checkpoints: Checkpoint[];
 
   constructor(
@@ -82,7 +82,7 @@ export class ChunkSource {
     this.#checkpoints = [{ key: range.gte, recordCount: 0, total: 0 }];
   }
 
-  /** The chunks from number `from` on. Reads from the last known mark at or before `from`. */
+  /** Yields the chunks from number `from` on, reading from the nearest earlier checkpoint. */
   async *chunks(from: number): AsyncGenerator<Uint8Array> {
     if (from < 1) yield this.#first;
     let number = Math.min(Math.max(from, 1), this.#checkpoints.length);

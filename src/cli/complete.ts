@@ -20,7 +20,7 @@ const WORD = /(?:'[^']*'?|"(?:\\.|[^"])*"?|\\.|[^\s'"])+/gs;
  * the values.
  */
 export async function complete(line: string): Promise<string> {
-  // The extra letter makes a word of the empty text after a space.
+  // The appended `x` ensures that there is a last word even if the line ends with a space.
   const words = (`${line}x`.match(WORD) ?? []).slice(1);
   const current = words.pop()?.slice(0, -1) ?? '';
   const top = await program(words);

@@ -70,7 +70,7 @@ function suggestSubcommand(command: Command): void {
     try {
       inner.parse([arg], { from: 'user' });
     } catch {
-      // `suggestion` has the reason.
+      // The parse error is expected. Its message was captured in `suggestion`.
     }
     const same = SYNONYMS.find((names) => names.includes(arg))?.find((name) =>
       command.commands.some((child) => child.name() === name),

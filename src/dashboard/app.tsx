@@ -12,7 +12,7 @@ import { syncClock } from './text.js';
 import { Login } from './views/login.js';
 
 const POLL_MS = 2000;
-/** The first request may fail, and another tab may log in with another token. */
+/** The caller is polled, as the first request may fail and another tab may change the login. */
 const CALLER_POLL_MS = 10_000;
 const MAX_EVENTS = 30;
 /** The event types that are listed. Ordinary task events can come by the thousand per second. */
@@ -42,7 +42,7 @@ export function App() {
         }}
       />
     );
-  // A view must not ask for something before it is known what the token may see.
+  // Views wait for the caller's permissions, so that they request nothing that is forbidden.
   const awaitsCaller =
     caller.response === null && (caller.error === null || AUTH_ERRORS.has(caller.error.code));
   if (overview === null || awaitsCaller)

@@ -16,16 +16,16 @@ import {
 import type { Compactor } from '../../storage/compactor.js';
 
 const CHECK_INTERVAL_MS = 1000;
-/** Little free space is checked more often, before a snapshot at this rate could fill it. */
+/** The fastest assumed fill rate (a snapshot). The disk is checked before that could fill it. */
 const MAX_BYTES_PER_MS = 1 << 20;
 const MIN_CHECK_INTERVAL_MS = 20;
 /** Compactions make the level swing, so an improvement is logged only after this long. */
 const LEVEL_HOLD_MS = 5000;
-/** A manager that runs only for a moment needs no reserve file. */
+/** The reserve file is created after this delay, so that short-lived managers never write one. */
 const RESERVE_AFTER_MS = 10_000;
 /** Space is reclaimed below this share of free disk, before the alert fires. */
 const RECLAIM_BELOW = 0.2;
-/** It is also reclaimed when the database takes more than this share. */
+/** Space is also reclaimed when the database takes more than this share of the disk. */
 const RECLAIM_ABOVE = 0.1;
 /** While space is ample, the pause after a compaction is this multiple of its duration. */
 const RECLAIM_PAUSE_FACTOR = 10;
@@ -34,7 +34,7 @@ const MAX_RECLAIM_PAUSE_MS = 20_000;
 /** The database on the watched disk. */
 export interface WatchedData {
   backlogBytes(): number;
-  /** Whether another manager could send it a snapshot. */
+  /** Whether there are other managers, which could send this one a snapshot. */
   hasPeers(): boolean;
   readonly compactor: Pick<Compactor, 'run' | 'pendingBytes' | 'totalBytes'>;
 }
@@ -129,7 +129,8 @@ export class DiskWatch {
         snapshotBytes: this.#data.hasPeers() ? this.#data.compactor.totalBytes() : 0,
       };
       await this.#setLevel(this.space);
-      // A compaction that runs out of space ends the process.
+      // Compact only with some space left, because running out during a compaction ends the
+      // process.
       if (bavail * bsize > getDiskThresholds(this.space.sizeBytes).out / 4)
         void this.#reclaim(this.space);
     } catch (error) {

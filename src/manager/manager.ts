@@ -128,7 +128,7 @@ export async function startManager(
     );
     closers.push(() => book.flush());
     if (book.damage !== null) logger.log('error', book.damage);
-    // Before the directory gets its identity, so that an interrupted first start can be repeated.
+    // Save the book before the directory has an identity, so an interrupted first start can repeat.
     if (first !== undefined) book.saveBook(first.known);
     const opened = await openLevelStorage({
       directory: config.directory,
@@ -165,7 +165,8 @@ export async function startManager(
       bootStore: book,
       onRetired: (code, text) => {
         try {
-          // After a restart this disk might meet only a peer that does not know yet.
+          // Persist the rejection: after a restart, this disk might meet only peers that are
+          // unaware of it.
           if (code === 'diskRolledBack' || code === 'diskCopied')
             book.saveRejection({ code, text });
         } catch (error) {
@@ -343,7 +344,8 @@ export async function startManager(
       write();
       keyring?.onChange(write);
     }
-    // Closed first, so that clients find another leader while this manager still responds.
+    // Added last so that it runs first: clients find the new leader while this manager still
+    // responds.
     closers.push(async () => {
       await replica.handOver();
     });
@@ -382,7 +384,10 @@ async function closeAll(closers: (() => Promise<void> | void)[]): Promise<void> 
   if (errors.length > 0) throw errors[0];
 }
 
-/** With fewer than three managers nobody can repair a damaged disk, so storage must reject it. */
+/**
+ * The configuration that storage assumes if its database is lost. With fewer than three managers,
+ * no quorum could repair the disk, so a single voter is returned to make storage refuse the repair.
+ */
 function restartConfiguration(self: ServerId, { text }: KnownBook): Configuration {
   return parseAddressBook({ book: text }).managers.filter(hasJoined).length < 3
     ? plainConfiguration([self])

@@ -51,7 +51,8 @@ export async function openManager(
   });
   if (entered === null) return null;
   const { config, newIdentity: first } = entered;
-  // A renewal must reach the leader, which may have joined later than this manager.
+  // Certificate renewals must reach the leader, which may have joined after this manager. So the
+  // addresses come from the current address book.
   let unsavedBook = first?.known.text;
   const others = (): string[] => {
     const { managers } = parseAddressBook({

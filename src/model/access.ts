@@ -82,7 +82,7 @@ export interface NodeOwner {
   readonly isInherited: boolean;
 }
 
-/** Beyond this, each new name replaces one that has no node. */
+/** The most node names with an owner. Beyond it, each new name evicts one that has no node. */
 export const MAX_NODE_OWNERS = 20_000;
 
 /** Replaces a value of `env` that the reader may not see. */

@@ -5,7 +5,7 @@
 
 /** How often a RawJson has been serialized. Tells `stringifyJson` that a value has one. */
 let rawTextsWritten = 0;
-/** Set while `stringifyJson` runs, which has no use for the value of a RawJson. */
+/** Set while `stringifyJson` runs, so that `RawJson.toJSON` can skip parsing its text. */
 let isWritingRawTexts = false;
 
 /** A JSON text that `stringifyJson` writes as it is. */
@@ -61,7 +61,8 @@ function parse(text: string, parseNumber: NumberParser, isPayload: boolean): unk
     if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return value;
     const fields = value as Record<string, unknown>;
     for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
-      // The `input` of a worker's call is a whole request.
+      // In a worker's call, `input` is a whole request rather than a task's input, so it is not
+      // exact.
       const exact = isExact || key === 'value' || (key === 'input' && !('call' in fields));
       fields[key] = merge(fields[key], (twin as typeof fields)[key], exact, depth + 1);
     }

@@ -340,7 +340,7 @@ export const NEW_STATUS = {
   state: 'pending' as TaskState,
   /** The revision of the last change, or 0. Read it with `revisionOf`. */
   revision: 0 as Revision,
-  /** The number of attempts so far, with the current one and without released ones. */
+  /** The number of attempts so far, with the current one. Free ones (`isFree`) do not count. */
   attempt: 0,
   /** How many of those were lost, and did not count towards `maxAttempts`. */
   lostAttempts: 0,
@@ -393,7 +393,7 @@ export const revisionOf = ({ status, submitted }: Task): Revision =>
 
 /** A unique key that stays taken after its task has finished. */
 export interface RetainedKey {
-  /** With the prefix of its key space. */
+  /** The key as `scopedKey` returns it, with the prefix of its queue and key space. */
   readonly key: string;
   readonly kind: TaskKind;
   readonly handler: string | null;
@@ -452,7 +452,7 @@ export interface FailureStreak {
   lastFailedAt: ClusterTime;
   /** How many different tasks failed. */
   tasks: number;
-  /** Those that succeeded elsewhere, minus those that failed elsewhere too. */
+  /** How many of those tasks then succeeded elsewhere, minus those that failed elsewhere too. */
   confirmed: number;
   /** How often a success elsewhere was followed by a new attempt that failed here. */
   rounds: number;
@@ -460,7 +460,7 @@ export interface FailureStreak {
   roundEpoch: number;
   /** 0 unless the node is degraded for this work. */
   degradedAt: ClusterTime;
-  /** Which task may be the next probe. spare: one that survives a failure. */
+  /** Which tasks may probe the node next. spare: only those that can afford a failure. */
   probe: 'none' | 'spare' | 'any';
   lastProbeAt: ClusterTime;
 }

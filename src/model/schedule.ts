@@ -12,7 +12,7 @@ export type Trigger =
   | { readonly type: 'every'; readonly everyMs: number }
   | { readonly type: 'once'; readonly at: WallTime };
 
-/** If the last task is unfinished at a due time. replace: cancels it, then runs the new one. */
+/** What to do if the last task is unfinished at a due time. replace: cancel it, run the new one. */
 export type Overlap = 'allow' | 'skip' | 'replace';
 
 /** Why a due time got no task. docs/schedules.md explains each. */

@@ -169,7 +169,7 @@ export interface Service extends ServiceSettings {
   /** It is deleted when its instances have ended. */
   readonly isRemoving: boolean;
   readonly createdAt: ClusterTime;
-  /** The revision of its last change. Reports of health are none. */
+  /** The revision of its last change. Health reports do not count as changes. */
   readonly revision: Revision;
 }
 

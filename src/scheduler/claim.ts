@@ -34,9 +34,10 @@ export function computeLack(indexed: IndexedNode, holder: Requirements): number 
 }
 
 /**
- * What must stay free on the node. For each resource that the holder lacks, one of the `running`
- * tasks that use it must end. What that is sure to free need not be kept. So the claim is zero among
- * tasks of the holder's size, and they need no reservation.
+ * Computes the claim: the resources that must stay free on the node for the holder. For each
+ * resource that the holder lacks, one of the `running` tasks that use it must end, and whatever
+ * that is certain to free need not be kept. So if all tasks have the holder's size, the claim is
+ * zero and no reservation is needed.
  */
 export function computeClaim(
   indexed: IndexedNode,
@@ -58,7 +59,7 @@ export function computeClaim(
   return claim;
 }
 
-/** Whether the holder must collect a resource, as opposed to taking the place of one task. */
+/** Whether the holder must accumulate resources, because the end of one task may not suffice. */
 export function mustCollect(
   indexed: IndexedNode,
   holder: Requirements,

@@ -10,9 +10,12 @@ import type { Reservations } from './reservations.js';
 /** A bucket during one pass. */
 interface BucketSearch {
   readonly bucket: Bucket;
-  /** One of its classes fitted nowhere. Until then such classes are offered too: they may reserve. */
+  /**
+   * Whether one of its classes has found no node. Until then, classes that do not fit now are
+   * offered too, because they may reserve a node.
+   */
   isBlocked: boolean;
-  /** How many of its candidates have not been looked at. */
+  /** How many of its candidates have not been examined yet. */
   unread: number;
   readonly offered: SchedulingClass[];
 }
@@ -25,7 +28,7 @@ interface Candidate {
   readonly rank: TurnRank;
 }
 
-/** Enough for one bucket in each of the most queues that a cluster may have. */
+/** Buckets per unit of budget. By default that allows one bucket for each of MAX_QUEUES queues. */
 const BUCKETS_PER_BUDGET = 10;
 
 const candidateFirst = (a: Candidate, b: Candidate): boolean => ranksFirst(a.rank, b.rank);
@@ -35,9 +38,9 @@ const candidateFirst = (a: Candidate, b: Candidate): boolean => ranksFirst(a.ran
  * parks a whole subtree if its smallest request fits nowhere.
  */
 export class ClassFeed {
-  /** How often something was parked. Unlike other work, a later pass need not repeat that. */
+  /** How many classes, subtrees and tasks this pass has parked. Later passes keep that progress. */
   parked = 0;
-  /** More buckets were awake than one pass takes. */
+  /** Whether more buckets were awake than one pass can take. */
   hasLeftOut = false;
   readonly #order: TaskOrder;
   readonly #nodes: NodeIndex;
@@ -55,7 +58,7 @@ export class ClassFeed {
     this.#budget = budget;
   }
 
-  /** If so, the order may lack its next task. */
+  /** Whether the pass has parked too much to continue. The order may then lack its next task. */
   get isOverBudget(): boolean {
     return this.parked > this.#budget + this.#searches.size;
   }
@@ -63,7 +66,8 @@ export class ClassFeed {
   /** Returns false if the pass has the bucket already, or is full. Call `fill` afterwards. */
   include(bucket: Bucket): boolean {
     if (this.#searches.has(bucket)) return false;
-    // Those behind a kept start cannot sleep, so they would fill every pass.
+    // Buckets of a queue that keeps a start for a reservation do not count towards the limit: they
+    // cannot sleep, so they would fill every pass.
     if (!this.#mayKeepStart(bucket.queue) && ++this.#counted > BUCKETS_PER_BUDGET * this.#budget) {
       this.hasLeftOut = true;
       return false;
@@ -96,7 +100,7 @@ export class ClassFeed {
       }
   }
 
-  /** The class fits on no unreserved node. */
+  /** Parks a class that fits on no unreserved node, and marks its bucket as blocked. */
   block(branch: ClassBranch): void {
     const search = this.#searches.get(branch.item.bucket);
     if (search !== undefined) search.isBlocked = true;

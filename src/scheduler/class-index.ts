@@ -8,7 +8,7 @@ import type { IndexedNode } from './node-group.js';
 import type { NodeIndex, Scope } from './node-index.js';
 import { takesOneSlot } from './packing.js';
 
-/** Negated, so that the maxima of a subtree give its smallest request and its earliest parking. */
+/** Values are negated, so a subtree's maxima give its smallest request and earliest parking. */
 type ClassValues = [minusCpuMillis: number, minusMemoryMiB: number, minusParkedAt: number];
 const PARKED_AT = 2;
 
@@ -17,14 +17,17 @@ export type ClassBranch = Branch<
   ClassValues
 >;
 
-/** The classes of one scope. Tasks with and without a group rank differently, so each has one. */
+/**
+ * The classes of one scope. Tasks with and without a group rank differently, so a scope has one
+ * bucket for each kind.
+ */
 export interface Bucket {
   readonly key: string;
   readonly queue: string;
   readonly isGrouped: boolean;
   readonly scope: Scope;
   readonly tree: MaxTree<ClassBranch['item'], ClassValues>;
-  /** Every node that it could use has one of these keys. */
+  /** Keys (IndexedNode.keys) of which every node that this bucket could use has at least one. */
   readonly wakeKeys: readonly string[];
 }
 
@@ -62,9 +65,9 @@ export const parkedAt = (values: ClassValues): number => -values[PARKED_AT];
 export class ClassIndex {
   /** By queue. */
   readonly awake = new Map<string, Set<Bucket>>();
-  /** The same for queues that a limit or pause holds back. */
+  /** Like `awake`, for the queues that a limit or pause holds back. */
   readonly #held = new Map<string, Set<Bucket>>();
-  /** At least the slots that any bucket takes. */
+  /** An upper bound on the slots that a task of any bucket needs. */
   #maxSlots = 0;
   readonly #state: ClusterState;
   readonly #nodes: NodeIndex;
@@ -73,7 +76,7 @@ export class ClassIndex {
   readonly #byWakeKey = new Map<string, Set<Bucket>>();
   /** Buckets for which no node was suitable at a NodeIndex.version; the oldest first. */
   readonly #unmatched = new Map<Bucket, number>();
-  /** The sets to wake. Buckets that take at most the given number of slots have gained nothing. */
+  /** Sets of buckets to wake, each with a slot count. Only buckets that need more are woken. */
   readonly #toWake = new Map<Set<Bucket>, number>();
 
   constructor(state: ClusterState, nodes: NodeIndex) {
@@ -117,7 +120,8 @@ export class ClassIndex {
       indexed.branches[i] = branch;
       branch.rank = rank;
       refresh(branch);
-      // PERF: a backlog of plain tasks changes in every batch, which cannot help it.
+      // PERF: a backlog of one-slot tasks changes in every batch, but that cannot make it fit, so
+      // its bucket stays asleep while no node has gained capacity.
       const isStillParked = parkedAt(branch.values) === this.#nodes.clock && !hasReservations;
       if (!isStillParked || !takesOneSlot(schedulingClass)) this.wake(branch.item.bucket);
     });
@@ -129,7 +133,7 @@ export class ClassIndex {
     for (const key of keys) yield* this.#byWakeKey.get(key) ?? [];
   }
 
-  /** `slotsBefore`: the free slots that the node had if it gained nothing but slots, or else -1. */
+  /** Called when a node gained capacity. `slotsBefore` is as in `Opening` (reservations.ts). */
   nodeOpened({ keys }: IndexedNode, slotsBefore: number): void {
     if (this.#byWakeKey.size === 0 || slotsBefore >= this.#maxSlots) return;
     for (const key of keys) {

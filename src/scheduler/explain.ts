@@ -343,7 +343,7 @@ function formatFacts(
   return facts;
 }
 
-/** Only if a higher priority would put the task before another that may now go first. */
+/** Suggests a higher priority, but only if that would put the task ahead of a competing one. */
 function priorityAdvice(
   task: Task,
   { pendingReason, position, competing, reservation }: Explanation,

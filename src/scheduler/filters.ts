@@ -14,7 +14,7 @@ import type { QuarantinePlan } from './quarantine.js';
 import { findOutOfScope } from '../model/scope.js';
 import { invariant } from '../model/invariant.js';
 
-/** `Busy` reasons end with other tasks; the rest last until the node or task changes. */
+/** Why a node cannot run a task. `...Busy` reasons end when other tasks do; the others do not. */
 export type ReasonCode =
   | 'nodeLost'
   | 'nodeNotConnected'

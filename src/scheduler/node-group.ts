@@ -25,7 +25,7 @@ export const MINUS_DEVICES = 3;
 const SHARE = 4;
 /** Breaks ties, so that a plan does not depend on the order of a Map. */
 const SESSION = 5;
-/** 0 while the node is closed or reserved. */
+/** The index of `openedAt`, which is stored as 0 while the node is closed or reserved. */
 export const OPENED_AT = 6;
 export const TOTAL_CPU = 7;
 export const TOTAL_MEMORY = 8;

@@ -299,7 +299,7 @@ export class NodeIndex {
     return scope;
   }
 
-  /** PERF: forms all groups again, but at most twice for each label. */
+  /** Splits the node groups by a label. PERF: rebuilds all groups, but at most twice per label. */
   #groupBy(label: string): void {
     const values = this.#state.labels.get(label)?.size ?? 0;
     const by = values > MAX_GROUPING_VALUES ? 'presence' : 'value';
@@ -320,7 +320,7 @@ export class NodeIndex {
       queues: node.queues,
       labels,
       devices: Object.entries(node.devices).map(([kind, ids]) => [kind, ids.length]),
-      // Roughly the memory per core, so that packing has a choice.
+      // Group by approximate memory per core, so that packing can choose between node shapes.
       capacity: Math.round(Math.log2(node.capacity.memoryMiB / node.capacity.cpuMillis)),
       metrics: null,
     });

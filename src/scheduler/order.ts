@@ -158,7 +158,8 @@ export class TaskOrder {
     for (const { requirements, tasks } of groupByRequirements(this.#state, specs)) {
       const queue = this.#getQueue(schedulingQueueOf(requirements));
       if (queue.allowed <= 0) continue;
-      // Under a limit, they must not overtake tasks that the state does not have yet.
+      // Under a limit, new tasks must not overtake those in earlier batches that are still in
+      // flight.
       queue.defersNew ??= hasLimits(queue.settings) && this.#inFlight.leavesPending(queue.name);
       if (queue.defersNew) continue;
       // Only the applied state knows which task of an ordered group is the first.
@@ -209,7 +210,8 @@ export class TaskOrder {
     const { entry } = queue;
     queue.allowed--;
     group.allowed--;
-    // While groups compete for the queue's limit, another start would cost this one its turn.
+    // If groups compete for the queue's limit, another start in this group would use up the turn
+    // that the reserved task needs.
     const hasRivals = entry !== undefined && entry.groups.size > (spec.own.group === '' ? 0 : 1);
     if (hasRivals && entry.due.size > queue.allowed) group.allowed = 0;
     rankGroup(queue, group);

@@ -31,7 +31,7 @@ const createAmounts = (): Amounts => ({ cpuMillis: 0, memoryMiB: 0, slots: 0, de
 
 /** A free device should keep this share of the CPU and memory that tasks ask for with one. */
 const GUARD_SHARE = 2 / 3;
-/** Free CPU and memory are in balance while one lasts for at most this many times more tasks. */
+/** Free CPU and memory are balanced while they fit numbers of tasks within this factor. */
 const MAX_IMBALANCE = 1.5;
 /** Each task makes earlier ones count this much less: about the last 2,000 matter. */
 const DECAY = 0.9995;
@@ -111,7 +111,7 @@ export class Packing<Scope> {
     );
   }
 
-  /** Whether the task would leave devices, CPU or memory that lack the rest to be used. */
+  /** Whether the task would leave one resource free but unusable for lack of the others. */
   strands({ values, group }: IndexedNode, requirements: Requirements): boolean {
     if (group.kinds.length > 0) return this.strandsDevices(values, requirements);
     const { cpuMillis, memoryMiB } = this.#usual;
@@ -137,7 +137,7 @@ export class Packing<Scope> {
   }
 }
 
-/** What is left beside devices that are all in use is not scarce. */
+/** A node whose devices are all in use is not scarce: only ordinary CPU and memory are left. */
 const scarcityOf = ({ group, values }: IndexedNode): number =>
   group.kinds.length > 0 && values[MINUS_DEVICES] === 0 ? 0 : group.scarcity;
 

@@ -38,9 +38,12 @@ export interface PassContext {
   readonly nodes: NodeIndex;
   readonly classes: ClassIndex;
   readonly reservations: Reservations;
-  /** The NodeIndex.clock at which a task excluded all nodes on which its class fitted. */
+  /**
+   * Tasks that exclude every node on which their class fits, each with the NodeIndex.clock at which
+   * that was found.
+   */
   readonly parkedTasks: WeakMap<WaitingTask, number>;
-  /** The classes of those tasks. What they exclude depends on all nodes. */
+  /** The classes of tasks that exclude nodes. A change of any node can change what they exclude. */
   readonly excluding: Set<SchedulingClass>;
   /** Tasks that were parked before this clock must be checked against all nodes again. */
   readonly exclusionsChangedAt: number;
@@ -50,7 +53,7 @@ export interface PassContext {
 /** Only the first blocked classes of a pass try to reserve a node. */
 const MAX_RESERVING_CLASSES = 32;
 
-/** A class waits behind this many tasks that exclude all free nodes. That bounds a pass. */
+/** A pass skips a class once this many of its tasks exclude all free nodes, to bound its work. */
 const MAX_SKIPPED_TASKS = 512;
 
 /** One pass: takes tasks in order, and places each or parks its class. */
@@ -62,10 +65,10 @@ export class Pass {
   readonly #queries = new Map<Requirements, NodeQuery>();
   /** The classes with a task that found no node, in order. */
   readonly #waiting = new Set<Requirements>();
-  /** Those of which no further task can start. */
+  /** The classes of which no further task can start in this pass. */
   readonly #blocked = new Set<Requirements>();
   readonly #skipped = new Map<Requirements, number>();
-  /** Their holders have got a start under their limits. */
+  /** The reservations for which one start under the queue's limits has been set aside. */
   readonly #kept = new Set<Reservation>();
   #reserving = 0;
   /** A reservation has ended that may have kept earlier tasks of this pass from starting. */
@@ -87,7 +90,7 @@ export class Pass {
     if (newTasks.length > 0) order.addNew(newTasks);
     for (const [queue, buckets] of classes.awake) {
       if (order.isOpen(queue)) this.#include(queue, buckets);
-      // Otherwise only a batch in flight closes it, which may yet be rejected.
+      // Hold the queue only if the applied state closes it: a batch in flight may yet be rejected.
       else if (findQueueHold(state, findQueue(state.queues, queue) as QueueEntry, state.nowMs))
         classes.hold(queue);
     }
@@ -112,7 +115,8 @@ export class Pass {
     let isNew = false;
     for (const bucket of buckets) isNew = this.#feed.include(bucket) || isNew;
     if (!isNew) return false;
-    // The feed would not know that a holder may use its own node.
+    // Add the holders' classes directly: the feed does not know that they may use their reserved
+    // nodes.
     for (const { classKey } of reservations.all) {
       const holder = state.queues.classes.get(classKey);
       if (holder?.queueEntry.name === queue) this.#order.add(holder);
@@ -129,8 +133,8 @@ export class Pass {
   }
 
   /**
-   * Later tasks must not use up the limits of a holder, which would end its reservation. Returns
-   * whether that has changed the order.
+   * Sets one start aside for a reservation that is ahead of this task, because using up the
+   * holder's limits would end its reservation. Returns whether that has changed the order.
    */
   #keepStart({ task, requirements }: NextTask): boolean {
     const { reservations } = this.#context;
@@ -192,7 +196,10 @@ export class Pass {
     }
   }
 
-  /** For a first attempt: a degraded node that waits for a probe, or one that is not in doubt. */
+  /**
+   * Finds a node for a first attempt while some nodes are suspects: a degraded node that is due for
+   * a probe, or else one that `shouldWithhold` does not rule out. Returns null if there is none.
+   */
   #findBesideSuspects(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
     const { state, nodes } = this.#context;
     const suspects = findSuspects(state, spec);
@@ -257,7 +264,8 @@ export class Pass {
       const { state, nodes, classes } = this.#context;
       const known = schedulingClass === null ? undefined : classes.get(schedulingClass);
       const scope = known?.scope ?? nodes.scopeOf(requirements);
-      // A new task fits nowhere if the same without CPU and memory does not.
+      // For a new task, use the parking time of the class with the same requirements but no CPU and
+      // memory: where that does not fit, the new task does not either.
       const smaller = schedulingClass ?? state.queues.classes.get(scope.key);
       const branch = smaller && classes.get(smaller)?.branches.find((each) => each !== null);
       query = { scope, requirements, since: branch ? parkedAt(branch.values) : 0, accepts: null };

@@ -18,7 +18,7 @@ export interface QuarantinePlan {
 
 export const EMPTY_PLAN: QuarantinePlan = { pairs: [], reserved: null };
 
-/** A class waits behind this many tasks that exclude all empty nodes. That bounds a plan. */
+/** A plan skips a class once this many of its tasks exclude all empty nodes, to bound its work. */
 const MAX_SKIPPED_TASKS = 512;
 
 /** `candidatesOf` returns the emptiest connected nodes, and those that a quarantine has closed. */
@@ -59,8 +59,8 @@ export function planQuarantined(
     }
     // The next task of the class may accept a node that this one excludes.
     if (!ofClass.some(isEmpty) || ++skipped >= MAX_SKIPPED_TASKS) unavailable.add(schedulingClass);
-    // Prefers a node where another quarantined task runs alone, or will. Any other gets no more
-    // tasks, so the next plan chooses it again.
+    // Prefer a node on which another quarantined task runs alone, or will. Otherwise take the
+    // emptiest: it gets no more tasks from now on, so the next plan chooses it again.
     const next =
       feasible.find((node) => findQuarantinedTask(node, nowMs) !== null || taken.has(node)) ??
       fewestTasks(feasible, () => true);

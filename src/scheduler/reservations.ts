@@ -43,7 +43,10 @@ export interface Reservation {
   readonly batch: number;
   indexed: IndexedNode;
   patienceMs: number;
-  /** If not, the holder only waits for the place of one task, and gets that in its turn. */
+  /**
+   * Whether the holder has ever had to accumulate resources (`mustCollect`). If not, it only waits
+   * for the place of one task, which it gets in its normal turn.
+   */
   hasCollected: boolean;
   /** Computed when needed, and dropped when the node changes. */
   terms: { readonly claim: readonly number[]; readonly fitsAt: ClusterTime } | null;
@@ -57,7 +60,7 @@ const holderRank = ({ spec }: Reservation): number => rankOf(spec, spec.options.
 /** A node that has gained capacity. */
 export interface Opening {
   readonly indexed: IndexedNode;
-  /** The free slots that it had if it gained nothing but slots, or else -1. */
+  /** The node's free slots before the gain if it gained only slots, or else -1. */
   readonly slotsBefore: number;
 }
 
@@ -157,8 +160,8 @@ export class Reservations {
   }
 
   /**
-   * The node that a blocked task should reserve, or null. It reserves none that a task before it
-   * waits for: one of `ahead`, or a holder of at least its priority.
+   * The node that a blocked task should reserve, or null. Excludes nodes that an earlier task waits
+   * for: one in `ahead`, or the holder of a reservation with at least the same priority.
    */
   choose(query: NodeQuery, priority: number, ahead: readonly Requirements[]): IndexedNode | null {
     const { requirements } = query;

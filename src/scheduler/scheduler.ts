@@ -104,7 +104,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     return known.isFeasible;
   }
 
-  /** The reservation whose holder keeps the last start that the limits would allow the task. */
+  /** The reservation that takes the last start which the limits would allow the task, if any. */
   findKeeper(spec: TaskSpec, nowMs: ClusterTime): Reservation | undefined {
     const order = new TaskOrder(this.state, this.inFlight, nowMs);
     if (!order.isLimited(schedulingQueueOf(spec)) || !order.allows(spec)) return undefined;
@@ -147,7 +147,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     if (classes.awake.size === 0 && !mayStart && !this.inFlight.opensGroups) return pairs;
     const order = new TaskOrder(state, this.inFlight, nowMs);
     if (!new Pass(this, order, pairs).run(maxPairs, newTasks)) this.hasMore = true;
-    // The plan may be rejected.
+    // Read these nodes again in the next pass, because the plan may be rejected.
     for (const { node } of reservations.planned) this.#changedNodes.add(node);
     return pairs;
   }

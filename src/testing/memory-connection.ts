@@ -39,7 +39,7 @@ export function connectInMemory(
     const encoded = encodeRequest(route, input);
     if (encoded.kind === 'rejected') return encoded;
     const sent = copy(input, toRawNumber);
-    // A submit that waits would hold back the results of others until the clock is moved.
+    // Drop `wait`: a waiting submit would hold back the results of others until the clock is moved.
     if (route === 'submitTasks') Object.assign(sent, { query: {} });
     const handle = handlers[route] as (input: unknown, context: CallContext) => Promise<never>;
     try {

@@ -32,10 +32,10 @@ export interface TestClusterOptions<HandlerMap extends Handlers = Handlers> {
 
 /** A real manager runs its controllers this often. */
 const TICK_MS = 50;
-/** With nothing known to be due, a step is this long, or a share of the time without a change. */
+/** If nothing is known to be due, the clock steps by this much, or by a share of the idle time. */
 const HOUSEKEEPING_MS = 5000;
 const STEP_SHARE = 0.25;
-/** A client's timers from this length on only watch over its calls, which cannot get lost here. */
+/** Client timers at least this long only guard against lost calls, which cannot happen here. */
 const CLIENT_WATCH_MS = 500;
 /** The same on every machine. */
 const CAPACITY = { cpuMillis: 64_000, memoryMiB: 262_144 };

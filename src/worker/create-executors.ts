@@ -103,7 +103,7 @@ function resolveExecUser(
     if (secrets !== undefined) warnIfReadable(user, secrets, logger);
   } else if (!development || secrets !== undefined) {
     logger.log(
-      // An operator who names the worker's own user has accepted this.
+      // No warning if the operator chose the worker's own user explicitly.
       execUser === undefined ? 'warn' : 'info',
       "programs run as the worker's own user, so they can read its key, its token and its secrets: to prevent that, start the worker as root with --exec-user USER",
     );

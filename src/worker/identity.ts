@@ -73,8 +73,7 @@ export async function openIdentity(
     const nodeId = copy === 1 ? name : `${name}-${copy}`;
     const directory = join(parent, nodeId.replaceAll(':', '_'));
     mkdirSync(directory, { recursive: true });
-    // Only this directory: its parents may also hold the data of a manager that runs as another
-    // user.
+    // Restrict only this directory: its parents may hold the data of a manager run by another user.
     chmodSync(directory, 0o700);
     const lock = await lockFolder(join(directory, 'lock'));
     if (lock !== null) {

@@ -295,7 +295,8 @@ export class WorkerSession {
     this.#withoutCapacity = this.#leaving;
     this.#specChanged = false;
     const body = this.#registration();
-    // The lease begins with the commit, and under load the response can take longer than a lease.
+    // Start heartbeats now: the lease begins when the registration is committed, and under load the
+    // response can take longer than the lease.
     this.#connection.setHeartbeat({
       address: leader,
       nodeId,
@@ -324,7 +325,7 @@ export class WorkerSession {
         'a manager rejected the registration',
         { leader, code, detail },
       );
-      // A node that cannot register cannot report either, so its tasks must move.
+      // Let the lease expire: a node that cannot register cannot report, so its tasks must move.
       if (code === 'stateFull' || code === 'nodeConflict') this.#connection.setHeartbeat(null);
       if (code === 'invalidRequest' || code === 'bodyTooLarge')
         this.#fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
@@ -353,7 +354,8 @@ export class WorkerSession {
     const keptEpochs = new Set(response.keep.map((attempt) => attempt.epoch));
     let stopped = 0;
     for (const { epoch } of held) {
-      // The last leader may have accepted an outcome. Repeating its report gets the decision.
+      // Keep an unacknowledged outcome: the last leader may have accepted it, and repeating the
+      // report returns the decision.
       if (keptEpochs.has(epoch) || this.#outbox.awaitsDecision(epoch)) continue;
       stopped++;
       this.#attempts.stop(epoch, 'superseded');
@@ -439,7 +441,8 @@ export class WorkerSession {
       if (opened.kind === 'ok') {
         for await (const update of opened.lines) {
           if (signal.aborted) return 'lost';
-          // Only an open stream with heartbeats makes silence a failure.
+          // Silence counts as a failure only once the stream is open, and only if it carries
+          // heartbeats.
           if (update.type === 'set')
             this.#sendHeartbeats(leader, registered, update.quiet ? undefined : registered.leaseMs);
           const endReason = this.#onUpdate(leader, update);

@@ -17,7 +17,8 @@ let draining = false;
 
 /** Returns an undo function. An application with its own listener must call close() itself. */
 export function closeOnSignals(worker: Closable): () => void {
-  // First in line, because a `once` listener is gone after it has run.
+  // Prepended, so that it still sees the application's `once` listeners, which are removed as they
+  // run.
   if (workers.size === 0) for (const signal of SIGNALS) process.prependListener(signal, onSignal);
   workers.add(worker);
   return () => {
@@ -30,14 +31,14 @@ function removeListeners(): void {
   for (const signal of SIGNALS) process.off(signal, onSignal);
 }
 
-/** Only delays an exit that the signal would cause anyway. A second signal exits immediately. */
+/** Closes the workers, then lets the signal end the process. A second signal ends it at once. */
 function onSignal(signal: NodeJS.Signals): void {
   const raise = (): void => {
     removeListeners();
     process.kill(process.pid, signal);
   };
   if (process.listenerCount(signal) > 1) {
-    // Some libraries end the process only if no other listener is left.
+    // Remove this listener, because some libraries end the process only if theirs is the last one.
     process.off(signal, onSignal);
     if (!SHUTDOWN_SIGNALS.includes(signal)) return;
     removeListeners();

@@ -50,7 +50,7 @@ import type { Capabilities, Resources } from '../model/model.js';
  */
 export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly running: number }>;
 
-/** How long a stopping worker waits for each of these. */
+/** How long a stopping worker waits for its last assignments, and for its last acknowledgements. */
 const LAST_ASSIGNMENTS_MS = 2000;
 const LAST_ACKS_MS = 5000;
 const REMOVE_NODE_MS = 2000;
@@ -402,7 +402,7 @@ export class Worker {
     const own = `${this.#options.nodeId.slice(0, 118)}-${key.slice(0, 8)}`;
     if (nodeId === own) return;
     this.#identity.rename(own);
-    // The certificate of this worker names the first node.
+    // Reconnect to get a new certificate, because the current one names the previous node.
     if (
       this.#options.connection === undefined &&
       this.#options.managers.some((address) => address.startsWith('https:'))
@@ -487,7 +487,7 @@ export class Worker {
   #fatal(error: Error): void {
     this.#logger.log('error', 'the worker cannot continue, and stops', { error: error.message });
     this.#settleRegistered.reject(error);
-    // The service manager must see that this was a failure.
+    // Set a failure exit code, so that the service manager does not see a planned stop.
     if (this.#options.connection === undefined) process.exitCode ??= 1;
     void this.#abandon().then(() => this.#fail(error));
   }
@@ -505,7 +505,7 @@ export class Worker {
     await this.#containers?.close();
     await this.#connection?.close();
     await this.#running;
-    // run() may have opened these until it ended.
+    // Close these only now, because run() may have opened them at any time before it ended.
     this.#claims.close();
     this.#secrets?.close();
     await this.#metrics?.close();

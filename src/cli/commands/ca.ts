@@ -44,7 +44,7 @@ export function command(): Command {
   return ca;
 }
 
-/** Without the CA that its token names, this command could not connect any more. */
+/** Throws if the caller's token names a CA that would be removed, which would lock it out. */
 function assertNoLockout({ token }: Credentials, certificates: readonly string[]): void {
   const named = token === undefined ? null : (parseToken(token)?.caFingerprint ?? null);
   const newest = certificates.at(-1);

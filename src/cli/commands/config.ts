@@ -57,7 +57,7 @@ async function check(file: string | undefined, { for: requested, json }: Flags):
   const origins = new Map<string, SettingOrigin>();
   try {
     const configuration = await loadConfiguration<object>(serviceCommand, { file, origins });
-    // Shown even if the manager could not start: its directory may be prepared later.
+    // Print the settings before the check, which fails if the directory is not prepared yet.
     show(listSettings(serviceCommand), configuration, json === true);
     const summary = await service.check(configuration.flags);
     if (json !== true)

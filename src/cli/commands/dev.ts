@@ -350,7 +350,7 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
         { nodes: view.nodes },
       );
     }
-    // In the demo they change all the time, and would push the address off the screen.
+    // In the demo the task counts change constantly, and would push the address off the screen.
     if (this.#flags.demo !== true) this.#reportTasks(view.tasks);
     for (const warning of view.warnings)
       if (!before.warnings.includes(warning))

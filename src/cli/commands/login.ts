@@ -66,8 +66,8 @@ async function addContext(
   });
   try {
     const caller = await client.whoAmI();
-    // Stores all managers, because any of them can be down later. Fails here if the token may not
-    // read, before it replaces another one.
+    // All managers are stored, because any of them can be down later. If the token lacks the right
+    // to read, this call fails before the stored token is replaced.
     const { managers: found } = await client.listManagers();
     const managers = [...new Set([...provided, ...found.map(({ api }) => new URL(api).origin)])];
     writeContexts({

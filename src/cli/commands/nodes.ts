@@ -81,7 +81,8 @@ function drain(): Command {
           own.deadline === undefined ? undefined : parseDurationFlag(own.deadline, '--deadline');
         const requested = nodeIds.map((each) => parseId(each, 'node'));
         await withClient(flags, async (client) => {
-          // All nodes first, or tasks would move from one of them to the next.
+          // Drain all nodes before waiting for any, or tasks would move from one of them to the
+          // next.
           await forEachId(requested, async (nodeId) => {
             const node = await client.drain(nodeId, { deadline });
             if (flags.json !== true) print(`${nodeId} gets no new tasks`);

@@ -60,7 +60,7 @@ async function write(client: Client, folder: string): Promise<string[]> {
       throw error;
     }
   }
-  // All trusted CAs, so that Prometheus keeps working when another one signs.
+  // Write all trusted CAs, so that Prometheus keeps working after a CA rotation.
   if (hasTls) writeFileSync(path(CA_FILE), certificates.map((each) => `${each.trim()}\n`).join(''));
   copyFileSync(join(packageRoot(), 'deploy/prometheus', RULES), path(RULES));
   writeFileSync(

@@ -134,7 +134,7 @@ async function showHistory(
 ): Promise<void> {
   const query = { range, ...(name !== undefined && { queue: parseId(name, 'queue') }) };
   let history = await client.throughput(query);
-  // Each call counts a further part of the past.
+  // Each call makes the manager count further into the past, so repeat until it is complete.
   for (let calls = 1; history.completeSince > history.startAt && calls < MAX_HISTORY_CALLS; calls++)
     history = await client.throughput(query);
   if (json === true) return printJson(history);

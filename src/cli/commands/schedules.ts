@@ -129,8 +129,8 @@ function add(): Command {
           `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
         );
       const options = parseFlags(SCHEDULE_ROWS, flags);
-      // Without a trigger `schedules` has parsed the arguments itself, including --. The manager
-      // reports what is missing.
+      // Without a trigger flag, the parent command has consumed the arguments and the `--`, so
+      // their position is unknown. The manager then reports what is missing.
       if (before > 1 && (options.cron ?? options.every ?? options.at) !== undefined)
         throw new UsageError(
           `${JSON.stringify(argv[0])} comes before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,

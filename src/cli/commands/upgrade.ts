@@ -21,7 +21,7 @@ export const command = (): Command =>
     }),
   );
 
-/** The oldest release that managers can run, and until when. */
+/** Describes the cluster version, or until when a rollback to the old release is possible. */
 export const formatClusterVersion = ({ number, release, next }: ClusterVersionView): string =>
   next === null
     ? `cluster version ${number}, for release ${release} and newer`

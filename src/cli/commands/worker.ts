@@ -361,7 +361,7 @@ async function serve(
   );
   const service = serviceManager();
   service.status(`connects to ${managers.join(', ')}`);
-  // It may adopt containers from now on, so it needs an orderly stop.
+  // From now on the worker may adopt containers, so a signal must stop it in an orderly way.
   onStarted();
   const started = worker.start().then(() => 'started' as const);
   const first = await Promise.race([started, stopped, worker.failed]);

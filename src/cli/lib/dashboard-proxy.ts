@@ -21,7 +21,7 @@ const KEY_LENGTH = 32;
 const MAX_BODY_BYTES = 1 << 20;
 /** The longest wait for the headers of a response. Then another manager is asked. */
 const HEADERS_MS = 5000;
-/** Only these request headers are forwarded, and all response headers but these. */
+/** The request headers that are forwarded, and the response headers that are dropped. */
 const FORWARDED = ['accept', 'accept-encoding', 'content-type', 'if-none-match', 'last-event-id'];
 const DROPPED = new Set(['connection', 'keep-alive', 'transfer-encoding', 'set-cookie', 'date']);
 

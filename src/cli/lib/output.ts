@@ -34,7 +34,7 @@ export function printStderr(line: string): void {
 }
 
 interface OutputErrorPolicy {
-  /** What happens although stdout cannot be written, for the error message. */
+  /** The part of the error message that says what continues although stdout has failed. */
   readonly anyway: string;
   /** The exit code of a command that has otherwise succeeded: `outputFailed`, or its own. */
   readonly code: 'outputFailed' | 'own';

@@ -31,7 +31,7 @@ export async function withPendingSecret(
   try {
     await create(secret);
   } catch (error) {
-    // After a systemError the token may exist, but could not be written.
+    // Keep the secret if the token may exist. After a systemError, only writing it out has failed.
     if (!isRepeated && !['outcomeUnknown', 'systemError'].includes(toErrorCode(error)))
       await remove();
     throw error;

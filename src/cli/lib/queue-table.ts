@@ -50,7 +50,7 @@ const format = (columns: readonly QueueColumn[], queues: readonly QueueView[], w
 
 export const formatQueues = (queues: readonly QueueView[]): string => format(COLUMNS, queues);
 
-/** With the columns that fit `quorate top`. */
+/** Formats a table of queues with only the columns that fit into `quorate top`. */
 export const formatQueuesBriefly = (queues: readonly QueueView[], width: number): string =>
   format(
     COLUMNS.filter(({ title }) => BRIEF.includes(title)).map((column) =>

@@ -33,7 +33,7 @@ export function serviceManager(environment = process.env): ServiceManager {
   // If the shell cannot be started, systemd ends the service after TimeoutStartSec, and logs that.
   shell.on('error', () => {});
   shell.stdin.on('error', () => {});
-  // It must not keep a process alive whose start has failed.
+  // The shell must not keep this process alive after a failed start.
   shell.unref();
   const report = (message: string): void => void shell.stdin.write(`${message}\n`);
   // Sent by a timer, so that systemd restarts a process whose event loop is blocked.

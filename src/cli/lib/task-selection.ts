@@ -89,7 +89,7 @@ export async function applyToMatches<Flags extends SelectionFlags>(
   action: TaskAction<Flags>,
   flags: Flags,
 ): Promise<number> {
-  // Search first, or a task that fails again could be found again and again.
+  // Finish the search before acting, or a retried task that fails again could be found forever.
   const tasks = await find(client, filter, flags.dryRun === true);
   if (flags.dryRun === true) show(tasks, action.done, flags);
   else {

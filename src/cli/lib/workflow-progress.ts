@@ -4,7 +4,7 @@ import { colorizeState, formatCount, formatDuration } from './output.js';
 import { ProgressBar } from './progress.js';
 
 const POLL_MS = 500;
-/** Of a larger workflow, only the counts and the first failures are shown. */
+/** For a workflow with more tasks, only the counts and the first failures are shown. */
 const MAX_FOLLOWED_TASKS = 200;
 const MAX_SHOWN_FAILURES = 20;
 

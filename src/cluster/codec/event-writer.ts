@@ -13,9 +13,9 @@ import type { TaskState } from '../../model/model.js';
  *   a task was queued      0 | before << 3 | after       kind, id, handler, queue
  *   a task changed         0x40 | before << 3 | after    its ordinal, node
  *   the same, by its id    0x80 | before << 3 | after    kind, id, handler, queue, node
- *   a position 0xc0 revision and time since the last position, index
- *   who does what          0xc1                          actor, action
- *   another entity changed  0xc2                          kind, id, queue, before, after
+ *   a position             0xc0                          revision and time as deltas, index
+ *   the author             0xc1                          actor, action
+ *   another entity changed 0xc2                          kind, id, queue, before, after
  *   the same, on a node    0xc3                          the same, node
  */
 export const EVENTS_VERSION = 2;

@@ -33,7 +33,7 @@ export const formatSeq = (seq: number): string => seq.toString(16).padStart(16, 
 export const META_KEY = 'm';
 /** Tokens and CAs. Missing in a cluster without tokens. */
 export const ACCESS_KEY = 'a';
-/** The first queuedSeq of a task's group, which is one pack, plus one for each large task. */
+/** The first queuedSeq of the range that one pack covers. Large tasks in it get extra packs. */
 export const groupStart = (queuedSeq: number): number =>
   queuedSeq - (queuedSeq % TASKS_PER_UNFINISHED_PACK);
 /** The key of a pack of unfinished tasks. A large task's own pack sorts after its group's. */

@@ -23,7 +23,7 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
     Array.from(state.schedules.values(), ({ task }) => task.options.tokenId),
   );
   for (const id of expired) if (!scheduling.has(id)) tokens.delete(id);
-  // The deletions stay even if the new token is rejected.
+  // Marked before the checks, because expired tokens stay deleted even if the new one is rejected.
   state.dirty.access = true;
   if (!tokens.has(token.id)) {
     for (const { id, name } of tokens.values())
@@ -35,7 +35,7 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
   return { code: 'ok', revision: index };
 }
 
-/** Another admin token counts if it is valid this long, or as long as the removed one. */
+/** A remaining admin token must stay valid for this long, or as long as the removed one. */
 const ADMIN_MARGIN_MS = 86_400_000;
 
 /** Never removes the last admin token, because nobody could create new tokens without it. */

@@ -5,7 +5,10 @@ import type { ApplyContext } from '../state/state.js';
 /** Beyond this the oldest clock segment is dropped. */
 const MAX_CLOCK_SEGMENTS = 100;
 
-/** Begins a segment after the whole cluster was down, or with 0 corrects the current one's date. */
+/**
+ * Starts a new clock segment after the whole cluster was down. If `downtimeMs` is 0, it only
+ * corrects the date of the current segment.
+ */
 export function setClock(
   { state, index }: ApplyContext,
   downtimeMs: number,

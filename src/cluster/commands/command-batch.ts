@@ -20,7 +20,7 @@ import { isCommandType } from './table.js';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;
-/** No text contains this byte. After it come the records of payloads, each behind its length. */
+/** Ends the text, which never contains it. Length-prefixed payload records follow. */
 const END_OF_TEXT = 0;
 const LENGTH_BYTES = 4;
 

@@ -17,21 +17,23 @@ import { checkNodeSpace } from '../state/usage.js';
 import { isJob } from '../../model/kind.js';
 
 /*
- * Finds nodes that fail what other nodes complete (docs/decisions/0042). Bad tasks give no
- * confirmations, because they fail elsewhere too. An outage gives no rounds, because nothing
- * succeeds during it and nothing fails after it.
+ * Detects nodes that fail work which other nodes complete (docs/decisions/0042). There are two
+ * kinds of evidence. A *confirmation* is a task that failed here and then succeeded elsewhere; a
+ * broken task gives none, because it fails everywhere. A *round* is a success elsewhere followed by
+ * a new failure here; an outage gives none, as nothing succeeds during it and nothing fails after
+ * it.
  */
 
-/** Old evidence must not outweigh new evidence for long. */
+/** Confirmations are capped, so that old evidence cannot outweigh new evidence for long. */
 const MAX_CONFIRMED = 6;
 const MIN_ROUNDS = 2;
-/** For tasks that are not retried. No healthy node may fail such a task meanwhile. */
+/** The rounds needed without enough confirmations, as for tasks that are never retried. */
 const MIN_UNCONFIRMED_ROUNDS = 12;
 const MAX_STREAKS_PER_NODE = 64;
 
 /** Called before a successful attempt ends. */
 export function recordSuccess(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  // PERF: in a healthy cluster this is all.
+  // PERF: a healthy cluster has no failure streaks, so it returns here.
   if (context.state.health.streaks === 0) return;
   const own = findStreak(node, task);
   if (own !== undefined && task.status.epoch > own.firstEpoch) endStreaks(context, node, own);
@@ -122,7 +124,8 @@ function isProven(
         streak.rounds >= MIN_UNCONFIRMED_ROUNDS &&
         task.options.constraints.length === 0 &&
         hasHealthyNode(state, task);
-  // Failures are often faster than successes, so an older attempt may still clear the node.
+  // Failures are often faster than successes, so an older attempt that is still running may yet
+  // succeed and end the streak.
   const maySucceed = (each: TaskEntry): boolean =>
     each.status.epoch > streak.firstEpoch &&
     each.status.epoch < task.status.epoch &&
@@ -131,7 +134,9 @@ function isProven(
   return hasEvidence && isSuspect(streak) && ![...node.assigned.values()].some(maySucceed);
 }
 
-/** A failure on a healthy node speaks for the nodes that fail the same work. */
+/**
+ * A task failed on a healthy node, which weakens the evidence against nodes that fail such work.
+ */
 function weakenEvidence(context: ApplyContext, task: TaskEntry, healthy: NodeEntry): void {
   for (const [node, streak] of findRelatedStreaks(context, task, healthy)) {
     if (streak.confirmed > 0 && hasFailedIn(streak, task, node)) streak.confirmed--;
@@ -205,7 +210,7 @@ function closeProbe(context: ApplyContext, node: NodeEntry, streak: FailureStrea
   save(context, node);
 }
 
-/** Unlike markNode, it records no event. */
+/** Marks the node for writing and updates the health index. Unlike markNode, records no event. */
 function save({ state }: ApplyContext, node: NodeEntry, streaks = node.streaks): void {
   const before = node.streaks;
   node.streaks = streaks;

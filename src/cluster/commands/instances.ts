@@ -68,7 +68,7 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
     failures: [...service.failures, failure].slice(-2 * MAX_FAILURES),
     failureCount: service.failureCount + 1,
   };
-  // The loss of a node says nothing about the version, and is made up for at once.
+  // A lost node says nothing about the version, so the instance is replaced without a backoff.
   if (instance.failure === null && attempt?.outcome === 'lost') {
     services.put(recorded);
     return;

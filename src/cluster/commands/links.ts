@@ -101,7 +101,10 @@ function checkId(context: ApplyContext, id: TaskId): Outcome | null {
   return { code: 'taskConflict', taskId: id, ...(slot.isDeleted ? { isDeleted: true } : null) };
 }
 
-/** A task outside the scope does not exist for the caller, who could else read its result. */
+/**
+ * Returns an outcome if a dependency does not exist, else null. A task outside `scope` counts as
+ * missing, because the caller could otherwise read its result through a dependent task.
+ */
 function checkDependencies(
   context: ApplyContext,
   specs: readonly TaskSpec[],

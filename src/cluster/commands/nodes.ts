@@ -50,7 +50,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
       ? null
       : admitWorker(state, command.nodeId, command.credential);
   if (rejection !== null) return rejection;
-  // The owner may have changed.
+  // Apply the token again, because `admitWorker` may have changed the owner of the name.
   applyToken();
   state.usage.nodeBytes += nodeBytes(spec) - existingBytes;
   state.session = session(state.session + 1);
@@ -70,7 +70,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   return { code: 'registered', session: node.session, keep, revision: index };
 }
 
-/** The outcome of a registration that would change nothing but the session, which then stays. */
+/** If a registration would change nothing, returns its outcome with the old session; else null. */
 export function resumeSession(
   state: ClusterState,
   command: RegisterCommand,
@@ -235,7 +235,10 @@ export function loseNode(
   return { code: 'ok', revision: context.index };
 }
 
-/** With `lostSession`, only if the node is still lost under it; its name then keeps its owner. */
+/**
+ * Removes a node and frees its name. With `lostSession`, the node is removed only if it is still
+ * lost under that session, and its name keeps its owner.
+ */
 export function removeNode(
   context: ApplyContext,
   id: NodeId,

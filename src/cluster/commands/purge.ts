@@ -29,7 +29,7 @@ import type { ApplyContext, ClusterState } from '../state/state.js';
 import { EVENT_KINDS, isJob } from '../../model/kind.js';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
-/** A list that takes no longer than this still finds a task that was retried meanwhile. */
+/** How long a retried task's old slot keeps its id, so that a list in progress still finds it. */
 const MAX_LIST_MS = 600_000;
 
 export function purgeTasks(
@@ -125,14 +125,14 @@ function clearSlots(
     tombstones.set(offset, { state: 'deleted', heldUntil, task });
   }
   if (tombstones.size === 0) return;
-  // A payload stays with a task that was retried, and with remains that can be retried.
+  // Delete payloads, except those of retried tasks and of tombstones that can still be retried.
   for (const [offset, { task }] of pack.hasPayloads ? tombstones : [])
     if (pack.header.states[offset] !== 'retried' && (task === null || payloadBytes(task) === 0))
       deleteInput(cluster, pack.getTask(offset));
   replaceSlots(finished, pack, tombstones);
 }
 
-/** How long the remains of a task are kept before they are checked again: longer as they age. */
+/** Bounds on the time until a kept tombstone is checked again, which grows with its age. */
 const MIN_HOLD_MS = 60_000;
 const MAX_HOLD_MS = 3_600_000;
 
@@ -183,7 +183,7 @@ export class Needs {
     const id = task.own.links?.parent;
     if (id === undefined) return false;
     if (!this.#workflows.has(id)) this.#workflows.set(id, this.#findNeeded(id));
-    // A later workflow may have taken the id.
+    // Compare revisions, because a later workflow may have reused the id of this task's parent.
     return submittedRevision >= (this.#workflows.get(id)?.since ?? Number.POSITIVE_INFINITY);
   }
 

@@ -3,7 +3,7 @@ import type { TaskEntry, ApplyContext } from '../state/state.js';
 import { abandonAttempt, lastAttempt, wasLostBefore } from './tasks.js';
 import { isJob } from '../../model/kind.js';
 
-/** A quarantine lasts this plus twice the tasks' run time, so that each can get as far again. */
+/** A quarantine lasts this long plus twice the tasks' run time, so a crash has time to recur. */
 const MIN_QUARANTINE_MS = 60_000;
 const MAX_QUARANTINE_MS = 600_000;
 

@@ -21,7 +21,7 @@ import { abandonAttempt, endAttempt, lastAttempt, markStuck, withLastAttempt } f
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
 
-/** How often a task moves to another node at no cost. */
+/** How many times nodes may reject a task without that counting as an attempt. */
 const MAX_REJECTIONS = 8;
 /** A report is never rejected, so what it adds to the state is short. */
 const MAX_REVOCATION_CHARS = 200;
@@ -151,7 +151,7 @@ function applyRelease(
   if (postpone !== undefined) {
     if (postpone.queue && isJob(task.options))
       holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);
-    // The queue's hold covers the task, and `resume` ends it.
+    // If the whole queue is postponed, the task needs no delay of its own: `resume` frees it too.
     endAttempt(
       context,
       task,

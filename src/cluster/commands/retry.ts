@@ -26,7 +26,7 @@ import { dependencyId, type Tally, workflowOf } from '../../model/workflow.js';
 export function retryTask(context: ApplyContext, id: TaskId): Outcome {
   const { state, index } = context;
   const unfinished = state.tasks.get(id);
-  // It is about to be cancelled, so the retry would be lost.
+  // The task is about to be cancelled, which would undo the retry.
   if (unfinished?.status.cancelRequested === true)
     return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
   if (unfinished !== undefined) {
@@ -111,7 +111,7 @@ function checkLinks(context: ApplyContext, task: Task): Outcome | null {
   for (const each of links?.dependsOn ?? []) {
     const dependency = dependencyId(each);
     const found = tasks.get(dependency) ?? findRemains(context, dependency);
-    // A later task with the same id could depend on this one.
+    // A task submitted later has only reused the dependency's id, and might depend on this task.
     if (found === null || found.submitted.revision > submittedRevision)
       return { code: 'dependencyNotFound', taskId: id, dependency };
   }

@@ -159,7 +159,7 @@ export function catchUpSchedule(
   const result = submitRun(context, existing, run);
   if ('code' in result) {
     if (result.code === 'stateFull') return result;
-    // An earlier run was retried. Its end wakes the schedule.
+    // An earlier run was retried and holds the unique key. The schedule waits until it finishes.
     const holder = result.code === 'uniqueConflict' ? state.tasks.get(result.holder) : undefined;
     if (holder !== undefined && isRunOf(existing, holder)) {
       state.schedules.update(id, { activeTaskId: holder.id });

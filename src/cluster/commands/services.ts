@@ -45,7 +45,7 @@ export function checkService(state: ClusterState, { settings, template }: Upsert
     return conflict(id, `the cluster has ${MAX_SERVICES} services, which is the limit: remove one`);
   if (existing !== undefined && existing.queue !== queue)
     return conflict(id, `its queue ${existing.queue} cannot change: remove the service first`);
-  // An update passes even in a full state, like the replacement of an instance.
+  // Only added replicas and new services need space, so that updates work in a full state too.
   const added = (replicas ?? 1) - (existing === undefined ? 0 : (existing.replicas ?? 1));
   const bytes = added * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
   return checkSpace(state, bytes + (existing === undefined ? serviceBytes(template) : 0));
@@ -57,7 +57,8 @@ export function upsertService(context: ApplyContext, command: Upsert, isScale = 
   const { settings, template, tokenId } = command;
   const existing = state.services.byId.get(settings.id);
   const isCurrent = existing !== undefined && isSame(getVersion(existing).template, template);
-  // The version to which it was rolled back is now the desired one, so nothing has failed.
+  // The user now asks for the version that the rollback restored, so the rollout counts as
+  // complete.
   const acceptsRollback = isCurrent && !isScale && existing.rollout.state === 'rolledBack';
   if (
     isCurrent &&
@@ -72,16 +73,16 @@ export function upsertService(context: ApplyContext, command: Upsert, isScale = 
     ...(existing ?? createService(context)),
     ...pickSettings(settings),
     ...(acceptsRollback && { rollout: { ...beginRollout(context), state: 'complete' } }),
-    // Nothing fails any more, and the next instances get a new chance.
+    // Scaling to zero clears a failed rollout, so that later instances get a new chance.
     ...(existing?.rollout.state === 'failed' &&
       settings.replicas === 0 && { rollout: beginRollout(context) }),
-    // What was removed must not come back through a rollback.
+    // A service that is recreated during its removal must not roll back to its old versions.
     ...(existing?.isRemoving && !isCurrent && { stableVersion: null, previousVersion: null }),
     isRemoving: false,
   };
   const { stableVersion } = service;
   if (isCurrent) putService(context, service);
-  // The instances of the stable version need not be replaced.
+  // Reuse the stable version if it has this template, so that its instances need not be replaced.
   else if (stableVersion !== null && isSame(getVersion(service, stableVersion).template, template))
     putService(context, { ...service, version: stableVersion, rollout: beginRollout(context) });
   else addVersion(context, service, template, tokenId);
@@ -234,7 +235,7 @@ function stopInstances(context: ApplyContext, id: string, { stop, minHealthy }: 
     const current = observe(state, instance).state;
     if (current === 'failed') continue;
     if (current === 'healthy') {
-      // Others have failed since the plan, or this one has recovered.
+      // Keep it if other instances have failed since the plan, or if this one has recovered.
       if (healthy <= minHealthy || isFailure) continue;
       healthy--;
     }

@@ -65,7 +65,7 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
 }
 
-/** With this as its space error, `claimKey` changes nothing. */
+/** Passed to `claimKey` as its space error, so that it checks the key but changes nothing. */
 const DRY_RUN: Outcome = { code: 'stale', reason: '' };
 
 /** Adds a task with dependencies, an array, or a workflow with all its members; or nothing. */

@@ -116,7 +116,8 @@ export function stopWorkflow(context: ApplyContext, task: TaskEntry, ending: For
   const { stop } = entry.record;
   if (stop !== null && (stop.force === true || ending.force !== true)) return;
   graph.update(entry, { stop: stop === null ? ending : { ...stop, force: true }, retryFrom: null });
-  // Only one task can wait for a key, and the next may come before this one has finished.
+  // Leave the wait for the unique key now: only one task can wait for a key, and another may be
+  // submitted before this workflow has finished.
   if (uniqueKeys.getBlocker(task) !== null) {
     uniqueKeys.release(withStatus(task, { state: 'cancelled' }), state.nowMs);
     changeOptions(context, task, { unique: null });
@@ -198,7 +199,7 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
     attempts:
       attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
   });
-  // PERF: state/transient-map.ts gives the reason.
+  // PERF: a new Map lets old tasks be collected sooner (see state/transient-map.ts).
   if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.id, task);
   addUsage(node, task.schedulingClass, 1);
@@ -242,8 +243,9 @@ export function markStuck(
 }
 
 /**
- * Ends an attempt whose code may still run. An exclusive one only leaves its node, so that its lease
- * is not renewed: its task keeps its key and its place in limits until `expireLease`.
+ * Ends an attempt whose code may still be running. An exclusive attempt is only taken off its node,
+ * so that its lease is not renewed. Its task keeps its unique key, and still counts towards limits,
+ * until `expireLease`.
  */
 export function abandonAttempt(
   context: ApplyContext,
@@ -331,7 +333,8 @@ export function endAttempt(
   } else if (last || !hasBudget(task, outcome)) finishTask(context, task, 'failed', result, why);
   else if (outcome === 'lost') {
     changeTask(context, task, { lostAttempts: task.status.lostAttempts + 1 });
-    // Without a wait, two workers that take one node from each other would use up the budget.
+    // Back off after repeated losses, or two workers that keep taking one node from each other
+    // would quickly use up the task's budget of lost attempts.
     retry(context, task, wasLostBefore(task) ? computeBackoff(task, task.status.lostAttempts) : 0);
   } else retry(context, task, computeBackoff(task, task.status.attempt - task.status.lostAttempts));
 }

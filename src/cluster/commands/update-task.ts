@@ -9,7 +9,7 @@ import type { ApplyContext } from '../state/state.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
 import { checkSpace } from '../state/usage.js';
 
-/** The task keeps its age among those of its new priority, and passes every check for a start. */
+/** Changes a pending task's priority or `runAt`. It keeps its age, and bypasses no limit. */
 export function updateTask(
   context: ApplyContext,
   { taskId, priority, runAt }: Extract<Command, { type: 'updateTask' }>,

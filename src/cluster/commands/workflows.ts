@@ -61,7 +61,10 @@ export function advanceGraph(context: ApplyContext): void {
   if (settleLinkedTasks(state, MAX_SETTLED_PER_BATCH)) context.placeable = true;
 }
 
-/** Returns its cost. That is 0 if nothing changes, because only a restarted replica looks again. */
+/**
+ * Ends or cancels a task because of its dependencies or workflow, and returns the cost in steps.
+ * The cost must be 0 if nothing changes, because only a restarted replica repeats such a step.
+ */
 function endMember(context: ApplyContext, node: GraphNode): number {
   const { tasks, graph } = context.state;
   const task = tasks.get(node.id) as TaskEntry;
@@ -183,7 +186,7 @@ function findEnding(node: GraphNode): ForcedEnding {
 function finishWorkflow(context: ApplyContext, task: TaskEntry, record: WorkflowRecord): void {
   const tally = pickFields(NO_TALLY, record);
   const { id, stop, succeeded, failed, cancelled, skipped } = record;
-  // Like a task, it may succeed although it was asked to stop.
+  // Like a task, a workflow that was asked to stop still succeeds if all its members did.
   if (stop !== null && (succeeded === 0 || failed + cancelled + skipped > 0))
     finishAs(context, task, stop, { ...tally, causedBy: stop.cause === id ? null : stop.cause });
   else if (failed + cancelled === 0)

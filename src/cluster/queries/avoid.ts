@@ -13,11 +13,11 @@ import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /*
- * Where a task runs after it has failed or was rejected (docs/decisions/0042). It stays away from a
- * node only while a better one exists, so no task is ever left without a node.
+ * Decides which nodes a task avoids after it has failed or was rejected (docs/decisions/0042). It
+ * avoids a node only while a better one exists, so no task is ever left without a node.
  */
 
-/** What speaks against a node. Each outweighs all before it. */
+/** Penalties of a node, as bits. Each is larger than the sum of those before it. */
 const SUSPECT = 1;
 const SAME_VARIANT = 2;
 const HAS_REJECTED = 4;
@@ -30,7 +30,7 @@ export const variantOf = (node: NodeEntry): string => node.capabilities?.variant
 export const isFailure = ({ outcome }: Attempt): boolean =>
   outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected';
 
-/** Whether the task takes this node only if no other one is free. */
+/** Whether the task has failed on this node, and so uses it only if no other node is free. */
 export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
   task.status.attempts.some((attempt) => attempt.nodeId === node.id && isFailure(attempt));
 
@@ -44,8 +44,9 @@ export function findSuspects(
 }
 
 /**
- * Whether a new task takes this suspect only if no other node is free: another failure would prove
- * nothing before a success elsewhere, or nothing new and cost the task its only attempt.
+ * Whether a new task uses this suspect node only if no other node is free. That is so if another
+ * failure would prove nothing until some task has succeeded elsewhere, or if the node is already
+ * degraded and a failure would cost the task its only attempt.
  */
 export const shouldWithhold = (streak: FailureStreak | undefined, spec: TaskSpec): boolean =>
   streak !== undefined &&
@@ -73,11 +74,11 @@ export function isProbe(state: ClusterState, task: Task | TaskSpec, node: NodeEn
 const isRetry = (task: Task | TaskSpec): task is Task =>
   'status' in task && task.status.attempt + task.status.rejections.length > 0;
 
-/** Whether a node could run the task that has not rejected it. */
+/** Whether some node that has not rejected the task could run it. */
 export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
   hasNodeBelow(state, task, HAS_REJECTED);
 
-/** Whether a node could run the task that is not a suspect. */
+/** Whether some node that is not a suspect could run the task. */
 export const hasHealthyNode = (state: ClusterState, task: Task): boolean =>
   hasNodeBelow(state, task, SUSPECT);
 

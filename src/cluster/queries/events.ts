@@ -62,7 +62,7 @@ export function positionSince(log: EventLog, at: ClusterTime, lookup: RecordLook
   return pack === null ? log.begin : readEventPackHeader(pack).end;
 }
 
-/** The last pack that satisfies `predicate`, else the first. It must hold for a prefix of packs. */
+/** Binary search for the last pack that satisfies `predicate`. Returns the first if none does. */
 function lastPackWhere(
   log: EventLog,
   lookup: RecordLookup,
@@ -136,7 +136,7 @@ export class EventTail {
       this.#position = { revision: last.revision, index: last.index + 1 };
     if (read.length < max && isComplete) {
       this.#enter(this.#pack + 1);
-      // Needed if the pack was skipped.
+      // If the last pack was skipped unread, the position must still advance to its end.
       const next = log.pack(this.#pack, this.#lookup);
       const { end } = next === null ? log : readEventPackHeader(next);
       if (isBefore(this.#position, end)) this.#position = end;

@@ -27,9 +27,9 @@ export interface PurgeStep {
 }
 
 /**
- * Selects slots, oldest first, beginning with the pack that has finishedSeq `from`. `isDue` is
- * asked for the groups of a pack before the pack is read, so it must also hold for earlier times.
- * `accept` is asked for each slot that is due.
+ * Selects slots to purge, oldest first, starting at the pack that contains finishedSeq `from`.
+ * `isDue` is first called on a pack's summary, which has only the earliest times, so if it holds
+ * for a time it must hold for all earlier ones. `accept` is called for each slot that is due.
  */
 export function selectPurge(
   { finished }: ClusterState,

@@ -17,7 +17,7 @@ import type { ClusterState, NodeEntry } from '../state/state.js';
 export interface ObservedInstance {
   readonly instance: Instance;
   readonly state: InstanceState;
-  /** Where it runs, or must run; null if that is open. */
+  /** The node on which the instance runs or must run, or null if none is chosen yet. */
   readonly nodeId: NodeId | null;
 }
 
@@ -41,7 +41,7 @@ function getState({ status }: Instance, task: Task): InstanceState {
 export const observeAll = (state: ClusterState, id: string): ObservedInstance[] =>
   Array.from(state.services.instancesOf(id).values(), (instance) => observe(state, instance));
 
-/** Its instances must be replaced elsewhere. */
+/** Whether the node is gone, not ready or stopping, so that its instances must move. */
 export const isLeaving = (node: NodeEntry | undefined): boolean =>
   node === undefined || node.state !== 'ready' || node.stopping;
 
@@ -93,7 +93,10 @@ export const isAvailable = (
 /** An instance that fails after it was healthy for this long is no part of a crash loop. */
 const STABLE_MS = 120_000;
 
-/** One that was stopped as unhealthy counts if it has lasted that long. */
+/**
+ * Whether the instance has been healthy for STABLE_MS. For one that is unhealthy now, the time
+ * since its creation counts instead.
+ */
 export const wasStable = ({ status, createdAt }: Instance, nowMs: number): boolean =>
   status !== null &&
   status.health !== 'starting' &&

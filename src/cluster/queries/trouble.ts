@@ -17,7 +17,7 @@ export function findStuckTasks({ nodes }: ClusterState): Task[] {
 export const findDegradedNodes = ({ nodes }: ClusterState): NodeEntry[] =>
   [...nodes.values()].filter(({ state, streaks }) => state === 'ready' && streaks.some(isDegraded));
 
-/** `id` is null for the line that counts what is not named. */
+/** A degraded node or stuck task. `id` is null for a last entry that counts the unlisted ones. */
 export interface Trouble {
   readonly kind: 'node' | 'task';
   readonly id: string | null;

@@ -8,11 +8,11 @@ export interface CollapsibleMember {
 }
 
 export const MAX_STEPS = 60;
-/** For all edges together, the columns that they cross. The time of a layout grows with it. */
+/** The limit on the total length of all edges, in columns. Layout time grows with it. */
 export const MAX_EDGE_LENGTH = 400;
 /** More members than this side by side are a fan-out. */
 const MAX_SIDE_BY_SIDE = 6;
-/** Even with an edge between each two, that many steps are within MAX_EDGE_LENGTH. */
+/** This many steps stay within MAX_EDGE_LENGTH even if every pair of them has an edge. */
 const MAX_SECTIONS = 12;
 
 /**

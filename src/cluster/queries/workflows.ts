@@ -151,7 +151,7 @@ function getSources({ tasks }: ClusterState, { own: { links } }: TaskSpec): read
   return owner?.dependsOn ?? [];
 }
 
-/** Each may have to be read from disk. OpenTelemetry's SDK keeps 128 links. */
+/** The most links of a span. Each may need a disk read, and OpenTelemetry's SDK keeps only 128. */
 const MAX_LINKS = 32;
 
 /** For the links of an attempt's span; undefined without dependencies, or without a trace. */

@@ -137,7 +137,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       add(value) {
         Object.assign(state, codec.decodeMeta(value));
         state.dirty.takenRevision = state.revision;
-        // No event was recorded yet.
+        // If no event was recorded yet, the event log begins after this revision.
         if (state.recorder.all.last === 1)
           state.recorder.all.beginAt({ revision: state.revision + 1, index: 0 });
       },
@@ -350,7 +350,10 @@ function collection<Entity, Id extends string | number = string>(
   };
 }
 
-/** Loads a group at a time: tasks are enqueued in order, but its large ones are stored last. */
+/**
+ * Loads unfinished tasks one queuedSeq range (`groupStart`) at a time. Tasks must be enqueued in
+ * order, but the large tasks of a range are stored after the others.
+ */
 function taskLoader(state: ClusterState): Loader {
   let group = 0;
   let submitted: Submission | undefined;
@@ -379,7 +382,7 @@ function taskLoader(state: ClusterState): Loader {
     },
     finish() {
       finishGroup();
-      // `assigned` of a node is in order of epoch.
+      // Sorted, because `node.assigned` must be in order of epoch.
       for (const task of placed.splice(0).sort((a, b) => a.status.epoch - b.status.epoch))
         attachToNode(state, task);
     },

@@ -19,7 +19,7 @@ import type { GroupRecord, QueueRecord, QueueSettings, RateBucket } from '../../
 /** A task linked into the state. Never stringify it: the links lead through the whole queue. */
 export interface TaskEntry extends Task {
   readonly schedulingClass: SchedulingClass;
-  /** The list or heap that holds it while it is pending. blocked: none (unique-keys.ts). */
+  /** Which list or heap holds the pending task. A `blocked` one is in none (unique-keys.ts). */
   queued: 'no' | 'listed' | 'requeued' | 'grouped' | 'delayed' | 'quarantined' | 'blocked';
   /** null if it has no group. */
   lane: Lane | null;
@@ -66,9 +66,9 @@ export interface Queues {
   readonly internal: Map<string, QueueEntry>;
   /** The size of all queues, scheduling classes, groups and lanes (sizes.ts). */
   bytes: number;
-  /** Grows by 2 with each start. Turns are not stored: they decide no outcome. */
+  /** The round-robin counter, increased by 2 per start. Not stored, as no outcome depends on it. */
   turn: number;
-  /** Changed by the current batch; empty between batches. */
+  /** The queues and groups that the current batch has changed. Empty between batches. */
   readonly touched: Set<QueueEntry>;
   readonly touchedGroups: GroupEntry[];
   /** Closed until `wakeAt` by a rate limit or a hold. */
@@ -96,7 +96,10 @@ export interface Queues {
   observer: PlacementObserver | null;
 }
 
-/** Is told what to read again. Called in the middle of a change, so it must not read the state. */
+/**
+ * Is notified of changes that affect placement. It is called in the middle of a change, so it must
+ * not read the state.
+ */
 export interface PlacementObserver {
   classChanged(schedulingClass: SchedulingClass): void;
   nodeChanged(node: NodeEntry): void;
@@ -159,7 +162,7 @@ export interface Lane extends TurnRank {
   readonly schedulingClass: SchedulingClass;
   tasks: number;
   readonly due: TaskHeap;
-  /** How many of `due` the group's limits or order hold back. */
+  /** How many tasks in `due` are held back by the group's limits or ordering. */
   held: number;
   /** Its index in `openLanes`, or -1. */
   heapIndex: number;
@@ -186,7 +189,7 @@ export interface SchedulingClass extends Requirements {
   readonly queueEntry: QueueEntry;
   /** The lanes whose group may start a task. */
   readonly openLanes: Heap<Lane>;
-  /** How many of `placeable` their groups hold back. */
+  /** How many of the `placeable` tasks are held back by the limits or ordering of their groups. */
   heldByGroup: number;
   /** The number of unfinished tasks with this scheduling class. It is deleted with the last one. */
   tasks: number;

@@ -14,7 +14,7 @@ export interface Retention {
 
 /** A pack ends with the revision that fills it. PERF: large, as it holds each task id only once. */
 const PACK_BYTES = 128 << 10;
-/** A write closes an open pack of this size. A smaller one is rewritten as it grows. */
+/** A write closes the open pack once it has this size. A smaller pack is rewritten as it grows. */
 const SMALL_BYTES = 4 << 10;
 
 /** The events of a pack, decoded once for all readers. */

@@ -85,7 +85,7 @@ export class EventRecorder {
     this.#begin();
     const handler = schedulingClass.run.type === 'handler' ? schedulingClass.run.name : null;
     const node = getNodeId(task, before);
-    // The writer would take an inherited queuedSeq for the replaced task.
+    // Omit an inherited queuedSeq, or the writer would mistake this task for the one it replaced.
     const seq = task.status.inheritsSeq ? -1 : task.queuedSeq;
     const queue = task.own.links === null ? schedulingClass.queue : getEventQueues(task);
     const kind = EVENT_KINDS[task.options.kind];

@@ -97,7 +97,8 @@ export class FinishedPack {
     header.finishedAt.push(task.status.finishedAt as ClusterTime);
     header.heldUntil.push(heldUntil);
     addHashes(header.hashes, task);
-    // PERF: it lives until its write, and V8 collects the whole heap for each 64 MiB of old buffers.
+    // PERF: trim the buffer of a full pack, which stays in memory until it is written. V8 runs a
+    // major collection for each 64 MiB of long-lived buffers.
     if (this.full) this.#bytes = Buffer.from(this.lines);
   }
 

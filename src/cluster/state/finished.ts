@@ -34,7 +34,7 @@ export interface FinishedTasks {
   headBytes: number;
   /** The pack that new tasks join. */
   open: FinishedPack | null;
-  /** Packs to write or, with null, to delete. Here and below, by their first finishedSeq. */
+  /** Packs to write (null: to delete). This map and the next are keyed by first finishedSeq. */
   readonly dirty: Map<number, FinishedPack | null>;
   /** The number of slots that the next write encodes, at most. */
   dirtyCount: number;

@@ -60,12 +60,12 @@ export interface Target {
 
 export interface WorkflowEntry {
   readonly record: WorkflowRecord;
-  /** Both are null only during a restore. */
+  /** `node` and `spec` are null only during a restore. */
   node: GraphNode | null;
   spec: WorkflowSpec | null;
   /** Its unfinished members. */
   readonly members: Set<GraphNode>;
-  /** The elements beyond the oldest `maxParallel`. */
+  /** The elements of an array that must wait, because `maxParallel` older ones are unfinished. */
   readonly waiting: Heap<GraphNode>;
   /** Whether its members may start. */
   isOpen: boolean;
@@ -93,7 +93,7 @@ export class TaskGraph {
     (a, b) => (a.stepAt === b.stepAt ? olderFirst(a, b) : a.stepAt < b.stepAt),
     setHeapIndex,
   );
-  /** Tasks that may have to enter or leave their queue. Replicas may differ in it. */
+  /** Tasks that may have to enter or leave their queue. The content may differ between replicas. */
   readonly unsettled = new Heap<GraphNode>(olderFirst);
   /** The size of the elements that are not tasks yet, and of their payloads. */
   reservedBytes = 0;
@@ -118,7 +118,10 @@ export class TaskGraph {
     this.refresh(node);
   }
 
-  /** Since when nothing here has held the task back. Too late for some elements of an array. */
+  /**
+   * The time since which no dependency or workflow has held the task back. For some elements of an
+   * array with `maxParallel`, the result is later than the true time.
+   */
   getReadyAt(task: TaskSpec): ClusterTime {
     const { id } = task;
     const { links } = task.own;

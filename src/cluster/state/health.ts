@@ -6,7 +6,10 @@ import { isJob } from '../../model/kind.js';
 
 /** A node that fails this many tasks in a row is a suspect: retries wait for other nodes. */
 const SUSPECT_TASKS = 3;
-/** Once this many of them have succeeded elsewhere, it cannot use up a task's last attempt. */
+/**
+ * Once this many of a node's failed tasks have succeeded elsewhere, a failure on that node no
+ * longer uses up a task's last attempt.
+ */
 export const MIN_CONFIRMED = 3;
 const MIN_PROBE_INTERVAL_MS = 1000;
 const MAX_PROBE_INTERVAL_MS = 30_000;

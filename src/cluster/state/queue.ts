@@ -51,7 +51,7 @@ export const waitsSinceMs = (task: Task): ClusterTime =>
       : (task.status.attempts[task.status.attempts.length - 1]?.finishedAt ?? 0),
   );
 
-/** The same, without the time for which it waited for other tasks. */
+/** Like `waitsSinceMs`, but excludes the time that the task waited for other tasks. */
 export const dueSinceMs = ({ releasedAt }: Queues, task: Task): ClusterTime =>
   task.own.links === null
     ? waitsSinceMs(task)

@@ -41,7 +41,7 @@ const ATTEMPT_BYTES = 192;
 const PRIORITY_BYTES = 192;
 const DEADLINE_BYTES = 192;
 const SCHEDULING_CLASS_BYTES = 1024;
-/** With its settings, whose size is bounded. */
+/** The size of a queue, including its settings, whose size is bounded. */
 export const QUEUE_BYTES = 2048;
 export const LANE_BYTES = 384;
 const GROUP_BYTES = 512;
@@ -51,7 +51,7 @@ export const STREAK_BYTES = 512;
 const NODE_BYTES = 2048;
 /** An entry in an index, such as that of the unique keys. */
 const ENTRY_BYTES = 320;
-/** With the entry of its target, which other edges may share. */
+/** The size of a dependency edge, including its target's entry, which other edges may share. */
 const EDGE_BYTES = 384;
 const WORKFLOW_BYTES = 1024;
 const PROPERTY_BYTES = 160;
@@ -198,7 +198,7 @@ export function statusBytes(status: TaskStatus): number {
 
 export const taskBytes = (task: Task): number => specBytes(task) + statusBytes(task.status);
 
-/** Less than the task that held the key, so finishing a task always frees space. */
+/** The size of a retained key. Below that of its task, so finishing a task always frees space. */
 export const retainedKeyBytes = ({ key, taskId }: RetainedKey): number =>
   2 * ENTRY_BYTES + taskId.length + textBytes(key);
 

@@ -14,7 +14,7 @@ import type { ClusterState } from './state.js';
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
 
 const MIN_NODE_LIMIT_BYTES = 8 << 20;
-/** More than the id and the deadline of any scheduled task. */
+/** An upper bound on what a schedule adds to its template for each run: an id and a deadline. */
 const RUN_BYTES = 640;
 /** What the record of a finished task takes without its texts. */
 const RECORD_BYTES = 192;
@@ -41,11 +41,11 @@ export const stateBytes = ({
 export const backlogBytes = ({ usage, tasks, optionPool }: ClusterState): number =>
   usage.taskBytes + optionPool.recordChars - tasks.size * (TASK_BYTES - RECORD_BYTES);
 
-/** At most the bytes written for all tasks that a spec creates. An array multiplies its request. */
+/** An upper bound on the bytes written for all tasks that a spec creates, elements included. */
 export const storedBytes = (spec: TaskSpec): number =>
   expandedBytes(spec) + expandedPayloadBytes(spec);
 
-/** The same for the accepted elements that are not tasks yet. */
+/** Like `storedBytes`, for the array elements that were accepted but are not tasks yet. */
 export const unexpandedBytes = ({ graph }: ClusterState): number =>
   graph.reservedBytes + graph.reservedPayloadBytes;
 

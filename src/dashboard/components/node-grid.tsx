@@ -15,7 +15,7 @@ interface Tile {
 
 /** With more nodes there is no room for names. */
 const MAX_NAMED_NODES = 60;
-/** Of more nodes, only this many are named, and only those that are not ready. */
+/** Beyond MAX_NAMED_NODES, only nodes that are not ready are named, and at most this many. */
 const MAX_NAMED_UNREADY = 8;
 const STATES = { r: 'ready', d: 'draining', l: 'lost' } as const;
 const byName = new Intl.Collator('en', { numeric: true });

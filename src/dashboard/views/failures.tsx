@@ -22,7 +22,7 @@ const SPANS = new Map([
   [ANY_TIME, 'any time'],
 ]);
 const FIELDS = ['queue', 'handler', 'nodeId'] as const;
-/** These have a field only if the address has them. */
+/** Filters that get an input field only if the URL contains them. */
 const RARE_FIELDS = ['until', 'fingerprint'] as const;
 const GROUPS_PER_STEP = 50;
 

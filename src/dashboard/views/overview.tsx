@@ -71,7 +71,8 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
   ) : (
     <ul class="alerts">
       {alerts.map(({ level, text, about }, index) => (
-        // The text has changing numbers: as the key, it would take the focus from the link.
+        // Keyed by index: the text has changing numbers, and a new key would make the link lose
+        // focus.
         <li key={index}>
           <span class={`state ${level === 'bad' ? 'failed' : 'warn'}`}>
             <i aria-hidden="true" />

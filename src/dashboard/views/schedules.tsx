@@ -11,7 +11,7 @@ import { Due, formatTrigger, Outcomes, ScheduleState } from './schedules/facts.j
 import { useRuns } from './schedules/runs.js';
 
 const PAGE_SIZE = 50;
-/** Each error takes a search. */
+/** Errors are shown for at most this many schedules, because each one needs a search. */
 const MAX_ERRORS = 10;
 
 export function Schedules(props: ViewProps) {

@@ -141,7 +141,7 @@ function Result({ task }: PartProps) {
 
 function Input({ task }: PartProps) {
   const run = runOf(task);
-  // It never changes, and can be large.
+  // Formatted only once, because the input never changes and can be large.
   const text = useMemo(() => {
     if (run.type !== 'handler') return formatRun(run);
     return run.input == null ? null : stringifyJson(run.input, 2);

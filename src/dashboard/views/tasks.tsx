@@ -52,7 +52,7 @@ function Results({
   const [selection, select] = useState(NO_SELECTION);
   const [hasPointer, setPointer] = useState(false);
   const [focused, setFocused] = useState<Element | null>(null);
-  // An element that is removed while it has the focus gets no event.
+  // Ask the element whether it has the focus: one that is removed fires no blur event.
   const isHeld = hasPointer || focused?.matches(':focus-visible') === true || !isEmpty(selection);
   const list = useTaskList(filter, cursor, isHeld);
   const { tasks = [], cursor: next = null } = list.page ?? {};

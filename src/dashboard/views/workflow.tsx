@@ -101,7 +101,8 @@ function Steps({
     error,
     refresh,
   } = useQuery('getWorkflowGraph', { params: { id } }, everyMs);
-  // A finished workflow is read once: again after an error, or if a retry ended between two polls.
+  // A finished workflow's graph is not polled. It is read again only after an error, or if a retry
+  // has finished between two polls.
   const readAt = useRef(finishedAt);
   useEffect(() => {
     const isOutdated = readAt.current !== null && readAt.current !== finishedAt;

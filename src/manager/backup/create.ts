@@ -106,7 +106,7 @@ function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8A
   let reading = false;
   let timedOut = false;
   const close = async (): Promise<void> => {
-    // Before the snapshot, which its reader keeps open.
+    // End the iterator first, because it keeps the snapshot open.
     await chunks.return?.();
     await snapshot.close();
   };

@@ -18,7 +18,7 @@ import { NO_INPUT } from '../shared/calls.js';
 
 /** The cluster that a new data directory will bootstrap or join. Stored in `joining`. */
 export interface BootstrapIntent {
-  /** A secret. Its hash makes join requests idempotent, and it obtains the server's certificate. */
+  /** A secret that obtains the server's certificate. Its hash makes join requests idempotent. */
   readonly key: string;
   /** The id of the cluster that this manager bootstraps alone (`quorate init`). */
   readonly newClusterId: string | null;

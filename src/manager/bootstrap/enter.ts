@@ -127,7 +127,7 @@ export async function enterCluster(
     random: systemRandom,
     logger: options.logger,
   });
-  // With TLS it has no certificate to serve with yet.
+  // With TLS, nothing is served while waiting, because the manager has no certificate yet.
   const closeServer =
     settings.tls === true
       ? () => Promise.resolve()

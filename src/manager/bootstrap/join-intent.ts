@@ -28,7 +28,7 @@ export async function createJoinIntent(
       `${name} at ${address} belongs to no cluster yet: give the address of a manager that does`,
     );
   await checkToken(transport, address);
-  // This manager may be down when the new one starts.
+  // Store the addresses of all managers, because this one may be down when the new one starts.
   const all = await transport.call(address, 'listManagers', NO_INPUT, {
     timeoutMs: REQUEST_TIMEOUT_MS,
   });

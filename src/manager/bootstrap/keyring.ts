@@ -31,7 +31,7 @@ export function createInitialCa(
 }
 
 export interface KeyringSource {
-  /** The token for the first certificate. Not called later, because its file may be gone. */
+  /** Returns the token for the first certificate. Not called later, when its file may be gone. */
   readonly token: () => string | undefined;
   /** Proves that this disk has joined as its server. Undefined after the first start. */
   readonly joinSecret: () => string | undefined;

@@ -65,7 +65,7 @@ export async function retireDirectory(path: string): Promise<string | null> {
   const names = (await fsp.readdir(directory)).filter(
     (name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name),
   );
-  // The position file goes last, so that an interrupted move leaves the directory its identity.
+  // Move the position file last, so that the directory keeps its identity if this is interrupted.
   for (const name of names.sort((a, b) => Number(a === 'position') - Number(b === 'position')))
     await fsp.rename(join(directory, name), join(retiredPath, name));
   return retiredPath;

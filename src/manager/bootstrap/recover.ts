@@ -35,7 +35,7 @@ export interface Survivor {
   readonly tasks: number;
   readonly finished: number;
   readonly nodes: number;
-  /** Must not restart on their old disks: they could form a quorum of the old timeline. */
+  /** The other managers. Restarted on their old disks, they could revive the old timeline. */
   readonly others: readonly ManagerEntry[];
   /** Why another manager rejected this disk as an old copy, or null. */
   readonly rejection: DiskRejection | null;

@@ -98,7 +98,7 @@ async function findCommand(
   return { index, position, error: new FatalError(error.code, what, error.cause) };
 }
 
-/** Finds a count that fails while the one below does not. 0 must succeed, and `max` has failed. */
+/** Bisects for a count that fails while count - 1 succeeds. 0 must succeed and `max` must fail. */
 async function bisect(
   max: number,
   maxError: FatalError,

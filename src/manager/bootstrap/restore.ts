@@ -100,13 +100,14 @@ export async function restore(
     commands.push({ type: 'addCa', ca, after: previousCa });
     previousCa = ca.certificate;
   }
-  /** Also collects the commands for each node. */
+  /** Whether to keep a record. As a side effect, collects the commands for each node. */
   const filter = (key: string, value: Uint8Array): boolean => {
     const kind = findEntityKind(key);
     if (key === ACCESS_KEY || kind === NODE_OWNERS) return !isIndependent;
     if (kind !== NODES) return true;
     const { id, session, state } = NODES.decode(value);
-    // Its attempts belong to the old timeline. A worker that comes back registers again.
+    // Mark the node as lost, because its attempts belong to the old timeline. Its worker can
+    // rejoin.
     if (state !== 'lost')
       commands.push({ type: 'loseNode', nodeId: id, session, reason: LOST_REASON });
     if (isIndependent) commands.push({ type: 'removeNode', nodeId: id });

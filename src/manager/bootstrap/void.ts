@@ -115,8 +115,9 @@ function explainRejection(command: Command, outcome: Outcome): string | null {
 }
 
 /**
- * Epochs are counted in the order of the log. So after a voided command an attempt may get an epoch
- * that a worker has already received for another one. Its task must start again, with a new epoch.
+ * Releases the attempts with an epoch after `epoch`, so that their tasks start again. Epochs are
+ * assigned in log order, so after a voided command an attempt may have an epoch that a worker has
+ * already received for a different attempt.
  */
 function releaseAttemptsAfter({ nodes }: ClusterState, epoch: number): VoidEffects['releases'] {
   return [...nodes.values()].flatMap(({ id, session, assigned }) => {

@@ -42,7 +42,7 @@ export function getDueOccurrences(
   at: number,
 ): Occurrences {
   if (dueAt === null || dueAt > at) return { runs: [], missedRuns: 0, nextDueAt: dueAt };
-  // Its only run is never skipped, however late it is.
+  // The only run of a `once` trigger is never skipped, however late it is.
   if (trigger.type === 'once') return { runs: [dueAt], missedRuns: 0, nextDueAt: null };
   const oldest: number[] = [];
   const max = trigger.type === 'every' ? MAX_CATCH_UP_RUNS : MAX_COUNTED_RUNS;

@@ -52,7 +52,8 @@ function withInstance(assignment: Assignment, { id }: TaskSpec, services: Servic
   const { healthyDeadline } = service.update;
   return {
     ...assignment,
-    // That of the task includes the delay, so that the leader does not take it for stuck.
+    // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
+    // during the delay. The worker needs the timeout without it.
     stopTimeout: assignment.stopTimeout - options.shutdownDelay,
     instance: { ...options, service: serviceId, version, healthyDeadline },
   };

@@ -7,7 +7,7 @@ interface FormerWorkers {
   untilMs: ClusterTime;
 }
 
-/** Limits of what is remembered, for users who look for a worker that has just left. */
+/** Bounds on the history, which helps users who look for a worker that has just left. */
 const MAX_NAMES = 1000;
 const MAX_NODES = 1000;
 const RETENTION_MS = 86_400_000;

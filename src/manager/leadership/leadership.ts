@@ -44,7 +44,7 @@ import { stateLimitController } from './controllers/state-limit.js';
 import { workflowController } from './controllers/workflows.js';
 import { isJob } from '../../model/kind.js';
 
-/** Updates per iteration. Commits proceed in between, and other watches batch more changes. */
+/** The most assignment updates per iteration, so that commits can proceed in between. */
 const MAX_UPDATES = 64;
 const MIN_UPDATES = 4;
 const MAX_REPORT_DELAY_MS = 100;
@@ -262,7 +262,7 @@ export class Leadership implements ControllerContext {
 
   /** Sends a slice of the pending updates. Returns whether more are left. */
   sendAssignments(): boolean {
-    // Each assignment causes a report, so few leave while reports wait.
+    // Each assignment causes a report, so send fewer of them while reports are queueing up.
     const max = this.host.workerDelayMs() > MAX_REPORT_DELAY_MS ? MIN_UPDATES : MAX_UPDATES;
     return this.watches.flush(this.host.clock.nowMs(), max);
   }
@@ -280,7 +280,7 @@ export class Leadership implements ControllerContext {
       const task = node.assigned.get(taskId);
       if (task?.status.epoch !== epoch || task.status.state !== 'assigned') continue;
       const item = { taskId, epoch, state: 'released', result: NEVER_SENT } as const;
-      // It may be only the confirmation that is missing.
+      // The worker may have the attempt, with only its confirmation missing, so the lease is held.
       items.push(task.options.exclusive ? { ...item, lease: 'held' } : item);
     }
     return items.length === 0 ? [] : [{ type: 'report', nodeId, session: node.session, items }];

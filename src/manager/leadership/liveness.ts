@@ -28,7 +28,7 @@ interface Declaration {
 
 /** The pause after a declaration that could not be committed. */
 const RETRY_MS = 1000;
-/** Each loss ends all attempts of a node, and all managers apply a log entry at the same time. */
+/** Limits the nodes lost per log entry: ending all their attempts blocks every manager at once. */
 export const MAX_LOSSES_AT_ONCE = 128;
 
 /** Fewer silent nodes are not an outage, because two machines often fail together. */
@@ -68,7 +68,7 @@ export class Liveness {
   readonly #declared = new Map<NodeId, Declaration>();
   #stalledMs = 0;
   #graceStartedAt: number | null = null;
-  /** The outage grace period is used up, until no lease is expired any more. */
+  /** Set when the outage grace period has run out. Cleared once no lease is expired. */
   #graceExpired = false;
   #silentCount = 0;
 
@@ -141,9 +141,9 @@ export class Liveness {
   }
 
   /**
-   * The node must wait until this new leader can hear it, because thousands register first: its
-   * lease begins only now. This includes nodes that were silent under the last leader: under load
-   * one late heartbeat makes a healthy node silent.
+   * Restarts the lease of a node that is waiting for its turn to register with this new leader,
+   * behind up to thousands of others. This includes nodes that were silent under the last leader,
+   * because under load one late heartbeat is enough to make a healthy node count as silent.
    */
   deferLease(nodeId: NodeId, nowMs: MonotonicTime): void {
     const lease = this.#leases.get(nodeId);

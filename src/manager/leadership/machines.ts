@@ -43,8 +43,8 @@ export class Machines {
   }
 
   /**
-   * The worst level in the best quorum of running voters, the bytes per second that it can take
-   * without filling up unnoticed, and the bytes of tasks that it can take at once.
+   * Describes the quorum of running voters that has the best disks: its worst disk level, the write
+   * rate (bytes per second) that cannot fill it unnoticed, and the bytes of tasks that still fit.
    */
   getQuorumDisks(
     voters: readonly ServerId[],
@@ -63,8 +63,8 @@ export class Machines {
       .sort((a, b) => compareLevels(a.level, b.level) || b.rate - a.rate);
     const quorum = bestFirst.slice(0, majority(voters.length));
     const level = quorum.at(-1)?.level ?? 'ample';
-    // A minority must not slow down submits. Once they are rejected, cancels wait for every disk
-    // that still takes entries.
+    // Normally only that quorum sets the pace, so that a minority cannot slow down submits. Once
+    // submits are rejected, cancels are paced by every disk that still accepts entries.
     const paced = isAtLeast(level, 'short')
       ? bestFirst.filter((disk) => disk.level !== 'full' || level === 'full')
       : quorum;

@@ -68,7 +68,10 @@ export interface JoinRequest {
   readonly labels: { readonly [label: string]: string };
 }
 
-/** Assigns an id to a new disk. It may replace a namesake that is silent for `replaceAfterMs`. */
+/**
+ * Assigns an id to a new disk. It may replace a manager of the same name that has been silent for
+ * `replaceAfterMs`.
+ */
 export const join =
   (request: JoinRequest, replaceAfterMs: number): MemberChangeRequest =>
   (configuration, health) => {

@@ -47,7 +47,7 @@ export function checkPeer(
         `this cluster was recovered twice, into timeline ${formatTimeline(timeline)} and timeline ${formatTimeline(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
       ];
     if (order === 'newer') {
-      // Not a fatal code: the cluster may really have been recovered from that disk.
+      // This code does not stop the peer: the cluster may really have been recovered from its disk.
       if (isRemoved)
         return [
           'timelineConflict',

@@ -41,7 +41,8 @@ export function dial(
   const address = `${endpoint.host}:${endpoint.port}`;
 
   const reject = (reason: string, text: string): void => {
-    // 'stillConnected' clears once the peer notices the restart: no log line, no long backoff.
+    // 'stillConnected' ends when the peer notices our restart, so it gets no log line or long
+    // backoff.
     rejected = reason !== 'stillConnected';
     if (rejected)
       context.log.log(

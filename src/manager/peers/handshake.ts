@@ -48,7 +48,10 @@ export type RejectionCode =
   | 'stillConnected'
   | 'shuttingDown';
 
-/** One such rejection stops a manager for good: unaware peers would count a stale disk's votes. */
+/**
+ * Rejections that stop a manager for good, even if only one peer sends them. Otherwise peers that
+ * do not know the reason yet would go on counting the votes of a stale disk.
+ */
 const FATAL_CODES = [
   'managerRemoved',
   'staleTimeline',

@@ -125,7 +125,7 @@ export class PeerLink {
     this.connectedAt = this.#context.clock.nowMs();
     this.#backoffMs = this.#context.limits.minBackoffMs;
     this.#context.stats.connectionsOpened += 1;
-    // Before any message, so that the peer does not grant its vote to an old copy of a disk.
+    // Send the boots before any message, so that the peer does not vote for an old copy of a disk.
     this.sendBoots();
     const waiting = this.#waiting;
     this.#waiting = [];
@@ -155,7 +155,7 @@ export class PeerLink {
     if (lost) this.#reportUnreachable();
     if (reason === 'ECONNREFUSED') this.#context.events.refused(this.server);
     if (wasStable) {
-      // Shows at once whether the peer's process has ended.
+      // Redial at once: a refused connection then shows that the peer's process has ended.
       this.#redial = clock.after(0, () => this.dial());
       return;
     }

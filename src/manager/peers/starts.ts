@@ -10,7 +10,10 @@ export type { BootRecord };
 
 /** How many boots a history keeps up to the newest one that a peer has confirmed. */
 export const MAX_CONFIRMED_BOOTS = 128;
-/** The first and the last N later boots are kept, so a crash loop cannot displace known ones. */
+/**
+ * Of the boots that no peer has confirmed, a history keeps the first and the last this many, so
+ * that a crash loop cannot displace the confirmed ones.
+ */
 const MAX_UNCONFIRMED_BOOTS = 16;
 export const MAX_EARLIER_BOOTS = MAX_CONFIRMED_BOOTS + 2 * MAX_UNCONFIRMED_BOOTS;
 
@@ -59,7 +62,10 @@ export interface BootStore {
   save(seen: SeenBoots): void;
 }
 
-/** The nonce after two copies of a disk ran. Each may lack acknowledged writes: both are banned. */
+/**
+ * The nonce that is recorded after two copies of a disk have run. Both are rejected from then on,
+ * because each may lack writes that the other has acknowledged.
+ */
 const DIVERGED = '';
 
 /**

@@ -13,7 +13,10 @@ export interface IncomingChunks extends AsyncIterable<Uint8Array> {
   resumeAt(next: number): void;
 }
 
-/** Sent outside the log for the next leader (decision 0013). Complete, so a loss is harmless. */
+/**
+ * What the next leader needs, sent outside the log (decision 0013). Each message has the whole
+ * state, so losing one is harmless.
+ */
 export interface HandoffState {
   /** The leader's term. */
   readonly term: Term;
@@ -33,7 +36,7 @@ export interface StateDigest {
   readonly kinds: { readonly [kind: string]: string };
 }
 
-/** A manager's part in verifications. Complete, so a loss is harmless. */
+/** The digests that one manager reports. Each report is complete, so losing one is harmless. */
 export interface DigestReport {
   /** Its newest digests. */
   readonly digests: readonly StateDigest[];
@@ -70,7 +73,10 @@ export interface TransportEvents {
   machineStatus(from: ServerId, status: MachineStatus): void;
   /** From workers that are connected to the sender. */
   workerHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void;
-  /** Must resolve with true once the snapshot is durable and passed to Raft. All else declines. */
+  /**
+   * Must resolve with true once the snapshot is durable and passed to Raft. Any other result
+   * declines the snapshot.
+   */
   snapshot(
     from: ServerId,
     term: Term,

@@ -67,9 +67,9 @@ export class EffectRunner {
     }
     for (const message of effects.send) transport.send(message);
     counters.messagesSent += effects.send.length;
-    // PERF: messages leave before the write starts and before entries are applied, because a commit
-    // waits for the other managers' disks. A leader whose disk is busy lets them wait for more to
-    // send at once.
+    // PERF: flush messages before the write starts and entries are applied, because a commit waits
+    // for the other managers' disks. A leader whose own disk is busy does not flush, so that more
+    // messages can be sent together.
     if (
       effects.send.length > 0 &&
       (!raft.isLeader || (effects.writes.length > 0 && !groupCommit.busy))
@@ -99,7 +99,7 @@ export class EffectRunner {
     if (seq !== null) step({ type: 'persisted', seq });
     if (state !== null) machine.writer.written(state);
     if (state?.isCheckpoint === true) verifier.hashStoredState(state.applied.index);
-    // A snapshot that is being installed compacts the log further.
+    // Not reported while a snapshot is being installed, which compacts the log further anyway.
     if (compacted !== null && machine.replacing === null)
       step({ type: 'compacted', meta: compacted });
     if (snapshot !== null) this.#loadSnapshot(snapshot);
@@ -137,7 +137,7 @@ export class EffectRunner {
       return true;
     }
     if (machine.queued.isEmpty()) return false;
-    // A leader paces its proposals instead.
+    // Only followers pace applying. A leader paces its proposals instead.
     const isPaced = role.leadership === null;
     const { index } = machine;
     do {

@@ -3,7 +3,10 @@ import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { Raft } from '../../../raft/raft.js';
 import type { Clock, Timer } from '../../clock.js';
 
-/** Lets the other followers notice too, or they would reject the first pre-vote. */
+/**
+ * The delay of the first campaign. It gives the other followers time to notice that the leader is
+ * gone, or they would reject the pre-vote.
+ */
 const FIRST_TURN_MS = 3;
 /** The time between the turns of two managers in the first round. It doubles with each round. */
 const STAGGER_MS = 20;

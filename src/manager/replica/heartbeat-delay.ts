@@ -2,7 +2,10 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { Timing } from '../shared/config.js';
 
-/** The next pause of a busy process, such as a full garbage collection, may be this much longer. */
+/**
+ * The grace period is this multiple of the observed delay, because the next pause of a busy
+ * process, such as a full garbage collection, may be much longer.
+ */
 const SAFETY_FACTOR = 8;
 const MAX_GRACE_TIMEOUTS = 3;
 const HALF_LIFE_MS = 30_000;
@@ -31,7 +34,10 @@ export class HeartbeatDelay {
     this.recordLag(gapMs - heartbeatTicks * tickMs, nowMs);
   }
 
-  /** Also for the leader's timers. Its heartbeats go first, so they hide most of its overload. */
+  /**
+   * Records a late heartbeat, or the lag that the leader reports for its own timers. A leader sends
+   * heartbeats before other work, so their delay alone would hide most of its overload.
+   */
   recordLag(lateMs: number, nowMs: number): void {
     const { tickMs, electionTicks } = this.#timing;
     // Up to one tick is the usual jitter of timers.

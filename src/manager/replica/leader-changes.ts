@@ -54,7 +54,7 @@ export class LeaderChanges {
     electionsWon: zeros(CAMPAIGN_REASONS),
     stepDowns: zeros(STEP_DOWN_REASONS),
   };
-  /** The reason of the current or next campaign. On a leader, that of the one which it won. */
+  /** The reason for the current or next campaign. On a leader, for the campaign that it won. */
   campaignReason: CampaignReason = 'startup';
   /** The times between two ticks, and those of synced writes. */
   readonly ticks: RecentDurations;

@@ -58,7 +58,7 @@ export interface LeaderRoleOptions {
   readonly onLag: (lagMs: number) => void;
 }
 
-/** With more unstarted tasks than this, further submits cannot make anything finish sooner. */
+/** With more pending tasks than this, worker reports take precedence over new submits. */
 const MIN_BACKLOG_TASKS = 1000;
 /** If a tick is later than this, the delay does not count against the leases of nodes. */
 const MAX_JITTER_MS = 25;
@@ -139,7 +139,8 @@ export class LeaderRole {
       (data): AppendResult => {
         const outcome = raft.step({ type: 'propose', commands: [data] });
         if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
-        // Commands wait during a transfer: proposed if it fails, rejected if it succeeds.
+        // During a transfer, commands stay queued: they are proposed if it fails, rejected if it
+        // succeeds.
         return outcome.code === 'busy' ||
           outcome.code === 'transferring' ||
           transfer.successor !== NO_SERVER
@@ -150,7 +151,10 @@ export class LeaderRole {
     );
   }
 
-  /** Submits wait for committed entries, for assignments, and for reports that drain a backlog. */
+  /**
+   * Whether new submits must wait. They do while committed entries are not applied, assignments are
+   * not sent, or worker reports that drain a large backlog are pending.
+   */
   holdsSubmits(): boolean {
     const { machine, proposals } = this.#options;
     const { leadership } = this;
@@ -211,7 +215,8 @@ export class LeaderRole {
       counters.stalls += 1;
       counters.stallMs += stalledMs;
     }
-    // A leader that runs late is also slow to accept the connections of its workers.
+    // Credit the delay to the nodes' leases: a late leader is also slow to accept their
+    // connections.
     const lateMs = nowMs - this.#tickedAt - config.timing.tickMs;
     this.#tickedAt = nowMs;
     if (stalledMs > STALL_MS) {
@@ -224,7 +229,7 @@ export class LeaderRole {
 
   verifyIfDue(nowMs: MonotonicTime): void {
     const { monitor, verifier, propose } = this.#options;
-    // A snapshot that is being hashed keeps deleted records on disk.
+    // Skip it while disks are short, because hashing a snapshot keeps deleted records on disk.
     if (this.leadership === null || isAtLeast(monitor.diskLevel, 'short')) return;
     if (verifier.takeDue(nowMs)) propose([{ type: 'verify' }], 32).catch(() => undefined);
   }
@@ -246,7 +251,7 @@ export class LeaderRole {
       if (id !== config.serverId) transport.sendHandoff(id, handoff);
   }
 
-  /** Hands over only once until healthy again: if re-elected, there is no better leader. */
+  /** Hands over at most once until healthy again: a re-election shows there is no better leader. */
   #stepDown(reason: keyof typeof UNFIT_TO_LEAD): void {
     const { voters, logger } = this.#options;
     if (this.#steppedDown || voters().length === 1) return;

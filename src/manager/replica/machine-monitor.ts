@@ -44,7 +44,7 @@ export class MachineMonitor {
   readonly #options: MachineMonitorOptions;
   #nextBroadcastAt: MonotonicTime = 0;
   #firstTickAt: MonotonicTime | null = null;
-  /** Whether no quorum is left without a full disk. */
+  /** Whether every possible quorum includes a manager with a full disk. */
   #needsFullDisks = false;
 
   constructor(options: MachineMonitorOptions) {
@@ -73,7 +73,7 @@ export class MachineMonitor {
     this.writeRate = writeRate;
     this.capacityBytes = capacityBytes;
     this.#firstTickAt ??= nowMs;
-    // Right after a start, the others only seem to be down.
+    // Wait for the first reports: right after a start, the other managers only seem to be down.
     this.#needsFullDisks = level === 'full' && nowMs - this.#firstTickAt > REPORT_TTL_MS;
   }
 

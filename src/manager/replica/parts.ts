@@ -93,13 +93,14 @@ export function createCore(options: ReplicaOptions): Raft {
   const { timing } = options.config;
   const { recovered } = options.storage;
   const { electionTicks, heartbeatTicks } = timing;
-  // PERF: saves two messages each way per commit (bench/README.md); followers lag up to a tick.
+  // PERF: commitWithTick saves two messages each way per commit (bench/README.md). In exchange,
+  // followers apply entries up to a tick later.
   const raftOptions: RaftOptions = {
     ...DEFAULT_OPTIONS,
     electionTicks,
     heartbeatTicks,
     commitWithTick: true,
-    // GroupCommit writes the state in one batch with all waiting entries.
+    // Safe, because GroupCommit writes the state in the same batch as all waiting entries.
     applyBeforeDurable: true,
     maxWriteTicks: Math.max(electionTicks, Math.ceil(MAX_WRITE_MS / timing.tickMs)),
     ...options.raft,

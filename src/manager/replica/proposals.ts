@@ -213,8 +213,8 @@ export class Proposals {
       return { batch, data: encode(batch), proposals };
     } catch {
       const rest = proposals.filter((proposal) => this.#checkEncodable(proposal, batch.at, encode));
-      // In place, because the scheduler knows the batch by this array. An assignment that counted on
-      // a rejected command is checked again when it is applied.
+      // Change the array in place, because the scheduler identifies the batch by it. An assignment
+      // that relied on a rejected command is harmless, as `apply` checks it again.
       commands.length = 0;
       for (const proposal of rest) for (const command of proposal.commands) commands.push(command);
       return { batch, data: encode(batch), proposals: rest };
@@ -341,7 +341,7 @@ export class Proposals {
       if (!this.#expireIn((this.#inFlight.peekAt(i) as InFlightBatch).proposals, nowMs)) break;
   }
 
-  /** Returns false if the deadline of the first has not passed. */
+  /** Rejects expired proposals. Returns false if even the first one has not expired yet. */
   #expireIn(proposals: readonly Proposal[], nowMs: MonotonicTime): boolean {
     for (const proposal of proposals) {
       if (proposal.deadline > nowMs) return proposal !== proposals[0];

@@ -7,7 +7,7 @@ const WINDOW_MS = 5000;
 export class RecentDurations {
   readonly #clock: Clock;
   #startedAt: MonotonicTime | null = null;
-  /** Those that no later one has exceeded, so the first is the longest. */
+  /** The durations that no later one has exceeded, oldest first. So the first is the longest. */
   readonly #peaks: { readonly endedAt: MonotonicTime; readonly ms: number }[] = [];
 
   constructor(clock: Clock) {

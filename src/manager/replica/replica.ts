@@ -149,7 +149,8 @@ export class Replica {
 
   get leader(): ManagerEntry | null {
     const entry = this.members.entry(this.leaderId);
-    // Until a move commits, the book has the old address, where another cluster may be running.
+    // If this manager has moved, use its current address: until the move is committed, the book has
+    // the old one, where another cluster may be running.
     return entry?.id === this.config.serverId && entry.api !== this.config.at.api
       ? { ...entry, ...this.config.at }
       : entry;
@@ -190,7 +191,7 @@ export class Replica {
 
   status(): RaftStatus {
     const status = this.#core.status();
-    // The core has stood still since then, in whatever role it had.
+    // After a divergence the core is frozen in its last role, so report an idle follower instead.
     return this.verifier.divergence === null
       ? status
       : { ...status, role: 'follower', leader: NO_SERVER, progress: [] };
@@ -218,7 +219,7 @@ export class Replica {
     if (typeof input === 'string') return input;
     const { state, finished, replacing } = this.#machine;
     if (!this.#alive) throw stoppingError();
-    // Memory and disk belong to different states meanwhile.
+    // While a snapshot is being installed, memory and disk hold different states.
     if (replacing !== null) throw this.noLeader();
     try {
       return readInput(state, input, finished);
@@ -260,7 +261,7 @@ export class Replica {
       const granted = this.#parts.reads.add(this.#clock.nowMs());
       this.#wake();
       await granted;
-      // One round serves any number of readers, which must not all continue at once.
+      // One round can release many readers, so they take turns in the work queue.
       await this.work.yield(workClass);
     } while (this.isReplacing);
   }

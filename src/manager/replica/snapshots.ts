@@ -113,7 +113,8 @@ export class Snapshots {
 
   send(to: ServerId, term: Term): void {
     let peer = this.#outgoing.get(to);
-    // A stream of an earlier term ends by itself; a pause must be cancelled.
+    // Wait for a stream in progress, even of an earlier term. A pause from an earlier term is
+    // cancelled.
     if (peer?.busy === true && (peer.term === term || peer.timer === null)) return;
     if (peer === undefined || peer.term !== term) {
       if (peer !== undefined) this.#closeReader(peer);
@@ -189,7 +190,8 @@ export class Snapshots {
       this.#outgoing.delete(to);
     } else {
       peer.failures += 1;
-      // A snapshot that did not fit would stay as large after a purge, and pin the purged records.
+      // Do not keep a snapshot that was too large: it would not shrink with a purge, and would keep
+      // the purged records on disk.
       if (host.now().term !== peer.term || host.isTooLargeFor(to)) this.#closeReader(peer);
       else if (peer.reader !== null)
         peer.timer = host.clock.after(READER_TTL_MS, () => this.#closeReader(peer));

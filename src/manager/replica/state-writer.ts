@@ -22,7 +22,7 @@ const MAX_BACKLOG = 6000;
 const MAX_UNWRITTEN_BYTES = 4 << 20;
 const PACKS_PER_STEP = 4;
 
-/** From two thirds to one. */
+/** A random factor between 2/3 and 1. */
 const randomShare = (random: Random): number => (2 + fraction(random)) / 3;
 
 interface Waiter {
@@ -56,7 +56,7 @@ export class StateWriter {
   /** When the first unwritten change was applied; null if all are written. */
   #firstUnwrittenAt: number | null = null;
   #urgent = false;
-  /** How many of the packs that were dirty when the write became due are left. Null before. */
+  /** How many packs that were dirty when the write became due remain to encode. Null until then. */
   #packsToEncode: number | null = null;
   /** Set from `requestCheckpoint` until its changes are taken. */
   #needsCheckpoint = false;

@@ -1,7 +1,7 @@
 import type { Clock, Timer } from '../../clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 
-/** A longer gap is a stall, and counts as one tick (docs/raft-traps.md, A50). */
+/** A gap of more ticks than this is a stall, and counts as one tick (docs/raft-traps.md, A50). */
 const MAX_CATCH_UP_TICKS = 4;
 
 /**

@@ -15,7 +15,10 @@ import { judgeDigests, type Verdict } from './verdict.js';
 
 /** The revisions whose digests are kept, for managers that reach them late. */
 const MAX_ROUNDS = 16;
-/** Snapshots that wait to be hashed; beyond that the oldest is skipped. As many are reported. */
+/**
+ * The most snapshots that wait to be hashed; beyond that the oldest is skipped. Also the number of
+ * its own digests that a manager reports.
+ */
 const MAX_WAITING = 4;
 
 export interface VerifierHost {
@@ -86,7 +89,7 @@ export class Verifier {
   /** Whether the newest digests that could be compared differ, and none has a majority. */
   get hasMismatch(): boolean {
     if (!this.#compared.differs || this.divergence !== null) return false;
-    // The removal of a manager may have settled it.
+    // Judge again, because the removal of a manager may have resolved the mismatch.
     const { agreed, differingKinds } = this.#judge(this.#compared.revision);
     return agreed === null && differingKinds.length > 0;
   }

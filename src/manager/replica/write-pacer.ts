@@ -66,7 +66,8 @@ export class WriteAdmission {
 
   /** Whether the cluster rejects submits for lack of disk space. */
   get disksNearlyFull(): boolean {
-    // A leader cannot fall behind, so its own disk always counts.
+    // A follower with a full disk can fall behind, but a leader cannot, so its own disk always
+    // counts.
     return (
       isAtLeast(this.#monitor.diskLevel, 'short') ||
       (this.#isLeader() && this.#monitor.isDiskAt('out'))
@@ -90,7 +91,7 @@ function getExpansionBytes({ schedules }: ClusterState, commands: readonly Comma
 /** Delays writes, in order, to the rate that the disks can take (shared/disk-space.ts). */
 class WritePacer {
   readonly #clock: Clock;
-  /** When the admitted writes have used up their share of the rate. */
+  /** The time at which all admitted writes will have completed at the allowed rate. */
   #freeAt = Number.NEGATIVE_INFINITY;
   #last: Promise<void> | null = null;
 

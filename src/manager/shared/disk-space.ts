@@ -52,7 +52,10 @@ export function getDiskLevel(space: DiskSpace): DiskLevel {
   return spareBytes < short ? 'short' : spareBytes < low ? 'low' : 'ample';
 }
 
-/** The bytes of new tasks that make a disk `short`. Each needs as much again for a snapshot. */
+/**
+ * The bytes of new tasks that fit before the disk is `short`. Each task counts twice, because a
+ * snapshot needs the same space again.
+ */
 export const getCapacityBytes = (space: DiskSpace | null): number =>
   space === null
     ? Number.POSITIVE_INFINITY
@@ -75,7 +78,7 @@ export function safeWriteRate(space: DiskSpace | null): number {
   if (space === null) return Number.MAX_SAFE_INTEGER;
   const { freeBytes, sizeBytes, compactionBytes = 0 } = space;
   const { out } = getDiskThresholds(sizeBytes);
-  // Further writes make a compaction that is behind still larger.
+  // Leave a wide margin for a pending compaction, because further writes make it larger.
   const spareBytes = freeBytes - 3 * compactionBytes;
   return spareBytes < 0 ? out / 64 : Math.max((spareBytes - out) / 25, out / 16);
 }

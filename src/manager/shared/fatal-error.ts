@@ -1,7 +1,7 @@
 import { StorageError } from '../../../storage/storage.js';
 import { TooOldError } from './too-old.js';
 
-/** The ways back, by the code of the error. */
+/** The section of docs/runbook.md that explains the recovery, by error code. */
 const RUNBOOK_SECTIONS = {
   applyFailed: 'a-command-cannot-be-applied',
   stateEncodingFailed: 'the-state-cannot-be-written',

@@ -1,5 +1,5 @@
 const MEBI = 1 << 20;
-/** For code, connections and requests. */
+/** The heap that a manager needs besides its state: for code, connections and requests. */
 const BASE_BYTES = 96 * MEBI;
 /** Installing a snapshot holds two states, and the garbage collector needs headroom. */
 const HEAP_PER_STATE_BYTE = 2.5;

@@ -7,14 +7,14 @@ import { QuorateError } from '../../protocol/errors.js';
 export const WORK_CLASSES = ['worker', 'request', 'submit'] as const;
 export type WorkClass = (typeof WORK_CLASSES)[number];
 
-/** No job starts later than this after the first one of an event loop iteration. */
+/** The length of a slice: within one event loop iteration, no job starts after this time. */
 export const SLICE_MS = 10;
 const MAX_JOBS_PER_SLICE = 256;
 /** This many new connections may be accepted between two slices. */
 const MAX_SKIPPED_SLICES = 32;
 /** The share of the time that a class gets even while more important work waits. */
 const MIN_SHARE = 0.1;
-/** Applying and storing a task costs about twice as much again, outside of its job. */
+/** A third of MIN_SHARE, because applying and storing a task costs twice as much as its job. */
 const MIN_SUBMIT_SHARE = MIN_SHARE / 3;
 /** The period over which that share is averaged. */
 const SHARE_WINDOW_MS = 500;
@@ -40,7 +40,7 @@ class Lane {
   readonly jobs = new Denque<Job>();
   /** When it was last empty. */
   emptyAt: MonotonicTime = 0;
-  /** From then on its share lets it go before more important work. */
+  /** From this time on, the lane's minimum share lets it run before higher-priority work. */
   entitledAt: MonotonicTime = Number.NEGATIVE_INFINITY;
   shed = 0;
 }
@@ -116,7 +116,10 @@ export class WorkQueue {
     this.#host.serveConsensus();
   }
 
-  /** Node.js accepts one connection per iteration, so iterations stay short while more may wait. */
+  /**
+   * Called for each new connection. Cuts the next slice short, because Node.js accepts only one
+   * connection per event loop iteration, and more may be waiting.
+   */
   onConnection(): void {
     this.#streams?.onConnection();
     this.#hasAccepted = true;

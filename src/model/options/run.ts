@@ -29,7 +29,7 @@ const VARIABLE_PATTERN = '^[^=\\x00-\\x1f\\x7f]{1,256}$';
 const env = option(
   {
     ...adjust(map(VARIABLE_PATTERN, text({ maxLength: 131_072 }), 1024), sortedKeys),
-    // Only the names, because a screen is often seen by others.
+    // Show only the names, because values may be secrets and others often see the screen.
     format: (variables: MapOf<string>) => Object.keys(variables).join(', '),
   },
   { default: {}, description: 'Environment variables of the command', traits: ['service'] },

@@ -91,7 +91,7 @@ class Planner {
       isDone = this.#all.length === 0;
     } else {
       const isAtGoal = replicas === null ? this.#planGlobal() : this.#planReplicated(replicas);
-      // A version without an instance has shown nothing, and must not become the stable one.
+      // A version that has never had an instance is unproven, and must not become the stable one.
       const hasRun = this.#all.length > 0 || stableVersion === version;
       isDone = isAtGoal && hasRun && rollout.state !== 'complete' && rollout.state !== 'rolledBack';
     }
@@ -121,7 +121,8 @@ class Planner {
     if (this.#isSingleWriter) {
       const taken = new Set(this.#live().map(({ nodeId }) => nodeId));
       spread.exclude(taken);
-      // An update that ends the restriction must not wait for the replicas that it keeps out.
+      // When an update removes the single-writer mount and no node is free, lower the minimum. It
+      // would otherwise wait for replicas that the old restriction keeps from starting.
       if (spread.nodeCount === 0 && findSingleWriterMount(this.#spec) === undefined)
         this.#minHealthy = Math.min(
           this.#minHealthy,
@@ -160,7 +161,7 @@ class Planner {
         this.#isCurrent(each) &&
         (each.state === 'unhealthy' || each.instance.failure !== null),
     );
-    // An unhealthy instance is replaced while it stops, unless it has to wait for a backoff.
+    // An unhealthy instance is replaced while it is still stopping, unless it is in a crash loop.
     const looping = failing.filter(
       ({ instance }) => instance.restarts > 0 && !wasStable(instance, this.#context.nowMs),
     ).length;
@@ -216,7 +217,8 @@ class Planner {
     const isHopeless =
       this.#isSingleWriter && !fitsSomeNode(this.#context.state, this.#service.id, this.#spec);
     const old = isHopeless ? [] : serving.filter((each) => !this.#isMoving(each));
-    // A drain leaves none unavailable, whatever an update may, unless an instance must stop first.
+    // Unlike an update, a drain ignores `maxUnavailable` and keeps all replicas available. The
+    // exception is a single writer, which must stop before its replacement starts.
     for (const [candidates, min] of [
       [moving, this.#isSingleWriter ? this.#minHealthy : desired],
       [old, this.#minHealthy],
@@ -260,7 +262,7 @@ class Planner {
     if (instance.nodeId !== null && isLeaving(state.nodes.get(instance.nodeId))) return true;
     if (findHold(state, state.tasks.get(instance.id) as TaskEntry, nowMs) !== null) return false;
     const waitedMs = nowMs - instance.createdAt;
-    // A single writer always waits for a certain node, so it gives way only to one with room.
+    // A single writer is always pinned to a node, so it is placed again only if another has room.
     if (instance.nodeId !== null)
       return (
         waitedMs >= NODE_PATIENCE_MS &&
@@ -334,7 +336,8 @@ class Planner {
       if (this.#isCurrent(each)) this.#forget.push(each.instance.id);
     } else if (each.state === 'stopping') return;
     else if (each.state !== 'healthy') this.#stopInstance(each, 'its node does not match any more');
-    // It may serve the other tasks of its node, as a log shipper does.
+    // Stop it last on a draining node, because it may serve the other tasks there, like a log
+    // shipper.
     else if (isLeaving(node)) {
       if ([...(node as NodeEntry).assigned.keys()].every(isGlobal))
         this.#stopInstance(each, `node ${each.nodeId} is draining`);
@@ -357,14 +360,14 @@ class Planner {
     });
   }
 
-  /** Those with an unfinished task, after this step. A pending task ends at once when it is stopped. */
+  /** The instances that are unfinished after this step. A stopped pending task ends at once. */
   #live(instances = this.#all): ObservedInstance[] {
     return instances.filter(
       (each) => each.state !== 'failed' && !(each.state === 'pending' && this.#stop.has(each)),
     );
   }
 
-  /** Those that nobody stops. */
+  /** The instances that are active and not being stopped, by this step or an earlier one. */
   #active(instances = this.#all): ObservedInstance[] {
     return instances.filter(
       (each) => each.state !== 'failed' && each.state !== 'stopping' && !this.#stop.has(each),

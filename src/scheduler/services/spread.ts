@@ -99,7 +99,7 @@ export class Spread {
     return best;
   }
 
-  /** Without room anywhere, it takes the first capacity that becomes free in its zone. */
+  /** Places an instance. If no node has room, picks only the least crowded zone to wait in. */
   place(avoided: ReadonlySet<NodeId | null>): Omit<InstancePlacement, 'restarts'> {
     const node = this.findNode(avoided);
     if (node !== null) return this.#placeOn(node);

@@ -88,7 +88,7 @@ export class ConnectionClient implements ConnectionPort {
       case 'summary':
         this.#status = event.text;
         this.#permanentError = event.permanentError;
-        // The worker can choose another name at once.
+        // Stop waiting for a leader, so that the worker can choose another name at once.
         if (event.permanentError?.code === 'nodeConflict') this.#resolveLeaderWaiters(null);
     }
   }

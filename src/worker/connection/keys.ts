@@ -44,7 +44,7 @@ const REQUEST_TIMEOUT_MS = 5000;
 /** A certificate is renewed when less than a third of its lifetime is left. */
 const RENEWAL_FRACTION = 1 / 3;
 const CHECK_INTERVAL_MS = 3_600_000;
-/** While a clock is wrong, a new certificate is no better than the last. */
+/** Limits renewals, because while a clock is wrong every new certificate looks invalid too. */
 const MIN_RENEWAL_INTERVAL_MS = 10_000;
 
 /**
@@ -199,7 +199,8 @@ export class WorkerKeys {
         const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
         if (rejection === undefined) throw new Error((result as Unreachable).reason);
         if (current !== null) this.onRejected(current.tls, rejection.code);
-        // The token may have expired long ago, while other managers still accept the certificate.
+        // The token was rejected too. It may have expired long ago, so go back to the certificate,
+        // which other managers may still accept.
         else if (isPermanent(rejection.code) && this.#rejection !== 'certificateRevoked')
           this.#rejection = null;
         throw fromProblem(rejection);

@@ -221,7 +221,8 @@ export class ManagerConnections {
     connection.redial = null;
     if (this.#closed) return;
     const events: SocketEvents = {
-      // It waits in the manager's queue. Giving up would waste the place, and the manager's work.
+      // The connection now waits in the manager's queue, so allow more time. Giving up would lose
+      // its position, and waste the manager's work.
       onAccepted: () => {
         connectTimer.cancel();
         connectTimer = this.#clock.after(CALL_TIMEOUT_MS, () => socket.close());
@@ -304,7 +305,9 @@ export class ManagerConnections {
     }
   }
 
-  /** A standby waits up to `standbyDelayMs` longer: after a failover, registering comes first. */
+  /**
+   * Reconnects. If the leader is reachable, waits a random time, so that registering goes first.
+   */
   #reconnect(connection: Connection, standbyDelayMs: number): void {
     if (this.#reachesLeader())
       connection.redial = this.#clock.after(jitter(this.#random, standbyDelayMs), () =>
@@ -354,7 +357,7 @@ export class ManagerConnections {
         ? `knows no leader in term ${term}`
         : `says ${address} leads term ${term}`;
     this.#retarget();
-    // The manager may still wait for an old leader whose machine has died.
+    // Fail calls relayed to an older leader: if its machine died, the manager may still be waiting.
     if ([...connection.pending.values()].some(({ relayTerm }) => relayTerm < term))
       this.#failPending(connection, connection.status);
   }
@@ -424,7 +427,7 @@ export class ManagerConnections {
       previous?.timer.cancel();
       this.#heartbeat = config === null ? null : { config, timer: this.#armHeartbeat(config) };
     }
-    // Until it is registered, the node may be another worker's.
+    // Announce the node only after its registration, because until then it may be another worker's.
     if (config === null || config.incarnation !== undefined || this.#node === config.nodeId) return;
     this.#node = config.nodeId;
     for (const connection of this.#connections.values()) this.#sendHello(connection);
@@ -541,10 +544,10 @@ export class ManagerConnections {
     const newest = source.leaderInfo;
     if (newest.ready) return source.address;
     const leader = this.#connections.get(newest.address as string);
-    // The leader itself will say when it is ready.
+    // No relay is needed while the leader is connected: it will announce when it is ready.
     if (leader === undefined || leader.open) return null;
-    // Only a recent response justifies a relay. After the leader's death, thousands of workers
-    // would otherwise use one.
+    // Relay only if another manager still names this leader after RELAY_DELAY_MS. Otherwise
+    // thousands of workers would start relaying whenever the leader dies.
     const relayAt = leader.unreachableAt + RELAY_DELAY_MS;
     if (source.lastMessageAt >= relayAt) return source.address;
     this.#relayTimer = this.#clock.after(Math.max(1, relayAt - this.#clock.nowMs()), () =>

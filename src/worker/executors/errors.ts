@@ -93,7 +93,10 @@ export function errorToOutcome(error: unknown): ExecutionOutcome {
 const isError = (value: unknown): value is Error =>
   value instanceof Error || types.isNativeError(value);
 
-/** Thrown errors by their serialized form. Masking or a thread copies that, and so hides them. */
+/**
+ * Maps each serialized error chain to the error that was thrown. Masking secrets or crossing a
+ * thread copies the chain, so the original error is not exposed in those cases.
+ */
 const originals = new WeakMap<readonly SerializedError[], Error>();
 
 /** The error of a failed attempt: the thrown one if possible. */
@@ -121,7 +124,7 @@ export function describeThrown(thrown: unknown): ErrorReport {
       const error = serialize(next);
       if (chain.length === 0 && !isError(next))
         chain.push({ ...error, message: `the handler threw ${error.message}` });
-      // got gives its errors an empty object as their cause.
+      // Skip empty causes: the HTTP library `got` gives its errors an empty object as their cause.
       else if (isError(next) || error.message !== PLAIN_OBJECT || error.status !== undefined)
         chain.push(members.length === 0 ? error : { ...error, members });
       next = isError(next) ? next.cause : undefined;
@@ -193,7 +196,7 @@ function readFrames(stack: unknown, message: string): StackFrame[] {
 }
 
 const PLAIN_OBJECT = '[object Object]';
-/** Of a plain object, only these fields are stored: others may be a request with its credentials. */
+/** The fields of a thrown plain object that are stored. Others may hold a request's credentials. */
 const ERROR_FIELDS = ['name', 'type', 'code', 'error', 'reason', 'message'];
 
 function formatValue(value: unknown): string {
@@ -226,7 +229,7 @@ function findStatus(error: unknown): number | undefined {
 function getMembers(error: unknown): unknown[] {
   const members = readProperty(error, 'errors');
   if (!Array.isArray(members)) return [];
-  // Validators have an `errors` too, which holds data.
+  // Validation errors have an `errors` field too, but it holds user data, which must not be stored.
   const isAggregate = readProperty(error, 'name') === 'AggregateError';
   return members.slice(0, MAX_MEMBERS).filter((member) => isAggregate || isError(member));
 }

@@ -8,7 +8,7 @@ import { stringifyJson } from '../../model/json-numbers.js';
 const MASK = '***';
 /** Shorter values are not masked: a secret like `1` or `yes` would garble the output. */
 const MIN_SECRET_LENGTH = 4;
-/** A value of this length is not in a result by chance, as `5432` or `postgres` can be. */
+/** A secret this long cannot appear in a result by chance, unlike `5432` or `postgres`. */
 const MIN_UNIQUE_LENGTH = 12;
 /** Messages are cut at this length or later, possibly within a secret. */
 const MIN_CUT_CHARS = 1024;
@@ -154,7 +154,8 @@ export class MaskedStream {
     for (;;) {
       const match = this.#findMatch(text, offset);
       const partialStart = hasMore ? this.#findPartialMatch(text, offset) : text.length;
-      // A value that begins here or earlier, and is not complete yet, may be longer than this one.
+      // Hold back a partial secret that starts at or before the match: it may turn out to be
+      // longer.
       if (match === null || partialStart <= match.offset) {
         this.#held = text.slice(partialStart);
         return Buffer.from(redacted + text.slice(offset, partialStart), 'latin1');

@@ -148,7 +148,7 @@ export interface OutputStoreFactory {
   readonly clock: Clock;
   /** Replaces what an earlier process of the worker has stored for the attempt. */
   open(assignment: Assignment): OutputStore;
-  /** Continues it instead. Returns null if there is nothing. */
+  /** Continues the log that an earlier process has stored, or returns null if there is none. */
   reopen(assignment: Assignment): ReopenedStore | null;
 }
 export interface ReopenedStore {
@@ -274,7 +274,7 @@ export class AttemptOutput {
   async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogResponse>> {
     if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#finished)
       await this.#waitForOutput(waitMs, clock);
-    // What a reader has seen must not disappear.
+    // Persist the output, so that what a reader has seen survives a restart of the worker.
     this.persist();
     return toLogResponse(
       await this.#readChunk(from < 0 ? Math.max(0, this.total + from) : from),

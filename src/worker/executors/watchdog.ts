@@ -89,7 +89,8 @@ export class Watchdog {
       const { stdin } = this.#child ?? this.#spawn(this.#target);
       stdin?.write(`${this.#isKilling ? 'kill' : this.#deadline()}\n`);
     } catch {
-      // Out of processes or descriptors. The watchdog keeps its deadline, or the worker's timer acts.
+      // The system is out of processes or descriptors. A running watchdog keeps its last deadline;
+      // without one, the worker's own timer stops the attempt.
     }
   }
 

@@ -26,7 +26,7 @@ export interface AttemptResources {
   readonly lease?: AttemptLease;
   /** Only for an instance of a service. */
   readonly ports?: readonly PortBinding[];
-  /** It is the health check of the attempt, and runs beside it. */
+  /** Set if this program is the health check of an attempt, and runs beside it. */
   readonly isCheck?: true;
 }
 

@@ -90,8 +90,8 @@ export class DeviceClaims {
     return new Promise((resolve) => {
       const socket = createServer((connection) => connection.destroy());
       socket.once('error', (error: NodeJS.ErrnoException) => resolve(error.code !== 'EADDRINUSE'));
-      // Some releases of Node.js pad the name to 107 characters, others do not. The end of an id
-      // differs more than its beginning.
+      // Pad the name to 107 characters, because only some releases of Node.js do. A longer name
+      // keeps its end, where device ids differ most.
       socket.listen({ path: `\0${name.slice(-107).padEnd(107, '\0')}` }, () => {
         socket.unref();
         this.#sockets.push(socket);

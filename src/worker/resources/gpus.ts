@@ -75,8 +75,8 @@ export function parseGpuList(text: string, environment: NodeJS.ProcessEnv = {}):
   }
   const { NVIDIA_VISIBLE_DEVICES: granted = '', CUDA_VISIBLE_DEVICES: visible } = environment;
   if (granted === 'none') return [];
-  // NVIDIA's runtime has usually hidden the others and renumbered these, but not in a privileged
-  // container.
+  // NVIDIA's container runtime usually hides the GPUs that were not granted, and renumbers the
+  // rest. In a privileged container it does not, so they are filtered here.
   if (/^(\d|GPU-|MIG-)/.test(granted) && splitList(granted).length < gpus.size) {
     const selected = selectGpus(gpus, granted);
     if (selected.length > 0) gpus = new Map(selected.entries());
@@ -142,7 +142,8 @@ export function toGpuVariables(
     [...SELECTORS.filter(has), 'CUDA_VISIBLE_DEVICES'].map((name) => [name, ids.join()]),
   );
   if (!has('ROCR_VISIBLE_DEVICES')) return variables;
-  // ROCm's upper layers count within that selection. HIP reads CUDA's variable without its own.
+  // ROCm's upper layers number the GPUs within ROCR_VISIBLE_DEVICES, so they get positions. HIP
+  // needs its own variable, or it would read the ids in CUDA_VISIBLE_DEVICES.
   const positions = [...ids.keys()].join();
   return { ...variables, HIP_VISIBLE_DEVICES: positions, GPU_DEVICE_ORDINAL: positions };
 }

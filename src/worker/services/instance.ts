@@ -78,14 +78,16 @@ export class InstanceAttempt implements RunningAttempt {
     this.#run?.stop(this.#stopReason, graceMs);
   }
 
-  /** Has it unlisted, and signals it after `shutdownDelay`, but within `maxDelayMs`. */
+  /**
+   * Unlists the instance from discovery, and stops it after `shutdownDelay` (at most `maxDelayMs`).
+   */
   unlistAndStop(reason: StopReason, graceMs: number, maxDelayMs: number): void {
     if (!this.#wasListed || reason === 'superseded') {
       this.stop(reason, graceMs);
       return;
     }
     const { clock } = this.#host;
-    // The cluster has unlisted an instance that it cancels.
+    // A cancelled instance needs no report, because the cluster has already unlisted it.
     if (this.#stopReason === null && reason !== 'cancelled') this.#setHealth('stopping', null);
     this.#stopReason ??= reason;
     this.#checking.abort();
@@ -115,7 +117,8 @@ export class InstanceAttempt implements RunningAttempt {
       const port = isPublished ? (containerPort ?? hostPort) : hostPort;
       ports.push({ name, host: this.#address, hostPort, port });
     }
-    // A container of an earlier process runs already, and only its executor can stop it.
+    // A container from an earlier process (`hostPorts` is set) is already running, so even a
+    // stopped attempt must go on to its executor, which alone can stop it.
     if (this.#stopReason !== null && hostPorts === undefined)
       return createOutcome(stoppedState(this.#stopReason), {
         error: `${formatStopReason(this.#stopReason, 0)} before it was started`,
@@ -150,7 +153,7 @@ export class InstanceAttempt implements RunningAttempt {
     const { clock } = this.#host;
     const { signal } = this.#checking;
     if (check === null) {
-      // By then a program that cannot start has ended.
+      // Without a health check, wait briefly: a program that cannot start will have ended by then.
       await pause(clock, STARTING_INTERVAL_MS, signal);
       if (!signal.aborted) this.#setHealth('healthy', null);
       return;

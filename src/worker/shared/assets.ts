@@ -11,7 +11,7 @@ export const THREADS = [
   'executors/handler/handler-thread.js',
 ] as const;
 
-/** The bundled command has all files in one folder. */
+/** Resolves an asset's URL. In the bundled command, all files are in one folder. */
 const locate = (path: string): URL =>
   new URL(import.meta.url.endsWith('/assets.js') ? `../${path}` : basename(path), import.meta.url);
 

@@ -59,12 +59,14 @@ interface Attempt {
   mask: SecretMask | null;
   /** Why it was told to stop, or null. A superseded attempt is not reported. */
   reason: StopReason | null;
-  /** When it began. Until then, minus the time that it ran under an earlier worker process. */
+  /** When the attempt began. Before its launch: minus the time it ran under an earlier process. */
   startedAt: number;
   timeout: Timer | null;
   /** A newer attempt of the same task. It starts when this one has ended. */
   next: Attempt | null;
-  /** Nothing waits for its code after the stop timeout: it is superseded, or the worker closes. */
+  /**
+   * Set if it is superseded or the worker closes. Its code is not awaited past the stop timeout.
+   */
   abandoned: boolean;
   /** Set while its code runs beyond the stop timeout. Ends the wait for it. */
   stopWaiting: (() => void) | null;
@@ -447,7 +449,8 @@ export class Attempts {
     this.stats.started++;
     const ranMs = -attempt.startedAt;
     attempt.startedAt += this.#clock.nowMs();
-    // Before the start, or it would replace progress that a handler reports at once.
+    // Report `running` before the start, or it would overwrite progress that a handler reports at
+    // once.
     this.#outbox.running(taskId, epoch, null);
     const executor = this.#executors[run.type];
     try {
@@ -611,7 +614,10 @@ export class Attempts {
   }
 }
 
-/** Marks an attempt that its lease has ended. Under a frozen worker it was just seen to die. */
+/**
+ * Rewrites the outcome as `lease: 'expired'` if the end of its lease stopped the attempt. That
+ * includes an attempt that the watchdog killed while the worker was frozen.
+ */
 function blameLease(
   { lease, isLeaseLost, reason }: Attempt,
   outcome: ExecutionOutcome,

@@ -5,7 +5,7 @@ import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ConnectionPort } from '../connection/port.js';
 import type { AttemptLease } from '../resources/attempt-resources.js';
 
-/** Shares of a lease: the time between renewals, and the most between stop signal and SIGKILL. */
+/** Fractions of a lease: the renewal interval, and the longest wait from stop signal to SIGKILL. */
 const RENEW_SHARE = 1 / 5;
 const GRACE_SHARE = 1 / 5;
 /** The share of a lease after which an unanswered renewal is repeated. */
@@ -49,7 +49,8 @@ export class Lease implements AttemptLease {
   renew(sentAt: MonotonicTime): void {
     const nowMs = this.#clock.nowMs();
     const isFirst = this.#timer === null;
-    // After a freeze, a response can be read before the timer fires. The attempt may be dead.
+    // Ignore a renewal that comes too late. After a freeze it can be read before the expiry timer
+    // fires, although the watchdog may already have killed the attempt.
     if (!isFirst && nowMs >= this.expiresAt - this.#graceMs) return;
     const remainingMs = sentAt + this.durationMs - nowMs;
     if (remainingMs <= this.#graceMs) return;

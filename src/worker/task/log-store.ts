@@ -22,7 +22,7 @@ const MIN_RETENTION_MS = 60_000;
 const UNSUCCESSFUL_RETENTION_MS = 86_400_000;
 const MAX_UNSUCCESSFUL_LOGS = 1000;
 const SWEEP_MS = 60_000;
-/** The largest share of the space that one such log can take. */
+/** The largest share of the space for one log that its task did not ask to keep. */
 const MAX_TEMPORARY_SHARE = 0.5;
 /** The default limit is the smaller of these two. */
 const DEFAULT_MAX_BYTES = 1 << 30;
@@ -85,7 +85,8 @@ export class LogStore implements OutputStoreFactory {
         finishedAt: this.clock.nowMs() - ageMs,
       });
       this.bytes += size;
-      // Its attempt may have been lost with that process.
+      // Keep the log as unsuccessful, because its attempt may have been lost with the earlier
+      // process.
       if (retentionMs <= MIN_RETENTION_MS) this.#markUnsuccessful(epoch);
     }
     this.#timer = this.clock.after(0, () => this.#sweep());

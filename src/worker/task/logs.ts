@@ -7,7 +7,10 @@ import { toLogResponse, AttemptOutput } from '../executors/output.js';
 import { LogStore } from './log-store.js';
 import { readStored } from './stored-log.js';
 
-/** Finished attempts' output in memory, for late readers: the cluster keeps only the last one's. */
+/**
+ * The memory for the output of finished attempts. It is kept for late readers, because the cluster
+ * stores only the output of a task's last attempt.
+ */
 const MAX_FINISHED_BYTES = 4 << 20;
 const ENTRY_BYTES = 512;
 
@@ -56,7 +59,10 @@ export class TaskLogs {
     return output;
   }
 
-  /** Unless the attempt has succeeded, the cluster may not store its output, so the disk keeps it. */
+  /**
+   * Ends the output of an attempt. Unless the attempt has succeeded, the output is also written to
+   * disk, because the cluster may not store it.
+   */
   end({ epoch, run }: Assignment, succeeded = true): AttemptOutput | null {
     const output = this.#running.get(epoch);
     if (output === undefined) return null;

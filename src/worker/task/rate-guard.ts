@@ -3,7 +3,7 @@ import { chargeStart, rateOpensAt } from '../../model/rate.js';
 
 /** Assignments may arrive this much closer together than they were made. */
 const TOLERANCE_MS = 100;
-/** A bucket without a start is kept for between one and two of these periods. */
+/** An unused bucket is dropped after one to two periods of this length. */
 const PERIOD_MS = 5000;
 
 /**

@@ -7,7 +7,7 @@ import { type OutputChunk, type OutputStore, PAGE_BYTES } from '../executors/out
 /** The most switches between the streams in one chunk that is read. */
 const MAX_SWITCHES = 4096;
 const POSITION_BYTES = 8;
-/** For readers of the file alone. While the rest is in memory, positions show the gap exactly. */
+/** Marks truncation for people who read the file. API readers see the gap in the positions. */
 const CUT_NOTICE = Buffer.from('\n[quorate: output is missing here: no space for this log]\n');
 
 /** The output as it was written, so that people can read the file. */

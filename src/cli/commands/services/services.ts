@@ -232,7 +232,7 @@ async function printInstanceLog(
       for (const text of parts) printLine(stream, text);
     }
   } catch (error) {
-    // It was replaced and deleted meanwhile.
+    // taskNotFound is expected: the instance was replaced and deleted meanwhile.
     if (!(error instanceof QuorateError && error.code === 'taskNotFound')) throw error;
   }
   for (const [stream, { rest }] of Object.entries(readers))

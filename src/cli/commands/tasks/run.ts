@@ -30,7 +30,7 @@ interface Flags extends ClusterFlags, TaskFlags {
   file?: string;
 }
 
-/** A user who watches a command fail does not expect it to run again. */
+/** One attempt by default: a user who watches a command fail does not expect it to run again. */
 const ATTEMPTS = 1;
 const MIN_POLL_MS = 100;
 const MAX_POLL_MS = 1000;
@@ -97,7 +97,7 @@ async function followLog(
 ): Promise<void> {
   try {
     const chunks = client.logs(taskId, { follow: true, after: { epoch: 0, from: 0 }, signal });
-    // stdout is for the value of a handler.
+    // A handler's output goes to stderr, because stdout is reserved for its return value.
     await printLog(taskId, chunks, run.type === 'handler' ? 'stderr' : null);
   } catch (error) {
     if (!signal.aborted)

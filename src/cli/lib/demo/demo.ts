@@ -12,7 +12,7 @@ import {
 
 const ROUND_MS = 3000;
 const MINUTE_MS = 60_000;
-/** Of each series. It bounds their tasks during a pause. */
+/** At most this many unfinished workflows per series, so that a pause builds no large backlog. */
 const MAX_UNFINISHED_WORKFLOWS = 2;
 
 /**
@@ -57,7 +57,8 @@ async function configure(client: QuorateClient): Promise<void> {
   await client.updateSettings({ name: 'demo' });
   await client.pause('reports');
   await client.apply(MANIFEST);
-  // So that they have outcomes from the start. A run that is left from the last start rejects this.
+  // Run them once, so that they show outcomes from the start. This is rejected if a run from the
+  // last start is still unfinished.
   for (const id of ['heartbeat', 'sync-crm']) await client.runSchedule(id).catch(() => {});
 }
 
@@ -102,7 +103,7 @@ function workflowSeries(
 async function deployCrashingVersion(client: QuorateClient, signal: AbortSignal): Promise<void> {
   const checkout = (await client.listServices()).find(({ id }) => id === 'checkout');
   if (checkout === undefined) return;
-  // A rollback needs a version that has completed.
+  // Wait for the current rollout to complete, so that there is a version to roll back to.
   await client.waitForService('checkout', { version: checkout.version, signal });
   await client.upsertService('checkout', CRASHING_CHECKOUT);
 }

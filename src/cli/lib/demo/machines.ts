@@ -13,7 +13,7 @@ export const DEMO_MANAGER_ARGS = [
   ...['--tick', '100ms'],
 ];
 
-/** Made up, because a worker claims its devices on the whole machine. */
+/** A made-up GPU id, unique per process, because a worker claims its devices machine-wide. */
 const GPU = `demo${process.pid}`;
 
 /** The workers by node id, each with its flags. */

@@ -148,7 +148,7 @@ export const release = (): WorkflowDefinition => ({
   ],
 });
 
-/** The first ends at once. The others take minutes, and every second one has broken rows. */
+/** Import 1 ends at once. Later ones take minutes, and those with an even `n` have broken rows. */
 export const importRows = (n: number): WorkflowDefinition => ({
   labels: { customer: pick(CUSTOMERS, n) },
   tasks: [

@@ -40,7 +40,7 @@ export class Child {
     options: {
       readonly env?: Record<string, string>;
       readonly onLog?: (line: string) => void;
-      /** The command line of another build. */
+      /** The path of another build's CLI script, to run instead of this build's. */
       readonly main?: string | undefined;
       readonly nodeArgs?: readonly string[];
     } = {},

@@ -158,7 +158,7 @@ export class LocalCluster {
     return member.address;
   }
 
-  /** `main`: the command line of another build, this once. */
+  /** Starts a manager. `main` is the CLI script of another build, for this start only. */
   startManager(serverId: number, main?: string): Child {
     const { managerArgs: more = [] } = this.#options;
     const portOf = this.#portOf;
@@ -243,7 +243,7 @@ export class LocalCluster {
     const until = systemClock.nowMs() + withinMs;
     for (;;) {
       const view = await this.view();
-      // By name: a manager whose disk was replaced has a new server id.
+      // Match by name, because a manager whose disk was replaced has a new server id.
       const name = view?.managers.find((manager) => manager.serverId === view.serverId)?.name;
       const member = this.places.find((each) => each.name === name);
       if (member !== undefined) return member.serverId;

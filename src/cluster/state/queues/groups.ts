@@ -16,7 +16,7 @@ type Ranked = Pick<Task, 'options' | 'queuedSeq'>;
 export const urgentFirst = (a: Ranked, b: Ranked): boolean =>
   (b.options.priority - a.options.priority || a.queuedSeq - b.queuedSeq) < 0;
 
-/** A new queue or group goes just before the one that started last, so it starves no other. */
+/** The turn of a new queue or group: just before the one that started last, so it starves none. */
 export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
 
 export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string): GroupEntry {
@@ -67,7 +67,7 @@ export function joinGroup(queues: Queues, task: TaskEntry): void {
   // The text stays the same, but all tasks of the group now share one copy of it.
   (task.own as { group: string }).group = group.name;
   if (group.first === null) group.turn = newcomerTurn(queues);
-  // A restart reads a large task after up to 15 later ones.
+  // Insert in order of queuedSeq, because a restart loads a large task after up to 15 later ones.
   let previous = group.last;
   while (previous !== null && previous.queuedSeq > task.queuedSeq) previous = previous.previous;
   link(group, task, previous === null ? group.first : previous.next);

@@ -1,7 +1,7 @@
 import type { TaskId } from '../../../model/ids.js';
 import type { Instance, Service } from '../../../model/service.js';
 
-/** With its status, whose size the API bounds. */
+/** The size of an instance, including its status, whose size the API bounds. */
 const INSTANCE_BYTES = 2048;
 const SERVICE_BYTES = 2048;
 const NO_INSTANCES: ReadonlyMap<TaskId, Instance> = new Map();
@@ -10,7 +10,7 @@ const NO_INSTANCES: ReadonlyMap<TaskId, Instance> = new Map();
 export const serviceBytes = (value: object): number =>
   SERVICE_BYTES + 2 * JSON.stringify(value).length;
 
-/** All services and their instances. Both are replaced, never changed. */
+/** All services and their instances. The objects are immutable: a change replaces them. */
 export class Services {
   readonly byId = new Map<string, Service>();
   readonly instances = new Map<TaskId, Instance>();
@@ -25,7 +25,7 @@ export class Services {
     return this.#serviceBytes + this.instances.size * INSTANCE_BYTES;
   }
 
-  /** Their order differs after a restart, so no outcome may depend on it. */
+  /** A service's instances. Their order differs after a restart, so no outcome may depend on it. */
   instancesOf(id: string): ReadonlyMap<TaskId, Instance> {
     return this.#byService.get(id) ?? NO_INSTANCES;
   }

@@ -80,7 +80,8 @@ const REASONS: { readonly [Reason in PendingReason]: string } = {
 export function TaskCounts({ queue }: { readonly queue: QueueView }) {
   const { name, counts, bottleneck } = queue;
   const { limit, capacity } = queue.pendingReasons;
-  // In the moment in which the rate allows a start, the manager counts all tasks as free to start.
+  // At the moment when the rate limit allows a start, the manager reports all tasks as waiting for
+  // capacity. Count them as held by the limit, which is the real cause.
   const pendingReasons =
     bottleneck?.code === 'rateLimit'
       ? { ...queue.pendingReasons, limit: limit + capacity, capacity: 0 }

@@ -124,7 +124,7 @@ function toOptions(fields: Fields): Record<string, unknown> {
   };
 }
 
-/** Only these are sent, so that somebody else's change of another setting stays. */
+/** Returns the changed settings. Sending only these preserves concurrent changes to others. */
 function findChanges(
   before: Record<string, unknown>,
   after: Record<string, unknown>,

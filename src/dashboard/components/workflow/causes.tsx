@@ -20,7 +20,7 @@ export function Cause({ workflow, id }: Props & { readonly id: string }) {
   const { response: task, error } = useQuery('getTask', { params: { id }, query: {} }, 0);
   if (task === null && error === null) return null;
   const hasFailed = task === null ? workflow.state !== 'cancelled' : task.state === 'failed';
-  // It was retried since the graph was computed.
+  // The task was retried since the graph was computed, so it is no longer the cause.
   if (task !== null && !hasFailed && task.state !== 'cancelled') return null;
   const text = task?.result?.error ?? task?.attempts.at(-1)?.reason ?? workflow.error;
   return (

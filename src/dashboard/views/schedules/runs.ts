@@ -73,7 +73,7 @@ async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promis
   if (runsWorkflows(schedule)) return listWorkflows(schedule);
   if (which === 'failed') return listTasks(schedule, 'failed', 1);
   const lists = await Promise.all([
-    // It may be unfinished, or deleted.
+    // The last run is fetched by id, because it may be unfinished. It may also have been deleted.
     id === null ? [] : callApi('getTask', { params: { id } }).then(toRun, () => []),
     ...(['succeeded', 'failed', 'cancelled'] as const).map((state) =>
       listTasks(schedule, state, MAX_RUNS),

@@ -13,7 +13,7 @@ export interface TaskAction {
   readonly done: string;
   /** What it does to several tasks. */
   readonly effect: string;
-  /** The lists in which its tasks are found. */
+  /** The filters that find the tasks to which this action can apply. */
   readonly lists: readonly Pick<Filter, 'state' | 'pendingReason'>[];
   appliesTo(task: TaskView): boolean;
   call(id: string): Promise<RetriedTask>;
@@ -55,7 +55,7 @@ export const CANCEL: TaskAction = {
   name: 'Cancel',
   done: 'cancelled',
   effect: 'Pending tasks end at once. Running ones are stopped by their workers.',
-  // In the order in which a task passes them, so that none slips through the search.
+  // In lifecycle order, so that a task that advances during the search is still found.
   lists: [{ state: 'pending' }, { state: 'assigned' }, { state: 'running' }],
   appliesTo: (task) => task.finishedAt === null && !task.cancelRequested,
   call: (id) => cancelTask(id, false),
@@ -67,7 +67,7 @@ export function describeDenial(caller: Caller, task: TaskView): string | null {
   return task.canChange === true ? null : 'Your token cannot change the tasks of this workflow.';
 }
 
-/** The same for any task of this queue that runs this. */
+/** Like `findDenial`, for any task with this queue and run. */
 export function describeRunDenial(
   caller: Caller,
   queue: string,
@@ -85,7 +85,7 @@ export function describeRunDenial(
 export const canApply = (action: TaskAction, caller: Caller, task: TaskView): boolean =>
   action.appliesTo(task) && describeDenial(caller, task) === null;
 
-/** The parts of the filter's matches to which the action can apply. */
+/** Narrows the filter to the states to which the action applies, with one filter for each. */
 export const narrow = (action: TaskAction, filter: Filter): Filter[] =>
   action.lists
     .filter(

@@ -120,7 +120,7 @@ function getOptions(task: TaskView): Row[] {
   return [
     ['Image', run.type === 'container' && run.image],
     ['Directory', 'cwd' in run && run.cwd],
-    // Only the names, because a screen is often seen by others.
+    // Show only the names, because values may be secrets and others often see the screen.
     ['Environment', 'env' in run && Object.keys(run.env ?? {}).join(', ')],
     ['Resources', needs.filter(Boolean).join(', ')],
     ['Priority', priority],

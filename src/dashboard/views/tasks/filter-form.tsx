@@ -57,7 +57,7 @@ const FIELDS: readonly FilterName[] = [
   'since',
   'until',
 ];
-/** Shown only if the address has them. */
+/** Filters that get an input field only if the URL contains them. */
 const RARE_FIELDS: readonly FilterName[] = ['serviceId', 'group', 'key', 'fingerprint'];
 
 /** The address has dates in UTC, so that it means the same to everybody. The form has local ones. */
@@ -69,7 +69,7 @@ function convertDates(filter: Filter, format: (date: Date) => string): Filter {
   return { ...filter, since: convert(filter.since), until: convert(filter.until) };
 }
 const toUtc = (date: Date): string => date.toISOString().replace('.000', '');
-/** Swedish has the order of ISO 8601. */
+/** Formats local time. The Swedish locale is used because it has the field order of ISO 8601. */
 const toLocal = (date: Date): string => date.toLocaleString('sv');
 
 function show(draft: Filter): void {

@@ -86,7 +86,7 @@ const RULES: { readonly [Name in FilterName]: Rule } = {
 };
 
 export interface FilterError {
-  /** The filter without which the error goes away. */
+  /** The name of the filter that causes the error. */
   readonly name: string;
   readonly message: string;
 }

@@ -31,7 +31,7 @@ export function TaskTable({
   const isFull = selected.size === ids.length;
   const canSelect = can(caller, 'cancelTask');
   const lastToggled = useRef('');
-  /** With `isRange`, all rows from the last toggled one follow. */
+  /** Toggles a row or, with `isRange`, all rows from the last toggled one to this one. */
   const toggle = (id: string, isRange: boolean): void => {
     const to = ids.indexOf(id);
     const from =

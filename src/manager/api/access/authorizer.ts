@@ -124,7 +124,10 @@ export class Authorizer {
     return queues === undefined ? caller : { ...caller, queues };
   }
 
-  /** Bootstrapping managers have no tokens yet. The handler accepts only the expected names. */
+  /**
+   * Whether some expected managers have not joined yet. They have no tokens, so their requests are
+   * admitted without one, and the handler accepts only the expected names.
+   */
   get #isBootstrapping(): boolean {
     return !this.#options.replica.members.book.managers.every(hasJoined);
   }

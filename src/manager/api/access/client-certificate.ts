@@ -154,7 +154,7 @@ function parse(x509: X509Certificate, { config, members }: Replica): PeerCertifi
     key: keyFingerprint(x509.publicKey),
     authorization: null,
   };
-  // Set for renewals too, or the leader would take the forwarding manager for the caller.
+  // Set `authorization` for renewals too, or the leader would see the forwarder as the caller.
   return { ...facts, caller: { ...caller, authorization: formatForwardedCaller(caller) } };
 }
 
@@ -197,7 +197,8 @@ function parseForwardedCaller(authorization: string): Caller | null {
 }
 
 /**
- * A manager that acted for another could obtain its certificate, and so outlive its own removal.
+ * Returns an error if a manager forwards a call in the name of another manager. It could otherwise
+ * obtain that manager's certificate, and so keep access after its own removal.
  */
 const checkForwarder = (holder: Caller, caller: Caller): QuorateError | null =>
   caller.role === 'manager' && caller.boundTo !== holder.boundTo

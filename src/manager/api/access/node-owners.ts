@@ -21,7 +21,7 @@ export function ownershipError(replica: Replica, outcome: ClaimRejection): Quora
       'nodeConflict',
       `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes remove ${nodeId}`,
     );
-  // Without an owner, the connected worker has just been revoked.
+  // If the name has no owner, the connected worker has just been revoked, and is no conflict.
   if (
     replica.state.access.nodeOwners.has(nodeId) &&
     replica.leadership?.watches.get(nodeId) !== undefined

@@ -22,7 +22,10 @@ import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
 import { inScope } from '../../../model/scope.js';
 import { EVENT_ACTIONS } from '../../../cluster/commands/table.js';
 
-/** A pack costs 1, as do 1,000 events. A rare filter gives short pages instead of slow ones. */
+/**
+ * The work limit of a page, so that a filter with few matches gives short pages instead of slow
+ * ones. Reading a pack costs 1, and so does checking 1,000 events.
+ */
 const MAX_PAGE_COST = 64;
 
 /** The event log, newest first. */
@@ -79,7 +82,8 @@ function readEventPage(
       const pack = log.pack(number, finished);
       if (pack === null) continue;
       if (cost >= MAX_PAGE_COST) return { events, next: formatPosition(position) };
-      // For a scoped caller, a skipped pack would reveal through the cursor what the pack lacks.
+      // No pack is skipped for a scoped caller, or the cursor would reveal what other queues
+      // contain.
       const found =
         caller?.queues !== undefined || packMayMatch(pack, filter)
           ? new EventReader().read(pack)

@@ -150,7 +150,10 @@ function requestedKey(publicKey: string): string {
   }
 }
 
-/** Not even an admin token suffices: the certificate would outlive it under another's name. */
+/**
+ * Throws unless the caller is this manager itself, by certificate or join secret. Even an admin
+ * token is not enough, because the certificate would outlive the token under another's name.
+ */
 function requireMember(
   replica: Replica,
   caller: Caller,
@@ -180,14 +183,15 @@ type WorkerClaim = NonNullable<Extract<Command, { type: 'issueCertificate' }>['w
 /** Throws early if the claim must fail, to save a signature and a log entry. `apply` decides. */
 function workerClaim(replica: Replica, caller: Caller, name: string, key: string): WorkerClaim {
   const nodeId = toNodeId(name);
-  // Otherwise a copy of the key could lock out its owner.
+  // A renewal must keep the key, or a thief with a copy of it could lock out the real worker.
   if (caller.key !== undefined && caller.key !== key)
     throw new QuorateError(
       'certificateUntrusted',
       `a renewal cannot change the key of node ${name}: send the same public key, or use a join token`,
     );
   const claim = { nodeId, key, tokenId: caller.token, renewsKey: caller.key ?? null };
-  // The state's time stands still in an idle cluster, so reservations are left to `apply`.
+  // Check as if all name reservations had expired, and leave those to `apply`: in an idle cluster
+  // the state's time is out of date.
   const rejection =
     claim.renewsKey === null
       ? checkClaim(replica.state, nodeId, claim, Number.POSITIVE_INFINITY)

@@ -31,7 +31,7 @@ export async function forward<Name extends JsonRoute>(
     timeoutMs: config.timing.writeTimeoutMs + waitMs,
     forwarded: true,
     authorization: context.caller?.authorization ?? null,
-    // The leader must not wait for a caller that is gone. Writes continue.
+    // Abort a long poll when its caller disconnects. Other calls, such as writes, run to the end.
     ...(waitMs > 0 ? { signal: context.signal } : {}),
   });
   switch (result.kind) {

@@ -83,7 +83,7 @@ const MAX_SEARCHED_BYTES = 8 << 20;
 /** The longest time without a pause for other work. */
 export const TIME_SLICE_MS = 5;
 
-/** The levels of a task's view around its input or result. */
+/** The nesting levels that a task's view adds around its input or result. */
 const VIEW_LEVELS = 4;
 
 /** The scan ends when the page is full. */
@@ -119,7 +119,7 @@ export async function readTaskPage(
   }
   if (next.part === 'finished')
     next = state === null || FINISHED.has(state) ? await scanFinished(source, page, next) : null;
-  // The response may cost more than the search.
+  // Yield first, because building the response may take longer than the search did.
   await page.yieldIfDue();
   return {
     tasks: page.tasks,
@@ -257,7 +257,7 @@ async function scanUnfinished(
     limit: NO_LIMIT,
     reverse: newest,
   })) {
-    // The disk may have responded to many lists at once.
+    // Yield, because the disk reads of many concurrent lists may complete at the same time.
     await page.yieldIfDue();
     const current = groupStart(parsePackKey(key));
     if (current !== group && (addToPage() || (group >= 0 && (await page.pause()))))
@@ -277,7 +277,8 @@ async function scanFinished(
   const { storage, live } = source;
   const { filter, order } = page.options;
   const newest = order !== 'oldest';
-  // Teams share packs. If a pack were skipped by its content, the cursor would reveal that content.
+  // Skip no packs for a scoped caller: teams share packs, and the cursor would reveal their
+  // content.
   const { scope } = filter;
   const hashes = scope === undefined ? filterHashes(filter) : [];
   const texts = scope === undefined ? toSearchTerms(filter.text) : [];

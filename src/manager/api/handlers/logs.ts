@@ -179,7 +179,7 @@ async function readChunk(
   }
   if (response !== null && response.to > response.from) {
     const { from: offset, to, finished, ...written } = response;
-    // A log on disk can be cut off before the part that the result has.
+    // The worker's stored log may be truncated, and end before the output in the result does.
     const hasMore =
       !finished || (result !== null && to < result.outputOffset + decodeOutput(result).length);
     return { written, from: offset, to: hasMore ? to : null, missing: null };

@@ -29,7 +29,10 @@ import { proposeOrThrow } from './outcomes.js';
 export function managerHandlers({ replica, version, clock }: HandlersOptions) {
   const { config, members, membership } = replica;
   const book = (): AddressBook => parseAddressBook(replica.status().configuration);
-  /** Membership is not part of the state, so the request is audited before it is carried out. */
+  /**
+   * Writes the audit record of a membership request. Membership is not part of the state, so the
+   * record needs a command of its own.
+   */
   const record = async (
     action: ManagerAction,
     id: string,

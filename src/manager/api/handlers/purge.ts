@@ -35,7 +35,8 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
       const selectTasks = (from: number): PurgeStep =>
         selectPurge(replica.state, replica.finished, from, isDue);
-      // Members are purged before their workflow, so they keep their inputs for its retry at first.
+      // Members are purged before their workflow, and keep their payloads in case it is retried.
+      // This second pass selects the payloads that are no longer needed.
       const selectPayloads = (from: number): PurgeStep => {
         const { state, finished: lookup } = replica;
         const needs = new Needs({ state, lookup });
@@ -49,7 +50,8 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
       };
       let purged = 0;
       let hasProposed = false;
-      // A deleted task has no queue that a scope could cover.
+      // A scoped caller skips the payload pass: a deleted task has no queue to check the scope
+      // against.
       for (const select of caller?.queues ? [selectTasks] : [selectTasks, selectPayloads])
         for (let from: number | null = 1; from !== null; ) {
           requireLeadership(replica);

@@ -19,7 +19,7 @@ const COMMAND_BYTES = 1024;
 export function queueHandlers({ replica }: HandlersOptions) {
   const getView = (name: string) => requireLeadership(replica).describeQueue(name);
   const change = async (command: Command & { readonly name: string }, { caller }: CallContext) => {
-    // Taken first, so that a committed change never fails for a lost leadership.
+    // Get the leadership before proposing, so that losing it cannot fail a committed change.
     const leadership = requireLeadership(replica);
     await proposeOrThrow(replica, command, caller, COMMAND_BYTES);
     return leadership.describeQueue(command.name);

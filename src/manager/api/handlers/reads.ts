@@ -18,7 +18,7 @@ export function untilConsistent(
   replica: Replica,
   consistency: 'linearizable' | 'stale' | undefined,
 ): Promise<void> | undefined {
-  // Stale may be old, but not wrong: a damaged or partly replaced state could lack tasks.
+  // A stale read may be old but not wrong, and a damaged or partly replaced state could lack tasks.
   return consistency === 'stale' && replica.repair === null && !replica.isReplacing
     ? undefined
     : replica.read();

@@ -232,7 +232,7 @@ function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | 
   throw invalidField(['at'], 'this time has passed already');
 }
 
-/** The longest end of the id of a run: `:manual-` and a `runId`. */
+/** A placeholder for the longest suffix of a run's task id: `:manual-` and a `runId`. */
 const LONGEST_RUN_SUFFIX = ':'.padEnd(32, '*');
 
 /** The template of the runs of a schedule, and its size. */

@@ -38,7 +38,7 @@ import { requireSuccess } from './outcomes.js';
 import { type Proposal, describeRejection, STATE_FULL_RETRY_MS } from './rejections.js';
 import { toClusterTime } from '../../../model/dates.js';
 
-/** The levels of the request around the input. */
+/** The nesting levels that a request adds around the task's input. */
 const REQUEST_LEVELS = 2;
 /** An array is split into proposals with these limits, and other work runs in between. */
 const MAX_BATCH_COMMANDS = 1000;
@@ -125,7 +125,7 @@ export async function submitMany(
     indexes.push(index);
     commands.push(toCommand(task));
     bytes += weight + COMMAND_OVERHEAD;
-    // Keeps the id until the outcome is known.
+    // A placeholder that holds the id until the outcome is known.
     results[index] = pending(id);
   }
   send();
@@ -166,7 +166,7 @@ export async function submitMany(
   return results;
 }
 
-/** Counts the ids that `apply` must look up as bytes, so that a batch has few large submits. */
+/** Extra bytes charged for the ids that `apply` must look up, to limit the work of one batch. */
 const getLinksWeight = (task: TaskSpec): number =>
   10 * countTasks(task) + 100 * (task.own.links?.dependsOn.length ?? 0);
 
@@ -190,7 +190,7 @@ export async function awaitResults(
   const ms = unfinished.length < results.length ? Math.min(waitMs, LINGER_MS) : waitMs;
   if (unfinished.length > 0 && !finished.full) {
     await finished.waitForAll(unfinished, ms, signal, LINGER_MS);
-    // One log entry can end thousands of waits.
+    // One log entry can end thousands of waits, so take turns in the work queue.
     await replica.work.yield('request');
   }
   if (replica.isReplacing || replica.isStopping) return;
@@ -355,7 +355,8 @@ function toResult(
   // Another task has the unique key, and the caller asked for that one instead.
   if (outcome.taskId !== id)
     return { id: outcome.taskId, state, existing: true, revision, error: null };
-  // Otherwise the caller would wait for a task that never runs.
+  // Reject a repeated submit of a failed or cancelled task, or the caller would expect it to
+  // run.
   if (state === 'failed' || state === 'cancelled')
     return rejected(id, {
       code: 'taskFinished',

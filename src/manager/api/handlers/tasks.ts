@@ -43,7 +43,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
   const getPendingReason = (id: string): PendingReason => {
     const { state, leadership } = replica;
     const scheduler = leadership?.placement.scheduler ?? null;
-    // A listed task may have got its node since it was read.
+    // Falls back to `capacity`, because a listed task may have been assigned since it was read.
     return findPendingReason(state, toTaskId(id), replica.clusterMs(), scheduler) ?? 'capacity';
   };
   const toView = (caller: Caller | null | undefined, snapshot: TaskSnapshot): TaskView => {
@@ -75,7 +75,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       // A page's order comes from disk, so flush first. A stale list can miss the newest tasks.
       if (query.consistency !== 'stale') {
         await replica.flush();
-        // One write serves any number of lists.
+        // One flush can release many waiting lists, so yield to keep them from all running at once.
         await listSource.yieldLoop();
       }
       const { pendingReason } = query;
@@ -123,14 +123,15 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         );
       // There is no await between requireTask() and wait(), so no change is missed.
       await waiters.wait(toTaskId(params.id), waitMs, context.signal);
-      // One log entry can end thousands of waits.
+      // One log entry can end thousands of waits, so take turns in the work queue.
       await replica.work.yield('request');
       if (replica.isReplacing) await replica.read();
       return getView(context.caller, params.id);
     },
 
     cancelTask: async ({ params, body }, { caller }) => {
-      // A cancelled task is written again, as a finished one.
+      // The task's size counts for this proposal, because a cancel writes it again as a finished
+      // task.
       const task = replica.state.tasks.get(toTaskId(params.id));
       const command: Command = {
         type: 'cancel',
@@ -155,7 +156,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const shouldRetry = query.dependents === 'retry';
       const cause = getCause(task) ?? task.id;
       const dependents = await visitDependents(replica, cause, shouldRetry, caller);
-      // It may have succeeded since an earlier retry that left its dependents out.
+      // A task that has succeeded is no error if dependents were retried: an earlier retry of the
+      // task may have left them out.
       if (!shouldRetry || dependents.length === 0)
         requireSuccess(outcome, { replica, command, caller });
       return dependents.length === 0 ? view : { ...view, dependents };

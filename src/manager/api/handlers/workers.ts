@@ -59,7 +59,7 @@ export function workerHandlers(options: HandlersOptions) {
         ...(credential === null ? {} : { credential }),
         ...(body.session === undefined ? {} : { session: toSession(body.session) }),
       };
-      // Checked here too, so that a stranger cannot release the owner's assignments below.
+      // `apply` checks this too, but another token must not release the owner's assignments below.
       const rejection =
         credential?.key === null
           ? checkClaim(replica.state, command.nodeId, credential, replica.state.nowMs)
@@ -141,7 +141,7 @@ export function workerHandlers(options: HandlersOptions) {
 
     renewLeases: async ({ params, body }, { caller }) => {
       requireOwnNode(caller, params.id);
-      // Only a read after the request has arrived proves that nothing was revoked before it was sent.
+      // Only a linearizable read proves that no lease was revoked before this request was sent.
       await replica.read('worker');
       const leadership = requireLeadership(replica);
       const node = requireOwnedNode(replica, params.id, caller);

@@ -49,7 +49,7 @@ export class JsonBody {
       start = scan.end + 1;
       await pause();
     }
-    // The budget would never be released.
+    // If the response is already closed, the reserved budget would never be released.
     if (response.destroyed) return undefined;
     this.#reserve(response, heapBytes);
     if (parts.length === 1) return parseText(decode(this.#bytes), 'body');

@@ -4,7 +4,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 
 /** How many of the largest bodies can be in memory at once. */
 export const MAX_FULL_SIZE_BODIES = 8;
-/** PERF: a content-length of up to this many digits is not counted: at most 200 MB in total. */
+/** PERF: bodies under 10,000 bytes skip the budget. They add up to at most 200 MB. */
 const MAX_UNCOUNTED_DIGITS = 4;
 const RETRY_MS = 500;
 

@@ -73,7 +73,7 @@ export class Connections {
     });
   }
 
-  /** Closes the oldest unknown connection. A known caller is admitted with its first request. */
+  /** Closes the oldest connection that has not authenticated. Real clients do so at once. */
   #dropUnknown(isKnown: (socket: Socket) => boolean): void {
     for (const socket of this.#unknown) {
       this.#unknown.delete(socket);

@@ -51,7 +51,8 @@ export async function* submitLines(
         batch = new Batch();
         first = false;
       }
-      // Only after the next batch has started, so that a client that does not read holds no budget.
+      // Yield only after the next batch has started, so that a client that is not reading holds no
+      // budget.
       if (results !== null) yield results;
       results = null;
       if (next === null && inFlight === null) return;

@@ -49,7 +49,10 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue): void {
   });
 }
 
-/** Null for cheap requests that never wait, because their silence would be taken for a failure. */
+/**
+ * The work class of a request. Returns null for cheap probes, which bypass the queue because a
+ * delayed response would be mistaken for a failure.
+ */
 function classify(request: FastifyRequest): WorkClass | null {
   const route: Route | undefined = routes[getRouteName(request) as RouteName];
   if (route?.admission !== undefined) return route.admission === 'submit' ? 'submit' : null;

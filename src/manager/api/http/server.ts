@@ -138,7 +138,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   limitBodies(app, limits.maxBodyBytes);
   registerBodies(app);
   queueRequests(app, options.work);
-  // Before the routes, which it collects.
+  // Must come before the routes are registered, because it collects them.
   registerOpenApi(app, options, count);
   registerRoutes(app, {
     handlers,

@@ -65,7 +65,7 @@ const LEADER_POLL_MS = 20;
 const NOTIFY_BATCH_SIZE = 200;
 /** Workers invited or registering. More would block the event loop; fewer cost round trips. */
 export const MAX_INVITED = 1024;
-/** An invited worker that has not registered by then (it may be busy) yields to the next. */
+/** An invited worker that has not registered after this long loses its turn to the next one. */
 const INVITATION_TTL_MS = 250;
 const WAITING_REPORT_MS = 250;
 /** Heartbeats are gathered for this long. A follower passes them on in one message. */
@@ -131,7 +131,7 @@ export class WorkerGateway {
   readonly #registering = new Set<Connection>();
   #reportWaitingAt = 0;
   #leader: LeaderInfo = { term: 0, address: null, ready: false };
-  /** The latest of each connection, so that no worker can fill Raft's connection with them. */
+  /** Only the latest heartbeat of each connection, so no worker can flood Raft's connection. */
   #heartbeats = new Map<Connection, WorkerHeartbeat>();
   #notifying = false;
   #pollTimer: Timer;
@@ -288,13 +288,16 @@ export class WorkerGateway {
     if (this.#leader.ready && connection.registeredTerm !== this.#leader.term) {
       this.#waiting.add(connection);
       this.#notifyBatch();
-      // Still queued. Without a response the worker would reconnect and lose its position.
+      // The worker is still queued. Respond anyway, or it would reconnect and lose its position.
       if (this.#waiting.has(connection))
         connection.socket.send(JSON.stringify({ leader: { ...this.#leader, ready: false } }));
     } else connection.socket.send(JSON.stringify({ leader: this.#leader }));
   }
 
-  /** Called only on a change, because a worker that has lost its node keeps naming it. */
+  /**
+   * Routes requests for this node to the connection. Called only when the node changes, because a
+   * worker that has lost its node to another one keeps naming it.
+   */
   #bindNode(connection: Connection, node: string): void {
     requireOwnNode(connection.peer.caller, node);
     const { workerRequests } = this.#options;

@@ -40,7 +40,8 @@ export function handoffController({ host, term, liveness }: ControllerContext): 
   return {
     intervalMs: HANDOFF_INTERVAL_MS,
     reconcile(_, now) {
-      // It runs with the first tick after its time.
+      // Up to one tick of delay is normal, because controllers run at the first tick after they are
+      // due.
       const lagMs = Math.round(now.monotonic - dueAt - host.config.timing.tickMs);
       dueAt = now.monotonic + HANDOFF_INTERVAL_MS;
       const handoff = { term, at: now.cluster, silent: liveness.silent(now.monotonic) };

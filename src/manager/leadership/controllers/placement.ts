@@ -16,7 +16,7 @@ const MAX_PAIRS = 2048;
 const PAIR_BYTES = 96;
 /** Placement is tried again after this time, even without an event. */
 const REPLAN_MS = 1000;
-/** Each time, parked tasks are tried again on this many nodes, as some obstacles lapse silently. */
+/** Each replan retries parked tasks on this many nodes, as some obstacles end without an event. */
 const SWEPT_NODES = 256;
 
 /** Assigns pending tasks to nodes. */
@@ -97,7 +97,7 @@ export class PlacementController implements Controller {
   /** Called when a batch that went through `complete` was applied. */
   applied(commands: readonly Command[]): void {
     this.scheduler.inFlight.remove(commands);
-    // A holder may have been cancelled or paused, which causes no event.
+    // The holder of a reservation may have been cancelled or paused, which causes no event.
     const { reservations, quarantine } = this.scheduler;
     if (reservations.all.length > 0 || quarantine.reserved !== null) this.wake();
   }

@@ -44,7 +44,7 @@ export function taskRetentionController({ host }: ControllerContext): Controller
     *reconcile(state, now) {
       isFull = (isFull || from === 1) && isIndexFull(state);
       if (now.monotonic < nextAt && !isFull) return;
-      // Limits are measured when a pass begins. Later, it has left the oldest tasks behind.
+      // The excess is computed only at the start of a pass, while the oldest tasks still lie ahead.
       const { byQueue, internal } = state.finished;
       if (countFinished(state) <= maxFinishedTasks) excess = null;
       else if (from === 1)
@@ -56,7 +56,7 @@ export function taskRetentionController({ host }: ControllerContext): Controller
         const queue = toSchedulingQueue(slot.kind, slot.queue);
         if (!holdsTask(outcome)) return heldUntil <= now.cluster;
         if (isFull) return true;
-        // A caller may be about to repeat its submit, or to fetch the result.
+        // Keep tasks within the retry window: a caller may repeat its submit, or fetch the result.
         if (!hasAge(finishedAt, retryWindowMs)) return false;
         if ((excess?.get(queue)?.[outcome] ?? 0) > 0) return true;
         return (

@@ -45,7 +45,8 @@ export function scheduleController(context: ControllerContext): Controller {
     *reconcile(state, now) {
       const { machines } = context.host;
       const { capacityBytes } = machines.getQuorumDisks(context.host.voters(), now.monotonic);
-      // While disks are short, runs are missed. They are caught up later, as each schedule says.
+      // No runs are submitted while disks are short. They are caught up later, by each `catchUp`
+      // rule.
       while (!isAtLeast(context.diskLevel, 'short')) {
         const batch = due.take(
           state,

@@ -17,8 +17,8 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
   *reconcile(state, now) {
     const { settings, uniqueKeys } = state;
     const heapCapacityBytes = heapCapacityFor(host, settings.maxStateBytes);
-    // Expired keys are deleted only when an entry is applied, and schedules that wait for their
-    // space write none.
+    // Expired keys are deleted only when an entry is applied. Schedules that are waiting for space
+    // propose nothing, so a `tick` is needed to free it.
     const expired = (uniqueKeys.retained[0]?.expiresAt ?? Number.POSITIVE_INFINITY) <= now.cluster;
     if (heapCapacityBytes !== settings.heapCapacityBytes)
       yield { commands: [{ type: 'updateSettings', settings: { heapCapacityBytes } }] };

@@ -8,7 +8,8 @@ export const versionController = ({ host }: ControllerContext): Controller => ({
   *reconcile({ version, revision }, now) {
     const managers = host.versionsKnown();
     const newest = getNewestVersion(host.versions);
-    // A new cluster has no release to go back to.
+    // A new cluster gets the newest version at once, because it has no older release to roll back
+    // to.
     const isNew =
       revision === 0 &&
       version.number < newest &&

@@ -91,7 +91,8 @@ export class QueueActivity {
     }
     let counts = last.byQueue.get(queue);
     if (counts !== undefined) return counts;
-    // Short-lived queues can be any number. A shorter window is still true; a missing queue is not.
+    // Short-lived queues are unbounded, so start a new window when there are too many. Figures for
+    // a shorter window are still correct, while dropping single queues would make them wrong.
     if (last.byQueue.size >= MAX_QUEUES) {
       last.byQueue.clear();
       this.#steps = [last];

@@ -7,7 +7,7 @@ import type { ClusterTime } from '../../../model/time.js';
 import { formatDuration, formatExactDuration } from '../../../model/durations.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 
-/** A rate limit that binds is open from each refill to the next start. It counts for this long. */
+/** A rate limit that reopened within this time still counts as the bottleneck. */
 const RATE_OPEN_MS = 1000;
 
 /** What holds back most of a queue's backlog, or its pause; null if nothing does. */

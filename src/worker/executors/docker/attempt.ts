@@ -87,7 +87,10 @@ export class ContainerAttempt implements RunningAttempt {
   #exited = false;
   #finished = false;
   #stopReason: StopReason | null = null;
-  /** Checked once, before a shutdown's signal. If false, even exit code 0 may mean that it gave up. */
+  /**
+   * Whether the program ignores its stop signal, checked once before a shutdown sends it. If it
+   * does not, even exit code 0 may mean that it was interrupted.
+   */
   #ignoresStop: Promise<boolean> | null = null;
   #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
@@ -399,8 +402,8 @@ export class ContainerAttempt implements RunningAttempt {
       this.#exitedUnobserved || (exitCode === SIGKILL_EXIT_CODE && !OOMKilled)
         ? await this.#context.docker.events(this.#id as string, this.#context.clock.wallMs())
         : [];
-    // An engine that restarts stops its containers, and many programs then exit with 0. If the
-    // engine has events from the start on and no kill, the program ended by itself.
+    // A restarting engine stops its containers, and many programs then exit with 0. So an
+    // unobserved exit counts only if the engine's events include the container's start and no kill.
     if (this.#exitedUnobserved && (!events.includes('start') || events.includes('kill')))
       return createOutcome('released', {
         ...fields,

@@ -199,7 +199,7 @@ export class DockerClient {
     ).catch(ignoreStatus(404, 409));
   }
 
-  /** The output from now until the exit, in frames (log-frames.ts). Blocks it unless it is read. */
+  /** Streams the output until the exit (log-frames.ts). The container blocks if it is not read. */
   attach(id: string, signal: AbortSignal): Promise<Readable> {
     return this.#openOutput('POST', `/containers/${id}/attach`, { stream: true }, signal);
   }

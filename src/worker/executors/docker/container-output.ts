@@ -42,7 +42,7 @@ export class ContainerOutput {
   #copiedUntil: WallTime | null = null;
   /** The time of the log's first line. It changes when the engine drops a file. */
   #logBeganAt: WallTime | null = null;
-  /** Streams whose log ends with a long line so far. If more follows, that had a line feed. */
+  /** Streams whose log so far ends with a long line, whose line feed Docker may have dropped. */
   readonly #lacksLineFeed = new Set<OutputFrame['stream']>();
   #isAtGap = false;
 
@@ -106,7 +106,7 @@ export class ContainerOutput {
     const isComplete =
       (await this.#readWholeLog(id, 'check', signal)) &&
       (await this.#readWholeLog(id, 'follow', signal)) &&
-      // A follower can miss the last lines before the exit.
+      // Read the log once more, because following it can miss the last lines before the exit.
       (await this.#readWholeLog(id, 'copy', signal));
     if (isComplete && this.#lacksLineFeed.size > 0)
       this.markGap("the engine's log does not show whether the last line ended with a line feed");

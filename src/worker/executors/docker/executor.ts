@@ -128,7 +128,7 @@ export class ContainerExecutor implements Executor {
         this.#options.worker.start,
         this.#options.logger,
       );
-    // With the new name they belong to this process, and the reaper of the earlier one does not
+    // Rename the containers to this process, so that the reaper of the earlier process does not
     // remove them.
     await Promise.all(
       [...this.#recoveredIds].map(([epoch, id]) =>

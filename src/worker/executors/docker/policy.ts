@@ -68,7 +68,7 @@ async function resolveMountSource(
       `${source} cannot be mounted: it does not exist on this node`,
     );
   };
-  // Podman would create an empty directory.
+  // Check that the source exists, because Podman would otherwise create an empty directory.
   if (directories === null) return access(source).then(() => source, missing);
   let path = resolve(source);
   for (let links = 0; links <= MAX_LINKS; links++) {

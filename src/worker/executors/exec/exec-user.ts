@@ -44,7 +44,7 @@ export function chooseExecUser(
       `there is no user "${requested}" on this machine: create it, or give a numeric user id`,
     );
   if (user.uid === ownUid) return null;
-  // Without root, programs would inherit the capability that lets the worker switch users.
+  // Root is required: otherwise programs would inherit the worker's capability to switch users.
   if (ownUid !== 0 || !succeedsAs(user, 'true'))
     throw new ExecUserError(
       `this worker cannot run programs as ${user.name}: start it as root, with CAP_SETUID and CAP_SETGID`,

@@ -139,7 +139,8 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
             `cannot start ${run.argv[0]}: its arguments, environment and directory must not contain NUL`,
           ),
         );
-      // Another user does not start in the worker's directory, and must be able to reach it by name.
+      // A program run as another user does not start in the worker's directory, so make `cwd`
+      // absolute.
       const cwd =
         user !== null && run.cwd && !isAbsolute(run.cwd) ? `${process.cwd()}/${run.cwd}` : run.cwd;
       const { resources = { cpuMillis: 0, memoryMiB: 0 } } = assignment;
@@ -266,7 +267,9 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   #finished = false;
   #stopReason: StopReason | null = null;
   #signalled = false;
-  /** It may have given up because of the stop signal, even if it exits with 0. */
+  /**
+   * Whether the stop signal reached the program. If so, even exit code 0 may mean unfinished work.
+   */
   #interrupted = false;
   #killed = false;
   /** A process of the attempt is left after SIGKILL. */
@@ -396,7 +399,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#begin(launcher);
   }
 
-  /** A watchdog may be about to kill its supervisor, which must then run no other program. */
+  /** Returns the launcher to the pool, or closes it if a watchdog may be about to kill it. */
   #release(launcher: ProcessLauncher): void {
     if (this.#watchdog === null) this.#launchers.release(launcher);
     else launcher.close();

@@ -68,7 +68,7 @@ export class ProcessGroup implements ProcessLauncher {
       });
       this.#child = child;
       child.on('error', (error) => {
-        // A failed kill raises it, too. Only a program without a pid was not started.
+        // A failed kill also emits 'error'. The start has failed only if the child has no pid.
         if (child.pid === undefined) failed(error);
       });
       if (child.pid === undefined) return;

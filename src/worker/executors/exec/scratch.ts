@@ -56,7 +56,7 @@ export class ScratchDirectories {
     if (removeEmpty(path)) return;
     try {
       const { uid, gid } = await lstat(path);
-      // The owner of an orphan differs from the current user if that setting has changed.
+      // A directory left by an earlier worker has another owner if `execUser` has changed since.
       const owner = uid === process.getuid?.() ? this.#user : { uid, gid };
       const shell = spawn('/bin/sh', ['-c', REMOVE_SCRATCH, path], {
         uid: owner?.uid,

@@ -217,7 +217,7 @@ export class Supervisor implements ProcessLauncher {
         this.#events?.onInterrupted();
         break;
       case 'exit': {
-        // The program was not started: this is the status of the forked supervisor.
+        // If the program was not started, this is only the exit status of the supervisor's fork.
         if (this.#notStarted) break;
         const status = Number(first);
         const signal = status & 0x7f;

@@ -26,7 +26,10 @@ export function abortAndWatch(
 export const peekReason = (signal: AbortSignal): unknown =>
   Reflect.get(AbortSignal.prototype, 'reason', signal);
 
-/** `AbortSignal.any` adds no listener. Node.js adds a field instead; other runtimes may not. */
+/**
+ * Whether `AbortSignal.any` may have derived a signal from this one. It adds no listener. Node.js
+ * adds a field to the signal instead; on runtimes that do not, the answer is always true.
+ */
 function mayHaveDependents(signal: AbortSignal): boolean {
   const probe = new AbortController().signal;
   const before = Reflect.ownKeys(probe);

@@ -77,7 +77,7 @@ export function fingerprint(root: unknown): string {
 function readEntries(object: object): [string, unknown][] {
   try {
     if (object instanceof Set || object instanceof Map) return Object.entries([...object]);
-    // An arktype schema leads to all others, but describes itself.
+    // An arktype schema references all other schemas, so hash only its own description.
     if ('expression' in object) return [['expression', String(object.expression)]];
     // zod keeps these behind getters that are not enumerable.
     const { shape, _zod } = object as { shape?: unknown; _zod?: { def?: unknown } };

@@ -39,7 +39,7 @@ export function installFaultHandlers(worker: ExitListener): () => void {
 /** Also gets unhandled rejections, unless the program has a listener for them. */
 function onUncaught(error: unknown): void {
   const attempt = getCurrentOwner();
-  // A listener of `exit` threw. Node.js would run on, but everything is reported already.
+  // An `exit` listener threw. Node.js would keep running, but all attempts are already reported.
   if (exiting) {
     process.stderr.write(`${inspect(error)}\n`);
     process.exit(1);

@@ -271,7 +271,7 @@ class ThreadAttempt implements RunningAttempt {
     });
   }
 
-  /** Unless `causedExit`, an earlier attempt's code ended the thread, and the task is released. */
+  /** Ends the attempt. It fails if its own code ended the thread, and is released otherwise. */
   onThreadExit(cause: ErrorReport, causedExit: boolean): void {
     if (this.#stopReason !== null)
       this.end(stoppedOutcome(this.#stopReason, this.assignment, ', and its thread was ended'));

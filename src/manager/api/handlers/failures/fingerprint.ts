@@ -53,7 +53,7 @@ export function describeFailure(task: FailedTask): Failure {
   const last = attempts.at(-1);
   const outcome = last?.finishedAt === finishedAt ? last.outcome : null;
   const wasStopped = outcome === 'lost' || outcome === 'timedOut';
-  // After a lost attempt, the task still has the result of an earlier one.
+  // Ignore `task.result` after a lost or timed-out attempt: it may be from an earlier attempt.
   const result = wasStopped
     ? { ...NO_RESULT, error: last?.reason ?? outcome, errors: last?.errors ?? [] }
     : (task.result ?? NO_RESULT);
@@ -122,7 +122,7 @@ export function getFingerprint(task: FailedTask, failure = describeFailure(task)
   const identify = (link: Link, causes: readonly Link[]): string => {
     const { name, message, code, status } = link;
     const isKnown = frame !== null && [link, ...causes].some(isSpecific);
-    // After a code, further lines are an excerpt of the data, or a diff.
+    // With an error code, use only the first line: the rest is an excerpt of the data, or a diff.
     const text = typeof code === 'string' ? (message.split('\n', 1)[0] as string) : message;
     const words = isKnown ? '' : normalizeMessage(text, values, frame !== null);
     return JSON.stringify([name, code, status, findPort(message), words.replace(/s\b/g, '')]);
@@ -136,13 +136,16 @@ export function getFingerprint(task: FailedTask, failure = describeFailure(task)
   return createHash('sha256').update(JSON.stringify(parts)).digest('hex').slice(0, 12);
 }
 
-/** Whether the message adds nothing to these fields. That of a parser quotes its input. */
+/**
+ * Whether the name, code or status identifies the error, so that its message can be ignored. That
+ * includes errors of parsers, whose messages quote the input.
+ */
 const isSpecific = ({ name, code, status }: Link): boolean =>
   (code !== null && code !== 'ERR_ASSERTION') ||
   status !== null ||
   /^SyntaxError$|JSONDecodeError$/.test(name);
 
-/** The port tells a database from a cache. Higher ones are assigned at random. */
+/** The port of a failed connect, which tells a database from a cache. Ignores ephemeral ports. */
 function findPort(message: string): number | null {
   const port = Number(/\bconnect E[A-Z]+ \S{1,255}:(\d+)/.exec(message)?.[1]);
   return port < 32_768 ? port : null;
@@ -162,7 +165,10 @@ function identifyFrame({ functionName, file, column }: Frame): string {
 
 const MAX_VISITED_VALUES = 100;
 
-/** The names among the task's data, longest first. Phrases in lower case may be the error itself. */
+/**
+ * Strings in the task's data to blank out of error messages, longest first. Lower-case phrases are
+ * left out, because they may be the text of the error itself.
+ */
 function getValues({ id, run, labels, group, nodeId }: FailedTask): string[] {
   if (run.type === 'workflow') return [];
   const data = run.type === 'handler' ? run.input : run.type === 'exec' ? run.argv : run.command;

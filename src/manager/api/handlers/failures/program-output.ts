@@ -85,7 +85,7 @@ const PYTHON_LIBRARY = /(?:site|dist)-packages|\/lib\/python\d|^<frozen/;
 /** Node.js and the JVM. */
 const AT_FRAME = /^(?: {4}|\t)at /;
 const EXCEPTION = /^(?:Exception in thread ".*" |Caused by: )?([\w.$]+)(?: \[\w+\])?(?:: (.*)|:?)$/;
-/** An exception with more unindented lines after it was handled, and is not the reason. */
+/** An exception followed by more unindented lines than this was handled, and is not the cause. */
 const MAX_LINES_AFTER = 5;
 
 function findException(lines: readonly string[]): Diagnosis | null {

@@ -129,7 +129,7 @@ function findServiceAlert(service: ServiceSummary, at: number): Alert | null {
       text: `${health}, and is blocked: ${blocked}.`,
       about,
     };
-  // A rollback stays the latest rollout until the next update, which may never come.
+  // Report a rollback for an hour only: it stays the latest rollout until the next update, if any.
   if (failure !== null && (rollout.state !== 'rolledBack' || at - failure.at < HOUR_MS))
     return {
       level: isShort || rollout.state === 'failed' ? 'bad' : 'warn',

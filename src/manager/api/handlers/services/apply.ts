@@ -163,7 +163,7 @@ async function planSchedule(
     existing ? toFields(existing) : null,
     toFields(schedule),
   );
-  // A new schedule shows only what its file says.
+  // For a new schedule, the diff shows only the fields in the file, not the defaults.
   const fields = existing ? change.fields : diff(null, { ...body, id: null });
   const command = toUpsertCommand(replica, schedule);
   return { change: { ...change, fields }, command, rejection: null };

@@ -34,7 +34,7 @@ import { didYouMean } from '../../../../protocol/nearest.js';
 
 /* Converts between the definition of a service in a request, and what is stored. */
 
-/** Each instance has a copy of it. */
+/** The size limit of a template, which is small because each instance has a copy. */
 const MAX_TEMPLATE_BYTES = 64 << 10;
 const MAX_MEMORY_MIB = 100_000_000;
 const TASK_FIELDS = Object.keys(INSTANCE_ROWS);
@@ -53,7 +53,8 @@ export function parseService(
   caller: Caller | null,
 ): ParsedService {
   const found = replica.state.services.byId.get(id);
-  // Another team's service gives no defaults, which an error could show. Its command is rejected.
+  // Take no defaults from a service outside the caller's scope, because an error could reveal them.
+  // The command is rejected later in that case.
   const existing = found && inScope(caller?.queues, found.queue) ? found : undefined;
   const { queue = existing?.queue ?? id, route = null, spreadBy = null } = definition;
   const options = parseOptions(replica, SERVICE_ROWS, definition);
@@ -291,7 +292,8 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
       ...pick(healthCheck, Object.keys(CHECK_ROWS)),
     },
     spreadBy,
-    // A rollback can bring back a mount, but leaves the settings.
+    // A rollback can restore a single-writer mount without changing `update`, so surge is removed
+    // here.
     update: findSingleWriterMount(task) ? withoutSurge(update) : update,
     shutdownDelay,
     route,

@@ -20,7 +20,7 @@ export function diff(before: unknown, after: unknown, path: readonly string[] = 
     const [a, b] = [before, after].map((value) => new Map(Object.entries(value ?? {})));
     const names = new Set([...(b?.keys() ?? []), ...(a?.keys() ?? [])]);
     const fields = [...names].flatMap((name) => diff(a?.get(name), b?.get(name), [...path, name]));
-    // An empty section means nothing, but for these.
+    // An empty section equals a missing one, except for `route.tls` and within a handler's input.
     if (fields.length > 0 || !(field === 'route.tls' || path.includes('input'))) return fields;
   }
   const show = (value: unknown): unknown => (value == null ? null : hideEnv(value, path));

@@ -32,7 +32,7 @@ import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
 import { describeNodeShortage } from './errors.js';
 
-/** Every new instance is pending for a moment. */
+/** A pending instance counts as blocked only after this long: every new one is briefly pending. */
 const MIN_BLOCKED_MS = 1000;
 
 const toDate = ({ state }: Replica, at: number): number => toWallTime(state.clockSegments, at);

@@ -31,7 +31,7 @@ export async function visitDependents(
     from = shouldRetry ? page.next : null;
     const tasks = page.tasks.filter(
       (task) =>
-        // A workflow is reopened by the retry of a member.
+        // Workflows are skipped, because retrying a member reopens its workflow.
         task.status.finishedSeq <= last &&
         task.options.kind !== 'workflow' &&
         canSee(caller?.queues, task),

@@ -46,7 +46,7 @@ export interface ComputedGraph {
 interface Member extends Omit<WorkflowStep, 'lastId' | 'readyAt'> {
   /** The name of its handler, program or image. */
   readonly kind: string;
-  /** What it counts as in a group, where an array is one task. */
+  /** The state under which it is counted in a collapsed step, where an array counts as one task. */
   readonly state: MemberState;
   /** When it was submitted or retried. */
   readonly queuedAt: number | null;

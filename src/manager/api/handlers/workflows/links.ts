@@ -85,7 +85,7 @@ export function countOrderedSteps(replica: Replica, request: TaskRequest, bytes:
     : 0;
 }
 
-/** One entry of the log creates all elements in ordered groups. */
+/** Rejects arrays in ordered groups that are too large for one log entry to create all elements. */
 export const validateOrderedSteps = (
   steps: number,
   field: 'array' | 'tasks',

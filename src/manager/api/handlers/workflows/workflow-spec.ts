@@ -101,7 +101,7 @@ export async function toWorkflowSpec(
         );
       keys.add(key);
     }
-    // At the end of a slice, because the digest recurses into inputs, which must be validated first.
+    // Hash a slice only after it was validated, because the digest recurses into the inputs.
     if ((index + 1) % SLICE_TASKS === 0 || index === tasks.length - 1)
       digest = digestRequests(tasks.slice(index - (index % SLICE_TASKS), index + 1), digest);
     totals.bytes += bytes;

@@ -8,7 +8,7 @@ import { CONTEXT_SPACING, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 
 /**
  * Whether a server has all entries again that it may have acknowledged before its disk lost them
- * (protocol-aware recovery: Alagappan et al., FAST'18; docs/decisions/0005-disk-damage.md). Until
+ * (protocol-aware recovery: Alagappan et al., FAST'18; docs/decisions/disks.md). Until
  * then it neither campaigns nor votes, but accepts appends and snapshots as usual. It knows its
  * newest term and vote, and the last index and term that it may have acknowledged.
  *

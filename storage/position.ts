@@ -15,7 +15,7 @@ import { getUint53, setUint53 } from './record.js';
  * survive the loss of the database (a new term, a vote, the first entry of a term), and when the
  * database exceeds the `reach` of the newest slot. The two slots alternate, so that a torn write
  * leaves the older one. The note is not synced: it survives the process, but a crash of the machine
- * may bring back an older one (docs/decisions/0006-notes.md).
+ * may bring back an older one (docs/decisions/disks.md).
  */
 export interface Position {
   /** Counts slots and notes together. The valid position with the largest number is the newest. */

@@ -34,7 +34,7 @@ import { StorageError } from './storage.js';
 /**
  * Repairs a damaged directory so that it can be opened. Damaged data is dropped, and the head
  * records up to which entry acknowledged data may be missing. The core does not vote until its
- * peers have restored it (raft/repair.ts, docs/decisions/0005-disk-damage.md). The repair is one
+ * peers have restored it (raft/repair.ts, docs/decisions/disks.md). The repair is one
  * synced batch.
  *
  * A repair must know the newest term and vote, and the end of the newest log. They come from the

@@ -12,7 +12,7 @@ const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
  * The size of LevelDB's write buffer, from 36 to 64 MiB on a large disk. It is large because many
  * log entries are deleted while they are still in it. It differs between managers because all write
  * the same records: with equal buffers all would write and merge tables in the same seconds, and
- * slow down every quorum (docs/decisions/0003-state-writes.md).
+ * slow down every quorum (docs/decisions/disks.md).
  */
 export function writeBufferBytes(server: ServerId, diskBytes = LARGE_DISK_BYTES): number {
   const fraction = (server * GOLDEN_RATIO) % 1;

@@ -69,19 +69,13 @@ function deadNames(path: string, text: string): string[] {
   const named = [
     ...text.matchAll(/(?<![\w/.:*{-])((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|tsx|md))\b(?![\w*]|\.\w)/g),
   ].map(([, name]) => name as string);
-  const decisions = [...text.matchAll(/\bdocs\/decisions\/(\d{4})\b/g)].map(
-    ([, number]) => number as string,
-  );
   return [
     ...named
       .filter((name) => !endings.has(name.replace(/^(\.\.?\/)+/, '')) && !NOT_OURS.has(name))
       .map((name) => `${path} names ${name}: there is no such file`),
-    ...decisions
-      .filter(
-        (number) =>
-          ![...documents.keys()].some((each) => each.startsWith(`docs/decisions/${number}-`)),
-      )
-      .map((number) => `${path} names decision ${number}: there is none`),
+    ...[...text.matchAll(/\bdecisions?[/ ]\d{4}\b/gi)].map(
+      ([name]) => `${path} names "${name}": decisions have no numbers, give the page`,
+    ),
     ...[...text.matchAll(/\b[A-Z]{4,} section\b/g)].map(
       ([name]) => `${path} names "${name}" of a document: give its path`,
     ),
@@ -142,21 +136,17 @@ t.test('every bench named in a document exists', async (t) => {
   );
 });
 
-t.test('each decision has a unique number and starts with its current status', async (t) => {
-  const decisions = [...documents].filter(([path]) => path.startsWith('docs/decisions/'));
+t.test('each decision starts with its current status', async (t) => {
+  const decisions = [...documents]
+    .filter(([path]) => path.startsWith('docs/decisions/'))
+    .flatMap(([, text]) => text.split(/^## /m).slice(1));
   t.ok(decisions.length > 20, `${decisions.length} decisions`);
-  const numbers = decisions.map(([path]) => path.slice('docs/decisions/'.length).slice(0, 4));
-  t.same(
-    numbers.filter((number, at) => numbers.indexOf(number) !== at),
-    [],
-    'duplicate number: give the newer decision the next free one',
-  );
   t.same(
     decisions
-      .filter(([, text]) => !/^# \d{4}: .+\n\n\*\*Holds now\.\*\* /.test(text))
-      .map(([path]) => path),
+      .filter((text) => !/^.+\n\n\*\*Holds now\.\*\* /.test(text))
+      .map((text) => text.split('\n')[0]),
     [],
-    'the title must be followed by a paragraph "**Holds now.** ..."',
+    'the heading must be followed by a paragraph "**Holds now.** ..."',
   );
 });
 

@@ -11,7 +11,7 @@ const root = packageRoot();
 
 /**
  * A module may import itself and the listed ones. docs/design.md has a diagram, and
- * docs/decisions/0001-imports.md explains the sideways arrows.
+ * docs/decisions/code.md explains the sideways arrows.
  */
 const ARROWS: Record<string, readonly string[]> = {
   raft: [],
@@ -104,7 +104,7 @@ const IMPURE: readonly [RegExp, string][] = [
   [/\bDate\b|\bperformance\b/, 'a clock: pass the time in as a value'],
   [/\bMath\.random\b|\bcrypto\b/, 'randomness: pass it in as a value'],
   [/\bprocess\b\.|\bglobalThis\b/, 'process: pure code must not depend on it'],
-  // Checksums and decompression are functions of their input (docs/decisions/0055).
+  // Checksums and decompression are functions of their input (docs/decisions/state.md).
   [/from ['"]node:(?!zlib['"])/, 'a node: import: pure code must not reach the system'],
 ];
 /** Packages with one importer, so that replacing one is a change to one file. */

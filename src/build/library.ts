@@ -1,4 +1,4 @@
-/** Builds dist/lib, which applications import, from the compiled files (decision 0014). */
+/** Builds dist/lib, which applications import, from the compiled files (docs/decisions/code.md). */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
 import { basename, join } from 'node:path';

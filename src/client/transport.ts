@@ -54,7 +54,7 @@ type Failure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
 export type Download = { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint8Array> } | Failure;
 
 /**
- * A Transport on node:http (decision 0033). Each request has its own timeout, because a socket does
+ * A Transport on node:http (docs/decisions/code.md). Each request has its own timeout, because a socket does
  * not always notice that its peer is gone.
  */
 export class HttpTransport implements Transport {

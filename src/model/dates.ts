@@ -3,7 +3,7 @@ import type { ClusterTime, WallTime } from './time.js';
 /**
  * All times in the state are the cluster's time, which never decreases. A date is the cluster's
  * time plus `aheadMs`. It follows the managers' clocks and may be corrected in either direction
- * (docs/decisions/0002-cluster-time.md).
+ * (docs/decisions/time.md).
  */
 
 /** The cluster's time from one start of the whole cluster to the next. */

@@ -1,5 +1,5 @@
 /**
- * JSON in which the numbers of inputs and results keep their value (docs/decisions/0050). The native
+ * JSON in which the numbers of inputs and results keep their value (docs/decisions/sdk.md). The native
  * functions do all the work, unless a text has a number that a double would change.
  */
 

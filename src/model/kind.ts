@@ -2,7 +2,7 @@
  * What a task is. A job is work that somebody has submitted. A workflow, or an array, stands for its
  * members and runs nothing itself. An instance is one replica of a service.
  *
- * Neither a workflow nor an instance counts as a job (docs/decisions/0058). Only jobs are in queues,
+ * Neither a workflow nor an instance counts as a job (docs/decisions/workflows.md). Only jobs are in queues,
  * in counts of tasks and in the evidence about nodes, and a filter selects only jobs unless it names
  * a kind. The `queue` of the other kinds only decides which tokens may see, change and run them.
  */

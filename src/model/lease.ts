@@ -1,5 +1,5 @@
 /*
- * The lease of an exclusive attempt (docs/decisions/0061). The worker counts `leaseDuration` from
+ * The lease of an exclusive attempt (docs/decisions/attempts.md). The worker counts `leaseDuration` from
  * before it asks for a renewal, and the leader from after it has revoked the lease.
  */
 

@@ -21,7 +21,7 @@ export type Run =
   | ExecRun
   | ContainerRun
   | { readonly type: 'handler'; readonly name: string; readonly input: Json };
-/** Describes the JSON text of a large input, which has its own record (docs/decisions/0055). */
+/** Describes the JSON text of a large input, which has its own record (docs/decisions/state.md). */
 export interface Payload {
   /** The number of its record. 0 until its submit is applied. */
   readonly id: number;
@@ -443,7 +443,7 @@ export const NODE_SPEC = {
 };
 export type NodeSpec = typeof NODE_SPEC;
 
-/** A node's failures at one kind of work since its last success at it (docs/decisions/0042). */
+/** A node's failures at one kind of work since its last success at it (docs/decisions/attempts.md). */
 export interface FailureStreak {
   readonly work: string;
   /** Only attempts from this epoch on belong to the streak. */

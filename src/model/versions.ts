@@ -8,7 +8,7 @@ import { TASK_ROWS } from './options/task.js';
  * The cluster version limits what may be written to the log and the records. It is part of the
  * replicated state, so all managers switch at the same entry. It never decreases. A build reads all
  * versions that it knows, and writes only what the current version allows (commands/versions.ts,
- * docs/decisions/0026).
+ * docs/decisions/membership.md).
  */
 export interface Versions {
   /** Version n came with releases[n - 1]. The last is the newest that this build knows. */

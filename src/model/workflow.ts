@@ -17,7 +17,7 @@ import type { ClusterTime } from './time.js';
 /*
  * A workflow is stored as a task that never goes to a node, and finishes with the last of its
  * *members*. An array is a workflow whose members, its *elements*, share a template
- * (docs/decisions/0058).
+ * (docs/decisions/workflows.md).
  */
 
 export const MAX_WORKFLOW_TASKS = 20_000;

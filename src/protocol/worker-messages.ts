@@ -7,7 +7,7 @@ import { listRoutesWith, type RouteWith } from './routes.js';
 
 /**
  * The protocol between a worker and a manager, over a WebSocket that stays open
- * (docs/decisions/0012-worker-connections.md). Each message is a JSON object. Calls have the same
+ * (docs/decisions/failover.md). Each message is a JSON object. Calls have the same
  * inputs and responses as in the HTTP API.
  */
 export const WORKER_CONNECT_PATH = '/v1/workers/connect';

@@ -37,7 +37,7 @@ interface BatchEffect {
 /**
  * What batches that are proposed but not applied yet will change for placement: the tasks that they
  * assign, and the resources that they take and free. With it a plan need not wait for them
- * (docs/decisions/0007). It is a guess, because a report may turn out to be outdated. A wrong guess
+ * (docs/decisions/scheduling.md). It is a guess, because a report may turn out to be outdated. A wrong guess
  * costs only one pair of the plan, because `assign` checks again.
  */
 export class InFlight {

@@ -1,5 +1,5 @@
 /**
- * How soon a dead worker's task runs elsewhere when leaders die as well (docs/decisions/0013).
+ * How soon a dead worker's task runs elsewhere when leaders die as well (docs/decisions/failover.md).
  * Whole managers and workers, virtual time.
  */
 import t from '../exact-tap.js';

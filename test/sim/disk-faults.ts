@@ -110,7 +110,7 @@ export class DiskFaults {
 
   /**
    * An old copy is detectable only if peers have seen a later start of the disk
-   * (docs/decisions/0027-disk-history.md).
+   * (docs/decisions/disks.md).
    */
   #isSeenByPeers({ config, beside }: SimManager): boolean {
     return this.#world.managers.every(

@@ -17,7 +17,7 @@ import { checkNodeSpace } from '../state/usage.js';
 import { isJob } from '../../model/kind.js';
 
 /*
- * Detects nodes that fail work which other nodes complete (docs/decisions/0042). There are two
+ * Detects nodes that fail work which other nodes complete (docs/decisions/attempts.md). There are two
  * kinds of evidence. A *confirmation* is a task that failed here and then succeeded elsewhere; a
  * broken task gives none, because it fails everywhere. A *round* is a success elsewhere followed by
  * a new failure here; an outage gives none, as nothing succeeds during it and nothing fails after

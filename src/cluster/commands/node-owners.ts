@@ -9,7 +9,7 @@ import {
 import type { Command, Outcome } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
 
-/** Who may use the name of a node: docs/decisions/0030-certificates-follow-members.md. */
+/** Who may use the name of a node: docs/decisions/security.md. */
 
 export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialRevoked' }>;
 

@@ -138,7 +138,7 @@ const MAX_HOLD_MS = 3_600_000;
 
 type FinishedContext = Pick<ApplyContext, 'state' | 'lookup'>;
 
-/** Finds out which finished tasks others still need, for one command (docs/decisions/0060). */
+/** Finds out which finished tasks others still need, for one command (docs/decisions/workflows.md). */
 export class Needs {
   readonly #context: FinishedContext;
   readonly #keepsInputs: boolean;

@@ -277,7 +277,7 @@ export function expireLease(context: ApplyContext, id: TaskId, expectedEpoch: Ep
 }
 
 /**
- * Ends the current attempt, and decides what that costs the task (docs/decisions/0041). A success
+ * Ends the current attempt, and decides what that costs the task (docs/decisions/attempts.md). A success
  * counts even if a cancel was requested meanwhile, but not after the deadline. `last` forbids
  * another attempt after one that counts, and `delayMs` follows one that does not.
  */

@@ -13,7 +13,7 @@ import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /*
- * Decides which nodes a task avoids after it has failed or was rejected (docs/decisions/0042). It
+ * Decides which nodes a task avoids after it has failed or was rejected (docs/decisions/attempts.md). It
  * avoids a node only while a better one exists, so no task is ever left without a node.
  */
 

@@ -18,7 +18,7 @@ import type { TaskKind } from '../../model/kind.js';
 /**
  * Finished tasks. They are on disk in packs, in order of finishedSeq; memory has only an index.
  * Removing a task rewrites its pack. Replicas may differ in where packs begin, but not in what a
- * slot holds (docs/decisions/0046-retention.md).
+ * slot holds (docs/decisions/state.md).
  */
 export interface FinishedTasks {
   /** The slots that hold a task or are `deleted`: at most one for each id. */

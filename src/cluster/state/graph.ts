@@ -80,7 +80,7 @@ const NEVER = Number.POSITIVE_INFINITY;
 /**
  * The dependencies and workflows of unfinished tasks. Only the WorkflowRecords are stored; the rest
  * follows from the tasks. Its counters are exact after every change, so whether a task may start
- * never depends on how far a cascade has come (docs/decisions/0059).
+ * never depends on how far a cascade has come (docs/decisions/workflows.md).
  */
 export class TaskGraph {
   readonly nodes = new Map<TaskId, GraphNode>();

@@ -17,7 +17,7 @@ import { getSlot } from './pack-header.js';
 
 /*
  * The logical content of stored records: what is equal on all replicas at one revision, however
- * they packed it and whichever build wrote it (docs/decisions/0062-state-digest.md). Every key and
+ * they packed it and whichever build wrote it (docs/decisions/state.md). Every key and
  * every field counts, unless the row of its kind in entities.ts says otherwise.
  */
 

@@ -1,4 +1,4 @@
-/** Decides which manager bootstraps the cluster (docs/decisions/0011-manager-identity.md). */
+/** Decides which manager bootstraps the cluster (docs/decisions/membership.md). */
 
 /** Another manager's response to `getManager`. */
 export type PeerState =

@@ -1,4 +1,4 @@
-/** Keeps copies of a cluster away from the live one: decision 0029. */
+/** Keeps copies of a cluster away from the live one: docs/decisions/membership.md. */
 import { readdir } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { join } from 'node:path';

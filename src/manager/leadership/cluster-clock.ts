@@ -10,7 +10,7 @@ const SLEW = 0.001;
 export type SetClock = Command & { readonly type: 'setClock' };
 
 /**
- * The cluster time during one leadership (docs/decisions/0002-cluster-time.md). It follows the
+ * The cluster time during one leadership (docs/decisions/time.md). It follows the
  * monotonic clock, so it never runs backwards. A small difference from the date that the managers
  * agree on is slewed. A large one changes the offset between time and date, not the time.
  */

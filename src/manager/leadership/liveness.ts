@@ -56,7 +56,7 @@ export const livenessOptions = (leaseMs: number): LivenessOptions => ({
  * the last heartbeat and by expiry. PERF: while all nodes are well, only the first is checked.
  *
  * Under a new leader every node has a full lease, because it must find the leader first. Nodes that
- * were silent under the last leader have half a lease left (docs/decisions/0013).
+ * were silent under the last leader have half a lease left (docs/decisions/failover.md).
  *
  * The outage grace period: if a lease expires while more than half of all nodes (and at least 3)
  * have been silent for half a lease, the cause is probably the network near this leader. Then no

@@ -5,7 +5,7 @@ import type { Timeline } from '../../protocol/timeline.js';
 /**
  * The address book of the managers. It is part of the Raft configuration, so it changes through the
  * log, and every manager and every snapshot has it
- * (docs/decisions/0011-manager-identity.md).
+ * (docs/decisions/membership.md).
  */
 export interface AddressBook {
   readonly timeline: Timeline;

@@ -4,7 +4,7 @@ import type { BootRecord } from '../../../storage/peer-book.js';
 /**
  * Detects copies of a disk. Each boot is durable before the manager connects to others, and a peer
  * accepts it only if its history contains the last boot that the peer has seen
- * (docs/decisions/0027-disk-history.md).
+ * (docs/decisions/disks.md).
  */
 export type { BootRecord };
 

@@ -14,7 +14,7 @@ export interface IncomingChunks extends AsyncIterable<Uint8Array> {
 }
 
 /**
- * What the next leader needs, sent outside the log (decision 0013). Each message has the whole
+ * What the next leader needs, sent outside the log (docs/decisions/failover.md). Each message has the whole
  * state, so losing one is harmless.
  */
 export interface HandoffState {

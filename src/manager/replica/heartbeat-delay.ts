@@ -12,7 +12,7 @@ const HALF_LIFE_MS = 30_000;
 
 /**
  * Extends the election timeout while heartbeats arrive late, as TCP does with its retransmission
- * timeout. An election would only add to the load that delays them (decision 0035).
+ * timeout. An election would only add to the load that delays them (docs/decisions/failover.md).
  */
 export class HeartbeatDelay {
   readonly #timing: Timing;

@@ -49,7 +49,7 @@ type ManagerResult = Verification['managers'][number];
 /**
  * Hashes the state at each `verify` entry, and compares the digest with those of the other
  * managers. Each manager judges only itself, so none has to trust the leader
- * (docs/decisions/0062-state-digest.md).
+ * (docs/decisions/state.md).
  */
 export class Verifier {
   /** Set for good once this manager's state differed from a majority's. */

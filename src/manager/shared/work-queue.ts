@@ -47,7 +47,7 @@ class Lane {
 
 /**
  * Runs the work of workers and clients in slices, between which the event loop serves Raft, and
- * sheds load by the time that jobs wait (docs/decisions/0037). Jobs of a class run in order.
+ * sheds load by the time that jobs wait (docs/decisions/failover.md). Jobs of a class run in order.
  */
 export class WorkQueue {
   readonly #clock: Clock;

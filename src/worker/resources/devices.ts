@@ -8,7 +8,7 @@ type DeviceState = 'free' | 'taken' | 'stuck';
 
 /**
  * The devices of this node. The cluster counts them, and the worker chooses the ids, because only
- * the worker knows when the last process of an attempt is gone (docs/decisions/0023).
+ * the worker knows when the last process of an attempt is gone (docs/decisions/worker.md).
  */
 export class Devices {
   readonly #states = new Map<string, Map<string, DeviceState>>();

@@ -1,6 +1,6 @@
 /**
  * Durations are independent of wall clocks, and dates follow the majority of them
- * (docs/decisions/0002-cluster-time.md). Uses virtual time.
+ * (docs/decisions/time.md). Uses virtual time.
  */
 import t from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';

@@ -1,4 +1,4 @@
-/** Elections and commits on slow disks, and reports of a dead leader (decision 0035). */
+/** Elections and commits on slow disks, and reports of a dead leader (docs/decisions/failover.md). */
 import t from '../../exact-tap.js';
 import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';

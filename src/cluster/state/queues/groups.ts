@@ -6,7 +6,7 @@ import { Heap, setHeapIndex } from '../heap.js';
 import { rateOpensAt } from '../../../model/rate.js';
 import { groupBytes, LANE_BYTES } from '../sizes.js';
 
-/** The groups of a queue, and the index of those that may start a task (docs/decisions/0044). */
+/** The groups of a queue, and the index of those that may start a task (docs/decisions/scheduling.md). */
 
 export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>
   (b.priority - a.priority || a.turn - b.turn || a.queuedSeq - b.queuedSeq) < 0;

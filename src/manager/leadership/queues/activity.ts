@@ -21,7 +21,7 @@ type Counts = ReturnType<typeof createCounts>;
 
 /**
  * What the queues did in the last five minutes, as this leader saw it. Unlike the records of
- * finished tasks, it does not depend on retention (docs/decisions/0065-queue-figures.md).
+ * finished tasks, it does not depend on retention (docs/decisions/scheduling.md).
  */
 export class QueueActivity {
   /** Oldest first, without the steps in which nothing happened. */

@@ -27,7 +27,7 @@ const MAX_BUFFERED_BYTES = 900_000;
 const MAX_LAG_MS = 1000;
 
 /**
- * Copies the output of a container to its attempt (docs/decisions/0049). An attached stream has the
+ * Copies the output of a container to its attempt (docs/decisions/worker.md). An attached stream has the
  * exact bytes. The engine's log is read only for times in which the worker was not attached.
  */
 export class ContainerOutput {

@@ -147,7 +147,11 @@ function summarize(chain: readonly SerializedError[]): string {
     ['caused by', root],
     ['including', root.members?.[0]],
   ] as const)
-    if (error !== undefined && error !== chain[0] && !text.includes(formatTitle({ ...error, name: '' })))
+    if (
+      error !== undefined &&
+      error !== chain[0] &&
+      !text.includes(formatTitle({ ...error, name: '' }))
+    )
       text += `${/[:.]$/.test(text) ? '' : ','} ${relation} ${formatTitle(error)}`;
   return text;
 }

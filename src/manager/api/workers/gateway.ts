@@ -18,7 +18,6 @@ import {
   WORKER_CONNECT_PATH,
   WORKER_ROUTES,
   type LeaderInfo,
-  type WorkerRoute,
   type Socket,
 } from '../../../protocol/worker-messages.js';
 import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';

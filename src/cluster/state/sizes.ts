@@ -31,7 +31,7 @@ import { arraySize, fromTemplate } from '../../model/workflow.js';
  * A task without its texts. In a backlog it takes about 220 bytes. This is the most that it takes,
  * when it shares its batch, its pack and the second in which it became due with no other task.
  */
-export const TASK_BYTES = 416;
+export const TASK_BYTES = 480;
 const OWN_OPTIONS_BYTES = 128;
 const SHARED_OPTIONS_BYTES = 512;
 /** With its entry among the tasks of its node. */

@@ -1,0 +1,173 @@
+/**
+ * The memory of a pending task, beside another build, and what the state limit charges for it. Each
+ * figure comes from a process of its own, and includes buffers. It fails if a goal is missed.
+ * `node dist/bench/heap.js [--base BUILT_CLONE] [--tasks 1000000] [--cases plain,grouped]`
+ */
+import { execFileSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { fileURLToPath, pathToFileURL } from 'node:url';
+import { parseArgs } from 'node:util';
+import type { SpecRequest } from '../src/cluster/commands/spec.js';
+import type { Command } from '../src/model/command.js';
+import { revision, taskId } from '../src/model/ids.js';
+
+interface Case {
+  readonly request: (n: number) => Partial<SpecRequest>;
+  /** The most that it may take, as a multiple of the other build's figure. */
+  readonly maxRatio?: number;
+  /** Tasks in one command batch. The default is 100. */
+  readonly batchTasks?: number;
+}
+
+const START_AT = 1_800_000_000_000;
+const HOUR_MS = 3_600_000;
+const toRun = (n: number, name = 'digest') =>
+  ({ type: 'handler', name, input: { path: `/srv/files/of/a/customer/${n}.bin`, bytes: n } }) as const;
+
+const CASES: Record<string, Case> = {
+  plain: { request: () => ({}), maxRatio: 1.7 },
+  grouped: {
+    request: (n) => ({
+      run: toRun(n, `resize-image-${n % 3}`),
+      group: `customer-${n % 1000}`,
+      ...(n % 2 === 0 ? { delay: HOUR_MS + n } : { runAt: START_AT + HOUR_MS + n }),
+    }),
+    maxRatio: 0.5,
+  },
+  sameOptions: { request: () => ({ queue: 'files', maxAttempts: 5, timeout: 60_000 }) },
+  alone: { request: () => ({}), batchTasks: 1 },
+  traced: {
+    request: (n) => ({
+      unique: { key: `file/${n}`, ttl: 0, onConflict: 'reject' },
+      headers: { traceparent: `00-${String(n).padStart(32, '0')}-00f067aa0ba902b7-01` },
+      labels: { [`order-${n}`]: `${n}` },
+      deadline: START_AT + 1000 * HOUR_MS + n,
+    }),
+  },
+  ownOptions: { request: (n) => ({ timeout: 1000 + n, backoff: { delay: n, maxDelay: 2 * n } }) },
+  ownClass: {
+    request: (n) => ({
+      priority: 1,
+      constraints: [{ label: 'host', operator: 'in', values: [`host-number-${n}`] }],
+    }),
+  },
+  programs: { request: (n) => ({ run: { type: 'exec', argv: ['sha256sum', `/srv/${n}.bin`] } }) },
+};
+
+/** Bytes for each task. */
+interface Figures {
+  readonly submitted: number;
+  readonly restored: number;
+  readonly charged: number;
+}
+
+const { values } = parseArgs({
+  options: {
+    base: { type: 'string' },
+    tasks: { type: 'string', default: '1000000' },
+    cases: { type: 'string', default: 'plain,grouped' },
+    // Set for a child process: the root of the build that it measures.
+    build: { type: 'string' },
+  },
+});
+const tasks = Number(values.tasks);
+
+async function loadBuild(root: string) {
+  const load = (...paths: string[]) => {
+    const files = paths.map((path) => resolve(root, 'dist/src/cluster', path));
+    return import(pathToFileURL(files.find((file) => existsSync(file)) as string).href);
+  };
+  return {
+    ...(await load('commands/apply.js')),
+    ...(await load('commands/spec.js')),
+    ...(await load('commands/command-batch.js', 'codec/command-batch.js')),
+    ...(await load('state/state.js')),
+    ...(await load('state/dirty-set.js')),
+    ...(await load('state/restore.js')),
+    ...(await load('state/usage.js')),
+  } as typeof import('../src/cluster/commands/apply.js') &
+    typeof import('../src/cluster/commands/spec.js') &
+    typeof import('../src/cluster/commands/command-batch.js') &
+    typeof import('../src/cluster/state/state.js') &
+    typeof import('../src/cluster/state/dirty-set.js') &
+    typeof import('../src/cluster/state/restore.js') &
+    typeof import('../src/cluster/state/usage.js');
+}
+
+function usedBytes(): number {
+  // The second collection waits until the first has freed its buffers.
+  globalThis.gc?.();
+  globalThis.gc?.();
+  const { heapUsed, arrayBuffers } = process.memoryUsage();
+  return heapUsed + arrayBuffers;
+}
+
+/** Submits as on a leader, whose tasks come from parsed requests. Then restores their records. */
+async function measure(root: string, { request, batchTasks = 100 }: Case): Promise<Figures> {
+  const build = await loadBuild(root);
+  const toSubmit = (n: number): Command => {
+    const id = `0190f8a0-1234-7abc-8def-${n.toString(16).padStart(12, '0')}`;
+    const parsed = JSON.parse(JSON.stringify({ id, run: toRun(n), ...request(n) }));
+    return { type: 'submit', task: build.specFromRequest(parsed, taskId(parsed.id)) };
+  };
+  const before = usedBytes();
+  let state = build.createState();
+  state.settings = { ...state.settings, maxStateBytes: Number.MAX_SAFE_INTEGER };
+  // Only the event log reads its records back.
+  const events = new Map<string, Uint8Array>();
+  const write = (): void => {
+    const { changes, writeSeq } = build.takeChanges(state);
+    for (const { key, value } of changes) if (key[0] === 'h' && value) events.set(key, value);
+    build.markDurable(state, writeSeq);
+  };
+  for (let n = 0, index = 1; n < tasks; n += batchTasks, index++) {
+    const commands = Array.from({ length: batchTasks }, (_, offset) => toSubmit(n + offset));
+    const batch = { at: START_AT + (batchTasks === 1 ? 1000 : 1) * index, commands };
+    build.encodeBatch(batch);
+    build.applyBatch(state, batch, revision(index), (key) => events.get(key));
+    if (n % 10_000 === 0) write();
+  }
+  write();
+  events.clear();
+  if (state.tasks.size !== tasks) throw new Error(`${state.tasks.size} of ${tasks} tasks are pending`);
+  const submitted = (usedBytes() - before) / tasks;
+  const charged = build.stateBytes(state) / tasks;
+  const records = build.liveRecords(state);
+  state = build.createState();
+  const restorer = new build.StateRestorer(state);
+  for (const { key, value } of records) restorer.add(key, value as Uint8Array);
+  records.length = 0;
+  restorer.finish();
+  const restored = (usedBytes() - before) / tasks;
+  if (build.stateBytes(state) / tasks !== charged) throw new Error('a restart changes the charge');
+  return { submitted, restored, charged };
+}
+
+function measureInChild(root: string, name: string): Figures {
+  const flags = ['--build', root, '--tasks', values.tasks, '--cases', name];
+  const file = fileURLToPath(import.meta.url);
+  const output = execFileSync(process.execPath, ['--expose-gc', '--max-old-space-size=4096', file, ...flags]);
+  return JSON.parse(output.toString()) as Figures;
+}
+
+function compare(name: string): void {
+  const own = measureInChild(fileURLToPath(new URL('../..', import.meta.url)), name);
+  const base = values.base === undefined ? null : measureInChild(values.base, name);
+  const { maxRatio = Number.POSITIVE_INFINITY } = CASES[name] as Case;
+  for (const moment of ['submitted', 'restored'] as const) {
+    const ratio = base === null ? 0 : own[moment] / base[moment];
+    const isMissed = ratio > maxRatio || own[moment] > own.charged;
+    if (isMissed) process.exitCode = 1;
+    const beside = base === null ? '' : `; base ${Math.round(base[moment])}, ratio ${ratio.toFixed(2)}`;
+    console.log(
+      `${name}, ${moment}: ${Math.round(own[moment])} bytes, charged ${Math.round(own.charged)}${beside}${isMissed ? ' MISSED' : ''}`,
+    );
+  }
+}
+
+const names = values.cases === 'all' ? Object.keys(CASES) : values.cases.split(',');
+if (!names.every((name) => name in CASES))
+  throw new Error(`--cases takes all, or some of ${Object.keys(CASES).join(', ')}`);
+if (values.build === undefined) names.forEach(compare);
+else console.log(JSON.stringify(await measure(values.build, CASES[values.cases] as Case)));

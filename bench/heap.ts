@@ -23,7 +23,11 @@ interface Case {
 const START_AT = 1_800_000_000_000;
 const HOUR_MS = 3_600_000;
 const toRun = (n: number, name = 'digest') =>
-  ({ type: 'handler', name, input: { path: `/srv/files/of/a/customer/${n}.bin`, bytes: n } }) as const;
+  ({
+    type: 'handler',
+    name,
+    input: { path: `/srv/files/of/a/customer/${n}.bin`, bytes: n },
+  }) as const;
 
 const CASES: Record<string, Case> = {
   plain: { request: () => ({}), maxRatio: 1.7 },
@@ -130,7 +134,8 @@ async function measure(root: string, { request, batchTasks = 100 }: Case): Promi
   }
   write();
   events.clear();
-  if (state.tasks.size !== tasks) throw new Error(`${state.tasks.size} of ${tasks} tasks are pending`);
+  if (state.tasks.size !== tasks)
+    throw new Error(`${state.tasks.size} of ${tasks} tasks are pending`);
   const submitted = (usedBytes() - before) / tasks;
   const charged = build.stateBytes(state) / tasks;
   const records = build.liveRecords(state);
@@ -147,7 +152,12 @@ async function measure(root: string, { request, batchTasks = 100 }: Case): Promi
 function measureInChild(root: string, name: string): Figures {
   const flags = ['--build', root, '--tasks', values.tasks, '--cases', name];
   const file = fileURLToPath(import.meta.url);
-  const output = execFileSync(process.execPath, ['--expose-gc', '--max-old-space-size=4096', file, ...flags]);
+  const output = execFileSync(process.execPath, [
+    '--expose-gc',
+    '--max-old-space-size=4096',
+    file,
+    ...flags,
+  ]);
   return JSON.parse(output.toString()) as Figures;
 }
 
@@ -159,7 +169,8 @@ function compare(name: string): void {
     const ratio = base === null ? 0 : own[moment] / base[moment];
     const isMissed = ratio > maxRatio || own[moment] > own.charged;
     if (isMissed) process.exitCode = 1;
-    const beside = base === null ? '' : `; base ${Math.round(base[moment])}, ratio ${ratio.toFixed(2)}`;
+    const beside =
+      base === null ? '' : `; base ${Math.round(base[moment])}, ratio ${ratio.toFixed(2)}`;
     console.log(
       `${name}, ${moment}: ${Math.round(own[moment])} bytes, charged ${Math.round(own.charged)}${beside}${isMissed ? ' MISSED' : ''}`,
     );

@@ -157,7 +157,7 @@ t.test('a token that is limited to queues gets no alert about others', async (t)
   const [node] = c.state.nodes.values();
   for (const task of node?.assigned.values() ?? []) Object.assign(task.status, { stuckAt: 1 });
   if (node !== undefined) node.streaks = [{ work: 'handler x', degradedAt: 1 } as never];
-  const task = { queue: 'images', run: { type: 'handler', name: 'x' } };
+  const task = { options: { queue: 'images' }, run: { type: 'handler', name: 'x' } };
   c.state.schedules.failing.add({ id: 's', task, recentOutcomes: ['overlap'] } as never);
   const pages = (scope?: string[]) => computeStateAlerts(c.state, scope).map(({ about }) => about);
   t.same(pages(), ['nodes/n', 'tasks/a', 'schedules/s']);

@@ -13,9 +13,9 @@ import { VirtualCluster, type VirtualManager } from './helpers.js';
 function plantRule({ replica }: VirtualManager, localMs: number): void {
   const { recorder } = replica.state;
   const recordTask = recorder.recordTask.bind(recorder);
-  recorder.recordTask = (task) => {
-    Object.assign(task, { submittedAt: task.submitted.at + localMs });
-    recordTask(task);
+  recorder.recordTask = (task, before) => {
+    Object.assign(task, { submitted: { ...task.submitted, at: task.submitted.at + localMs } });
+    recordTask(task, before);
   };
 }
 

@@ -6,7 +6,10 @@ import { Duration, Id, Nullable, Time, closed, FieldProblemFields } from './comm
 import { RunSchema } from './run.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
-import { REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
+import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
+
+/** Exported so that OpenAPI has it as a named schema. */
+export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);
 
 const ConditionSchema = Type.Enum(['succeeded', 'failed', 'finished']);
 export const DependsOn = Type.Array(

@@ -119,7 +119,7 @@ t.test('what a manager rejects gets its line and field', async (t) => {
     /^:5: tasks\[1\]\.dependsOn\[0\]: .*did you mean build\?$/,
   );
   await check(
-    [...tasks, '    run: a', '    deadline: 1971-01-01T00:00:00Z'],
+    [...tasks, '    run: a', '    deadline: 2001-12-01T00:00:00Z'],
     (body) => client.submitWorkflow(body),
     /^:5: tasks\[1\]\.deadline: task \S+:test cannot end before its deadline/,
   );

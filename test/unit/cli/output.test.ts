@@ -18,6 +18,7 @@ import {
 import { formatFields, formatTable } from '../../../src/cli/lib/table.js';
 import handlers from '../../../src/cli/lib/local/sample-handlers.js';
 import { parseTaskLine } from '../../../src/cli/commands/tasks/submit.js';
+import { optionsOf } from '../../../src/model/spec.js';
 import { taskId } from '../../../src/model/ids.js';
 import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { compileValidator } from '../../../src/manager/api/http/validate.js';
@@ -452,8 +453,8 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
     const request = parseTaskLine(JSON.stringify(view), {});
     t.equal(valid(request), null, 'a manager accepts it');
     const spec = specFromRequest(request as SpecRequest, taskId('job-1'));
-    t.match(spec, {
-      id: 'job-1',
+    t.equal(spec.id, 'job-1');
+    t.match(optionsOf(spec), {
       priority: 7,
       timeout: 5,
       constraints: view.constraints,

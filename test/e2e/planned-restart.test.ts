@@ -10,7 +10,7 @@ t.test('a rolling restart: each leader hands over, and nothing is lost', async (
   // A transfer may take two election timeouts. Long timeouts keep a slow machine from missing that
   // limit or starting an election.
   const cluster = await TestCluster.start(t, {
-    managerArgs: ['--election-ticks', '40'],
+    managerArgs: ['--election-ticks', '40', '--log-level', 'info'],
     onLog: (name, line) => output.push(`${name}: ${line}`),
   });
   const { local, client } = cluster;

@@ -28,12 +28,18 @@ t.test('invalid settings are rejected with their field, and change nothing', asy
     [{ concurency: 1 }, /concurency/],
     [{ weight: 0 }, /weight.* from 0.001/],
     [{ rateLimit: { max: 1 } }, /rateLimit.*per/],
-    [{ rateLimit: { max: 1, per: 0 } }, /rateLimit.per is 0/],
-    [{ perGroup: { rateLimit: { max: 1, per: '1y' } } }, /perGroup.rateLimit.per is "1y"/],
+    [{ rateLimit: { max: 1, per: 0 } }, /rateLimit.per: 0 is not a valid duration/],
+    [
+      { perGroup: { rateLimit: { max: 1, per: '1y' } } },
+      /perGroup.rateLimit.per: "1y" is not a valid duration/,
+    ],
     [{ perGroup: { concurrency: 1.5 } }, /perGroup.concurrency.*integer/],
-    [{ retention: { failed: 'long' } }, /retention.failed is "long"/],
+    [{ retention: { failed: 'long' } }, /retention.failed: "long" is not a valid duration/],
     [{ retention: { failed: -1 } }, /retention.failed.* from 0/],
-    [{ defaults: { backoff: { delay: 'soon' } } }, /defaults.backoff.delay is "soon"/],
+    [
+      { defaults: { backoff: { delay: 'soon' } } },
+      /defaults.backoff.delay: "soon" is not a valid duration/,
+    ],
     [{ defaults: { unique: 'k' } }, /defaults.*unique/],
   ] as const)
     await t.rejects(client.upsertQueue('mail', options as QueueOptions), {

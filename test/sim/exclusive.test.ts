@@ -142,7 +142,7 @@ t.test('an attempt outlives failovers, but not the quorum', async (t) => {
     await s.until('the end of the attempt', () => world.exclusive.running.size === 0);
     world.heal();
     await s.untilRuns(2);
-    t.match(s.task('a'), {
+    t.match(s.task('a')?.status, {
       lostAttempts: 1,
       attempts: [{ outcome: 'lost', reason: /lease/ }, { attempt: 2 }],
     });

@@ -45,7 +45,7 @@ t.test('with syncs of 2 s the cluster works, and replaces a dead leader', (t) =>
     world.crashManager(leader);
     await scenario.until('a new leader', () => scenario.leader);
     await world.scheduler.sleep(15_000);
-    t.match(scenario.task('first'), { state: 'running', epoch });
+    t.match(scenario.task('first')?.status, { state: 'running', epoch });
   }),
 );
 

@@ -33,7 +33,7 @@ t.test(
         );
       }
       await scenario.begin('second', { ms: 600_000, fate: 'hang' });
-      t.match(scenario.task('first'), {
+      t.match(scenario.task('first')?.status, {
         state: 'running',
         attempt: 3,
         attempts: [{ outcome: 'lost' }, { outcome: 'lost' }, { outcome: null }],
@@ -62,7 +62,7 @@ t.test(
         );
         await world.scheduler.sleep(1000);
         t.equal(next.replica?.leadership?.watches.size, 4);
-        t.match(scenario.task('held'), { state: 'running', attempt: 1 });
+        t.match(scenario.task('held')?.status, { state: 'running', attempt: 1 });
       });
     }
   },

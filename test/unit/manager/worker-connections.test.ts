@@ -57,7 +57,7 @@ t.test(
           await sim.wait(sim.register(leader, 'n1', { incarnation: 'i2', reads: false }));
         else await sim.wait(sim.call(leader, 'removeNode', { params: { id: 'n1' } }));
         t.match(
-          task(leader, 'a'),
+          task(leader, 'a')?.status,
           {
             state: 'pending',
             attempt: reported ? 1 : 0,

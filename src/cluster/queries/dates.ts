@@ -18,6 +18,8 @@ export function taskWithDates<View extends TaskSnapshot>(
 ): View {
   if (clockSegments.length === 0) return view;
   convertToDates(view, TASK_FIELDS, clockSegments);
+  // The view shares its attempts with the state, which a read must not change.
+  view.attempts = view.attempts.map((attempt) => ({ ...attempt }));
   for (const attempt of view.attempts) convertToDates(attempt, ATTEMPT_FIELDS, clockSegments);
   return view;
 }

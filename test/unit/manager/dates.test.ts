@@ -5,6 +5,9 @@
 import t from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { toWallTime, downtimeSince, toClusterTime } from '../../../src/model/dates.js';
+import { taskWithDates } from '../../../src/cluster/queries/dates.js';
+import { taskView } from '../../../src/cluster/queries/views.js';
+import { Cluster } from '../cluster/helpers.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 import { createMetrics, createWriteHistogram } from '../../../src/manager/metrics.js';
@@ -230,3 +233,16 @@ t.test(
     }
   },
 );
+
+t.test('showing the dates of a task changes nothing in the state', async (t) => {
+  const c = new Cluster();
+  c.register('n', { capacity: { slots: 1 } });
+  c.submit('a');
+  c.place();
+  const task = c.task('a');
+  const before = structuredClone(task.status);
+  const segments = [{ startAt: 0, downtimeMs: 0, aheadMs: 5000 }];
+  const view = taskWithDates(taskView(task, String), segments);
+  t.equal(view.attempts[0]?.assignedAt, (before.attempts[0]?.assignedAt as number) + 5000);
+  t.same(task.status, before);
+});

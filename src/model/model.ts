@@ -127,6 +127,8 @@ export interface TaskTemplate extends Partial<TaskSpecOptions> {
   readonly run: StoredRun;
   readonly input?: StoredInput;
   readonly links?: TaskLinks | null;
+  /** Keeps a TaskSpec from being passed as a template, which would lose all its options. */
+  readonly own?: never;
 }
 
 /** What a workflow consists of (workflow.ts): `array` and `template`, or else a graph. */

@@ -156,10 +156,10 @@ export const fromTemplate = (template: TaskTemplate): TaskSpec =>
   withOptions(createSpec(template.id, template.run, template.input), template);
 
 /** How many tasks a spec creates, before it is submitted. */
-export function countTasks({ links }: TaskTemplate): number {
-  const { array, members = [] } = links?.workflow ?? {};
+export function countTasks({ own }: TaskSpec): number {
+  const { array, members = [] } = own.links?.workflow ?? {};
   return members.reduce(
-    (sum, member) => sum + countTasks(member),
+    (sum, member) => sum + countTasks(fromTemplate(member)),
     1 + (array ? arraySize(array) : 0),
   );
 }

@@ -15,7 +15,7 @@ const MAX_LISTED_QUEUES = 10;
 
 /**
  * The other jobs on `nodes`, which are those that could run the due job.
- * PERF: reads every class with due tasks, and the tasks ahead in steps of 16.
+ * PERF: reads every class with due tasks, and takes one step for each task ahead.
  */
 export function findCompetition(
   scheduler: Scheduler,

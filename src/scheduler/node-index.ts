@@ -290,7 +290,8 @@ export class NodeIndex {
         .map((indexed) => new Branch(indexed, indexed.values, indexed.values));
       return scope;
     }
-    const exact = { ...requirements, constraints: constraints.filter(isExact) };
+    const options = { ...requirements.options, constraints: constraints.filter(isExact) };
+    const exact = { run: requirements.run, options };
     scope.groups = [...this.#groups.values()].filter(
       ({ sample }) =>
         isSuitable(sample, exact) &&

@@ -461,7 +461,7 @@ t.test('a truncated or overlong batch or record is never decoded as a valid one'
     message: /more texts than tasks/,
   });
 
-  const lines = encodeUnfinishedPack(fresh.map((task) => ({ ...task, attempt: 1 })));
+  const lines = encodeUnfinishedPack(fresh.map((task) => withStatus(task, { attempt: 1 })));
   const line = lines.indexOf(10) + 1;
   for (let length = line + 1; length < lines.length; length++)
     t.throws(

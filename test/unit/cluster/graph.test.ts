@@ -11,6 +11,7 @@ import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/wor
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { TaskSpec } from '../../../src/model/model.js';
+import { countTasks } from '../../../src/model/workflow.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { getReleasedTasks } from '../../../src/scheduler/released-tasks.js';
@@ -37,6 +38,17 @@ function workflow(id: string, tasks: readonly (readonly [string, Links])[]): Com
 
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 const retry = (id: string): Command => ({ type: 'retry', taskId: taskId(id) });
+
+t.test('the work of a submit is weighed by all the tasks that it creates', async (t) => {
+  const array = { from: 1, to: 50 };
+  const graph = workflow('w', [
+    [':a', {}],
+    [':b', { array }],
+  ]);
+  t.equal(countTasks(toSpec('plain', {})), 1);
+  t.equal(countTasks(toSpec('array', { array })), 51);
+  t.equal(graph.type === 'submit' && countTasks(graph.task), 53);
+});
 
 t.test(
   'expansions, cascades and retries take bounded steps, and a restart changes none',

@@ -227,6 +227,16 @@ t.test('tasks bound to hosts find them through the index of labels', async (t) =
   t.same(into(c), []);
 });
 
+t.test('a constraint that selects hundreds of nodes by a label with many values', async (t) => {
+  const { state, apply } = bare();
+  const racks = Array.from({ length: 40 }, (_, n) => `r${n}`);
+  for (let n = 0; n < 400; n++) apply(register(`n${n}`, { labels: { rack: `r${n % 40}` } }));
+  apply(submit('a', { constraints: [{ label: 'rack', operator: 'in', values: racks.slice(1) }] }));
+  const [placement] = plan(state, 10);
+  t.equal(placement?.taskId, 'a');
+  t.not(Number(placement?.nodeId.slice(1)) % 40, 0, 'not in the first rack');
+});
+
 /** A naive reference scheduler that tries every task on every node, up to task `holder`. */
 function plainPlan(state: ClusterState, pairsMax: number, holder?: string): Placement[] {
   const left = new Map(

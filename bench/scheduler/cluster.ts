@@ -5,7 +5,7 @@ import type { SpecRequest } from '../../src/cluster/commands/spec.js';
 import type { ClusterState } from '../../src/cluster/state/state.js';
 import type { Command } from '../../src/model/command.js';
 import { nodeId, revision, taskId } from '../../src/model/ids.js';
-import type { NodeSpec } from '../../src/model/model.js';
+import type { NodeSpec, Task } from '../../src/model/model.js';
 import type { Placement } from '../../src/scheduler/pass.js';
 import type { Scheduler } from '../../src/scheduler/scheduler.js';
 
@@ -71,10 +71,12 @@ export class ReplayCluster {
 
   finish(id: string): void {
     const task = this.state.tasks.get(taskId(id));
-    const node = task?.status.nodeId ? this.state.nodes.get(task.status.nodeId) : undefined;
-    if (task === undefined || node === undefined) throw new Error(`task ${id} is on no node`);
+    // In the baseline, the status is part of the task itself.
+    const status = task?.status ?? (task as Task['status'] | undefined);
+    const node = status?.nodeId ? this.state.nodes.get(status.nodeId) : undefined;
+    if (status === undefined || node === undefined) throw new Error(`task ${id} is on no node`);
     const result = this.#build.NO_RESULT;
-    const item = { taskId: task.id, epoch: task.status.epoch, state: 'succeeded', result } as const;
+    const item = { taskId: taskId(id), epoch: status.epoch, state: 'succeeded', result } as const;
     this.apply({ type: 'report', nodeId: node.id, session: node.session, items: [item] });
   }
 

@@ -48,6 +48,13 @@ export function formatTitle({ name, message, status }: SerializedError): string 
     : `${title} (status ${status})`;
 }
 
+/** The words that `formatErrorChain` writes between the fields of an error. */
+const ADDED_WORDS = `at status ${Object.values(PREFIXES).join('')}`;
+
+/** The words of a search text that a stored task must contain, also if it is part of a stack. */
+export const listStoredWords = (text: string): string[] =>
+  text.split(/[\s:()]+/).filter((word) => !ADDED_WORDS.includes(word));
+
 /** A message can quote the stack of another error. */
 export const omitStacks = (message: string): string => message.replace(/\r?\n {4}at .*/g, '');
 

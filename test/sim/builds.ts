@@ -38,7 +38,7 @@ export function checkReadable({ commands }: CommandBatch, number: number, index:
   for (const command of commands) {
     const early =
       command.type === 'submit'
-        ? findGatedOption(optionsOf(command.task), number, NEXT_BUILD)
+        ? findGatedOption({ ...optionsOf(command.task), run: command.task.run }, number, NEXT_BUILD)
         : null;
     if (early !== null)
       fail(

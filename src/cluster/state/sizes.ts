@@ -5,6 +5,7 @@ import {
   OWN_OPTIONS,
   PLACEMENT_OPTIONS,
   type RetainedKey,
+  type SerializedError,
   SHARED_OPTIONS,
   type SharedOptions,
   type StoredRun,
@@ -37,6 +38,8 @@ const SHARED_OPTIONS_BYTES = 512;
 /** With its entry among the tasks of its node. */
 const STATUS_BYTES = 448;
 const ATTEMPT_BYTES = 192;
+const ERROR_BYTES = 256;
+const FRAME_BYTES = 128;
 /** A task may be the only one of its priority in its scheduling class. */
 const PRIORITY_BYTES = 192;
 const DEADLINE_BYTES = 192;
@@ -190,10 +193,21 @@ export function statusBytes(status: TaskStatus): number {
   const { attempts, rejections, progress, revocation, replacedBy, result, stuckAt } = status;
   let bytes = STATUS_BYTES + rejections.length * ENTRY_BYTES + valueBytes(replacedBy);
   for (const { nodeId, reason, errors } of attempts)
-    bytes += ATTEMPT_BYTES + nodeId.length + valueBytes(reason) + valueBytes(errors);
+    bytes += ATTEMPT_BYTES + nodeId.length + valueBytes(reason) + errorsBytes(errors);
   if (progress !== null) bytes += PROPERTY_BYTES + valueBytes(progress.message);
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
   return stuckAt > 0 ? bytes + valueBytes(result) : bytes;
+}
+
+function errorsBytes(errors: readonly SerializedError[]): number {
+  let bytes = 0;
+  for (const { name, message, code, frames = [], members = [] } of errors) {
+    bytes += ERROR_BYTES + textBytes(name) + textBytes(message) + valueBytes(code);
+    for (const { functionName, file } of frames)
+      bytes += FRAME_BYTES + textBytes(functionName) + textBytes(file);
+    bytes += errorsBytes(members);
+  }
+  return bytes;
 }
 
 export const taskBytes = (task: Task): number => specBytes(task) + statusBytes(task.status);

@@ -207,7 +207,8 @@ function formatValue(value: unknown): string {
   const text = safeString(value);
   try {
     const fields = text === PLAIN_OBJECT ? JSON.stringify(value, ERROR_FIELDS) : '{}';
-    return fields === '{}' ? text : fields;
+    // It is undefined if the value's toJSON returns that.
+    return fields === undefined || fields === '{}' ? text : fields;
   } catch {
     return text;
   }

@@ -149,3 +149,17 @@ t.test(
     t.match(due(), [{ commands: [{ type: 'purge', upTo: 1 }] }]);
   },
 );
+
+t.test('a frame of a stack counts little more than its texts', async (t) => {
+  const frame = { functionName: 'resize', file: '/srv/a.js', line: 12, column: 3, isUser: true };
+  const bytesWith = (count: number): number => {
+    const c = new Cluster();
+    c.register('n');
+    c.submit('a');
+    c.place();
+    const frames = Array.from({ length: count }, () => frame);
+    c.report('a', 'failed', { errors: [{ name: 'Error', message: 'no', code: null, frames }] });
+    return stateBytes(c.state);
+  };
+  t.equal(bytesWith(11) - bytesWith(1), 10 * (128 + 'resize/srv/a.js'.length));
+});

@@ -82,6 +82,11 @@ t.test('a member of an AggregateError is not called its cause', async (t) => {
   );
 });
 
+t.test('a cause that has no JSON does not replace the error', async (t) => {
+  const { errors } = describeThrown(new Error('no', { cause: { toJSON: () => undefined } }));
+  t.match(errors, [{ message: 'no' }]);
+});
+
 t.test('secrets are masked in every field, also where a message is cut', async (t) => {
   const secret = 'correct-horse-battery';
   const leak = () =>

@@ -13,6 +13,7 @@ import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
 import { VirtualCluster, succeeded } from './helpers.js';
 import { readInline } from '../cluster/helpers.js';
 
+const FRAME = { functionName: 'resize', file: '/srv/a.js', line: 12, column: 3, isUser: true };
 const MANY = 300;
 
 /**
@@ -48,7 +49,13 @@ async function filled() {
         ? {
             ...(item as object),
             state: 'failed' as const,
-            result: { error: `${id} went\n"wrong"` },
+            result: {
+              error: `${id} went\n"wrong"`,
+              errors:
+                id === 't164'
+                  ? [{ name: 'Error', message: 'no', code: null, frames: [FRAME] }]
+                  : [],
+            },
           }
         : item;
     });
@@ -95,6 +102,7 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
     [{ text: 'photo 12' }, (task) => /^t12\d?$/.test(task.id)],
     [{ text: 't150 went\n"wrong"' }, () => false],
     [{ text: 't160 went\n"wrong"' }, (task) => task.id === 't160'],
+    [{ text: 'at resize (/srv/a.js:12:3)' }, (task) => task.id === 't164'],
     [{ text: '"quoted" \u00e9' }, (task) => task.id === 't7'],
   ];
   const numbers = { oldest: 1, newest: -1 };

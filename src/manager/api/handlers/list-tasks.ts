@@ -34,6 +34,7 @@ import { measureJson } from '../../shared/json-size.js';
 import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
 import { invalidCursor } from './cursors.js';
 import { getFingerprint, isRootFailure } from './failures/fingerprint.js';
+import { listStoredWords } from '../../../model/error-text.js';
 import { inScope } from '../../../model/scope.js';
 
 export interface TaskPage {
@@ -339,10 +340,9 @@ async function scanFinished(
 
 /** The forms in which each word can appear in a record: plain, or JSON-escaped. */
 const toSearchTerms = (text: string | null): Buffer[][] =>
-  (text ?? '')
-    .split(/\s+/)
-    .filter((word) => word !== '')
-    .map((word) => [word, JSON.stringify(word).slice(1, -1)].map((form) => Buffer.from(form)));
+  listStoredWords(text ?? '').map((word) =>
+    [word, JSON.stringify(word).slice(1, -1)].map((form) => Buffer.from(form)),
+  );
 
 /**
  * `a:<seq>:<queuedSeq>`: unfinished tasks after `seq`, where 0 means all. `queuedSeq` was the last

@@ -24,7 +24,7 @@ export const DASHBOARD: readonly Mutant[] = [
     'src/manager/api/handlers/overview/throughput.ts',
     'queue === undefined ? caller?.queues : [queue]',
     'queue === undefined ? undefined : [queue]',
-    unit('a team works within its queues'),
+    unit('the chart of a team has only its queues'),
   ),
   mutant(
     'status-not-in-fingerprint',

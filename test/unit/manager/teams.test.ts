@@ -86,6 +86,12 @@ t.test('a worker gets only the work of its token', async (t) => {
   await admin.deleteTask(mixed.id);
 });
 
+t.test('the chart of a team has only its queues', async (t) => {
+  t.ok(Math.max(...(await admin.throughput()).failed) > 0);
+  t.equal(Math.max(...(await team.throughput()).failed), 0);
+  await t.rejects(team.throughput({ queue: 'other' }), DENIED);
+});
+
 t.test('a team works within its queues, and counts only them', async (t) => {
   await team.upsertQueue('billing-echo', { retention: { succeeded: 0 } });
   await team.schedule('own', 'billing-echo', 1, { every: '1h' });
@@ -99,9 +105,6 @@ t.test('a team works within its queues, and counts only them', async (t) => {
     overview.queues?.listed.filter(({ name }) => !name.startsWith('billing-')),
     [],
   );
-  t.ok(Math.max(...(await admin.throughput()).failed) > 0);
-  t.equal(Math.max(...(await team.throughput()).failed), 0);
-  await t.rejects(team.throughput({ queue: 'other' }), DENIED);
   t.same([overview.nodes.ids, Math.max(...overview.finished.failed)], [['n2'], 0]);
   t.same(
     (await team.listTasks()).tasks.map(({ id }) => id),

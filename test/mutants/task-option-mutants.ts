@@ -72,7 +72,8 @@ export const ASKED: readonly Mutant[] = [
     'src/cluster/commands/retry.ts',
     '  const rejection = reopen(context, finished, true);\n',
     "  if (finished.state === 'failed') return { code: 'ok', revision: index };\n  const rejection = reopen(context, finished, true);\n",
-    sim('storm', 20, 'retries'),
+    sim('quiet', 20, 'retries'),
+    unit('a retried task gets all its attempts again'),
   ),
   mutant(
     'list-misses-what-is-tried-again',

@@ -148,9 +148,9 @@ function applyRelease(
   { result, postpone }: FinalItem,
 ): void {
   const { queues, nowMs } = context.state;
-  if (postpone !== undefined) {
-    if (postpone.queue && isJob(task.options))
-      holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);
+  // A postponed instance would keep its service below strength, so it is only released.
+  if (postpone !== undefined && isJob(task.options)) {
+    if (postpone.queue) holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);
     // If the whole queue is postponed, the task needs no delay of its own: `resume` frees it too.
     endAttempt(
       context,

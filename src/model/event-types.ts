@@ -1,4 +1,4 @@
-import { ROLLOUT_STATES } from './service.js';
+import { HEALTH_STATES, ROLLOUT_STATES } from './service.js';
 import { ROLES } from './access.js';
 import { TASK_STATE_CODES } from './event.js';
 import type { Command } from './command.js';
@@ -19,7 +19,7 @@ const STATES = {
   cluster: ['active', 'paused', 'changed'],
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
   service: [...ROLLOUT_STATES, 'changed', 'removed'],
-  instance: [...TASK_STATES, 'starting', 'healthy', 'unhealthy', 'stopping'],
+  instance: [...TASK_STATES, ...HEALTH_STATES],
   token: [...ROLES, 'changed', 'removed'],
   manager: ['changed'],
   certificate: ['issued'],

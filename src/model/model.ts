@@ -442,6 +442,8 @@ export const NODE_SPEC = {
   metrics: null as string | null,
   /** The worker is shutting down, so its tasks are not to blame if it is killed. */
   stopping: false,
+  /** With `stopping`: its containers keep running, for the next worker process to adopt. */
+  restarting: false,
 };
 export type NodeSpec = typeof NODE_SPEC;
 

@@ -46,18 +46,40 @@ export interface InstanceOptions extends Omit<InstanceTemplate, 'task'> {
   readonly version: number;
   /** It is unhealthy unless it becomes healthy within this many milliseconds of its start. */
   readonly healthyDeadline: number;
+  /** The digest to run instead of the image's tag, or null if the version is not pinned. */
+  readonly imageDigest: string | null;
 }
+
+/**
+ * waiting: nothing of it has run, because another instance uses its mount. restarting: it has
+ * exited, and its worker may start it again in place. stopping: its worker stops it unasked.
+ */
+export const HEALTH_STATES = [
+  'waiting',
+  'starting',
+  'healthy',
+  'unhealthy',
+  'restarting',
+  'stopping',
+] as const;
 
 /** What a worker reports about a running instance, whenever it changes. */
 export interface InstanceStatus {
-  /** stopping: its worker stops it of its own accord. */
-  readonly health: 'starting' | 'healthy' | 'unhealthy' | 'stopping';
-  /** Why the last check failed, or null. */
+  readonly health: (typeof HEALTH_STATES)[number];
+  /** Why the last check failed, why it has exited, or what it waits for; or null. */
   readonly message: string | null;
   /** Where others reach it: a name or an IP address without brackets, and ports by name. */
   readonly host: string;
   readonly ports: { readonly [name: string]: number };
+  /** How often this worker process has restarted it in place. Default: 0. */
+  readonly restarts?: number;
+  /** The repository digest of the image that it runs, if that has one: `sha256:...`. */
+  readonly imageDigest?: string;
 }
+
+/** Whether such an instance outlives its worker process, so that the next one can adopt it. */
+export const isAdoptable = (run: { readonly type: string }, exclusive: boolean): boolean =>
+  run.type === 'container' && !exclusive;
 
 export const DEFAULT_UPDATE = SERVICE_ROWS.update.default;
 

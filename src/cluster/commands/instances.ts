@@ -25,7 +25,8 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   const last = instance.status?.epoch === task.status.epoch ? instance.status : null;
   const { health, message, host, ports } = status;
   // A stopping instance keeps the time since which it was healthy.
-  const since = last !== null && [last.health, 'stopping'].includes(health) ? last.since : nowMs;
+  const since =
+    last !== null && [last.health, 'stopping', 'restarting'].includes(health) ? last.since : nowMs;
   services.putInstance({
     ...instance,
     status: { health, message, host, ports, epoch: task.status.epoch, since },

@@ -34,7 +34,8 @@ export function observe({ tasks }: ClusterState, instance: Instance): ObservedIn
 function getState({ status }: Instance, task: Task): InstanceState {
   if (task.status.state === 'pending') return 'pending';
   if (task.status.revocation !== null || getStopCause(task) !== null) return 'stopping';
-  return status?.epoch === task.status.epoch ? status.health : 'starting';
+  const health = status?.epoch === task.status.epoch ? status.health : 'starting';
+  return health === 'waiting' || health === 'restarting' ? 'starting' : health;
 }
 
 /** In no particular order. */

@@ -55,7 +55,7 @@ function withInstance(assignment: Assignment, { id }: TaskSpec, services: Servic
     // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
     // during the delay. The worker needs the timeout without it.
     stopTimeout: assignment.stopTimeout - options.shutdownDelay,
-    instance: { ...options, service: serviceId, version, healthyDeadline },
+    instance: { ...options, service: serviceId, version, healthyDeadline, imageDigest: null },
   };
 }
 

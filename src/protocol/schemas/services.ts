@@ -1,6 +1,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { ID_PATTERN } from '../../model/ids.js';
 import {
+  HEALTH_STATES,
   INSTANCE_STATES,
   MAX_SERVICES,
   PATH_PREFIX_PATTERN,
@@ -172,10 +173,12 @@ export const ApplyResultSchema = Type.Object({
 export type ApplyResult = Static<typeof ApplyResultSchema>;
 
 export const InstanceStatusSchema = Type.Object({
-  health: Type.Enum(['starting', 'healthy', 'unhealthy', 'stopping']),
+  health: Type.Enum(HEALTH_STATES),
   message: Nullable(Type.String({ maxLength: 512 })),
   host: Type.String({ pattern: '^[A-Za-z0-9._:-]{1,253}$' }),
   ports: Type.Record(PortName, PortNumber, { maxProperties: MAX_PORTS, ...closed }),
+  restarts: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
+  imageDigest: Type.Optional(Type.String({ pattern: '^sha256:[0-9a-f]{64}$' })),
 });
 
 const Ports = Type.Record(Type.String(), Type.Integer());

@@ -70,6 +70,7 @@ export const AssignmentSchema = Type.Object({
         ),
         healthCheck: Nullable(Type.Record(Type.String(), Type.Unknown())),
         healthyDeadline: Type.Integer(),
+        imageDigest: Nullable(Type.String()),
         shutdownDelay: Type.Integer(),
       },
       { description: 'Set if it is an instance of a service. Durations are milliseconds' },

@@ -44,6 +44,8 @@ export const RegisterBodySchema = Type.Object({
   limits: Type.Optional(Type.Boolean()),
   /** The worker is shutting down. If it is killed now, that costs its tasks nothing. */
   stopping: Type.Optional(Type.Boolean()),
+  /** With `stopping`: the instances that the next worker process can adopt stay where they are. */
+  restarting: Type.Optional(Type.Boolean()),
   /** HOST:PORT of its metrics. */
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
   /**

@@ -127,6 +127,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
       incarnation: 'i',
       metrics: '10.0.0.1:9464',
       stopping: true,
+      restarting: false,
       held: [],
       session: session(7),
     },

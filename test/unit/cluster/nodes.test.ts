@@ -57,6 +57,7 @@ t.test('every registration gets a new session, and sets labels and capacity', as
     incarnation: 'first',
     metrics: null,
     stopping: false,
+    restarting: false,
     degraded: [],
     stuckTasks: 0,
     drainDeadline: 0,
@@ -141,6 +142,7 @@ t.test(
       incarnation,
       metrics: null,
       stopping: false,
+      restarting: false,
       held: [],
       session: session(of),
     });

@@ -23,6 +23,7 @@ const OPTIONS: InstanceOptions = {
   ports: [],
   healthCheck: null,
   healthyDeadline: 60_000,
+  imageDigest: null,
   shutdownDelay: 10_000,
 };
 

@@ -35,8 +35,15 @@ export function splitReport(
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, stuck };
       bytes += measureJson(stuck, MAX_JSON_DEPTH);
     } else if (item.state === 'running' && item.instance !== undefined) {
-      const { health, message, host, ports } = item.instance;
-      const instance = { health, message, host, ports };
+      const { health, message, host, ports, restarts = 0, imageDigest } = item.instance;
+      const instance = {
+        health,
+        message,
+        host,
+        ports,
+        restarts,
+        ...(imageDigest && { imageDigest }),
+      };
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, instance };
       bytes += measureJson(instance, MAX_JSON_DEPTH);
     } else if (item.state === 'running')

@@ -43,6 +43,24 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     code: 0,
     stderr: /p:alarm skipped because of p:merge\n.*p succeeded after .*: 4 succeeded, 1 skipped/s,
   });
+  const output = ['split | 9007199254740993', ...[1, 2, 3].map((n) => `frames:${n} | ${n} 1`)];
+  const [first, ...frames] = run.stdout.trimEnd().split('\n');
+  t.strictSame([first, ...frames.sort()], output);
+  for (const flags of ['', ' -f', ' -n 1', ' --all'])
+    t.match(await cli(`logs p${flags}`), { code: 0, stdout: `${output.join('\n')}\n`, stderr: '' });
+  t.match(JSON.parse((await cli('logs p:frames --json')).stdout.split('\n')[1] as string), {
+    task: 'p:frames:2',
+    name: '2',
+    stream: 'stdout',
+    text: '2 1\n',
+  });
+  const twice = 'printf "try $QUORATE_ATTEMPT"; echo oh >&2; [ $QUORATE_ATTEMPT = 2 ]';
+  t.match(await cli('run -q --id r --array 7-7 --max-attempts 2 -- sh -c', twice), {
+    code: 0,
+    stdout: '7 | try 1\n7 | try 2\n',
+    stderr: '7 | oh\n7: attempt 2, on w1\n7 | oh\n',
+  });
+  t.match(await cli('logs r'), { stdout: '7 | try 2\n' });
   t.strictSame((await cluster.client.getTask('p:merge')).result?.value, [
     '1 1\n',
     '2 1\n',
@@ -94,7 +112,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   const { taskId } = await cluster.client.runSchedule('s');
   t.match(await cluster.client.waitFor(taskId), { state: 'succeeded' });
   const metrics = await (await cluster.fetch(`${cluster.local.addresses[0]}/metrics`)).text();
-  t.match(metrics, containing('quorate_workflows_finished_total{outcome="succeeded"} 4\n'));
+  t.match(metrics, containing('quorate_workflows_finished_total{outcome="succeeded"} 5\n'));
 
   const interrupted = cluster.startCli(...'run --id c --array 1-2 -- sleep 1000'.split(' '));
   await waitFor('a running element', () => interrupted.stderr().includes('c:1 running'));

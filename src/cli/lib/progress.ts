@@ -39,9 +39,9 @@ export class ProgressBar {
   }
 
   /** Prints a line above the bar. */
-  log(line: string): void {
+  log(line: string, stream = this.#stream): void {
     this.#clear();
-    this.#stream.write(`${line}\n`);
+    stream.write(`${line}\n`);
     if (
       isTerminal(this.#stream) &&
       this.#timer !== null &&

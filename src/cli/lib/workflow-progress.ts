@@ -2,8 +2,11 @@ import type { Client } from '../../client/client.js';
 import type { WorkflowTask, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { colorizeState, formatCount, formatDuration } from './output.js';
 import { ProgressBar } from './progress.js';
+import { createLinePrinter, type WorkflowLogOptions, WorkflowLogs } from './workflow-logs.js';
 
 const POLL_MS = 500;
+/** Listing a large workflow keeps a manager busy, so it is listed less often. */
+const POLL_MS_PER_TASK = 0.1;
 /** For a workflow with more tasks, only the counts and the first failures are shown. */
 const MAX_FOLLOWED_TASKS = 200;
 const MAX_SHOWN_FAILURES = 20;
@@ -34,11 +37,18 @@ function formatMember(task: WorkflowTask): string {
   return `${id} ${formatMemberState(task)}${why}`;
 }
 
+interface FollowOptions {
+  readonly isQuiet: boolean;
+  /** If it is given, the output of the tasks is printed too, by default as lines with their names. */
+  readonly logs?: Partial<WorkflowLogOptions> | undefined;
+  readonly signal?: AbortSignal;
+}
+
 /** Shows the progress of a workflow or array on stderr, and resolves when it has finished. */
 export async function followWorkflow(
   client: Client,
   id: string,
-  { isQuiet, signal }: { readonly isQuiet: boolean; readonly signal?: AbortSignal },
+  { isQuiet, logs, signal }: FollowOptions,
 ): Promise<WorkflowView> {
   let view = await client.getWorkflow(id);
   const bar = new ProgressBar(id, () => ({
@@ -47,22 +57,41 @@ export async function followWorkflow(
     note: formatCounts(view),
   }));
   if (isQuiet) bar.stop();
+  const output =
+    logs &&
+    new WorkflowLogs(client, id, {
+      follow: true,
+      createPrinter: (name) => createLinePrinter(name, (text, to) => bar.log(text, process[to])),
+      ...logs,
+      ...(signal && { signal }),
+    });
+  const isSmall = view.size <= MAX_FOLLOWED_TASKS;
   const shown = new Map<string, WorkflowTask['state']>();
-  const showChanges = async (): Promise<void> => {
-    const isSmall = view.size <= MAX_FOLLOWED_TASKS;
-    if (isQuiet || !(isSmall || (view.finishedAt !== null && view.counts.failed > 0))) return;
+  const hasFailuresToShow = (): boolean =>
+    shown.size < Math.min(view.counts.failed, MAX_SHOWN_FAILURES);
+  const showChange = (task: WorkflowTask): void => {
+    const state = task.state === 'assigned' ? 'running' : task.state;
+    const isElement = task.id.includes(':', id.length + 1);
+    if (isQuiet || state === (shown.get(task.id) ?? 'pending')) return;
+    if (isElement || !(isSmall || (state === 'failed' && hasFailuresToShow()))) return;
+    shown.set(task.id, state);
+    bar.log(formatMember({ ...task, state }));
+  };
+  /** Returns the number of tasks that it looked at. */
+  const showChanges = async (): Promise<number> => {
+    if (output !== undefined) return output.print(showChange);
+    if (isQuiet || !(isSmall || (view.finishedAt !== null && hasFailuresToShow()))) return 0;
     for await (const task of client.workflowTasks(id)) {
-      const state = task.state === 'assigned' ? 'running' : task.state;
-      if (isSmall ? state === (shown.get(task.id) ?? 'pending') : state !== 'failed') continue;
-      shown.set(task.id, state);
-      bar.log(formatMember({ ...task, state }));
-      if (!isSmall && shown.size >= Math.min(view.counts.failed, MAX_SHOWN_FAILURES)) return;
+      showChange(task);
+      if (!isSmall && !hasFailuresToShow()) break;
     }
+    return 0;
   };
   try {
-    for (await showChanges(); view.finishedAt === null; await showChanges()) {
+    for (let count = await showChanges(); view.finishedAt === null; count = await showChanges()) {
       signal?.throwIfAborted();
-      view = await client.getWorkflow(id, { wait: POLL_MS });
+      const wait = Math.max(POLL_MS, Math.ceil(count * POLL_MS_PER_TASK));
+      view = await client.getWorkflow(id, { wait });
     }
     return view;
   } finally {

@@ -12,6 +12,7 @@ import {
   withClient,
 } from '../../lib/command.js';
 import { clusterNowMs } from '../../lib/date.js';
+import { LogLines } from '../../lib/log-lines.js';
 import { formatDuration, formatTime, print, printJson, printStderr } from '../../lib/output.js';
 import { parseId, parseInteger } from '../../lib/parse.js';
 import { formatFields, formatTable } from '../../lib/table.js';
@@ -194,7 +195,6 @@ interface LogOptions {
 }
 
 const NEW_INSTANCES_MS = 1000;
-const MAX_LINE_CHARS = 65_536;
 
 async function printLogs(client: Client, id: string, options: LogOptions): Promise<void> {
   const seen = new Set<string>();
@@ -220,21 +220,16 @@ async function printInstanceLog(
   instance: string,
   { lines, follow, json }: LogOptions,
 ): Promise<void> {
-  const createReader = () => ({ decoder: new TextDecoder(), rest: '' });
-  const readers = { stdout: createReader(), stderr: createReader() };
-  const printLine = (stream: string, text: string): void =>
-    json ? printJson({ instance, stream, text }) : print(`${instance} | ${sanitize(text)}`);
+  const output = new LogLines((stream, texts) => {
+    for (const text of texts)
+      if (json) printJson({ instance, stream, text });
+      else print(`${instance} | ${sanitize(text)}`);
+  });
   try {
-    for await (const { stream, bytes } of tail(client, instance, lines, follow)) {
-      const reader = readers[stream];
-      const parts = (reader.rest + reader.decoder.decode(bytes, { stream: true })).split('\n');
-      reader.rest = (parts.at(-1) as string).length > MAX_LINE_CHARS ? '' : (parts.pop() as string);
-      for (const text of parts) printLine(stream, text);
-    }
+    for await (const chunk of tail(client, instance, lines, follow)) output.push(chunk);
   } catch (error) {
     // taskNotFound is expected: the instance was replaced and deleted meanwhile.
     if (!(error instanceof QuorateError && error.code === 'taskNotFound')) throw error;
   }
-  for (const [stream, { rest }] of Object.entries(readers))
-    if (rest !== '') printLine(stream, rest);
+  output.flush();
 }

@@ -3,9 +3,16 @@ import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import type { LogChunk } from '../../../client/logs.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
-import { formatCount, printStderr, colorize, printJson } from '../../lib/output.js';
+import { pluralize, printStderr, colorize, printJson } from '../../lib/output.js';
 import { UsageError } from '../../lib/exit.js';
 import { parseId, parseInteger } from '../../lib/parse.js';
+import {
+  createLinePrinter,
+  describeGaps,
+  type LogPrinter,
+  WorkflowLogs,
+} from '../../lib/workflow-logs.js';
+import { followWorkflow } from '../../lib/workflow-progress.js';
 
 interface Flags extends ClusterFlags {
   readonly follow?: boolean;
@@ -16,9 +23,9 @@ interface Flags extends ClusterFlags {
 export const command = (): Command =>
   createClusterCommand(
     'logs',
-    'Print the output of a task: its stdout to stdout, its stderr to stderr.',
+    'Print the output of a task: its stdout to stdout, its stderr to stderr. Of a workflow or array it prints the output of each task, after its name.',
   )
-    .argument('<id>', 'the task')
+    .argument('<id>', 'the task, workflow or array')
     .option(
       '-f, --follow',
       'follow the output until the task is finished; Ctrl-C does not stop the task',
@@ -38,7 +45,15 @@ export const command = (): Command =>
           '--tail begins in the latest attempt, and --all with the first one: use one of them',
         );
       await withClient(flags, async (client) => {
-        const { attempts, finishedAt, state } = await client.getTask(task);
+        const { attempts, finishedAt, state, kind } = await client.getTask(task);
+        const read = (id: string, follow: boolean): AsyncIterable<LogChunk> =>
+          lines === null
+            ? client.logs(id, {
+                follow,
+                ...(flags.all === true ? { after: { epoch: 0, from: 0 } } : {}),
+              })
+            : tail(client, id, lines, follow);
+        if (kind === 'workflow') return printWorkflow(client, task, flags, (id) => read(id, false));
         if (attempts.length === 0 && finishedAt === null)
           printStderr(
             colorize(
@@ -47,25 +62,41 @@ export const command = (): Command =>
               `${task} has not started; 'quorate explain ${task}' shows why`,
             ),
           );
-        const follow = flags.follow === true;
-        const chunks =
-          lines === null
-            ? client.logs(task, {
-                follow,
-                ...(flags.all === true ? { after: { epoch: 0, from: 0 } } : {}),
-              })
-            : tail(client, task, lines, follow);
-        if (flags.json === true)
-          for await (const { bytes, ...chunk } of chunks)
-            printJson({
-              ...chunk,
-              text: bytes.toString(),
-              ...(isUtf8(bytes) ? {} : { base64: bytes.toString('base64') }),
-            });
+        const chunks = read(task, flags.follow === true);
+        if (flags.json === true) for await (const chunk of chunks) printJson(toJson(chunk));
         else if (!(await printLog(task, chunks)) && finishedAt !== null)
           printStderr(colorize(process.stderr, 'dim', `${task} has written nothing (${state})`));
       });
     });
+
+const toJson = ({ bytes, ...chunk }: LogChunk) => ({
+  ...chunk,
+  text: bytes.toString(),
+  ...(isUtf8(bytes) ? {} : { base64: bytes.toString('base64') }),
+});
+
+async function printWorkflow(
+  client: Client,
+  id: string,
+  { follow = false, json = false }: Flags,
+  readEarlier: (id: string) => AsyncIterable<LogChunk>,
+): Promise<void> {
+  const createPrinter = (name: string, task: string): LogPrinter =>
+    json
+      ? {
+          push: (chunk) => printJson({ task, name, ...toJson(chunk) }),
+          notice: (text) => printStderr(`${name}: ${text}`),
+          flush: () => {},
+        }
+      : createLinePrinter(name, (text, stream) => process[stream].write(`${text}\n`));
+  const logs = { follow, createPrinter, readEarlier };
+  if (follow) return void (await followWorkflow(client, id, { isQuiet: true, logs }));
+  let purged = 0;
+  await new WorkflowLogs(client, id, logs).print(({ state }) => {
+    if (state === null) purged++;
+  });
+  if (purged > 0) printStderr(`${id}: the output of ${pluralize(purged, 'purged task')} is gone`);
+}
 
 /** A manager returns at most this much of the end of a log, so it cannot have more lines either. */
 const MAX_TAIL_BYTES = 65_536;
@@ -105,9 +136,8 @@ export async function printLog(
     printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
   let last: LogChunk | null = null;
   for await (const chunk of chunks) {
-    const { stream, bytes, attempt, epoch, nodeId, skipped, missing } = chunk;
-    if (last !== null && last.epoch !== epoch) report(`attempt ${attempt}, on ${nodeId}`);
-    if (skipped > 0) report(`${formatCount(skipped)} bytes before this are missing`);
+    const { stream, bytes, missing } = chunk;
+    for (const text of describeGaps(chunk, last)) report(text);
     if (missing !== null) report(missing);
     // Node.js writes to files, pipes and terminals synchronously, so stdout and stderr keep their
     // order if both go to the same place.

@@ -41,7 +41,7 @@ export const command = (): Command =>
   addTaskOptions(
     createClusterCommand(
       'run',
-      'Submit a task, print its output while it runs (or the JSON value of a handler), and exit with its code. Of a workflow or array it shows the progress.',
+      'Submit a task, print its output while it runs (or the JSON value of a handler), and exit with its code. Of a workflow or array it prints the output of each task, after its name.',
     ),
   )
     .argument('[command...]', 'the command and its arguments, best after --')
@@ -128,7 +128,8 @@ async function runTask(
     interruption.onSubmitted(isSharedTask(request, submitted, flags.id === undefined));
     if ('tasks' in request || request.array !== undefined) {
       const isQuiet = flags.quiet === true || flags.json === true;
-      const view = await followWorkflow(client, id, { isQuiet, signal: interruption.signal });
+      const logs = flags.json === true ? undefined : {};
+      const view = await followWorkflow(client, id, { isQuiet, logs, signal: interruption.signal });
       if (flags.json === true) printJson(view);
       else if (flags.quiet === true && view.state === 'failed')
         printStderr(`${id} failed: ${view.error}`);

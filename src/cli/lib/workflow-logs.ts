@@ -1,0 +1,199 @@
+import type { Client } from '../../client/client.js';
+import type { LogChunk, LogOffset } from '../../client/logs.js';
+import type { WorkflowTask } from '../../protocol/schemas/workflows.js';
+import { formatError } from './exit.js';
+import { LogLines } from './log-lines.js';
+import { formatCount } from './output.js';
+
+/** How many logs are read at once, and how much of each is held in memory. */
+const MAX_CONCURRENT_READS = 8;
+const MAX_READ_BYTES = 1 << 20;
+
+/** Receives the output of one task. */
+export interface LogPrinter {
+  push(chunk: LogChunk): void;
+  /** Why a part of the output is missing. */
+  notice(text: string): void;
+  /** The task has ended, or nothing more will be read. */
+  flush(): void;
+}
+
+export interface WorkflowLogOptions {
+  /** Whether `print` is called until the workflow has ended. */
+  readonly follow: boolean;
+  /** `name` is the task's id without that of the workflow. */
+  createPrinter(name: string, id: string): LogPrinter;
+  /** Reads the output that a task has at the first `print`. Default: that of all its attempts. */
+  readonly readEarlier?: (id: string) => AsyncIterable<LogChunk>;
+  readonly signal?: AbortSignal;
+}
+
+/** How far the log of a task has been read. */
+interface Position {
+  next: LogOffset | null;
+  /** Whether it had started at the first `print`. */
+  readonly isEarlier: boolean;
+  /** null while the task has ended. */
+  printer: LogPrinter | null;
+}
+
+interface Batch {
+  readonly chunks: readonly LogChunk[];
+  readonly hasMore: boolean;
+  readonly error: string | null;
+}
+
+/** Changes whenever a task that is not running can have new output. */
+const toMark = ({ state, startedAt, finishedAt }: WorkflowTask): string =>
+  `${state} ${startedAt} ${finishedAt}`;
+const isOnNode = ({ state }: WorkflowTask): boolean => state === 'assigned' || state === 'running';
+
+/**
+ * Prints the output of the tasks of a workflow or array, each after that of its dependencies. It
+ * polls the logs in turn, so any number of running tasks needs only a few requests at once.
+ */
+export class WorkflowLogs {
+  readonly #client: Pick<Client, 'logs' | 'workflowTasks'>;
+  readonly #id: string;
+  readonly #options: WorkflowLogOptions;
+  readonly #positions = new Map<string, Position>();
+  readonly #marks = new Map<string, string>();
+  #isFirst = true;
+
+  constructor(
+    client: Pick<Client, 'logs' | 'workflowTasks'>,
+    id: string,
+    options: WorkflowLogOptions,
+  ) {
+    this.#client = client;
+    this.#id = id;
+    this.#options = options;
+  }
+
+  /**
+   * Prints what is new since the last call, and returns the number of tasks that it looked at.
+   * `onTask` gets each task before its output or, if it has ended, after it.
+   */
+  async print(onTask: (task: WorkflowTask) => void = () => {}): Promise<number> {
+    const ahead: { task: WorkflowTask; batch: Promise<Batch> | null }[] = [];
+    const printNext = async (): Promise<void> => {
+      const { task, batch } = ahead.shift() as (typeof ahead)[number];
+      if (task.finishedAt === null) onTask(task);
+      if (batch !== null) await this.#printTask(task, await batch);
+      if (task.finishedAt !== null) onTask(task);
+    };
+    let count = 0;
+    for await (const task of this.#list(this.#id)) {
+      count++;
+      const hasNews = isOnNode(task) || this.#marks.get(task.id) !== toMark(task);
+      this.#marks.set(task.id, toMark(task));
+      ahead.push({ task, batch: hasNews && task.startedAt !== null ? this.#read(task) : null });
+      if (ahead.length >= MAX_CONCURRENT_READS) await printNext();
+    }
+    while (ahead.length > 0) await printNext();
+    this.#isFirst = false;
+    return count;
+  }
+
+  /** The tasks of a workflow. An array comes after its elements, if they can have new output. */
+  async *#list(id: string): AsyncGenerator<WorkflowTask> {
+    const unfinished = new Set<string>();
+    for await (const task of this.#client.workflowTasks(id)) {
+      // The elements are listed later than the array. By then a dependency may have ended, whose
+      // last lines must come first.
+      const hasNews =
+        task.finishedAt === null
+          ? !task.dependsOn.some(({ id }) => unfinished.has(id))
+          : this.#marks.get(task.id) !== toMark(task);
+      if (task.isArray && hasNews) yield* this.#list(task.id);
+      if (task.finishedAt === null && task.state !== null) unfinished.add(task.id);
+      yield task;
+    }
+  }
+
+  /** Never rejects. */
+  async #read({ id, finishedAt }: WorkflowTask): Promise<Batch> {
+    const { follow, readEarlier, signal } = this.#options;
+    const position = this.#positions.get(id) ?? {
+      next: null,
+      isEarlier: this.#isFirst,
+      printer: null,
+    };
+    this.#positions.set(id, position);
+    const chunks: LogChunk[] = [];
+    let bytes = 0;
+    try {
+      for await (const chunk of position.next === null && position.isEarlier && readEarlier
+        ? readEarlier(id)
+        : this.#client.logs(id, {
+            after: position.next ?? { epoch: 0, from: 0 },
+            // This is the last read of an ended task, so it waits for a manager that is behind.
+            follow: follow && finishedAt !== null,
+            ...(signal && { signal }),
+          })) {
+        chunks.push(chunk);
+        position.next = chunk.next;
+        bytes += chunk.bytes.length;
+        if (bytes >= MAX_READ_BYTES) return { chunks, hasMore: true, error: null };
+      }
+      return { chunks, hasMore: false, error: null };
+    } catch (error) {
+      return { chunks, hasMore: false, error: formatError(error) };
+    }
+  }
+
+  async #printTask(task: WorkflowTask, first: Batch): Promise<void> {
+    const position = this.#positions.get(task.id) as Position;
+    position.printer ??= this.#options.createPrinter(task.id.slice(this.#id.length + 1), task.id);
+    const { printer } = position;
+    // A task that keeps writing must not hold up the others.
+    const isLast = !this.#options.follow || !isOnNode(task);
+    for (let batch = first; ; batch = await this.#read(task)) {
+      this.#options.signal?.throwIfAborted();
+      for (const chunk of batch.chunks) printer.push(chunk);
+      if (batch.error !== null) printer.notice(batch.error);
+      if (!batch.hasMore || !isLast) break;
+    }
+    if (isLast) printer.flush();
+    if (task.finishedAt !== null) position.printer = null;
+  }
+}
+
+/** Prints `NAME | line` to the stream that the task wrote to, and notices to stderr. */
+export function createLinePrinter(
+  name: string,
+  write: (text: string, stream: LogChunk['stream']) => void,
+): LogPrinter {
+  const lines = new LogLines((stream, texts) =>
+    write(texts.map((text) => `${name} | ${text}`).join('\n'), stream),
+  );
+  const notices = new Set<string>();
+  let last: Pick<LogChunk, 'epoch'> | null = null;
+  const report = (text: string): void => write(`${name}: ${text}`, 'stderr');
+  const notice = (text: string): void => {
+    // Each read of the log repeats what is missing.
+    if (!notices.has(text)) report(text);
+    notices.add(text);
+  };
+  return {
+    push(chunk) {
+      if (chunk.missing !== null) return notice(chunk.missing);
+      if (chunk.epoch !== last?.epoch || chunk.skipped > 0) lines.flush();
+      for (const text of describeGaps(chunk, last)) report(text);
+      lines.push(chunk);
+      last = { epoch: chunk.epoch };
+    },
+    notice,
+    flush: () => lines.flush(),
+  };
+}
+
+/** What a reader must be told before `chunk`, if `last` came before it. */
+export function describeGaps(chunk: LogChunk, last: Pick<LogChunk, 'epoch'> | null): string[] {
+  const { attempt, epoch, nodeId, skipped } = chunk;
+  const isNewAttempt = last !== null && last.epoch !== epoch;
+  return [
+    ...(isNewAttempt ? [`attempt ${attempt}, on ${nodeId}`] : []),
+    ...(skipped > 0 ? [`${formatCount(skipped)} bytes before this are missing`] : []),
+  ];
+}

@@ -23,6 +23,8 @@ const MIN_CHECK_INTERVAL_MS = 20;
 const LEVEL_HOLD_MS = 5000;
 /** The reserve file is created after this delay, so that short-lived managers never write one. */
 const RESERVE_AFTER_MS = 10_000;
+/** The directory is measured again when the free space has changed by this much. */
+const REMEASURE_BYTES = 8 << 20;
 /** Space is reclaimed below this share of free disk, before the alert fires. */
 const RECLAIM_BELOW = 0.2;
 /** Space is also reclaimed when the database takes more than this share of the disk. */
@@ -71,6 +73,10 @@ export class DiskWatch {
   #levelAt = 0;
   /** The released part of the reserve. Not counted as free space, as it is taken back later. */
   #releasedBytes = 0;
+  /** The largest size that the reserve file has had. It does not shrink with the data. */
+  #reservedBytes = 0;
+  /** The last result of `usedBytes`, and the free space at that time. */
+  #measured = { freeBytes: 0, dataBytes: 0 };
   #reserveFailed = false;
   readonly #data: WatchedData;
   #reclaiming = false;
@@ -182,9 +188,17 @@ export class DiskWatch {
       this.#level = level;
       this.#levelAt = this.#clock.nowMs();
     }
-    const bytes = reserveBytes(space.sizeBytes, this.#maxReserveBytes);
     const { size } = await stat(this.#reserve).catch(() => ({ size: 0 }));
-    const keptBytes = Math.floor(bytes / 2);
+    this.#reservedBytes = Math.max(this.#reservedBytes, size);
+    if (Math.abs(space.freeBytes - this.#measured.freeBytes) > REMEASURE_BYTES)
+      this.#measured = { freeBytes: space.freeBytes, dataBytes: await this.usedBytes() };
+    const neededBytes = reserveBytes(
+      this.#measured.dataBytes,
+      space.sizeBytes,
+      this.#maxReserveBytes,
+    );
+    const bytes = Math.max(neededBytes, this.#reservedBytes);
+    const keptBytes = Math.floor(this.#reservedBytes / 2);
     if (isAtLeast(level, 'out') && size > keptBytes) await this.#releaseReserve(size, keptBytes);
     else if (size < bytes && !this.#reserveFailed) await this.#createReserve(space, bytes);
   }

@@ -235,7 +235,7 @@ export async function startManager(
         clock,
       }),
     );
-    const initialAccess = commitInitialAccess(replica, config.directory, clock);
+    const initialAccess = commitInitialAccess(replica, config.directory, keyring?.cas[0], clock);
     closers.push(() => initialAccess.close());
     if (keyring !== null) {
       // An open connection keeps its old certificate, which will expire or lose its CA.

@@ -147,12 +147,12 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
 });
 
 t.test('two commands that throw are both named, and the backup can be restored', async (t) => {
-  const { cluster, run, steps, breakWith } = await start(t, 1);
+  const { cluster, run, serve, steps, breakWith, listIds } = await start(t, 1);
   const [place] = cluster.local.places as [LocalManager];
   await cluster.client.submit(task('before'));
   await breakWith('poison-1', 'poison-2');
   const file = join(temporary(t), 'backup');
-  const [backup, inspect = []] = steps(VOID_STEPS, place, { FILE: file });
+  const [backup, inspect = [], , manager] = steps(VOID_STEPS, place, { FILE: file });
   await run(backup);
   const first = /use (--void \d+:1)$/m.exec((await run(inspect)).stderr)?.[1] as string;
   const second = await run([...inspect, ...first.split(' '), '--yes']);
@@ -164,8 +164,11 @@ t.test('two commands that throw are both named, and the backup can be restored',
   const target = ['--data-dir', directory, '--name', place.name];
   const restored = await run(['restore', file, '--take-over', ...target, ...key]);
   t.equal(restored.code, 0, restored.stderr);
-  const copy = await cli(t, ['backup', `${file}-again`, '--data-dir', directory]);
-  t.match(copy.stdout, / 1 task not finished/);
+  await serve(
+    place,
+    manager?.map((word) => (word === place.directory ? directory : word)),
+  );
+  t.strictSame(await listIds(), ['before']);
 });
 
 t.test('recover finds the command after which the state cannot be written', async (t) => {

@@ -42,7 +42,7 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   maxWorkers: 'workers connected',
   maxFinishedTasks: 'finished tasks that are kept',
   maxReserveBytes:
-    'the largest reserve file (1 % of the disk, more of a small one), which is freed when the disk is full; 0 for none',
+    'the largest reserve file (it grows with the data, from 32 MiB to 1 % of the disk), which is freed when the disk is full; 0 for none',
   taskRetentionMs: 'how long finished tasks are kept, unless their queue has a retention',
   retryWindowMs: 'the minimum retention; must exceed the request timeout of the clients',
   lostNodeRetentionMs: 'how long lost nodes are listed',

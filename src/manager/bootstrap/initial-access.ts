@@ -1,4 +1,4 @@
-import type { Token } from '../../model/access.js';
+import type { CertificateAuthority, Token } from '../../model/access.js';
 import type { Command } from '../../model/command.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { WallTime } from '../../model/time.js';
@@ -11,7 +11,7 @@ const FIRST_TOKEN = 'first-token';
 const FIRST_RECOVERY_KEY = 'first-recovery-key';
 const RETRY_MS = 100;
 /** An upper bound on the size of the commands. */
-const COMMAND_BYTES = 512;
+const COMMAND_BYTES = 4096;
 
 /** Creates and returns a new cluster's admin token. The directory stores only its hash. */
 export function createInitialToken(
@@ -41,10 +41,14 @@ export interface InitialAccess {
   close(): void;
 }
 
-/** Commits the token and recovery key from `quorate init` as soon as this manager leads. */
+/**
+ * Commits the CA, token and recovery key from `quorate init` as soon as this manager leads. They
+ * share one entry, so that no backup has the token without the CA that it names.
+ */
 export function commitInitialAccess(
   replica: Replica,
   directory: string,
+  ca: CertificateAuthority | undefined,
   clock: Clock,
 ): InitialAccess {
   let timer: Timer | null = null;
@@ -52,6 +56,7 @@ export function commitInitialAccess(
   const publicKey =
     (readSecret(directory, FIRST_RECOVERY_KEY) as string | null | undefined) ?? null;
   const commands: Command[] = [];
+  if (token !== null && ca !== undefined) commands.push({ type: 'addCa', ca, after: null });
   if (token !== null) commands.push({ type: 'putToken', token });
   if (publicKey !== null) commands.push({ type: 'setRecoveryKey', publicKey });
   const poll = async (): Promise<void> => {

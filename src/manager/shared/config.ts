@@ -101,7 +101,7 @@ export interface Limits {
   readonly lostNodeRetentionMs: number;
   /** Bytes of applied log entries that are kept for slow followers. */
   readonly logRetentionBytes: number;
-  /** The maximum size of the reserve file, which is 1 % of the disk. 0 for none. */
+  /** The maximum size of the reserve file, which grows with the data. 0 for none. */
   readonly maxReserveBytes: number;
 }
 

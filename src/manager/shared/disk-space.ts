@@ -18,9 +18,17 @@ export interface DiskSpace {
 const MEBI = 1 << 20;
 const GIBI = 1 << 30;
 
-/** The size of the reserve file, which is released on a full disk so that compaction can run. */
-export const reserveBytes = (sizeBytes: number, maxBytes: number): number =>
-  Math.min(Math.floor(Math.max(sizeBytes / 100, Math.min(sizeBytes / 16, 32 * MEBI))), maxBytes);
+const MIN_RESERVE_BYTES = 32 * MEBI;
+
+/**
+ * The size of the reserve file, which is released on a full disk so that compaction can run. Each
+ * half has room for a copy of the database, up to a share of the disk. It grows by doubling.
+ */
+export function reserveBytes(dataBytes: number, sizeBytes: number, maxBytes: number): number {
+  const byData = 2 ** Math.ceil(Math.log2(Math.max(2 * dataBytes, MIN_RESERVE_BYTES)));
+  const byDisk = Math.max(sizeBytes / 100, Math.min(sizeBytes / 16, MIN_RESERVE_BYTES));
+  return Math.min(byData, Math.floor(byDisk), maxBytes);
+}
 
 /**
  * Free bytes below which a disk has each level:

@@ -1,5 +1,6 @@
 /** How a cluster behaves when its disks fill up. Uses virtual time. */
-import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { randomBytes } from 'node:crypto';
+import { existsSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
@@ -16,7 +17,9 @@ import {
   reserveBytes,
   safeWriteRate,
 } from '../../../src/manager/shared/disk-space.js';
+import { ManualClock } from '../../manual-clock.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
+import { until } from './process-helpers.js';
 
 const GB = 1e9;
 
@@ -36,8 +39,13 @@ t.test('free space is graded by thresholds, without the space for a snapshot', a
   }
   t.ok(getDiskThresholds(20_000 * GB).low < 3 * GB, 'the threshold is capped on large disks');
   t.same(
-    [20 * GB, 500 * GB].map((size) => reserveBytes(size, 2 ** 30)),
+    [20 * GB, 500 * GB].map((size) => reserveBytes(5 * GB, size, 2 ** 30)),
     [0.2 * GB, 2 ** 30],
+  );
+  t.same(
+    [0, 16, 17, 100].map((mib) => reserveBytes(mib * 2 ** 20, 500 * GB, 2 ** 30) / 2 ** 20),
+    [32, 32, 64, 256],
+    'the reserve follows the data',
   );
   t.equal(getDiskLevel({ sizeBytes: 10 * GB, freeBytes: 5 * GB, snapshotBytes: 5 * GB }), 'short');
 });
@@ -306,4 +314,29 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
   gone.close();
   t.equal(gone.space, null);
   t.match(lines.at(-1), /the free space on the disk .*ENOENT/);
+});
+
+t.test('the reserve file begins small, grows with the data, and does not shrink', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'quorate-disk-'));
+  t.teardown(() => rmSync(directory, { recursive: true }));
+  const clock = new ManualClock();
+  const data = {
+    backlogBytes: () => 0,
+    hasPeers: () => false,
+    compactor: { run: async () => {}, pendingBytes: () => 0, totalBytes: () => 0 },
+  };
+  const disk = new DiskWatch(directory, 1 << 30, clock, silentLogger, data);
+  t.teardown(() => disk.close());
+  await disk.start();
+  const getReserveMiB = async (): Promise<number> => {
+    clock.jump(60_000);
+    await until(() => clock.pending === 1, 'the next check to be planned');
+    return statSync(join(directory, 'reserve')).size / 2 ** 20;
+  };
+  const capMiB = reserveBytes(GB, disk.space?.sizeBytes ?? 0, 1 << 30) / 2 ** 20;
+  t.equal(await getReserveMiB(), Math.min(32, capMiB));
+  writeFileSync(join(directory, 'data'), randomBytes(20 << 20), { flush: true });
+  t.equal(await getReserveMiB(), Math.min(64, capMiB));
+  rmSync(join(directory, 'data'));
+  t.equal(await getReserveMiB(), Math.min(64, capMiB));
 });

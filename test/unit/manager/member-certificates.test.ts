@@ -25,7 +25,7 @@ import { systemClock } from '../../../src/clock.js';
 import { WorkerKeys } from '../../../src/worker/connection/keys.js';
 import { Worker } from '../../../src/worker/index.js';
 import { until } from './process-helpers.js';
-import { startTlsCluster } from './in-process.js';
+import { InProcessCluster, startTlsCluster } from './in-process.js';
 
 t.setTimeout(300_000);
 
@@ -467,4 +467,12 @@ t.test('a worker that claims a newer timeline without proof stops no manager', a
     t.equal(await results(call, 'registerNode', { ...body, cluster }), 'staleTimeline');
   }
   t.equal(await results(call, 'whoAmI'), 'ok');
+});
+
+t.test('the first token is committed together with the CA that it names', async (t) => {
+  const cluster = await InProcessCluster.create(t, 1, { tls: true });
+  await cluster.init();
+  const { replica } = await cluster.start(1);
+  await until(() => replica.state.access.tokens.size > 0, 'the first token');
+  t.equal(replica.state.access.cas.length, 1);
 });

@@ -46,7 +46,6 @@ $(DIST): $(NODE_MODULES) $(SOURCES)
 	@# One checker and rarer garbage collection halve the CPU time of the compiler.
 	GOGC=400 npx --no-install tsc --checkers 1 --incremental --tsBuildInfoFile dist/.tsbuildinfo
 	@npm run --silent bundle
-	@npm run --silent library
 	@node dist/test/groups.js
 	@touch $@
 

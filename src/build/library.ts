@@ -1,10 +1,14 @@
-/** Builds dist/lib, which applications import, from the compiled files (docs/decisions/code.md). */
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+/**
+ * Builds what is published from the compiled files: dist/lib, which applications import and the
+ * command in dist/bin shares, and dist/types (docs/decisions/code.md).
+ */
+import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
 import { basename, join } from 'node:path';
 import { type BuildOptions, build, type Plugin, transform } from 'esbuild';
 import { packageRoot, packageVersion } from '../package.js';
 import { THREADS } from '../worker/shared/assets.js';
+import { copyDeclarations } from './declarations.js';
 import { addDocstrings } from './docstrings.js';
 
 const ROOT = packageRoot();
@@ -18,21 +22,26 @@ const ENTRIES: Record<string, string> = {
   raft: 'raft/index.js',
 };
 
+const COMMAND = 'quorate';
 const UNUSED = 'unused';
 const ABSENT = 'throw new Error("not part of this build");';
-/** A module that loads the package in a way that bundlers do not follow. */
-const requireAtRunTime = (name: string): string => `
-  const from = typeof __filename === 'string' ? __filename : process.argv[1];
-  module.exports = require('module')['create'.concat('Require')](from)('${name}');`;
+const ABSENT_FUNCTION = `module.exports = () => { ${ABSENT} };`;
+const TABLE = 'dist/src/cli/lib/table.js';
 /** Modules that an application's bundler would stumble over, and their replacements. */
 const REPLACED: Record<string, string> = {
   bufferutil: ABSENT,
   'utf-8-validate': ABSENT,
-  // dockerode has native addons. tar-stream is needed only together with it.
-  dockerode: requireAtRunTime('dockerode'),
-  'tar-stream': requireAtRunTime('tar-stream'),
-  'node_modules/pino/lib/transport.js': `module.exports = () => { ${ABSENT} };`,
-  'dist/src/package.js': `export const packageVersion = () => '${packageVersion()}';`,
+  // The engine is reached through its socket, and builds no images. SSH needs a C++ compiler.
+  'node_modules/docker-modem/lib/ssh.js': ABSENT_FUNCTION,
+  'node_modules/dockerode/lib/session.js': ABSENT_FUNCTION,
+  'node_modules/dockerode/lib/buildkit.js': ABSENT,
+  'node_modules/pino/lib/transport.js': ABSENT_FUNCTION,
+  'dist/src/package.js': `
+    import { dirname } from 'node:path';
+    export const packageRoot = () => dirname(dirname(__dirname));
+    export const packageVersion = () => '${packageVersion()}';`,
+  // The bundler follows only the global `require`.
+  [TABLE]: readFileSync(join(ROOT, TABLE), 'utf8').replace(/^const require = .*$/m, ''),
 };
 
 const replace = (modules: Record<string, string>): Plugin => ({
@@ -68,7 +77,11 @@ const inputs = new Set<string>();
 async function inlineAssets(): Promise<string> {
   const assets: Record<string, string> = {};
   for (const path of readdirSync(join(ROOT, 'src/worker'), { recursive: true, encoding: 'utf8' }))
-    if (path.endsWith('.pl')) assets[path] = readFileSync(join(ROOT, 'src/worker', path), 'utf8');
+    if (path.endsWith('.pl')) {
+      assets[path] = readFileSync(join(ROOT, 'src/worker', path), 'utf8');
+      // For the tests, which load the compiled files.
+      copyFileSync(join(ROOT, 'src/worker', path), join(ROOT, 'dist/src/worker', path));
+    }
   for (const path of THREADS) {
     const { outputFiles, metafile } = await build({
       ...COMMON,
@@ -90,12 +103,26 @@ function collectLicenses(): string {
     (path) => /.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path) ?? [],
   );
   return [...new Set(folders)]
-    .flatMap((folder) =>
-      readdirSync(join(ROOT, folder))
-        .filter((name) => /^licen[sc]e/i.test(name))
-        .map((name) => `# ${folder}\n\n${readFileSync(join(ROOT, folder, name), 'utf8')}`),
-    )
+    .map((folder) => {
+      const read = (name: string): string => readFileSync(join(ROOT, folder, name), 'utf8');
+      const { version, license } = JSON.parse(read('package.json')) as Record<string, string>;
+      const files = readdirSync(join(ROOT, folder)).filter((name) => /^licen[sc]e/i.test(name));
+      return `# ${folder} ${version} (${license})\n\n${files.map(read).join('\n')}`;
+    })
     .join('\n');
+}
+
+/** The command's entry stays an ES module, because it awaits at the top level. */
+function writeCommand(source: string): void {
+  const folder = join(ROOT, 'dist/bin');
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(folder);
+  const header = `import { createRequire } from 'node:module';\nconst require = createRequire(import.meta.url);`;
+  const text = source
+    .replace(/^#!.*/, `$&\n${header}`)
+    .replace(/^import "\.\/.*\n/gm, '')
+    .replaceAll('"./', '"../lib/');
+  writeFileSync(join(folder, `${COMMAND}.js`), text, { mode: 0o755 });
 }
 
 // esbuild can share chunks only between ES modules, so they are converted afterwards.
@@ -103,14 +130,15 @@ const { outputFiles, metafile } = await build({
   ...COMMON,
   // PERF: `import` scans a CommonJS entry for its exports, which took 40 % of loading `testing`.
   // A second entry for the same code moves that code into a chunk, which is not scanned.
-  entryPoints: Object.entries({ ...ENTRIES, [UNUSED]: ENTRIES['testing'] }).map(([out, path]) => ({
-    out,
-    in: `./dist/${path}`,
-  })),
+  entryPoints: Object.entries({
+    ...ENTRIES,
+    [COMMAND]: 'src/cli/main.js',
+    [UNUSED]: ENTRIES['testing'],
+  }).map(([out, path]) => ({ out, in: `./dist/${path}` })),
   splitting: true,
   outdir: OUT,
   outExtension: { '.js': '.cjs' },
-  external: ['@opentelemetry/api'],
+  external: ['@opentelemetry/api', 'level'],
   plugins: [
     replace({
       ...REPLACED,
@@ -135,11 +163,18 @@ mkdirSync(OUT);
 const write = (name: string, text: string): void => writeFileSync(join(OUT, name), text);
 for (const { path, text } of outputFiles) {
   if (basename(path, '.cjs') === UNUSED) continue;
-  const { code, warnings } = await transform(text, {
+  const source = text.replace(
+    /import\(("\.\/[^"]+")\)/g,
+    'Promise.resolve().then(() => require($1))',
+  );
+  if (basename(path, '.cjs') === COMMAND) {
+    writeCommand(source);
+    continue;
+  }
+  const { code, warnings } = await transform(source, {
     format: 'cjs',
     platform: 'node',
     banner: '"use strict";',
-    supported: { 'dynamic-import': false },
   });
   if (warnings.length > 0) throw new Error(`${path}: ${JSON.stringify(warnings[0])}`);
   write(basename(path), code);
@@ -150,8 +185,9 @@ for (const [name, path] of Object.entries(ENTRIES)) {
   write(`${name}.js`, `export { ${names} } from './${name}.cjs';\n`);
   write(
     `${name}.d.cts`,
-    `// @ts-ignore Only the types come from an ES module.\nexport * from '../${path}';\n`,
+    `// @ts-ignore Only the types come from an ES module.\nexport * from '../types/${path}';\n`,
   );
 }
 write('LICENSES.txt', collectLicenses());
 await addDocstrings(ROOT);
+copyDeclarations(ROOT, Object.values(ENTRIES));

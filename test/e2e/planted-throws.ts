@@ -1,8 +1,8 @@
 /**
- * Plants bugs in the `quorate` command of a process, as a module hook: see PLANTED in
+ * Plants bugs in the `quorate` command of a process, before Node.js compiles it: see PLANTED in
  * way-back.test.ts. Each throws only for a task with a certain id.
  */
-import type { LoadHook } from 'node:module';
+import Module from 'node:module';
 
 /** The first line of a function, and the condition under which it throws. */
 const BUGS: readonly (readonly [string, string])[] = [
@@ -15,11 +15,11 @@ const BUGS: readonly (readonly [string, string])[] = [
   ['complete(commands, maxBytes) {', `this.#context.host.state.tasks.get('breaks-placement')`],
 ];
 
-export const load: LoadHook = async (url, context, nextLoad) => {
-  const loaded = await nextLoad(url, context);
-  if (!url.includes('/dist/bin/') || loaded.source == null) return loaded;
-  let source = String(loaded.source);
+const loader = Module.prototype as unknown as { _compile(text: string, ...rest: unknown[]): void };
+const compile = loader._compile;
+loader._compile = function (text, ...rest) {
+  let source = text;
   for (const [start, condition] of BUGS)
     source = source.replace(start, `${start} if (${condition}) throw new Error('planted');`);
-  return { ...loaded, source };
+  return compile.call(this, source, ...rest);
 };

@@ -8,9 +8,7 @@ import { getCommands } from './runbook.js';
 t.setTimeout(600_000);
 
 const HOOK = new URL('./planted-throws.js', import.meta.url);
-const PLANTED = {
-  NODE_OPTIONS: `--import ${encodeURI(`data:text/javascript,import { register } from 'node:module'; register('${HOOK}');`)}`,
-};
+const PLANTED = { NODE_OPTIONS: `--import ${HOOK}` };
 const SECRET = 'the-secret-input';
 const VOID_STEPS = 'A command cannot be applied';
 

@@ -16,7 +16,11 @@ interface Locked {
 }
 const read = (file: string): unknown => JSON.parse(readFileSync(join(packageRoot(), file), 'utf8'));
 const { packages } = read('package-lock.json') as { packages: Record<string, Locked> };
-const shipped = Object.entries(packages).filter(([path, { dev }]) => path !== '' && dev !== true);
+const licenses = readFileSync(join(packageRoot(), 'dist/lib/LICENSES.txt'), 'utf8');
+/** The packages that are installed with Quorate, and those in its bundle. */
+const shipped = Object.entries(packages).filter(
+  ([path, { dev }]) => path !== '' && (dev !== true || licenses.includes(`# ${path} `)),
+);
 
 t.test('every locked dependency accepts each supported Node.js release', async (t) => {
   t.ok(shipped.length > 30, `${shipped.length} packages`);

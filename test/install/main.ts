@@ -1,5 +1,5 @@
-import { type ChildProcess, spawn } from 'node:child_process';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, dirname, join } from 'node:path';
 import { CANNOT_RUN } from '../long/run.js';
@@ -11,6 +11,8 @@ import { fetchNode, NODES } from './fetch-node.js';
  * there under each supported release of Node.js. That every locked dependency accepts each release
  * is the subject of lock.test.ts.
  */
+
+const MAX_INSTALLED_MIB = 38;
 
 interface Ended {
   readonly code: number | null;
@@ -147,8 +149,6 @@ try {
     start(here, packageRoot(), 'node_modules/.bin/publint', 'run', tarball, '--strict'),
     /All good/,
   );
-  // npm may warn about the engines or install scripts of indirect dependencies, whose versions it
-  // chooses.
   await expect(
     'npm install',
     start(
@@ -159,12 +159,22 @@ try {
       '--no-audit',
       '--no-fund',
       '--no-update-notifier',
+      '--engine-strict',
       '--loglevel=error',
       tarball,
     ),
     /added \d+ packages/,
   );
-  process.stdout.write('checked with publint and installed\n');
+  const installed = readdirSync(join(project, 'node_modules'), {
+    recursive: true,
+    encoding: 'utf8',
+  });
+  const compiled = installed.find((path) => /\/build\/(Release|Makefile)$/.test(path));
+  if (compiled !== undefined) throw new Error(`installing ran a compiler: ${compiled}`);
+  const usage = execFileSync('du', ['-sm', join(project, 'node_modules')], { encoding: 'utf8' });
+  const mib = Number.parseInt(usage, 10);
+  if (mib > MAX_INSTALLED_MIB) throw new Error(`the installation takes ${mib} MiB`);
+  process.stdout.write(`checked with publint and installed: ${mib} MiB\n`);
   for (const each of NODES) {
     const bin = each === release ? here : fetchNode(each);
     if (bin === null) missing.push(each);

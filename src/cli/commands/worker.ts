@@ -333,7 +333,7 @@ async function serve(
   const { nodeId: node, managers, exec } = options;
   // Loaded after the flags were checked, because it takes time.
   const { Worker } = await import('../../worker/index.js');
-  const { loadHandlers } = await import('../../worker/executors/handler/handler.js');
+  const { loadHandlers } = await import('../../worker/executors/handler/load-handlers.js');
   const throwInvalidHandlers = (error: Error): never => {
     throw new UsageError(`--handlers ${flags.handlers ?? ''}: ${error.message}`, 'invalidHandlers');
   };

@@ -1,9 +1,8 @@
 /**
- * The files that a worker loads at run time. In the published library, src/build/library.ts
+ * The files that a worker loads at run time. In the published bundle, src/build/library.ts
  * replaces this module with one that contains them, so that they survive an application's bundler.
  */
 import { readFileSync } from 'node:fs';
-import { basename } from 'node:path';
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
 
 export const THREADS = [
@@ -11,9 +10,7 @@ export const THREADS = [
   'executors/handler/handler-thread.js',
 ] as const;
 
-/** Resolves an asset's URL. In the bundled command, all files are in one folder. */
-const locate = (path: string): URL =>
-  new URL(import.meta.url.endsWith('/assets.js') ? `../${path}` : basename(path), import.meta.url);
+const locate = (path: string): URL => new URL(`../${path}`, import.meta.url);
 
 export const startThread = (path: (typeof THREADS)[number], options: WorkerOptions): Thread =>
   new Thread(locate(path), options);

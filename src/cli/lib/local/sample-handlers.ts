@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import { defineHandlers } from '../../../worker/index.js';
+import type { Handlers } from '../../../worker/index.js';
 
 /** The handlers of the workers of `quorate dev`. They are also an example of a handlers module. */
-export default defineHandlers({
+export default {
   /** Returns its input. */
   echo: async (input: unknown) => input,
 
@@ -34,4 +34,4 @@ export default defineHandlers({
     if (attempt <= times) throw new Error(`attempt ${attempt} fails, as asked`);
     return { succeededAt: attempt };
   },
-});
+} satisfies Handlers;

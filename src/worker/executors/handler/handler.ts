@@ -1,4 +1,3 @@
-import { fileURLToPath } from 'node:url';
 import { type Json, MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
 import { checkOptions } from '../../../client/check-options.js';
 import type { Clock, Timer } from '../../../clock.js';
@@ -29,7 +28,7 @@ import {
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import { SecretMask } from '../mask.js';
 import { abortAndWatch } from './abort.js';
-import { checkHandlers, isHandler } from './describe.js';
+import { checkHandlers } from './describe.js';
 import { applyMiddleware, getMiddleware } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { describeThrown, errorToOutcome, schemaErrors } from '../errors.js';
@@ -62,37 +61,6 @@ function toFunction(name: string, handler: Handlers[string]): Handler {
   if (schema === undefined) return run;
   return (rawInput, context) =>
     withInput(name, schema, rawInput, (input) => run(input, context), schemaErrors);
-}
-
-/** Loads a module's handlers. Callers prefix error messages with the module's name. */
-export async function loadHandlers(module: URL): Promise<Handlers> {
-  let loaded: { readonly default?: unknown };
-  try {
-    loaded = (await import(module.href)) as typeof loaded;
-  } catch (error) {
-    throw new Error(
-      `could not be loaded: ${safeString(error instanceof Error ? error.message : error)}${formatHint(error, module)}`,
-      { cause: error },
-    );
-  }
-  const handlers = loaded.default;
-  if (
-    typeof handlers !== 'object' ||
-    handlers === null ||
-    !Object.values(handlers).every(isHandler)
-  )
-    throw new Error('its default export is not defineHandlers({...}) of quorate/worker');
-  return handlers as Handlers;
-}
-
-/** Adds what to do to an error of Node.js that does not say it. */
-function formatHint(error: unknown, module: URL): string {
-  const { code, message } = error as { readonly code?: string; readonly message?: string };
-  if (code === 'ERR_UNKNOWN_FILE_EXTENSION' && /\.[mc]?tsx?$/.test(module.pathname))
-    return `. Node.js ${process.versions.node} cannot run TypeScript: compile the file and name the .js, or use Node.js 22.18 or newer`;
-  if (code === 'ERR_MODULE_NOT_FOUND' && message?.includes("package 'quorate'") === true)
-    return `. Run npm install quorate in ${fileURLToPath(new URL('.', module))}, or leave the import out: a plain object of functions will do, too`;
-  return '';
 }
 
 /** The reason of a handler's aborted signal. */

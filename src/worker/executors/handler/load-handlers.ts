@@ -1,0 +1,36 @@
+// A module of its own, because applications' bundlers warn about an `import` of a computed path.
+import { fileURLToPath } from 'node:url';
+import type { Handlers } from '../../../protocol/handlers.js';
+import { safeString } from '../executor.js';
+import { isHandler } from './describe.js';
+
+/** Loads a module's handlers. Callers prefix error messages with the module's name. */
+export async function loadHandlers(module: URL): Promise<Handlers> {
+  let loaded: { readonly default?: unknown };
+  try {
+    loaded = (await import(module.href)) as typeof loaded;
+  } catch (error) {
+    throw new Error(
+      `could not be loaded: ${safeString(error instanceof Error ? error.message : error)}${formatHint(error, module)}`,
+      { cause: error },
+    );
+  }
+  const handlers = loaded.default;
+  if (
+    typeof handlers !== 'object' ||
+    handlers === null ||
+    !Object.values(handlers).every(isHandler)
+  )
+    throw new Error('its default export is not defineHandlers({...}) of quorate/worker');
+  return handlers as Handlers;
+}
+
+/** Adds what to do to an error of Node.js that does not say it. */
+function formatHint(error: unknown, module: URL): string {
+  const { code, message } = error as { readonly code?: string; readonly message?: string };
+  if (code === 'ERR_UNKNOWN_FILE_EXTENSION' && /\.[mc]?tsx?$/.test(module.pathname))
+    return `. Node.js ${process.versions.node} cannot run TypeScript: compile the file and name the .js, or use Node.js 22.18 or newer`;
+  if (code === 'ERR_MODULE_NOT_FOUND' && message?.includes("package 'quorate'") === true)
+    return `. Run npm install quorate in ${fileURLToPath(new URL('.', module))}, or leave the import out: a plain object of functions will do, too`;
+  return '';
+}

@@ -6,7 +6,7 @@ import { E2E_FILES } from './e2e-files.js';
 import { packageRoot } from './package-root.js';
 
 const root = packageRoot();
-const SKIPPED = ['node_modules', 'dist', '.git', '.out'];
+const SKIPPED = ['node_modules', 'dist', '.git', '.out', '.tap'];
 
 function walk(folder: string): string[] {
   return readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {

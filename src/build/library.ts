@@ -139,6 +139,8 @@ const { outputFiles, metafile } = await build({
   outdir: OUT,
   outExtension: { '.js': '.cjs' },
   external: ['@opentelemetry/api', 'level'],
+  // Fastify looks there for the names of plugins. Any other use of `require` makes webpack warn.
+  define: { 'require.cache': 'undefined' },
   plugins: [
     replace({
       ...REPLACED,

@@ -1,31 +1,44 @@
-import type { Command } from '../model/command.js';
+import { withQueueDefaults } from '../cluster/commands/queue-defaults.js';
 import type {
-  Requirements,
   NodeEntry,
   NodeLoad,
   PlacementObserver,
+  Requirements,
+  TaskEntry,
 } from '../cluster/state/entries.js';
 import { addUsage, createLoad, isIdle } from '../cluster/state/fit.js';
-import { TransientMap } from '../cluster/state/transient-map.js';
-import { QueueChanges } from './queue-changes.js';
-import { schedulingQueueOf } from '../model/queue.js';
-import type { TaskSpec } from '../model/model.js';
-import type { TaskId } from '../model/ids.js';
+import { findStreak, isSuspect } from '../cluster/state/health.js';
+import { anyPlaceable } from '../cluster/state/queue.js';
+import { findQueue, isInOrderedGroup } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
+import { TransientMap } from '../cluster/state/transient-map.js';
+import { getStopCause } from '../model/attempts.js';
+import type { Command } from '../model/command.js';
+import type { NodeId, TaskId } from '../model/ids.js';
+import { isJob } from '../model/kind.js';
+import type { TaskSpec } from '../model/model.js';
+import { schedulingQueueOf } from '../model/queue.js';
+import type { ClusterTime } from '../model/time.js';
+import { toWaiting, type WaitingTask } from './new-tasks.js';
+import { QueueChanges, sumChanges } from './queue-changes.js';
+import { findReleasedTasks } from './released-tasks.js';
+import { nextChangeAt } from './timers.js';
 
 type Pairs = Extract<Command, { type: 'assign' }>['pairs'];
-type Report = Extract<Command, { type: 'report' }>;
-
-const NO_TASKS: ReadonlyMap<TaskId, TaskSpec> = new Map();
 
 /** What one batch will change for placement when it is applied. */
 interface BatchEffect {
   readonly number: number;
-  endsGroupedTask: boolean;
+  /** unread: it follows a batch whose effect is unknown. Only its assignments count unless known. */
+  status: 'unread' | 'known' | 'unknown';
   readonly commands: readonly Command[];
   readonly queues: QueueChanges;
-  /** The queuedSeqs of tasks that it assigns. */
-  readonly tasks: number[];
+  /** The tasks that it assigns. */
+  readonly tasks: TaskId[];
+  /** The tasks with dependents or a workflow that it ends. */
+  ending: ReadonlySet<TaskId>;
+  /** The tasks that it submits or releases, less some that are assigned already. */
+  arrivals: WaitingTask[];
   /** Resources that it takes from a node, or frees with -1. */
   readonly uses: {
     readonly node: NodeEntry;
@@ -34,27 +47,31 @@ interface BatchEffect {
   }[];
 }
 
+const NO_IDS: ReadonlySet<TaskId> = new Set();
+
 /**
- * What batches that are proposed but not applied yet will change for placement: the tasks that they
- * assign, and the resources that they take and free. With it a plan need not wait for them
- * (docs/decisions/scheduling.md). It is a guess, because a report may turn out to be outdated. A wrong guess
- * costs only one pair of the plan, because `assign` checks again.
+ * What batches that are proposed but not applied yet will change for placement. With it a plan need
+ * not wait for them (docs/decisions/scheduling.md). Their assignments always count. The capacity
+ * that they free and the tasks that they add count only up to the first batch whose effect on the
+ * order is unknown. A report may still be outdated: then `assign` rejects one pair of the plan.
  */
 export class InFlight {
   observer: PlacementObserver | null = null;
   /** The number of the last batch. */
   added = 0;
   readonly #effects: BatchEffect[] = [];
-  readonly #tasks = new Set<number>();
+  readonly #tasks = new Set<TaskId>();
   readonly #used = new TransientMap<NodeEntry, NodeLoad>();
+  /** Stands in for the queuedSeq of the last task that a batch in flight submits. */
+  #queuedSeq = 0;
 
   get isEmpty(): boolean {
     return this.#effects.length === 0;
   }
 
-  /** Whether the last batch may let a group start another task. */
+  /** Whether a batch may let a group start another task. */
   get opensGroups(): boolean {
-    return this.#effects.at(-1)?.endsGroupedTask === true;
+    return this.#effects.some(({ queues }) => queues.endedGroups.length > 0);
   }
 
   /** Whether the batch with this number is still in flight. */
@@ -68,8 +85,8 @@ export class InFlight {
   }
 
   /** Whether a batch in flight assigns this task. */
-  assigns(queuedSeq: number): boolean {
-    return this.#tasks.has(queuedSeq);
+  assigns({ id }: Pick<TaskSpec, 'id'>): boolean {
+    return this.#tasks.has(id);
   }
 
   /** Resources that the batches will add to the node's usage (negative if freed), or null. */
@@ -77,15 +94,15 @@ export class InFlight {
     return this.#used.get(node) ?? null;
   }
 
-  /** Whether a batch before the last one may leave a new task of this queue pending. */
-  leavesPending(queue: string): boolean {
-    return this.#effects.slice(0, -1).some(({ commands, queues, tasks }) => {
-      const submits = commands.filter((command) => command.type === 'submit');
-      return (
-        submits.length > queues.starts - tasks.length &&
-        submits.some(({ task }) => schedulingQueueOf(task) === queue)
-      );
-    });
+  /** The tasks that the batches submit or release, and do not assign. */
+  arrivals(): WaitingTask[] {
+    let all: WaitingTask[] = [];
+    for (const effect of this.#effects) {
+      if (effect.arrivals.length === 0) continue;
+      effect.arrivals = effect.arrivals.filter((task) => !this.assigns(task));
+      all = all.concat(effect.arrivals);
+    }
+    return all;
   }
 
   /** What each batch changes for queues and groups, oldest first. */
@@ -93,36 +110,50 @@ export class InFlight {
     return this.#effects.map(({ queues }) => queues);
   }
 
-  /** Called when a batch of these commands is proposed. Returns whether it frees resources. */
-  add(state: ClusterState, commands: readonly Command[]): boolean {
-    const effect: BatchEffect = {
+  /** Called when a batch is proposed. Returns whether a plan may add assignments to it. */
+  add(state: ClusterState, commands: readonly Command[], nowMs = state.nowMs): boolean {
+    const added: BatchEffect = {
       number: ++this.added,
-      endsGroupedTask: false,
+      status: 'unread',
       commands,
       queues: new QueueChanges(),
       tasks: [],
+      ending: NO_IDS,
+      arrivals: [],
       uses: [],
     };
-    let freesCapacity = false;
-    for (const command of commands) {
-      if (command.type === 'assign') this.#assign(state, effect, command.pairs);
-      // A rate limit may have opened.
-      else if (command.type === 'tick') freesCapacity = true;
-      else if (command.type === 'report')
-        freesCapacity = this.#report(state, effect, command) || freesCapacity;
+    this.#effects.push(added);
+    for (const command of commands)
+      if (command.type === 'assign') this.complete(state, command.pairs);
+    for (const effect of this.#effects) {
+      if (effect.status === 'unread')
+        effect.status = this.#foresee(state, effect, nowMs) ? 'known' : 'unknown';
+      if (effect.status === 'unknown') return false;
     }
-    this.#effects.push(effect);
-    return freesCapacity;
+    // With a tick, a rate limit may have opened.
+    const opens =
+      added.uses.some(({ sign }) => sign < 0) || commands.some(({ type }) => type === 'tick');
+    return added.arrivals.length > 0 || (opens && this.#hasWaiting(state));
   }
 
-  /** Adds assignments to the last batch. `newTasks` are tasks that the same batch submits. */
-  complete(state: ClusterState, pairs: Pairs, newTasks: readonly TaskSpec[] = []): void {
-    this.#assign(
-      state,
-      this.#effects[this.#effects.length - 1] as BatchEffect,
-      pairs,
-      new Map(newTasks.map((spec) => [spec.id, spec])),
-    );
+  /** Adds assignments to the last batch. */
+  complete(state: ClusterState, pairs: Pairs): void {
+    const effect = this.#effects.at(-1) as BatchEffect;
+    let arrivals: Map<TaskId, TaskSpec> | undefined;
+    const findArrival = (id: TaskId): TaskSpec | undefined => {
+      arrivals ??= new Map(this.arrivals().map((task) => [task.id, task]));
+      return arrivals.get(id);
+    };
+    for (const { taskId, nodeId } of pairs) {
+      const requirements = state.tasks.get(taskId) ?? findArrival(taskId);
+      const node = state.nodes.get(nodeId);
+      if (requirements === undefined || node === undefined) continue;
+      this.#tasks.add(taskId);
+      effect.tasks.push(taskId);
+      effect.queues.start(requirements);
+      this.#use(node, requirements, 1);
+      effect.uses.push({ node, requirements, sign: 1 });
+    }
   }
 
   /** Called when the batch of these commands was applied or rejected. */
@@ -130,48 +161,84 @@ export class InFlight {
     const index = this.#effects.findIndex((effect) => effect.commands === commands);
     if (index < 0) return;
     const { tasks, uses } = this.#effects.splice(index, 1)[0] as BatchEffect;
-    for (const queuedSeq of tasks) this.#tasks.delete(queuedSeq);
+    for (const id of tasks) this.#tasks.delete(id);
     for (const { node, requirements, sign } of uses)
       this.#use(node, requirements, sign === 1 ? -1 : 1);
   }
 
-  #assign(
-    state: ClusterState,
-    effect: BatchEffect,
-    pairs: Pairs,
-    newTasks: ReadonlyMap<TaskId, TaskSpec> = NO_TASKS,
-  ): void {
-    for (const { taskId, nodeId } of pairs) {
-      const task = state.tasks.get(taskId);
-      const requirements = task ?? newTasks.get(taskId);
-      const node = state.nodes.get(nodeId);
-      if (requirements === undefined || node === undefined) continue;
-      if (task !== undefined) {
-        this.#tasks.add(task.queuedSeq);
-        effect.tasks.push(task.queuedSeq);
-      }
-      effect.queues.start(requirements);
-      this.#use(node, requirements, 1);
-      effect.uses.push({ node, requirements, sign: 1 });
-    }
+  #hasWaiting({ queues }: ClusterState): boolean {
+    return anyPlaceable(queues) || this.arrivals().length > 0;
   }
 
-  #report(state: ClusterState, effect: BatchEffect, { nodeId, session, items }: Report): boolean {
-    const node = state.nodes.get(nodeId);
-    if (node === undefined || node.session !== session) return false;
-    let freesCapacity = false;
-    for (const { taskId, epoch, state: end } of items) {
-      if (end === 'running') continue;
-      const task = node.assigned.get(taskId);
-      if (task === undefined || task.status.epoch !== epoch) continue;
+  /** Records what the batch frees and adds. Returns false, and records nothing, if that is unknown. */
+  #foresee(state: ClusterState, effect: BatchEffect, nowMs: ClusterTime): boolean {
+    const { throttledGroups } = state.queues;
+    if (
+      Math.min(nextChangeAt(state), throttledGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY) <=
+      nowMs
+    )
+      return false;
+    const successes: TaskEntry[] = [];
+    const submits: WaitingTask[] = [];
+    this.#queuedSeq = Math.max(this.#queuedSeq, state.queuedSeq);
+    for (const command of effect.commands) {
+      if (!readCommand(state, command, nowMs, successes)) return false;
+      if (command.type === 'submit')
+        submits.push(toWaiting(withQueueDefaults(state.queues, command.task), ++this.#queuedSeq));
+    }
+    const ending = state.graph.nodes.size === 0 ? NO_IDS : new Set(successes.map(({ id }) => id));
+    const isEnding = (id: TaskId): boolean =>
+      ending.has(id) || this.#effects.some((each) => each.ending.has(id));
+    const released = findReleasedTasks(state, successes, isEnding);
+    if (released === null) return false;
+    const arrivals = submits.concat(released);
+    if (!this.#knowsTurns(state, arrivals, successes.length)) return false;
+    const hasRivals = state.queues.active.size > 1 || arrivals.length > 0;
+    if (!this.#knowsRates(state, hasRivals)) return false;
+    effect.ending = ending;
+    effect.arrivals = arrivals;
+    for (const task of successes) {
+      const node = state.nodes.get(task.status.nodeId as NodeId) as NodeEntry;
       this.#use(node, task.schedulingClass, -1);
       effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
-      effect.queues.end(task, end === 'succeeded');
+      effect.queues.succeed(task);
       this.observer?.queueOpened(task.schedulingClass.queueEntry.name);
-      effect.endsGroupedTask ||= task.lane !== null;
-      freesCapacity = true;
     }
-    return freesCapacity;
+    return true;
+  }
+
+  /** A start in flight is charged at a time that is not known yet, so its rate limit may be open. */
+  #knowsRates({ queues }: ClusterState, hasRivals: boolean): boolean {
+    for (const effect of this.#effects)
+      for (const [name, { total }] of effect.queues.byQueue) {
+        const settings = total.starts > 0 ? findQueue(queues, name)?.settings : undefined;
+        if (settings?.perGroup.rateLimit || (settings?.rateLimit && hasRivals)) return false;
+      }
+    return true;
+  }
+
+  /**
+   * A queue or group that had no tasks gets its turn when one arrives, so that turn depends on the
+   * starts and ends before it. Returns false if it could matter and some of those are in flight.
+   */
+  #knowsTurns(state: ClusterState, arrivals: readonly WaitingTask[], ends: number): boolean {
+    const [first] = arrivals;
+    if (first === undefined) return true;
+    const kinds = arrivals.filter(
+      (task, i) => i === 0 || !sharesTurn(task, arrivals[i - 1] as WaitingTask),
+    );
+    if (kinds.some((task) => isInOrderedGroup(state.queues, task))) return false;
+    if (kinds.length === 1 && !this.#hasWaiting(state)) return true;
+    const changes = this.queueChanges();
+    const hasStarts = changes.some(({ starts }) => starts > 0);
+    return kinds.every((task) => {
+      const name = schedulingQueueOf(task);
+      const { active = 0, counts, groups } = findQueue(state.queues, name) ?? {};
+      const change = sumChanges(changes, name, null);
+      if (change.starts > 0 && (task.own.group !== '' || (groups?.size ?? 0) > 0)) return false;
+      const keepsTasks = Math.max(counts?.pending ?? 0, change.starts) > 0;
+      return keepsTasks || active > change.ends + ends || (active === 0 && !hasStarts);
+    });
   }
 
   #use(node: NodeEntry, requirements: Requirements, sign: 1 | -1): void {
@@ -182,4 +249,36 @@ export class InFlight {
     if (isIdle(load)) this.#used.delete(node);
     else if (known === undefined) this.#used.set(node, load);
   }
+}
+
+const sharesTurn = (a: TaskSpec, b: TaskSpec): boolean =>
+  a.own.group === b.own.group && schedulingQueueOf(a) === schedulingQueueOf(b);
+
+/**
+ * Returns whether the command is one of the few whose effect on the order is obvious. Adds the jobs
+ * that it reports as succeeded to `successes`.
+ */
+function readCommand(
+  state: ClusterState,
+  command: Command,
+  nowMs: ClusterTime,
+  successes: TaskEntry[],
+): boolean {
+  if (command.type === 'submit') {
+    const { links, unique, delay, runAt } = command.task.own;
+    return links === null && unique === null && delay === 0 && runAt <= nowMs;
+  }
+  if (command.type !== 'report') return ['assign', 'tick', 'purge'].includes(command.type);
+  const node = state.nodes.get(command.nodeId);
+  if (node?.session !== command.session) return true;
+  for (const { taskId, epoch, state: end } of command.items) {
+    if (end === 'running') continue;
+    const task = node.assigned.get(taskId);
+    if (task?.status.epoch !== epoch) continue;
+    if (end !== 'succeeded' || !isJob(task.options) || getStopCause(task) !== null) return false;
+    // The success may open the node for tasks that have avoided it.
+    if (isSuspect(findStreak(node, task))) return false;
+    successes.push(task);
+  }
+  return true;
 }

@@ -32,7 +32,7 @@ export interface NextTask {
   readonly task: WaitingTask;
   /** The same object for all tasks of a class: the class itself, or a spec for new tasks. */
   readonly requirements: Requirements;
-  /** null for a task from `addNew`. */
+  /** null for a task from `addArrivals`. */
   readonly schedulingClass: SchedulingClass | null;
 }
 
@@ -66,7 +66,6 @@ interface PassQueue extends Contender {
   readonly hasInstances: boolean;
   readonly settings: QueueSettings;
   slots: number;
-  defersNew: boolean | null;
   readonly groups: Map<string, PassGroup>;
   readonly ready: Heap<PassGroup>;
   readonly cursors: Heap<LaneCursor>;
@@ -153,24 +152,13 @@ export class TaskOrder {
     return ranksFirst(isGrouped ? rank : { ...rank, turn: this.#getGroup(queue, '').turn }, next);
   }
 
-  /** Adds tasks that the next batch submits. They are younger than all pending ones. Call once. */
-  addNew(specs: readonly TaskSpec[]): void {
-    for (const { requirements, tasks } of groupByRequirements(this.#state, specs)) {
+  /** Adds the tasks that batches in flight submit or release. Call once. */
+  addArrivals(arrivals: WaitingTask[]): void {
+    for (const { requirements, tasks } of groupByRequirements(arrivals)) {
       const queue = this.#getQueue(schedulingQueueOf(requirements));
       if (queue.allowed <= 0) continue;
-      // Under a limit, new tasks must not overtake those in earlier batches that are still in
-      // flight.
-      queue.defersNew ??= hasLimits(queue.settings) && this.#inFlight.leavesPending(queue.name);
-      if (queue.defersNew) continue;
-      // Only the applied state knows which task of an ordered group is the first.
-      for (const [group, members] of groupBy(tasks, (task) => task.own.group))
-        if (group === '' || !queue.settings.ordered)
-          this.#addStream(
-            queue,
-            inOrder(this.#state, { requirements, tasks: members }),
-            requirements,
-            null,
-          );
+      for (const members of groupBy(tasks, (task) => task.own.group).values())
+        this.#addStream(queue, inOrder(this.#state, members), requirements, null);
       this.#rankQueue(queue);
     }
   }
@@ -300,20 +288,21 @@ export class TaskOrder {
   /** The next task that no batch in flight assigns, or null. */
   #nextTask(tasks: Stream['rest']): WaitingTask | null {
     for (let next = tasks.next(); next.done !== true; next = tasks.next())
-      if (!this.#inFlight.assigns(next.value.queuedSeq)) return next.value;
+      if (!this.#inFlight.assigns(next.value)) return next.value;
     return null;
   }
 
   #getQueue(name: string): PassQueue {
     let queue = this.#queues.get(name);
     if (queue !== undefined) return queue;
-    const entry = findQueue(this.#state.queues, name);
+    const { queues } = this.#state;
+    const entry = findQueue(queues, name);
     const settings = entry?.settings ?? QUEUE_SETTINGS;
     const change = sumChanges(this.#changes, name, null);
     const isHeld = isPaused(this.#state.paused, name) || (entry?.heldUntil ?? 0) > this.#nowMs;
     queue = {
       priority: 0,
-      turn: this.#getTurn(entry?.turn, change),
+      turn: this.#getTurn(change) ?? (entry?.classes.size ? entry.turn : newcomerTurn(queues)),
       queuedSeq: 0,
       allowed: isHeld ? 0 : countAllowed(settings, entry, change, this.#nowMs),
       heapIndex: -1,
@@ -322,7 +311,6 @@ export class TaskOrder {
       hasInstances: entry?.kind === 'instance',
       settings,
       slots: (entry?.slots ?? 0) + change.slots,
-      defersNew: null,
       groups: new Map(),
       ready: new Heap<PassGroup>(ranksFirst, setHeapIndex),
       cursors: new Heap(cursorFirst),
@@ -353,10 +341,12 @@ export class TaskOrder {
     const { ordered, perGroup } = queue.settings;
     const entry = known ?? queue.entry?.groups.get(name);
     const change = sumChanges(this.#changes, queue.name, name);
+    const member = name === '' ? queue.entry?.ungrouped : entry;
     const limits = ordered ? { ...perGroup, concurrency: 1 } : perGroup;
     group = {
       priority: 0,
-      turn: this.#getTurn(name === '' ? queue.entry?.ungroupedTurn : entry?.turn, change),
+      turn:
+        this.#getTurn(change) ?? (member?.due ? member.turn : (queue.entry?.round.newTurn ?? 0)),
       queuedSeq: 0,
       allowed: countAllowed(name === '' ? NO_LIMITS : limits, entry, change, this.#nowMs),
       heapIndex: -1,
@@ -367,9 +357,9 @@ export class TaskOrder {
     return group;
   }
 
-  #getTurn(applied: number | undefined, { lastStart }: UsageChange): number {
-    const { queues } = this.#state;
-    return lastStart > 0 ? queues.turn + lastStart : (applied ?? newcomerTurn(queues));
+  /** The turn after the last start in flight, or null if there is none. */
+  #getTurn({ lastStart }: UsageChange): number | null {
+    return lastStart > 0 ? this.#state.queues.turn + lastStart : null;
   }
 }
 

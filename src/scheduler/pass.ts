@@ -83,11 +83,11 @@ export class Pass {
   }
 
   /** Returns false if it stopped before it had looked at every task that could start. */
-  run(maxPairs: number, newTasks: readonly TaskSpec[]): boolean {
+  run(maxPairs: number, arrivals: WaitingTask[]): boolean {
     const { state, classes } = this.#context;
     const order = this.#order;
     order.addFreed();
-    if (newTasks.length > 0) order.addNew(newTasks);
+    order.addArrivals(arrivals);
     for (const [queue, buckets] of classes.awake) {
       if (order.isOpen(queue)) this.#include(queue, buckets);
       // Hold the queue only if the applied state closes it: a batch in flight may yet be rejected.

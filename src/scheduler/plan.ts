@@ -1,7 +1,6 @@
 import { anyPlaceable } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
-import type { TaskSpec } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';
 import type { InFlight } from './in-flight.js';
 import type { Placement } from './pass.js';
@@ -19,8 +18,7 @@ export function plan(
   inFlight?: InFlight,
   isConnected?: (node: NodeId) => boolean,
   nowMs?: ClusterTime,
-  newTasks?: readonly TaskSpec[],
 ): Placement[] {
   const budget = Number.POSITIVE_INFINITY;
-  return new Scheduler(state, { inFlight, isConnected, budget }).plan(maxPairs, nowMs, newTasks);
+  return new Scheduler(state, { inFlight, isConnected, budget }).plan(maxPairs, nowMs);
 }

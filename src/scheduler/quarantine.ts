@@ -42,7 +42,7 @@ export function planQuarantined(
     const { schedulingClass } = task;
     if (pairs.length >= maxPairs) break;
     if (
-      inFlight.assigns(task.queuedSeq) ||
+      inFlight.assigns(task) ||
       unavailable.has(schedulingClass) ||
       findHold(state, task, nowMs) !== null
     )

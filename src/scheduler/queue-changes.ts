@@ -40,13 +40,13 @@ export class QueueChanges {
     }
   }
 
-  end(task: TaskEntry, succeeded: boolean): void {
+  succeed(task: TaskEntry): void {
     const { lane } = task;
     if (lane !== null) this.endedGroups.push(lane.group);
     for (const change of this.#changesOf(task)) {
       change.ends++;
       change.slots -= fairSlots(task.options.resources);
-      if (succeeded) change.succeeded = task.id;
+      change.succeeded = task.id;
     }
   }
 

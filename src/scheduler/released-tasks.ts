@@ -1,51 +1,55 @@
-import type { GraphNode, WorkflowEntry } from '../cluster/state/graph.js';
+import type { Edge, GraphNode, WorkflowEntry } from '../cluster/state/graph.js';
 import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
-import type { Command } from '../model/command.js';
-import type { Task, TaskSpec } from '../model/model.js';
-import type { ClusterTime } from '../model/time.js';
-import type { InFlight } from './in-flight.js';
+import type { TaskId } from '../model/ids.js';
+import { isJob } from '../model/kind.js';
+import type { Task } from '../model/model.js';
 
-/** Limits the work for one batch. Other dependents are placed once the batch is applied. */
-const MAX_EDGES = 1024;
+/** Limits the work for one batch. */
+const MAX_EDGES = 4096;
 
 /**
- * The tasks that the successes in these commands will release, so that they can be assigned in the
- * same batch. It is a guess: `assign` checks again.
+ * The tasks that these successes may release, or null if only `apply` can tell. `isEnding` covers
+ * them and the successes in earlier batches. The result may have too many tasks, which `assign`
+ * rejects, but never too few. So this knows no rule of workflows or keys: it gives up unless jobs
+ * simply follow the success of other jobs.
  */
-export function getReleasedTasks(
-  { graph, tasks }: ClusterState,
-  commands: readonly Command[],
-  inFlight: InFlight,
-  nowMs: ClusterTime,
-): TaskSpec[] {
-  if (graph.nodes.size === 0) return [];
-  const met = new Map<GraphNode, number>();
-  const freed = new Map<WorkflowEntry, number>();
+export function findReleasedTasks(
+  { graph, tasks, nowMs }: ClusterState,
+  successes: readonly Task[],
+  isEnding: (id: TaskId) => boolean,
+): Task[] | null {
   let edges = 0;
-  for (const command of commands) {
-    if (command.type !== 'report') continue;
-    for (const { taskId, state } of command.items) {
-      if (state !== 'succeeded') continue;
-      const parent = graph.nodes.get(taskId)?.parent;
-      if (parent?.waiting.first !== undefined) freed.set(parent, (freed.get(parent) ?? 0) + 1);
-      const target = graph.targets.get(taskId);
-      for (const { node, on } of target?.end === null ? target.edges : []) {
-        if (edges++ >= MAX_EDGES) break;
-        if (on !== 'failed') met.set(node, (met.get(node) ?? 0) + 1);
-      }
+  const staysUnfinished = ({ target }: Edge): boolean =>
+    ++edges <= MAX_EDGES && target.end === null && !isEnding(target.id);
+  const isPlain = ({ on, target }: Edge): boolean =>
+    on === 'succeeded' && (target.end?.outcome ?? 'succeeded') === 'succeeded';
+  const isUnaffected = ({ spec, members }: WorkflowEntry): boolean => {
+    if (spec?.array?.maxParallel != null) return false;
+    for (const { id } of members) if (!isEnding(id)) return true;
+    return false;
+  };
+  const parents = new Set<WorkflowEntry>();
+  const dependents = new Set<GraphNode>();
+  for (const { id, own } of successes) {
+    if (own.unique !== null) return null;
+    const parent = own.links === null ? null : graph.nodes.get(id)?.parent;
+    if (parent != null) parents.add(parent);
+    if (graph.targets.size === 0) continue;
+    for (const edge of graph.targets.get(id)?.edges ?? []) {
+      if (++edges > MAX_EDGES || !isPlain(edge)) return null;
+      dependents.add(edge.node);
     }
   }
-  const released: TaskSpec[] = [];
-  const add = (node: GraphNode): boolean => {
-    if (inFlight.assigns(node.queuedSeq)) return false;
+  for (const parent of parents) if (!isUnaffected(parent)) return null;
+  const released: Task[] = [];
+  for (const node of dependents) {
+    // PERF: the last dependency of a fan-in tends to end last.
+    if (node.edges.findLast(staysUnfinished) !== undefined) continue;
     const task = tasks.get(node.id) as Task;
-    const mayStart = node.workflow === null && !node.waitsForKey && node.parent?.isOpen !== false;
-    if (mayStart && task.status.attempts.length === 0 && dueAt(task) <= nowMs) released.push(task);
-    return true;
-  };
-  for (const [node, count] of met) if (count === node.unmet) add(node);
-  for (let [{ waiting }, places] of freed)
-    for (const node of waiting.sorted()) if (add(node) && --places === 0) break;
+    const isSimple = isJob(task.options) && task.own.unique === null && dueAt(task) <= nowMs;
+    if (edges > MAX_EDGES || !isSimple || !node.edges.every(isPlain)) return null;
+    released.push(task);
+  }
   return released;
 }

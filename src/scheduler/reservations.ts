@@ -262,7 +262,7 @@ export class Reservations {
       task.status.state === 'pending' &&
       task.options.priority === spec.options.priority &&
       sameRequirements(task, spec) &&
-      !this.#inFlight.assigns(task.queuedSeq) &&
+      !this.#inFlight.assigns(task) &&
       !excludesNode(this.#state, task, indexed.node) &&
       findHold(this.#state, task, this.#nowMs) === null
     );

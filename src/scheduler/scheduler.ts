@@ -123,14 +123,10 @@ export class Scheduler implements PlacementObserver, PassContext {
 
   /**
    * Chooses nodes for up to `maxPairs` tasks. `nowMs` is the cluster time, which may be later than
-   * that of the state. `newTasks` are submitted by the last batch in flight. The result must be
-   * applied or in flight before the next pass, or that will plan the same tasks again.
+   * that of the state. The result must be applied or in flight before the next pass, or that will
+   * plan the same tasks again.
    */
-  plan(
-    maxPairs: number,
-    nowMs = this.state.nowMs,
-    newTasks: readonly TaskSpec[] = [],
-  ): Placement[] {
+  plan(maxPairs: number, nowMs = this.state.nowMs): Placement[] {
     const { state, classes, reservations } = this;
     const opened: Opening[] = [];
     this.hasMore = true;
@@ -141,12 +137,13 @@ export class Scheduler implements PlacementObserver, PassContext {
     reservations.beginPass(nowMs, opened);
     this.hasMore = !classes.wakeOpened(this.budget);
     this.#openThrottled(nowMs);
+    const arrivals = this.inFlight.arrivals();
     // PERF: most passes of a full cluster end here.
     const mayStart =
-      newTasks.length > 0 && (this.nodes.hasFreeSlots || !newTasks.every(takesOneSlot));
+      arrivals.length > 0 && (this.nodes.hasFreeSlots || !arrivals.every(takesOneSlot));
     if (classes.awake.size === 0 && !mayStart && !this.inFlight.opensGroups) return pairs;
     const order = new TaskOrder(state, this.inFlight, nowMs);
-    if (!new Pass(this, order, pairs).run(maxPairs, newTasks)) this.hasMore = true;
+    if (!new Pass(this, order, pairs).run(maxPairs, arrivals)) this.hasMore = true;
     // Read these nodes again in the next pass, because the plan may be rejected.
     for (const { node } of reservations.planned) this.#changedNodes.add(node);
     return pairs;

@@ -3,17 +3,24 @@ import type { ClusterTime } from '../model/time.js';
 import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
-/** When the next delay, backoff, rate limit or deadline ends and a `tick` is due, or null. */
-export function nextDueMs({ queues, deadlines, health, graph }: ClusterState): ClusterTime | null {
+/** When time alone next changes which tasks wait, or where they may run; Infinity if never. */
+export function nextChangeAt({ queues, deadlines, health, graph }: ClusterState): ClusterTime {
   const delayed = queues.delayed.first;
-  const at = Math.min(
+  return Math.min(
     delayed === undefined ? Number.POSITIVE_INFINITY : dueAt(delayed),
     queues.quarantined.first?.status.quarantinedUntil ?? Number.POSITIVE_INFINITY,
-    nextLimitOpensAt(queues),
     health.dueAt,
     graph.dueAt,
-    queues.idleGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY,
     deadlines.first?.at ?? Number.POSITIVE_INFINITY,
+  );
+}
+
+/** When the next delay, backoff, rate limit or deadline ends and a `tick` is due, or null. */
+export function nextDueMs(state: ClusterState): ClusterTime | null {
+  const at = Math.min(
+    nextChangeAt(state),
+    nextLimitOpensAt(state.queues),
+    state.queues.idleGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY,
   );
   return at === Number.POSITIVE_INFINITY ? null : at;
 }

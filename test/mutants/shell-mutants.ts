@@ -371,7 +371,7 @@ const manager: readonly Mutant[] = [
     'guess-given-twice',
     'a task assigned by a block in flight is planned again for the next block',
     'src/scheduler/order.ts',
-    'if (!this.#inFlight.assigns(next.value.queuedSeq)) return next.value;',
+    'if (!this.#inFlight.assigns(next.value)) return next.value;',
     'return next.value;',
     unit(
       'random pipelines: right predictions are all accepted and fill as much as planning after each commit',

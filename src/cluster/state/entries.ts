@@ -66,7 +66,7 @@ export interface Queues {
   readonly internal: Map<string, QueueEntry>;
   /** The size of all queues, scheduling classes, groups and lanes (sizes.ts). */
   bytes: number;
-  /** The round-robin counter, increased by 2 per start. Not stored, as no outcome depends on it. */
+  /** The round-robin counter, increased by each start. Not stored, as no outcome depends on it. */
   turn: number;
   /** The queues and groups that the current batch has changed. Empty between batches. */
   readonly touched: Set<QueueEntry>;
@@ -113,8 +113,6 @@ interface LimitedEntry {
   /** Its attempts that are on nodes. */
   active: number;
   bucket: RateBucket | null;
-  /** `Queues.turn` at its last start. The lowest goes first. */
-  turn: number;
   wakeAt: ClusterTime;
   heapIndex: number;
 }
@@ -128,8 +126,12 @@ export interface QueueEntry extends LimitedEntry {
   heldUntil: ClusterTime;
   /** The slots of its active attempts. */
   slots: number;
+  /** `Queues.turn` at its last start. The lowest goes first. */
+  turn: number;
+  /** For its groups: the turn of the last start, and the turn that one without due tasks gets. */
+  readonly round: { turn: number; newTurn: number; busyGroups: number };
   /** Tasks without a group take their turns as one group. */
-  ungroupedTurn: number;
+  readonly ungrouped: GroupTurn;
   /** `scheduled` and `backoff` are part of `pending`. */
   readonly counts: Record<'pending' | 'assigned' | 'running' | 'scheduled' | 'backoff', number>;
   /** The pending tasks that wait neither for a time nor for another task. */
@@ -138,7 +140,17 @@ export interface QueueEntry extends LimitedEntry {
   readonly groups: Map<string, GroupEntry>;
 }
 
-export interface GroupEntry extends LimitedEntry {
+/** The place of a group in the round of its queue (queues/groups.ts). Not stored. */
+export interface GroupTurn {
+  /** The lowest goes first. */
+  turn: number;
+  /** The number of its tasks that wait only for a node or a limit. */
+  due: number;
+  /** Whether it has had due tasks ever since a start. */
+  isBusy: boolean;
+}
+
+export interface GroupEntry extends LimitedEntry, GroupTurn {
   readonly queue: QueueEntry;
   /** The list of its unfinished tasks, in order of queuedSeq. */
   first: TaskEntry | null;

@@ -18,7 +18,7 @@ import {
 } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
-import { ranksFirst, touchGroup, newcomerTurn } from './queues/groups.js';
+import { countDue, ranksFirst, touchGroup, newcomerTurn } from './queues/groups.js';
 import { getOrCreateQueue } from './queues/queue-table.js';
 import { classBytes } from './sizes.js';
 import { Heap, setHeapIndex } from './heap.js';
@@ -153,10 +153,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
     };
     queues.classes.set(key, schedulingClass);
     queues.bytes += classBytes(schedulingClass);
-    if (queueEntry.classes.size === 0) {
-      queueEntry.turn = newcomerTurn(queues);
-      queueEntry.ungroupedTurn = queueEntry.turn;
-    }
+    if (queueEntry.classes.size === 0) queueEntry.turn = newcomerTurn(queues);
     queueEntry.classes.add(schedulingClass);
   }
   schedulingClass.tasks++;
@@ -190,6 +187,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     return true;
   }
   if (schedulingClass.placeable++ === 0) queues.active.add(schedulingClass);
+  countDue(task, 1);
   queues.observer?.classChanged(schedulingClass);
   if (lane !== null) {
     task.queued = 'grouped';
@@ -230,6 +228,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     return;
   }
   if (--schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
+  countDue(task, -1);
   queues.observer?.classChanged(schedulingClass);
   if (lane !== null) {
     lane.due.remove(task.heapIndex);

@@ -49,8 +49,8 @@ export function watchPasses(
 ): void {
   if (Object.hasOwn(scheduler, 'plan')) return;
   const plan = scheduler.plan.bind(scheduler);
-  scheduler.plan = (maxPairs, nowMs, newTasks) => {
-    const pairs = plan(maxPairs, nowMs, newTasks);
+  scheduler.plan = (maxPairs, nowMs) => {
+    const pairs = plan(maxPairs, nowMs);
     if (pairs.length > 0 || scheduler.hasMore || !scheduler.inFlight.isEmpty) return pairs;
     stats.fullScans++;
     if (scheduler.reservations.all.length > 0) stats.scansWithReservation++;

@@ -13,8 +13,6 @@ import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { TaskSpec } from '../../../src/model/model.js';
 import { countTasks } from '../../../src/model/workflow.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import { InFlight } from '../../../src/scheduler/in-flight.js';
-import { getReleasedTasks } from '../../../src/scheduler/released-tasks.js';
 import { WorkflowChecker } from '../../sim/checkers/workflows.js';
 import { SimRandom } from '../../sim/random.js';
 import { Cluster, handler, item, register, Replica, submit } from './helpers.js';
@@ -101,37 +99,6 @@ t.test('an array that does not fit the state is rejected whole', async (t) => {
   c.apply({ type: 'updateSettings', settings: { maxStateBytes: 2 ** 20 } });
   c.one(linked('a', { array: { from: 1, to: 2000 } }), 'stateFull');
   t.equal(c.state.tasks.size, 0);
-});
-
-t.test('the batch that ends a task also assigns what it releases', async (t) => {
-  const c = new Cluster();
-  const { session } = c.register('n');
-  c.apply(
-    workflow('w', [
-      [':a', {}],
-      [':b', { dependsOn: [':a'] }],
-      [':c', { dependsOn: [':a', ':b'] }],
-    ]),
-    linked('array', { array: { from: 1, to: 3, maxParallel: 1 } }),
-  );
-  const running = Object.keys(c.place()).sort();
-  t.same(running, ['array:1', 'w:a']);
-  const items = running.map((id) => item(id, c.task(id).status.epoch, 'succeeded'));
-  const report: Command = { type: 'report', nodeId: nodeId('n'), session, items };
-  const pairs = c.scheduler.plan(
-    10,
-    c.at,
-    getReleasedTasks(c.state, [report], new InFlight(), c.at),
-  );
-  t.same(pairs.map((pair) => pair.taskId).sort(), ['array:2', 'w:b']);
-  c.apply(report, {
-    type: 'assign',
-    pairs: [...pairs, { taskId: taskId('w:c'), nodeId: nodeId('n') }],
-  });
-  t.same(
-    ['w:b', 'array:2', 'w:c'].map((id) => c.stateOf(id)),
-    ['assigned', 'assigned', 'pending'],
-  );
 });
 
 /** Runs random commands, and returns every start with the results that it gets. */

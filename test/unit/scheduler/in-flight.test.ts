@@ -4,13 +4,14 @@ import fc from 'fast-check';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import type { Command, Outcome } from '../../../src/model/command.js';
-import { nodeId, session } from '../../../src/model/ids.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
+import { nodeId, session, taskId } from '../../../src/model/ids.js';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
-import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { item, register, Replica, submit } from '../cluster/helpers.js';
+import { handler, item, register, Replica, submit } from '../cluster/helpers.js';
 
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;
 
@@ -34,12 +35,10 @@ class Leader {
    * Returns the assigned pairs.
    */
   propose(...commands: Command[]): string[] {
-    const room = this.ahead.add(this.state, commands);
-    const coming = getNewTasks(commands, this.state.nowMs);
-    const pairs = room || coming.length > 0 ? this.scheduler.plan(100, undefined, coming) : [];
+    const pairs = this.ahead.add(this.state, commands) ? this.scheduler.plan(100) : [];
     if (pairs.length > 0) {
       commands.push({ type: 'assign', pairs });
-      this.ahead.complete(this.state, pairs, coming);
+      this.ahead.complete(this.state, pairs);
     }
     this.flight.push(commands);
     return pairs.map(({ taskId, nodeId: on }) => `${taskId}:${on}`);
@@ -66,8 +65,7 @@ class Leader {
 
   /** With no batch in flight, the bookkeeping must be empty. */
   empty(): boolean {
-    for (const task of this.state.tasks.values())
-      if (this.ahead.assigns(task.queuedSeq)) return false;
+    for (const task of this.state.tasks.values()) if (this.ahead.assigns(task)) return false;
     for (const node of this.state.nodes.values())
       if (this.ahead.usedBy(node) !== null) return false;
     return true;
@@ -105,7 +103,7 @@ t.test(
       [],
       'slots and tasks in flight are not assigned again',
     );
-    t.same(leader.propose(leader.report('n', [['b', 'failed']])), ['d:n']);
+    t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['d:n']);
     t.equal(leader.state.counts.assigned, 2, 'a plan changes nothing');
     leader.commit();
     for (const [tasks, free] of [
@@ -155,6 +153,7 @@ t.test('a task that may not start yet is not assigned in its batch', async (t) =
   );
   const later = leader.state.nowMs + 1000;
   t.same(leader.propose(submit('delayed', { delay: 5 }), submit('tomorrow', { runAt: later })), []);
+  leader.commit();
   t.same(
     leader.propose(submit('held', { run: { type: 'handler', name: 'paused' } })),
     ['known:n'],
@@ -162,7 +161,7 @@ t.test('a task that may not start yet is not assigned in its batch', async (t) =
   );
   t.same(leader.propose(submit('known')), [], 'a repeated submit is not assigned again');
   t.same(leader.propose(submit('twice'), submit('twice')), ['twice:n', 'twice:n']);
-  const outcomes = [...leader.commit(), ...leader.commit(), ...leader.commit(), ...leader.commit()];
+  const outcomes = [...leader.commit(), ...leader.commit(), ...leader.commit()];
   t.equal(rejected(outcomes), 1, 'and starts once');
   t.ok(leader.empty());
 });
@@ -281,7 +280,9 @@ slow.test(
               name,
               picked.map((id, at) => [
                 id,
-                noisy ? (ENDS[(at + noise) % ENDS.length] as 'failed') : 'succeeded',
+                noisy && noise % 2 === 0
+                  ? (ENDS[(at + noise) % ENDS.length] as 'failed')
+                  : 'succeeded',
               ]),
             ),
           ];
@@ -316,3 +317,33 @@ slow.test(
     t.ok(wrong > 100, `${wrong} wrong predictions`);
   },
 );
+
+t.test('a step of a plain chain or fan-in is assigned in the batch that releases it', async (t) => {
+  const leader = new Leader();
+  const after = (id: string, ...dependsOn: string[]): Command => ({
+    type: 'submit',
+    task: withLinks(
+      specFromRequest({ run: handler }, taskId(id)),
+      { run: handler, dependsOn },
+      null,
+    ),
+  });
+  leader.apply(
+    register('n', { capacity: { slots: 2 } }),
+    ...[submit('a'), submit('b'), after('c', 'a', 'b'), after('d', 'c')],
+    ...[submit('x'), submit('y'), submit('z')],
+  );
+  leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+  t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['x:n']);
+  t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['c:n']);
+  t.equal(rejected([...leader.commit(), ...leader.commit()]), 0);
+  t.same(leader.propose(leader.report('n', [['c', 'succeeded']])), ['d:n']);
+  leader.commit();
+  t.same(
+    leader.propose(leader.report('n', [['x', 'failed']])),
+    [],
+    'only apply knows what follows',
+  );
+  t.same(leader.propose(leader.report('n', [['d', 'succeeded']])), [], 'also for later batches');
+  t.same(plan(leader.state, 100, leader.ahead), [], 'and no pass uses their slots');
+});

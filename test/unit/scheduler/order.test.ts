@@ -6,7 +6,6 @@ import { findHold } from '../../../src/cluster/state/queues/holds.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
-import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { drawQueueSettings } from '../../sim/queue-settings.js';
@@ -86,7 +85,7 @@ function findNext(state: ClusterState): string | undefined {
   const heads = [...state.queues.byName.values()].flatMap((queue) =>
     best(
       free.filter((task) => queueOf(task) === queue),
-      (task) => task.lane?.group.turn ?? queue.ungroupedTurn,
+      (task) => (task.lane?.group ?? queue.ungrouped).turn,
     ),
   );
   return best(
@@ -163,7 +162,7 @@ t.test('a report in flight passes its place under a limit to the next task', asy
       );
       t.same(
         plan(state, 9, inFlight).map((pair) => pair.taskId),
-        'ordered' in settings && outcome === 'failed' ? [] : ['b'],
+        outcome === 'failed' ? [] : ['b'],
       );
     }
 });
@@ -181,9 +180,9 @@ t.test('under a limit, a new task does not overtake one whose submit is in fligh
     const inFlight = new InFlight();
     const commands = [...assigned(state).map((task) => report(task, 'succeeded')), submit('c')];
     for (const batch of [earlier, commands]) inFlight.add(state, batch);
-    t.equal(
-      plan(state, 9, inFlight, undefined, 1, getNewTasks(commands, 1)).length,
-      1 - earlier.length,
+    t.same(
+      plan(state, 9, inFlight).map((pair) => pair.taskId),
+      earlier.length > 0 ? [] : ['c'],
     );
   }
 });

@@ -7,7 +7,6 @@ import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Constraint } from '../../../src/model/model.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
-import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
 import { TaskOrder } from '../../../src/scheduler/order.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { packageRoot } from '../../package-root.js';
@@ -169,9 +168,8 @@ t.test('after any changes, no task stays parked that a full scan would start', a
       const batches = Array.from({ length: 1 + below(3) }, () => {
         const commands = Array.from({ length: 1 + below(3) }, anyCommand);
         inFlight.add(state, commands);
-        const newTasks = getNewTasks(commands, state.nowMs);
-        const pairs = scheduler.plan(pick(1, 100), state.nowMs, newTasks);
-        inFlight.complete(state, pairs, newTasks);
+        const pairs = scheduler.plan(pick(1, 100), state.nowMs);
+        inFlight.complete(state, pairs);
         commands.push({ type: 'assign', pairs });
         return commands;
       });

@@ -7,7 +7,6 @@ import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import type { QueuePatch } from '../../../src/model/queue.js';
 import { explain } from '../../../src/scheduler/explain.js';
-import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { packageRoot } from '../../package-root.js';
@@ -55,7 +54,7 @@ t.test('a large task reserves before its submit is committed', async (t) => {
   after('n0');
   for (const commands of [[submit('large', LARGE)], [submit('small')]]) {
     scheduler.inFlight.add(c.state, commands);
-    t.same(scheduler.plan(10, c.nowMs, getNewTasks(commands, c.nowMs)), []);
+    t.same(scheduler.plan(10, c.nowMs), []);
   }
 });
 

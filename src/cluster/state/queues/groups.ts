@@ -16,8 +16,40 @@ type Ranked = Pick<Task, 'options' | 'queuedSeq'>;
 export const urgentFirst = (a: Ranked, b: Ranked): boolean =>
   (b.options.priority - a.options.priority || a.queuedSeq - b.queuedSeq) < 0;
 
-/** The turn of a new queue or group: just before the one that started last, so it starves none. */
+/** The turn of a new queue: just before the one that started last, so it starves none. */
 export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
+
+/**
+ * What a start adds to the turns. A group that had no due task gets a turn from this many rounds
+ * ago. That turn advances by at least 1 per start, so busy groups keep about one start in as many.
+ */
+const TURN_STEP = 4;
+
+/** Called when a task of the group becomes due (1) or stops waiting (-1). */
+export function countDue(task: TaskEntry, sign: 1 | -1): void {
+  const { round, ungrouped } = task.schedulingClass.queueEntry;
+  const group = task.lane?.group ?? ungrouped;
+  if (group.due === 0) group.turn = round.newTurn;
+  group.due += sign;
+  if (group.due > 0 || !group.isBusy) return;
+  group.isBusy = false;
+  round.busyGroups--;
+}
+
+/** Sends the queue and the group of a task that has started to the end of their lines. */
+export function takeTurn(queues: Queues, task: TaskEntry): void {
+  const queue = task.schedulingClass.queueEntry;
+  const { round } = queue;
+  const group = task.lane?.group ?? queue.ungrouped;
+  queues.turn += TURN_STEP;
+  queue.turn = queues.turn;
+  round.turn += TURN_STEP;
+  group.turn = round.turn;
+  if (group.due > 0 && !group.isBusy) round.busyGroups++;
+  group.isBusy = group.due > 0;
+  const leadTurns = TURN_STEP * TURN_STEP * round.busyGroups + 1;
+  round.newTurn = Math.max(round.newTurn + 1, round.turn - leadTurns);
+}
 
 export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string): GroupEntry {
   let group = queue.groups.get(name);
@@ -28,6 +60,8 @@ export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string
       active: 0,
       bucket: null,
       turn: 0,
+      due: 0,
+      isBusy: false,
       first: null,
       last: null,
       lanes: new Map(),
@@ -66,7 +100,6 @@ export function joinGroup(queues: Queues, task: TaskEntry): void {
   const group = getOrCreateGroup(queues, schedulingClass.queueEntry, task.own.group);
   // The text stays the same, but all tasks of the group now share one copy of it.
   (task.own as { group: string }).group = group.name;
-  if (group.first === null) group.turn = newcomerTurn(queues);
   // Insert in order of queuedSeq, because a restart loads a large task after up to 15 later ones.
   let previous = group.last;
   while (previous !== null && previous.queuedSeq > task.queuedSeq) previous = previous.previous;

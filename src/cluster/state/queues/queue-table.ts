@@ -14,6 +14,7 @@ import {
   joinGroup,
   leaveGroup,
   newcomerTurn,
+  takeTurn,
   setGroupBucket,
   settleGroup,
   touchGroup,
@@ -52,7 +53,8 @@ export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 
       active: 0,
       slots: 0,
       turn: newcomerTurn(queues),
-      ungroupedTurn: newcomerTurn(queues),
+      round: { turn: 0, newTurn: 0, busyGroups: 0 },
+      ungrouped: { turn: 0, due: 0, isBusy: false },
       counts: { pending: 0, assigned: 0, running: 0, scheduled: 0, backoff: 0 },
       due: new WaitTimes(),
       classes: new Set(),
@@ -145,20 +147,13 @@ function countState({ schedulingClass }: TaskEntry, state: TaskState, sign: 1 | 
 export const fairSlots = ({ slots }: Resources): number => Math.max(1, slots);
 
 /** Called when an attempt enters (1) or leaves (-1) `node.assigned`, also by a restart. */
-export function addQueueUsage(
-  queues: Queues,
-  { schedulingClass, lane }: TaskEntry,
-  sign: 1 | -1,
-): void {
+export function addQueueUsage(queues: Queues, task: TaskEntry, sign: 1 | -1): void {
+  const { schedulingClass, lane } = task;
   const queue = schedulingClass.queueEntry;
   queue.active += sign;
   queue.slots += sign * fairSlots(schedulingClass.options.resources);
-  if (sign === 1) {
-    queues.turn += 2;
-    queue.turn = queues.turn;
-    if (lane === null) queue.ungroupedTurn = queues.turn;
-    else lane.group.turn = queues.turn;
-  } else if (queue.classes.size === 0) queues.touched.add(queue);
+  if (sign === 1) takeTurn(queues, task);
+  else if (queue.classes.size === 0) queues.touched.add(queue);
   if (sign === -1) queues.observer?.queueOpened(queue.name);
   if (lane === null) return;
   lane.group.active += sign;

@@ -3,13 +3,10 @@ import { isAtLeast } from '../../shared/disk-space.js';
 import type { Command } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
-import { withQueueDefaults } from '../../../cluster/commands/queue-defaults.js';
-import { getNewTasks } from '../../../scheduler/new-tasks.js';
 import { hasPlaceable } from '../../../scheduler/plan.js';
 import { RecentWaits } from '../../../scheduler/recent-waits.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
-import { getReleasedTasks } from '../../../scheduler/released-tasks.js';
 import { isJob } from '../../../model/kind.js';
 
 const MAX_PAIRS = 2048;
@@ -71,26 +68,19 @@ export class PlacementController implements Controller {
   }
 
   /**
-   * Returns the assignments to add to a batch of these commands, or null: its new or released tasks that can
-   * start, and pending tasks that fit where its reports free capacity. So both wait for one commit
-   * instead of two.
+   * Returns the assignments to add to a batch of these commands, or null: those that the next pass
+   * would make, if that can be known. So their tasks wait for one commit instead of two.
    */
   complete(commands: readonly Command[], maxBytes: number): Command | null {
     const { host, time, diskLevel } = this.#context;
     const { state } = host;
-    const freesCapacity = this.scheduler.inFlight.add(state, commands);
-    if (isAtLeast(diskLevel, 'out')) return null;
     const nowMs = time.nowMs();
-    const newTasks = getNewTasks(commands, nowMs).map((spec) =>
-      withQueueDefaults(state.queues, spec),
-    );
-    if (freesCapacity)
-      newTasks.unshift(...getReleasedTasks(state, commands, this.scheduler.inFlight, nowMs));
-    if (newTasks.length === 0 && !(freesCapacity && hasPlaceable(state))) return null;
+    const mayPlace = this.scheduler.inFlight.add(state, commands, nowMs);
+    if (!mayPlace || isAtLeast(diskLevel, 'out')) return null;
     const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
-    const pairs = this.#plan(maxPairs, nowMs, newTasks);
+    const pairs = this.#plan(maxPairs, nowMs);
     if (pairs.length === 0) return null;
-    this.scheduler.inFlight.complete(state, pairs, newTasks);
+    this.scheduler.inFlight.complete(state, pairs);
     return { type: 'assign', pairs };
   }
 

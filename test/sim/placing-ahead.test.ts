@@ -1,0 +1,137 @@
+/**
+ * A leader with batches in flight places ahead. A twin applies each batch at once, and only then
+ * makes a plan. Both must start the same tasks in the same order.
+ */
+import assert from 'node:assert/strict';
+import t from '../exact-tap.js';
+import { toTemplate } from '../../src/cluster/commands/links.js';
+import { specFromRequest } from '../../src/cluster/commands/spec.js';
+import { toWorkflowTask, withLinks } from '../../src/manager/api/handlers/workflows/links.js';
+import type { Command } from '../../src/model/command.js';
+import { taskId } from '../../src/model/ids.js';
+import type { TaskSpec } from '../../src/model/model.js';
+import { type Placement, plan } from '../../src/scheduler/plan.js';
+import { Scheduler } from '../../src/scheduler/scheduler.js';
+import { bare, handler, item, register } from '../unit/cluster/helpers.js';
+import { drawQueueSettings } from './queue-settings.js';
+import { SimRandom } from './random.js';
+
+function drawTask(random: SimRandom, id: string, earlier: readonly string[]): TaskSpec {
+  const onConflict = random.pick(['ignore', 'replace', 'coalesce', 'reject'] as const);
+  const spec = specFromRequest(
+    {
+      run: handler,
+      queue: random.pick(['a', 'a', 'b', 'c']),
+      group: random.pick(['', '', '', 'x', 'y']),
+      priority: random.pick([-1, 0, 0, 0, 1]),
+      maxAttempts: random.between(1, 2),
+      backoff: { delay: random.pick([0, 50]) },
+      ...(random.chance(0.05) && { delay: 40 }),
+      ...(random.chance(0.08) && { unique: { key: 'key', onConflict } }),
+    },
+    taskId(id),
+  );
+  const dependsOn = earlier
+    .filter(() => random.chance(0.6))
+    .map((id) =>
+      random.chance(0.85) ? id : { id, on: random.pick(['failed', 'finished'] as const) },
+    );
+  const array = { from: 1, to: 3, ...(random.chance(0.5) && { maxParallel: 1 }) };
+  const isArray = spec.own.unique === null && random.chance(0.08);
+  return withLinks(
+    spec,
+    { run: handler, ...(dependsOn.length > 0 && { dependsOn }), ...(isArray && { array }) },
+    null,
+  );
+}
+
+function drawWorkflow(random: SimRandom, id: string): TaskSpec {
+  const names = [':a', ':b', ':c', ':d'];
+  const members = names.map((name, i) => drawTask(random, name, names.slice(0, i)));
+  const own = { id: taskId(id), labels: {}, unique: null, submittedBy: '', tokenId: '' };
+  const spec = { digest: '', members: members.map(toTemplate) };
+  return toWorkflowTask(own, members, { dependsOn: [] }, spec);
+}
+
+/** Returns how many tasks were placed ahead, and how many of them were still blocked. */
+function simulate(seed: number): { ahead: number; released: number } {
+  const random = new SimRandom(seed, 'placing ahead');
+  const [leader, twin] = [bare(), bare()];
+  const scheduler = new Scheduler(leader.state).attach();
+  const { inFlight } = scheduler;
+  const batches: { at: number; commands: Command[]; isWrong: boolean }[] = [];
+  const reported = new Set<number>();
+  const ids: string[] = [];
+  const counts = { ahead: 0, released: 0 };
+  let at = 1_000_000;
+
+  const drawCommand = (): Command => {
+    const node = random.pick([...leader.state.nodes.values()]);
+    const task = [...node.assigned.values()].find(({ status }) => !reported.has(status.epoch));
+    if (task !== undefined && random.chance(0.75)) {
+      reported.add(task.status.epoch);
+      const items = [item(task.id, task.status.epoch, random.chance(0.1) ? 'failed' : 'succeeded')];
+      return { type: 'report', nodeId: node.id, session: node.session, items };
+    }
+    if (leader.state.counts.pending > 15) return { type: 'tick' };
+    if (ids.length > 0 && random.chance(0.04))
+      return { type: 'cancel', taskId: taskId(random.pick(ids.slice(-8))), reason: '' };
+    const id = `t${ids.length}`;
+    const earlier = random.chance(0.25) ? ids.slice(-2) : [];
+    ids.push(id);
+    const spec = random.chance(0.12) ? drawWorkflow(random, id) : drawTask(random, id, earlier);
+    return { type: 'submit', task: spec };
+  };
+  /** The twin has applied all batches, so it must accept exactly what it would have planned. */
+  const compare = (pairs: readonly Placement[]): void => {
+    const expected = plan(twin.state, 100).map((pair) => pair.taskId);
+    const [outcome] = twin.applyAt(at, { type: 'assign', pairs }).outcomes;
+    const started = pairs.filter((_, i) => outcome?.code === 'assigned' && outcome.epochs[i]);
+    const actual = started.map((pair) => pair.taskId);
+    (batches.at(-1) as { isWrong: boolean }).isWrong ||= started.length < pairs.length;
+    // A rejected pair leaves its slot to a later pass.
+    const isExact = !batches.some(({ isWrong }) => isWrong) && twin.state.health.streaks === 0;
+    assert.deepEqual(actual, isExact ? expected : expected.slice(0, actual.length), `seed ${seed}`);
+  };
+  const propose = (commands: Command[]): void => {
+    const [first] = twin.applyAt(at, ...commands).outcomes;
+    const isWrong = first?.code === 'assigned' && first.epochs.some((epoch) => epoch === 0);
+    batches.push({ at, commands, isWrong });
+    if (!inFlight.add(leader.state, commands, at)) return;
+    const pairs = scheduler.plan(100, at);
+    compare(pairs);
+    inFlight.complete(leader.state, pairs);
+    commands.push({ type: 'assign', pairs });
+    counts.ahead += pairs.length;
+    counts.released += pairs.filter(
+      (pair) => leader.state.tasks.get(pair.taskId)?.queued === 'blocked',
+    ).length;
+  };
+
+  const settings = { ...drawQueueSettings(random), maxPending: null };
+  for (const { applyAt } of [leader, twin])
+    applyAt(
+      at,
+      register('m', { capacity: { slots: 1 } }),
+      register('n', { capacity: { slots: 3 } }),
+      { type: 'upsertQueue', name: 'c', settings, merge: false },
+    );
+  for (let step = 0; step < 150; step++) {
+    at += random.pick([0, 5, 20]);
+    propose(Array.from({ length: random.between(1, 3) }, drawCommand));
+    for (const depth = random.between(0, seed % 3); batches.length > depth; ) {
+      const batch = batches.shift() as (typeof batches)[number];
+      leader.applyAt(batch.at, ...batch.commands);
+      inFlight.remove(batch.commands);
+      const pairs = scheduler.plan(100, at);
+      if (pairs.length > 0) propose([{ type: 'assign', pairs }]);
+    }
+  }
+  return counts;
+}
+
+t.test('placing ahead starts the same tasks in the same order', async (t) => {
+  const seeds = Array.from({ length: Number(process.env.SEEDS ?? 30) }, (_, i) => simulate(i + 1));
+  const sum = (field: 'ahead' | 'released') => seeds.reduce((sum, each) => sum + each[field], 0);
+  t.ok(sum('ahead') > 300 && sum('released') > 30, `${sum('ahead')}, ${sum('released')} released`);
+});

@@ -1,0 +1,72 @@
+/** The documented order holds beside a backlog, with a real manager and worker in virtual time. */
+import type { Test } from 'tap';
+import t from '../../exact-tap.js';
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+
+type Input = { name: string; ms: number; fails?: boolean };
+
+const task = (name: string, more: Partial<TaskRequest> = {}, input: Partial<Input> = {}) => ({
+  run: { type: 'handler' as const, name: 'work', input: { name, ms: 1000, ...input } },
+  maxAttempts: 1,
+  ...more,
+});
+
+async function start(t: Test, slots: number) {
+  const cluster = await createTestCluster({ now: 0 });
+  t.teardown(() => cluster.close());
+  /** The name of each task that has started, and the second in which it did. */
+  const starts: [string, number][] = [];
+  const work = async ({ name, ms, fails }: Input) => {
+    starts.push([name, Math.floor(cluster.now() / 1000)]);
+    await cluster.sleep(ms);
+    if (fails) throw new Error('as planned');
+  };
+  await cluster.startWorker({ capacity: { slots }, handlers: { work } });
+  const submitBacklog = (more: Partial<TaskRequest> = {}, ms = 600_000) =>
+    cluster.client.submitMany(Array.from({ length: 20 }, () => task('backlog', more, { ms })));
+  return { cluster, client: cluster.client, starts, submitBacklog };
+}
+
+t.test('the steps of a chain keep their place before a younger backlog', async (t) => {
+  const { cluster, client, starts, submitBacklog } = await start(t, 4);
+  for (let i = 0; i < 5; i++)
+    await client.submit(task('step', { id: `s${i}`, dependsOn: i > 0 ? [`s${i - 1}`] : [] }));
+  await submitBacklog();
+  await cluster.advance(5500);
+  t.same(
+    starts.filter(([name]) => name === 'step').map(([, second]) => second),
+    [0, 1, 2, 3, 4],
+  );
+  const [before, last] = [await client.getTask('s3'), await client.getTask('s4')];
+  t.equal(last.state, 'succeeded');
+  t.equal(last.attempts[0]?.assignedAt, before.finishedAt);
+});
+
+t.test('whatever releases a task, its priority counts for the freed slot', async (t) => {
+  const urgent = (more: Partial<TaskRequest>) => task('urgent', { priority: 1000, ...more });
+  const first = (more: Partial<TaskRequest> = {}, input = {}) =>
+    task('first', { id: 'first', ...more }, input);
+  const unique = { key: 'key', onConflict: 'coalesce' } as const;
+  const cases = {
+    'a success': [first(), urgent({ dependsOn: ['first'] })],
+    'an array': [first({ array: { from: 1, to: 2 } }), urgent({ dependsOn: ['first'] })],
+    'a failure': [
+      first({}, { fails: true }),
+      urgent({ dependsOn: [{ id: 'first', on: 'failed' }] }),
+    ],
+    'a unique key': [first({ unique }), urgent({ unique })],
+    'the start of an array': [first(), urgent({ dependsOn: ['first'], array: { from: 1, to: 1 } })],
+    'a workflow': [null, urgent({ dependsOn: ['first'] })],
+  };
+  for (const [name, [before, after]] of Object.entries(cases)) {
+    const { cluster, client, starts, submitBacklog } = await start(t, 1);
+    if (before) await client.submit(before);
+    else await client.submitWorkflow({ id: 'first', tasks: [{ ...task('first'), id: 'only' }] });
+    await cluster.advance(100);
+    await client.submit(after as TaskRequest);
+    await submitBacklog({ priority: -1000 });
+    await cluster.advance(3500);
+    t.same([...new Set(starts.map(([name]) => name))], ['first', 'urgent', 'backlog'], name);
+  }
+});

@@ -20,8 +20,8 @@ export const urgentFirst = (a: Ranked, b: Ranked): boolean =>
 export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
 
 /**
- * What a start adds to the turns. A group that had no due task gets a turn from this many rounds
- * ago. That turn advances by at least 1 per start, so busy groups keep about one start in as many.
+ * What a start adds to the turns. A group that had no due task gets a turn from nearly this many
+ * rounds ago. That turn advances by at least 1 per start, so busy groups keep one start in as many.
  */
 const TURN_STEP = 4;
 
@@ -47,7 +47,7 @@ export function takeTurn(queues: Queues, task: TaskEntry): void {
   group.turn = round.turn;
   if (group.due > 0 && !group.isBusy) round.busyGroups++;
   group.isBusy = group.due > 0;
-  const leadTurns = TURN_STEP * TURN_STEP * round.busyGroups + 1;
+  const leadTurns = TURN_STEP * Math.max(0, TURN_STEP * round.busyGroups - 2) + 1;
   round.newTurn = Math.max(round.newTurn + 1, round.turn - leadTurns);
 }
 

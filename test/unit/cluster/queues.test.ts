@@ -274,7 +274,8 @@ t.test('one e-mail behind 250 transcodes gets the next free slot', async (t) => 
 t.test('a stream of new queues or groups does not starve an old one', async (t) => {
   for (const option of ['queue', 'group']) {
     const c = new Queues(1, ...many('old', 9));
-    const started = ids('new', 9).flatMap((id) => {
+    // New groups go first, up to a point. New queues do not.
+    const started = ids('new', option === 'group' ? 11 : 9).flatMap((id) => {
       c.submit(id, { [option]: id });
       return c.run(1);
     });

@@ -1,6 +1,6 @@
 /** The documented order holds beside a backlog, with a real manager and worker in virtual time. */
-import type { Test } from 'tap';
-import t from '../../exact-tap.js';
+
+import t, { type Test } from '../../exact-tap.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 

@@ -12,6 +12,7 @@ import { StorageError } from './storage.js';
  *   start      the history of this disk's starts (peer-book.ts)
  *   joining    how this disk joins a cluster; exists until it has joined (src/manager/bootstrap/)
  *   reserve    space that is freed when the disk is full (src/manager/disk-watch.ts)
+ *   agent/     the token and the worker of an agent (src/agent/files.ts)
  *   retired.N  the data of this disk as server N, before it joined again
  *   creating   exists until first boot is finished; until then nothing was acknowledged
  *   damaged    why the database is damaged; exists until it was replaced, because LevelDB reports
@@ -36,6 +37,7 @@ export const RETIRED = 'retired.';
 /** Entries that do not show whether the directory is in use. */
 const IGNORED: readonly string[] = [
   'lost+found',
+  'agent',
   KEYS,
   RESERVE,
   ...[PEERS, START, JOINING].flatMap((name) => [name, `${name}.next`]),

@@ -35,7 +35,9 @@ const ARROWS: Record<string, readonly string[]> = {
     'raft',
     'src',
   ],
+  'src/agent': ['src/manager', 'src/worker', 'src/client', 'src/protocol', 'storage', 'src'],
   'src/cli': [
+    'src/agent',
     'src/metrics',
     'src/manager',
     'src/worker',
@@ -328,6 +330,8 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
     'src/index.ts',
     'src/client/index.ts',
     'src/worker/index.ts',
+    'src/agent/index.ts',
+    'src/agent/manager-thread.ts',
     'src/cli/main.ts',
     'src/cli/lib/demo/healthy-worker.ts',
     'src/cli/lib/demo/broken-worker.ts',

@@ -17,6 +17,7 @@ const ENTRIES: Record<string, string> = {
   index: 'src/index.js',
   client: 'src/client/index.js',
   worker: 'src/worker/index.js',
+  agent: 'src/agent/index.js',
   testing: 'src/testing/index.js',
   opentelemetry: 'src/opentelemetry/index.js',
   raft: 'raft/index.js',
@@ -27,6 +28,24 @@ const UNUSED = 'unused';
 const ABSENT = 'throw new Error("not part of this build");';
 const ABSENT_FUNCTION = `module.exports = () => { ${ABSENT} };`;
 const TABLE = 'dist/src/cli/lib/table.js';
+/**
+ * Finds the installed package, which has the dashboard and the thread of an agent. A bundler may
+ * have moved this code out of the package, and may have falsified `__filename`.
+ */
+const FIND_PACKAGE = `() => {
+  const { dirname, resolve } = process.getBuiltinModule('path');
+  const loader = process.getBuiltinModule('module')['create'.concat('Require')];
+  for (const from of [typeof __filename === 'string' && __filename, process.argv[1], 'index.js']) {
+    try {
+      if (from && loader(resolve(from))('quorate/package.json').version === '${packageVersion()}')
+        return dirname(loader(resolve(from)).resolve('quorate/package.json'));
+    } catch {}
+  }
+  throw Object.assign(
+    new Error('quorate/agent needs the package quorate ${packageVersion()} at run time, for its manager and LevelDB: install it beside the bundle'),
+    { code: 'invalidConfig' },
+  );
+}`;
 /** Modules that an application's bundler would stumble over, and their replacements. */
 const REPLACED: Record<string, string> = {
   bufferutil: ABSENT,
@@ -37,8 +56,7 @@ const REPLACED: Record<string, string> = {
   'node_modules/dockerode/lib/buildkit.js': ABSENT,
   'node_modules/pino/lib/transport.js': ABSENT_FUNCTION,
   'dist/src/package.js': `
-    import { dirname } from 'node:path';
-    export const packageRoot = () => dirname(dirname(__dirname));
+    export const packageRoot = ${FIND_PACKAGE};
     export const packageVersion = () => '${packageVersion()}';`,
   // The bundler follows only the global `require`.
   [TABLE]: readFileSync(join(ROOT, TABLE), 'utf8').replace(/^const require = .*$/m, ''),
@@ -133,6 +151,7 @@ const { outputFiles, metafile } = await build({
   entryPoints: Object.entries({
     ...ENTRIES,
     [COMMAND]: 'src/cli/main.js',
+    'manager-thread': 'src/agent/manager-thread.js',
     [UNUSED]: ENTRIES['testing'],
   }).map(([out, path]) => ({ out, in: `./dist/${path}` })),
   splitting: true,

@@ -12,6 +12,11 @@ export interface CommandEntry {
 export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
   'Get started:': [
     {
+      name: 'agent',
+      summary: 'run a manager and a worker in one process',
+      load: () => import('./commands/agent.js'),
+    },
+    {
       name: 'dev',
       summary: 'run a whole cluster on this machine, until Ctrl-C',
       load: () => import('./commands/dev.js'),
@@ -168,7 +173,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     { name: 'worker', summary: 'run a worker', load: () => import('./commands/worker.js') },
     {
       name: 'config',
-      summary: 'check the configuration of a manager or worker',
+      summary: 'check the configuration of a manager, worker or agent',
       load: () => import('./commands/config.js'),
     },
     {

@@ -56,7 +56,7 @@ function checkAddress(address: string): void {
   const url = URL.canParse(address) ? new URL(address) : null;
   if (
     url === null ||
-    (url.protocol !== 'http:' && url.protocol !== 'https:') ||
+    !/^http(s|\+unix)?:$/.test(url.protocol) ||
     !/^\/*$/.test(url.pathname) ||
     url.search !== '' ||
     url.hash !== ''

@@ -2,6 +2,7 @@ import { Agent } from 'node:http';
 import { connect, isIP, type Socket } from 'node:net';
 import type { ConnectionOptions, PeerCertificate, SecureContext } from 'node:tls';
 import type { Clock } from '../clock.js';
+import { connectToSocket, getSocketPath } from './unix-socket.js';
 
 /** Options for tls.connect of Node.js. */
 export interface TlsOptions {
@@ -35,6 +36,7 @@ const MAX_IDLE_MS = 30_000;
 export class ConnectionPool {
   readonly url: URL;
   readonly agent: Agent;
+  readonly #socketPath: string | null;
   readonly #options: PoolOptions;
   readonly #sockets = new Set<Socket>();
   readonly #waiting = new Set<() => void>();
@@ -43,7 +45,8 @@ export class ConnectionPool {
 
   /** With `maxConnections` null, each request has its own connection. Throws for a non-HTTP URL. */
   constructor(address: string, maxConnections: number | null, options: PoolOptions) {
-    this.url = new URL(address);
+    this.#socketPath = getSocketPath(address);
+    this.url = new URL(this.#socketPath === null ? address : 'http://localhost');
     if (!/^https?:$/.test(this.url.protocol))
       throw new Error(`${address} must begin with http:// or https://`);
     this.#options = options;
@@ -98,7 +101,7 @@ export class ConnectionPool {
     // No TLS session is resumed: only a full handshake checks the certificate.
     const socket =
       tls?.connect({ host, port, ...(isIP(host) ? {} : { servername: host }), ...trusted }) ??
-      connect({ host, port });
+      (this.#socketPath === null ? connect({ host, port }) : connectToSocket(this.#socketPath));
     this.#sockets.add(socket);
     socket.setNoDelay().on('close', () => this.#sockets.delete(socket));
     const timer = clock.after(connectTimeoutMs, () =>

@@ -8,6 +8,7 @@ import { openLevelStorage } from '../../storage/level-storage.js';
 import { recordBoot, PeerStore } from '../../storage/peer-book.js';
 import type { Storage } from '../../storage/storage.js';
 import { createHttpTransport } from '../client/http-call.js';
+import { getSocketPath } from '../client/unix-socket.js';
 import { type Clock, systemClock } from '../clock.js';
 import { type Logger, stderrLogger } from '../logger.js';
 import { type Random, systemRandom, uuidBytes, randomString } from '../random.js';
@@ -160,7 +161,7 @@ export async function startManager(
       ),
       addresses: config.at,
       members,
-      listen: listen.peer,
+      listen: config.isAlone === true ? null : listen.peer,
       keys: keyring,
       bootStore: book,
       onRetired: (code, text) => {
@@ -305,7 +306,7 @@ export async function startManager(
           ? null
           : { ring: keyring, own: config.apiCertificate ?? null, address: config.at.api },
       limits: config.limits,
-      listen: listen.api,
+      listen: getSocketPath(config.at.api) ?? listen.api,
       health: createHealth(new Readiness(replica, clock), () => fatal),
       metrics,
       logger,
@@ -356,7 +357,7 @@ export async function startManager(
     }
     logger.log('info', 'the manager serves', {
       api: apiAddress,
-      peer: `${listen.peer.host}:${listen.peer.port}`,
+      peer: config.isAlone === true ? null : `${listen.peer.host}:${listen.peer.port}`,
       cluster: config.clusterId,
       directory: config.directory,
       version,

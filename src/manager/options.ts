@@ -2,6 +2,7 @@ import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import type { Retention } from '../cluster/state/event-log.js';
 import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
+import { toSocketAddress } from '../client/unix-socket.js';
 import { isId } from '../model/ids.js';
 import {
   CONTROLLER_NAMES,
@@ -60,6 +61,10 @@ export type ManagerOptions = {
   readonly backupKeep?: string | undefined;
   /** An age, a size, or both with a comma between: 7d,1GiB. */
   readonly eventRetention?: string | undefined;
+  /** For agents: open no peer port. */
+  readonly isAlone?: boolean | undefined;
+  /** For agents: the absolute path of a Unix socket, which replaces the API's port. */
+  readonly socket?: string | undefined;
   /** Each NAME=HOST:PORT overrides a peer address in the address book, for tunnels and tests. */
   readonly reach?: readonly string[] | undefined;
 } & { readonly [Name in OptionKey<keyof Timing | keyof Limits>]?: string | undefined };
@@ -147,8 +152,13 @@ export function parseManagerOptions(options: ManagerOptions): {
   const advertisedApi = parseAdvertised('--advertise', options.advertise, initialEndpoint ?? api);
   const peerHost =
     options.advertise !== undefined || isAnyHost(peer) ? advertisedApi.host : peer.host;
+  const { socket } = options;
+  if (socket !== undefined && tls) throw new ConfigError('--tls needs a port: give --listen');
   const at = {
-    api: `${scheme}://${formatEndpoint(advertisedApi)}`,
+    api:
+      socket === undefined
+        ? `${scheme}://${formatEndpoint(advertisedApi)}`
+        : toSocketAddress(socket),
     peer: formatEndpoint(
       parseAdvertised('--advertise-peer', options.advertisePeer, { ...peer, host: peerHost }),
     ),
@@ -185,6 +195,7 @@ export function parseManagerOptions(options: ManagerOptions): {
     timing,
     limits,
     ...(tls ? { tls } : {}),
+    ...(options.isAlone === true ? { isAlone: true } : {}),
     ...(options.insecure === true ? { insecure: true } : {}),
     ...(options.allowHost === undefined ? {} : { allowHosts: options.allowHost }),
     ...(options.disableController === undefined

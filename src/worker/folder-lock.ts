@@ -1,17 +1,8 @@
 import { once } from 'node:events';
-import {
-  closeSync,
-  existsSync,
-  mkdirSync,
-  openSync,
-  readdirSync,
-  renameSync,
-  rmSync,
-  symlinkSync,
-  unlinkSync,
-} from 'node:fs';
+import { mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
-import { basename, dirname, join, resolve } from 'node:path';
+import { basename, dirname, join } from 'node:path';
+import { openShortPath } from '../client/unix-socket.js';
 import { randomString, systemRandom } from '../random.js';
 
 /** Exclusive use of a folder until `release` or the end of the process. */
@@ -29,7 +20,7 @@ export interface FolderLock {
 export async function lockFolder(path: string): Promise<FolderLock | null> {
   mkdirSync(path, { recursive: true });
   const name = randomString(systemRandom, 12);
-  const parent = openShortPath(dirname(path), name);
+  const parent = openShortPath(dirname(path));
   const lock = join(parent.path, basename(path));
   const own = `${lock}.${name}`;
   const server = createServer((socket) => socket.destroy()).unref();
@@ -71,14 +62,3 @@ async function isListening(path: string): Promise<boolean> {
 
 const hasCode = (error: unknown, ...codes: string[]): boolean =>
   codes.includes((error as NodeJS.ErrnoException).code ?? '');
-
-/** Another path to the folder, because the path of a socket has at most 103 bytes (unix(7)). */
-function openShortPath(folder: string, name: string): { readonly path: string; close(): void } {
-  const descriptor = openSync(folder, 'r');
-  const path = `/proc/self/fd/${descriptor}`;
-  if (existsSync(`${path}/.`)) return { path, close: () => closeSync(descriptor) };
-  closeSync(descriptor);
-  const link = `/tmp/quorate-${name}`;
-  symlinkSync(resolve(folder), link);
-  return { path: link, close: () => unlinkSync(link) };
-}

@@ -94,15 +94,16 @@ interface IdentityFile {
   readonly nodeId: string;
 }
 
-class StoredIdentity implements WorkerIdentity {
+/** The identity in a directory. `lock` is null if the caller holds it. */
+export class StoredIdentity implements WorkerIdentity {
   readonly key: string;
   nodeId: string;
   readonly keysFile: string;
   readonly logsDir: string;
   readonly #directory: string;
-  readonly #lock: FolderLock;
+  readonly #lock: FolderLock | null;
 
-  constructor(directory: string, lock: FolderLock, nodeId: string, random: Random) {
+  constructor(directory: string, lock: FolderLock | null, nodeId: string, random: Random) {
     this.#directory = directory;
     this.keysFile = join(directory, KEYS);
     this.logsDir = join(directory, LOGS);
@@ -118,8 +119,8 @@ class StoredIdentity implements WorkerIdentity {
     this.#write();
   }
 
-  release(): Promise<void> {
-    return this.#lock.release();
+  async release(): Promise<void> {
+    await this.#lock?.release();
   }
 
   /** Atomic, but not synced: after a power loss the file may be gone, and this is a new worker. */

@@ -72,6 +72,11 @@ export interface WorkerOptions {
    * Default: the address from which it reaches the managers.
    */
   readonly advertise?: string;
+  /**
+   * Leaves the process to the application, as `startAgent` does: the worker listens to no signal,
+   * sets no exit code, and calls `onBlocked` instead of ending the process after `maxBlock`.
+   */
+  readonly embedded?: { readonly onBlocked: (error: Error) => void };
   /** For tests: replaces the WebSockets, which run in a thread. */
   readonly connection?: ConnectionPort;
   /** The source of time and timers, for tests. Default: the system's. */
@@ -123,6 +128,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     isolation: true,
     listenMetrics: true,
     advertise: true,
+    embedded: true,
     connection: true,
     clock: true,
     random: true,

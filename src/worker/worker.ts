@@ -265,17 +265,21 @@ export class Worker {
   }
 
   async #run(): Promise<void> {
-    const { connection, managers } = this.#options;
+    const { connection, managers, embedded } = this.#options;
     if (connection === undefined) {
       const undo = [
-        closeOnSignals({
-          close: (options) => this.close(options),
-          announceShutdown: () => this.#session.announceShutdown(),
-        }),
         installFaultHandlers({
           onProcessExit: (...exit) => this.#onProcessExit(...exit),
+          onBlocked: embedded === undefined ? null : (...block) => this.#onBlocked(...block),
         }),
       ];
+      if (embedded === undefined)
+        undo.push(
+          closeOnSignals({
+            close: (options) => this.close(options),
+            announceShutdown: () => this.#session.announceShutdown(),
+          }),
+        );
       this.#unhook = () => {
         for (const unhook of undo) unhook();
       };
@@ -465,6 +469,11 @@ export class Worker {
     );
   }
 
+  #onBlocked({ taskId, epoch }: CodeOwner, error: Error): void {
+    this.#logger.log('error', error.message, { taskId, epoch });
+    this.#options.embedded?.onBlocked(error);
+  }
+
   /** Must be synchronous: the process ends when it returns. */
   #onProcessExit(
     owner: CodeOwner | null,
@@ -488,7 +497,8 @@ export class Worker {
     this.#logger.log('error', 'the worker cannot continue, and stops', { error: error.message });
     this.#settleRegistered.reject(error);
     // Set a failure exit code, so that the service manager does not see a planned stop.
-    if (this.#options.connection === undefined) process.exitCode ??= 1;
+    const { connection, embedded } = this.#options;
+    if (connection === undefined && embedded === undefined) process.exitCode ??= 1;
     void this.#abandon().then(() => this.#fail(error));
   }
 

@@ -20,7 +20,9 @@ const missing = (program: string): string | null =>
 t.test('the units and the user are what systemd expects', async (t) => {
   const why = missing('systemd-analyze');
   if (why !== null) return void t.pass('systemd-analyze verify', { skip: why });
-  const units = ['manager', 'worker'].map((name) => join(UNITS, `quorate-${name}.service`));
+  const units = ['manager', 'worker', 'agent'].map((name) =>
+    join(UNITS, `quorate-${name}.service`),
+  );
   const { status, stderr } = spawnSync('systemd-analyze', ['verify', '--man=no', ...units], {
     encoding: 'utf8',
   });
@@ -60,43 +62,51 @@ async function listen(t: Test): Promise<{ readonly socket: string; readonly mess
   return { socket, messages };
 }
 
-for (const verb of ['manager', 'worker'])
-  t.test(`a ${verb} notifies systemd that it has started, is alive, and is stopping`, async (t) => {
-    const why =
-      missing('systemd-notify') ??
-      (spawnSync('perl', ['-MSocket', '-e', '1']).status === 0
-        ? null
-        : 'NOT CHECKED: perl is not installed');
-    if (why !== null) return void t.pass(verb, { skip: why });
-    const { socket, messages } = await listen(t);
-    const port = await freePort();
-    const data = mkdtempSync(join(tmpdir(), 'quorate-notify-data-'));
-    t.teardown(() => rmSync(data, { recursive: true, force: true }));
-    const flags =
-      verb === 'manager'
-        ? [
-            '--name',
-            'm1',
-            '--data-dir',
-            data,
-            '--initial-cluster',
-            `m1=127.0.0.1:${port}`,
-            '--listen-peer',
-            `127.0.0.1:${await freePort()}`,
-          ]
-        : [];
-    const cli = startCli(t, [verb, ...flags], {
-      managers: [`http://127.0.0.1:${port}`],
-      env: { NOTIFY_SOCKET: socket, WATCHDOG_USEC: '600000' },
-    });
-    const output = (wanted: RegExp) =>
-      until(
-        () => messages.some((each) => wanted.test(each)),
-        () => `${wanted} in ${JSON.stringify(messages)}`,
-      );
-    await output(/^WATCHDOG=1$/);
-    t.equal(messages[0], 'READY=1');
-    await output(verb === 'manager' ? /^STATUS=serves http:/ : /^STATUS=connects to http:/);
-    cli.process.kill('SIGTERM');
-    await output(/^STOPPING=1$/);
-  });
+for (const verb of ['manager', 'worker', 'agent'])
+  t.test(
+    `quorate ${verb} notifies systemd that it has started, is alive, and is stopping`,
+    async (t) => {
+      const why =
+        missing('systemd-notify') ??
+        (spawnSync('perl', ['-MSocket', '-e', '1']).status === 0
+          ? null
+          : 'NOT CHECKED: perl is not installed');
+      if (why !== null) return void t.pass(verb, { skip: why });
+      const { socket, messages } = await listen(t);
+      const port = await freePort();
+      const data = mkdtempSync(join(tmpdir(), 'quorate-notify-data-'));
+      t.teardown(() => rmSync(data, { recursive: true, force: true }));
+      const flags =
+        verb !== 'worker'
+          ? [
+              '--name',
+              'm1',
+              '--data-dir',
+              data,
+              '--initial-cluster',
+              `m1=127.0.0.1:${port}`,
+              '--listen-peer',
+              `127.0.0.1:${await freePort()}`,
+            ]
+          : [];
+      const cli = startCli(t, [verb, ...flags], {
+        managers: [`http://127.0.0.1:${port}`],
+        env: {
+          NOTIFY_SOCKET: socket,
+          WATCHDOG_USEC: '600000',
+          XDG_CONFIG_HOME: join(socket, '..'),
+          QUORATE_ALLOW: 'handlers',
+        },
+      });
+      const output = (wanted: RegExp) =>
+        until(
+          () => messages.some((each) => wanted.test(each)),
+          () => `${wanted} in ${JSON.stringify(messages)}`,
+        );
+      await output(/^WATCHDOG=1$/);
+      t.equal(messages[0], 'READY=1');
+      await output(verb !== 'worker' ? /^STATUS=serves http:/ : /^STATUS=connects to http:/);
+      cli.process.kill('SIGTERM');
+      await output(/^STOPPING=1$/);
+    },
+  );

@@ -14,7 +14,7 @@ import { packageRoot } from '../package-root.js';
 
 const ROOT = packageRoot();
 const SCHEMAS = createOpenApi('').components.schemas;
-const ENTRIES = ['client', 'worker', 'opentelemetry', 'testing'];
+const ENTRIES = ['client', 'worker', 'agent', 'opentelemetry', 'testing'];
 const INTRODUCTION = [
   '# SDK reference',
   'Every export of the package, from its type declarations. [worker.md](worker.md#typed-handlers), [sdk.md](sdk.md) and [testing.md](testing.md) explain how to use them. `quorate` exports everything of `quorate/client` and `quorate/worker`. `quorate/raft` has [its own page](../raft/README.md).',

@@ -1,6 +1,6 @@
 /**
- * Each `ts` block of README.md and docs/ compiles. Those of docs/from-bullmq.md and README.md that
- * name their files are programs, which run.
+ * Each `ts` block of README.md and docs/ compiles. Those of docs/from-bullmq.md that name their
+ * files are programs, which run. test/install/readme.long.ts runs the one of README.md.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -16,7 +16,7 @@ t.setTimeout(300_000);
 const getExamples = (document: string): [string, string][] =>
   [
     ...readFileSync(join(packageRoot(), document), 'utf8').matchAll(
-      /```ts\n\/\/ (\w+\.ts)\n([\s\S]*?)```/g,
+      /```ts\n\/\/ (\w+\.m?ts)\n([\s\S]*?)```/g,
     ),
   ].map(([, name, text]) => [name as string, text as string]);
 
@@ -81,7 +81,7 @@ function run(args: readonly string[]): {
 }
 
 t.test(
-  'the TypeScript in the documentation compiles; the programs of docs/from-bullmq.md and README.md run',
+  'the TypeScript in the documentation compiles; the programs of docs/from-bullmq.md run',
   async (t) => {
     const cluster = await InProcessCluster.create(t);
     const { api } = cluster.portsOf(1);
@@ -92,24 +92,13 @@ t.test(
         rmSync(each, { recursive: true, force: true });
     });
     const sources: string[] = [];
-    for (const [guide, document] of Object.entries({
-      bullmq: 'docs/from-bullmq.md',
-      readme: 'README.md',
-    })) {
-      const examples = getExamples(document);
-      t.same(
-        examples.map(([name]) => name).sort(),
-        guide === 'bullmq'
-          ? ['app.ts', 'jobs.ts', 'worker.ts']
-          : ['api.ts', 'jobs.ts', 'worker.ts'],
-        document,
-      );
-      mkdirSync(join(folder, guide), { recursive: true });
-      for (const [name, text] of examples) {
-        const source = join(folder, guide, name);
-        writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));
-        sources.push(source);
-      }
+    mkdirSync(join(folder, 'bullmq'), { recursive: true });
+    const examples = [...getExamples('docs/from-bullmq.md'), ...getExamples('README.md')];
+    t.same(examples.map(([name]) => name).sort(), ['app.ts', 'jobs.ts', 'resize.mts', 'worker.ts']);
+    for (const [name, text] of examples) {
+      const source = join(folder, 'bullmq', name);
+      writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));
+      sources.push(source);
     }
     writeFileSync(join(folder, 'around.d.ts'), AROUND);
     sources.push(join(folder, 'around.d.ts'));
@@ -147,7 +136,5 @@ t.test(
       'a.jpg is 640 wide\nsucceeded\n2 more\nthere is no file without a name, after 1 attempt\n',
     );
     t.equal(app.code, 0);
-    const readme = await run([join(folder, 'readme', 'api.js')]).ended;
-    t.same(readme, { code: 0, said: '' });
   },
 );

@@ -18,6 +18,7 @@ t.setTimeout(600_000);
 /** Commands that this file does not run. A pattern is matched against `PAGE, HEADING: COMMAND`. */
 const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/deploy/quick-start.ts': /^docs\/deploy.md, Three machines/,
+  'run by test/e2e/agent.test.ts': /^docs\/agent.md,/,
   'run by test/deploy/containers.ts': /^docs\/deploy.md, (Containers|Kubernetes):/,
   'run by test/deploy/systemd-cases.ts': /^docs\/deploy.md, A worker without root:/,
   'run by test/e2e/runbook.long.ts':
@@ -26,8 +27,8 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
     /^docs\/runbook.md, (A command cannot be applied|A controller fails):/,
   'not run: they build, test and publish this repository':
     /^(README.md, Two commands:|docs\/releasing.md,)/,
-  'not run: a global install changes the machine (test/install/ installs into a project)':
-    /npm install --global/,
+  'run by test/install/readme.long.ts':
+    /^README.md, (Three examples|A job|A workflow|A service):|^README.md, .*: (make build|npm )/,
   'not run: they need a running systemd (test/deploy/systemd.test.ts checks the units)':
     /^docs\/deploy.md, systemd:|: (systemctl|timedatectl)\b/,
 };
@@ -117,21 +118,7 @@ t.test(
     };
     const page = (path: string): Promise<string> => follow(terminal, path, { replace });
 
-    const readme = (heading: string): Promise<string> =>
-      follow(terminal, 'README.md', { heading, replace });
-    for (const { text } of BLOCKS.filter((block) => block.page === 'README.md')) {
-      const name = /^# (\w+\.yaml)\n/.exec(text)?.[1];
-      if (name !== undefined) writeFileSync(join(terminal.home, name), text);
-    }
-    t.match(await readme('Three examples'), /^hello$/m);
-    await readme('A workflow');
-    t.match(await terminal.run('quorate ls'), /:publish +succeeded/);
-    const instances = new Set((await readme('A service')).match(/127\.0\.0\.1:\d+/g));
-    t.same(await Promise.all([...instances].map((address) => terminal.run(`curl -s ${address}`))), [
-      'hello',
-      'hello',
-    ]);
-    await terminal.run('quorate services rm web');
+    await terminal.run(`quorate dev --port ${port}`);
     await terminal.run('quorate run --id example -- echo output');
     t.match(await page('docs/logs.md'), /^made test\n(output\n){3}\{.*"output":"output\\n"/);
     t.match(await page('docs/schedules.md'), /Europe\/Berlin/);

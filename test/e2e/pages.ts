@@ -35,6 +35,7 @@ export const BLOCKS: readonly Block[] = PAGES.flatMap((page) => {
 /** Commands that keep running, each with the output that shows that it is ready. */
 const SERVERS: readonly (readonly [command: RegExp, ready: RegExp])[] = [
   [/^quorate dev\b/, /ready: /],
+  [/^quorate agent /, /^agent \S+ serves|"event":"ready"/m],
   [/^quorate manager /, /of cluster \S+ serves/],
   [/^quorate worker /, /is registered/],
   [/^quorate dashboard\b/, /http:\/\/127\.0\.0\.1/],
@@ -77,10 +78,10 @@ export class Terminal {
    * Returns stdout when the command has exited with 0 or, for a server, when it is ready. Rejects
    * otherwise.
    */
-  async run(command: string): Promise<string> {
+  async run(command: string, cwd = this.home): Promise<string> {
     const ready = SERVERS.find(([pattern]) => pattern.test(command))?.[1];
     const child = spawn('bash', ['-o', 'pipefail', '-c', `exec ${command}`], {
-      cwd: this.home,
+      cwd,
       env: this.#env,
       stdio: ['ignore', 'pipe', 'pipe'],
     });

@@ -9,6 +9,7 @@ const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeo
 
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
+const README_TEST = 'dist/test/install/readme.long.js';
 const RANDOM_CALL_TESTS = [
   'dist/test/restarts/restarts.long.js',
   'dist/test/unit/manager/fuzz.long.js',
@@ -221,6 +222,11 @@ export const PARTS: readonly Part[] = [
   },
   ...(LONG ? CONTAINERS : []),
   {
+    name: 'readme',
+    what: 'the examples of README.md are typed in an empty project with the packed file, and print what it shows',
+    args: [...TEST, README_TEST],
+  },
+  {
     name: 'install',
     what: 'the packed file is installed and used on each supported release of Node.js',
     args: ['dist/test/install/main.js'],
@@ -239,5 +245,5 @@ function hasSlowCases(file: string): boolean {
 }
 
 function hasOwnPart(file: string): boolean {
-  return [DASHBOARD_TEST, TRAEFIK_TEST, ...RANDOM_CALL_TESTS].includes(file);
+  return [DASHBOARD_TEST, TRAEFIK_TEST, README_TEST, ...RANDOM_CALL_TESTS].includes(file);
 }

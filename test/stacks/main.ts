@@ -78,10 +78,36 @@ const nextOutput = async ({ stdout }: ChildProcess): Promise<string> =>
   String(await once(stdout as Readable, 'data', { signal: AbortSignal.timeout(120_000) })).trim();
 const INSTALL = 'npm install --prefer-offline --no-audit --no-fund --loglevel=error';
 
+/** Returns the command that bundles `entry` into the folder `path`. */
+function writeWebpack(entry: string, path: string): string {
+  const options = { mode: 'production', target: 'node', entry, output: { path } };
+  write(
+    'pack.cjs',
+    `require('webpack')(${JSON.stringify(options)}, (error, stats) => console.log(error ?? String(stats)))`,
+  );
+  return 'node pack.cjs';
+}
+
 const CHECKS: Record<string, () => Promise<unknown>> = {
   publint: () => run('publint run quorate.tgz --strict'),
   attw: () => run('attw quorate.tgz'),
   node: () => expectOk('node --no-addons app.mjs'),
+  async agent() {
+    await expectOk('node agent.mjs');
+    for (const format of ['cjs', 'esm']) {
+      const file = `out/agent.${format === 'cjs' ? 'cjs' : 'mjs'}`;
+      await expectOk(
+        `esbuild --bundle --platform=node --minify --external:level --format=${format} agent.mjs --outfile=${file}`,
+        `node ${file}`,
+      );
+    }
+    await run('cp out/agent.cjs $OUTSIDE');
+    await assert.rejects(run('-C $OUTSIDE node agent.cjs'), /needs the package quorate/);
+  },
+  async 'agent-bundlers'() {
+    await expectOk('ncc build agent.mjs --no-cache -e level -o out/ncc', 'node out/ncc/index.mjs');
+    await expectOk(writeWebpack('./agent.mjs', join(PROJECT, 'out')), 'node out/main.js');
+  },
   async esbuild() {
     const bundle = 'esbuild --bundle --platform=node';
     await expectOk(
@@ -96,19 +122,8 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   },
   ncc: () =>
     expectOk('ncc build app.mjs --no-cache -o $OUTSIDE/ncc', 'node $OUTSIDE/ncc/index.mjs'),
-  webpack() {
-    const options = {
-      mode: 'production',
-      target: 'node',
-      entry: './app.mjs',
-      output: { path: join(OUTSIDE, 'webpack') },
-    };
-    write(
-      'pack.cjs',
-      `require('webpack')(${JSON.stringify(options)}, (error, stats) => console.log(error ?? String(stats)))`,
-    );
-    return expectOk('node pack.cjs', 'node $OUTSIDE/webpack/main.js');
-  },
+  webpack: () =>
+    expectOk(writeWebpack('./app.mjs', join(OUTSIDE, 'webpack')), 'node $OUTSIDE/webpack/main.js'),
   next: () => expectOk('next build next', 'cat next/.next/server/app/task.body'),
   jest: () => run('jest jest.test.js --cacheDirectory $OUTSIDE/jest'),
   vitest: () => run('vitest run vitest.test.mjs'),

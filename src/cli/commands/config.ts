@@ -22,6 +22,7 @@ interface ServiceModule {
 const SERVICES = {
   manager: (): Promise<ServiceModule> => import('./manager.js'),
   worker: (): Promise<ServiceModule> => import('./worker.js'),
+  agent: (): Promise<ServiceModule> => import('./agent.js'),
 };
 type Kind = keyof typeof SERVICES;
 const KINDS = Object.keys(SERVICES) as Kind[];
@@ -32,23 +33,25 @@ interface Flags {
 }
 
 export const command = (): Command =>
-  new Command('config').description('The configuration of managers and workers.').addCommand(
-    new Command('check')
-      .description(
-        'Print the settings that a manager or worker would use, and where each value comes from. Starts nothing.',
-      )
-      .argument('[file]', 'the file (default: the one that the process would read)')
-      .addOption(
-        new Option(
-          '--for <process>',
-          'the process that the configuration is for (default: the one that knows all settings in the file)',
-        ).choices(KINDS),
-      )
-      .addOption(jsonOption())
-      .action(async (file: string | undefined, flags: Flags) =>
-        check(file ?? process.env['QUORATE_CONFIG'], flags),
-      ),
-  );
+  new Command('config')
+    .description('The configuration of managers, workers and agents.')
+    .addCommand(
+      new Command('check')
+        .description(
+          'Print the settings that a manager, worker or agent would use, and where each value comes from. Starts nothing.',
+        )
+        .argument('[file]', 'the file (default: the one that the process would read)')
+        .addOption(
+          new Option(
+            '--for <process>',
+            'the process that the configuration is for (default: the one that knows all settings in the file)',
+          ).choices(KINDS),
+        )
+        .addOption(jsonOption())
+        .action(async (file: string | undefined, flags: Flags) =>
+          check(file ?? process.env['QUORATE_CONFIG'], flags),
+        ),
+    );
 
 async function check(file: string | undefined, { for: requested, json }: Flags): Promise<void> {
   const kind = requested ?? (await detectKind(file));
@@ -71,6 +74,8 @@ async function check(file: string | undefined, { for: requested, json }: Flags):
 
 /** Returns the first process that knows all settings in the file, or else the manager. */
 async function detectKind(file: string | undefined): Promise<Kind> {
+  // An agent's file may have only settings that a manager knows too.
+  if (/(^|\/)agent\.yaml$/.test(file ?? '')) return 'agent';
   for (const kind of KINDS) {
     const serviceCommand = (await SERVICES[kind]()).command();
     const known = await loadConfiguration(serviceCommand, { file }).then(

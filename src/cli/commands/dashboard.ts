@@ -30,9 +30,7 @@ export const command = (): Command =>
       // A rejected token is reported here, not in the browser.
       const listed = await withClient(flags, (client) => client.listManagers());
       const { managers, credentials } = resolveTarget(flags);
-      const all = [
-        ...new Set([...managers, ...listed.managers.map(({ api }) => new URL(api).origin)]),
-      ];
+      const all = [...new Set([...managers, ...listed.managers.map(({ api }) => api)])];
       const proxy = new DashboardProxy(all, credentials);
       await proxy.listen(port).catch((error: NodeJS.ErrnoException) => {
         throw error.code === 'EADDRINUSE'

@@ -15,6 +15,7 @@ import {
   allocateManagers,
 } from '../lib/local/children.js';
 import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
+import { findRunningAgents } from '../lib/config/agents.js';
 import { currentContext } from '../lib/contexts.js';
 import { DEFAULT_MANAGERS } from '../lib/command.js';
 import { EXIT, ExitError, formatErrorMessage, UsageError } from '../lib/exit.js';
@@ -298,7 +299,9 @@ class DevCluster {
     );
     if (this.#flags.json === true) return;
     const exportHint =
-      addresses.split(',')[0] === DEFAULT_MANAGERS && currentContext() === null
+      addresses.split(',')[0] === DEFAULT_MANAGERS &&
+      currentContext() === null &&
+      findRunningAgents().length === 0
         ? ''
         : `\n  export QUORATE_MANAGERS=${addresses}`;
     if (this.#flags.demo === true) {

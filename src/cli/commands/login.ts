@@ -1,6 +1,8 @@
+import { resolve } from 'node:path';
 import { type Command, Option } from 'commander';
 import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
+import { isDirectory, requireAccess } from '../lib/config/agents.js';
 import { jsonOption } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
 import { pluralize, printStderr, print, printJson } from '../lib/output.js';
@@ -24,7 +26,7 @@ export const command = (): Command =>
     )
     .argument(
       '[addresses]',
-      'one or more of its managers, separated by commas, such as 10.0.0.1:7101',
+      "one or more of its managers, separated by commas, such as 10.0.0.1:7101; or the path of an agent's data directory",
     )
     .addOption(tokenFileOption())
     .option(
@@ -42,9 +44,23 @@ export const command = (): Command =>
 
 async function login(addresses: string | undefined, flags: Flags): Promise<void> {
   const before = readContexts();
-  if (addresses !== undefined) await addContext(before, addresses, flags);
+  if (addresses !== undefined && isDirectory(addresses)) addAgent(before, addresses, flags);
+  else if (addresses !== undefined) await addContext(before, addresses, flags);
   else if (flags.context !== undefined) useContext(before, flags.context);
   else list(before, flags.json === true);
+}
+
+/** Stores only the path, because an agent's address and token can change at each start. */
+function addAgent(before: Contexts, dataDir: string, { context = 'agent', json }: Flags): void {
+  requireAccess(dataDir);
+  const name = parseId(context, 'context');
+  const managers = [resolve(dataDir)];
+  writeContexts({
+    current: name,
+    contexts: { ...before.contexts, [name]: { managers, token: null } },
+  });
+  if (json === true) printJson({ context: name, managers });
+  else print(`${name}: commands use the agent in ${managers[0]}`);
 }
 
 async function addContext(

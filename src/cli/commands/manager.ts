@@ -14,7 +14,7 @@ import { tokenFileOption, readCredentials } from '../lib/token-file.js';
 import { printStderr, continueOnOutputError } from '../lib/output.js';
 import { serviceManager } from '../lib/sd-notify.js';
 
-type Flags = ManagerOptions & {
+export type Flags = ManagerOptions & {
   readonly tokenFile?: string;
   readonly logLevel: 'debug' | 'info' | 'warn' | 'error';
   readonly json?: boolean;
@@ -50,6 +50,16 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
 };
 
 export function command(): Command {
+  return configurable(createCommand(), (flags: Flags) =>
+    runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
+  ).addHelpText(
+    'after',
+    '\nExample, a cluster of one:\n  quorate init --data-dir ./data && quorate manager --data-dir ./data',
+  );
+}
+
+/** The command without its action, so that `quorate agent` can take its options. */
+export function createCommand(): Command {
   const manager = new Command('manager')
     .description(
       'Run a manager. It stores a copy of the cluster state, serves the API, and can become the leader. On SIGTERM it hands over leadership and stops.',
@@ -142,12 +152,7 @@ export function command(): Command {
       ).helpGroup('Tuning:'),
     );
   }
-  return configurable(manager, (flags: Flags) =>
-    runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
-  ).addHelpText(
-    'after',
-    '\nExample, a cluster of one:\n  quorate init --data-dir ./data && quorate manager --data-dir ./data',
-  );
+  return manager;
 }
 
 /** For `quorate config check`: makes all checks of the manager that need no network. */

@@ -2,6 +2,8 @@ import { copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Client } from '../../client/client.js';
 import { systemRandom, randomString } from '../../random.js';
+import { getSocketPath } from '../../client/unix-socket.js';
+import { UsageError } from '../lib/exit.js';
 import { updateContextManagers } from '../lib/contexts.js';
 import { createTokenFile } from '../lib/token-file.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
@@ -35,6 +37,8 @@ export const command = () =>
 
 async function write(client: Client, folder: string): Promise<string[]> {
   const { managers } = await client.listManagers();
+  if (managers.some(({ api }) => getSocketPath(api) !== null))
+    throw new UsageError('this agent opens no port that Prometheus could scrape: give it `listen`');
   updateContextManagers(managers.map(({ api }) => api));
   const { role } = await client.whoAmI();
   const addresses = managers.map(({ api }) => new URL(api).origin);

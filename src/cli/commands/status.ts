@@ -6,6 +6,7 @@ import {
   type ClusterFlags,
   createClusterCommand,
   resolveTarget,
+  START_HINT,
   withClient,
 } from '../lib/command.js';
 import { formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
@@ -52,7 +53,7 @@ export const command = (): Command =>
         printStderr(
           formatErrorMessage(
             'noLeader',
-            `no manager responded at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}); start one, or name others with --managers`,
+            `no manager responded at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}). ${START_HINT}`,
           ),
         );
         throw new ExitError(EXIT.unreachable);

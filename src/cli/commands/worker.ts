@@ -1,4 +1,4 @@
-import { isHost } from '../../worker/options.js';
+import { isHost, type WorkerOptions } from '../../worker/options.js';
 import { existsSync, readdirSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { isAbsolute, resolve } from 'node:path';
@@ -28,7 +28,7 @@ import {
   parsePairs,
 } from '../lib/parse.js';
 
-interface Flags {
+export interface Flags {
   managers: string;
   node?: string;
   label?: string[];
@@ -61,14 +61,15 @@ interface Flags {
 }
 
 /** How long a stop may take beyond the stop timeouts of the tasks. */
-const STOP_EXTRA_MS = 15_000;
+export const STOP_EXTRA_MS = 15_000;
 
 export const command = (): Command =>
-  configurable(worker(), (flags: Flags) =>
+  configurable(createCommand(), (flags: Flags) =>
     runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
   );
 
-const worker = (): Command =>
+/** The command without its action, so that `quorate agent` can take its options. */
+export const createCommand = (): Command =>
   new Command('worker')
     .description(
       'Run a worker. It serves one node of the cluster and runs its tasks. On SIGTERM it waits for them, returns the unfinished ones to the cluster, and stops.',
@@ -194,14 +195,6 @@ function checkExecUser(user: string): string {
 /** Checks the flags without starting anything. Throws UsageError. */
 function parseWorkerFlags(flags: Flags) {
   const node = parseId(flags.node ?? hostname(), '--node');
-  const threads =
-    flags.threads === undefined ? null : parseInteger(flags.threads, '--threads', 1, 1000);
-  if (threads !== null && flags.handlers === undefined)
-    throw new UsageError(
-      '--threads: only handlers run in threads, so this needs --handlers',
-      'invalidConfig',
-    );
-  const file = flags.handlers === undefined ? null : pathToFileURL(resolve(flags.handlers));
   const credentials = readCredentials(flags.tokenFile);
   const managers = parseManagerAddresses(flags.managers, '--managers', (address) => {
     const url = baseUrlFor(credentials)(address);
@@ -215,10 +208,22 @@ function parseWorkerFlags(flags: Flags) {
       `--managers ${plain}: this address is not on loopback, and has no TLS; write https://, or add --insecure in a network that you trust`,
       'invalidConfig',
     );
+  const { options, ...rest } = parseNodeFlags(flags, remoteAddress === undefined);
+  return { ...rest, options: { ...options, nodeId: nodeId(node), managers, ...credentials } };
+}
+
+/** The flags that an agent has too. For `local`, see `parseAllowFlags`. Throws UsageError. */
+export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
+  const threads =
+    flags.threads === undefined ? null : parseInteger(flags.threads, '--threads', 1, 1000);
+  if (threads !== null && flags.handlers === undefined)
+    throw new UsageError(
+      '--threads: only handlers run in threads, so this needs --handlers',
+      'invalidConfig',
+    );
+  const file = flags.handlers === undefined ? null : pathToFileURL(resolve(flags.handlers));
   return {
     options: {
-      nodeId: nodeId(node),
-      managers,
       labels: parsePairs(flags.label ?? [], '--label'),
       capacity: {
         ...(flags.cpu === undefined ? {} : { cpuMillis: parseCpuMillis(flags.cpu, '--cpu') }),
@@ -235,14 +240,13 @@ function parseWorkerFlags(flags: Flags) {
         ? {}
         : { secrets: checkReadable(flags.secrets, '--secrets') }),
       ...(threads === null ? {} : { threads }),
-      ...parseAllowFlags(flags, remoteAddress === undefined),
+      ...parseAllowFlags(flags, local),
       ...(flags.execUser === undefined ? {} : { execUser: checkExecUser(flags.execUser) }),
       ...(flags.maxProcesses === undefined
         ? {}
         : { maxProcesses: parseInteger(flags.maxProcesses, '--max-processes', 1, 4_000_000) }),
       ...(flags.dockerHost === undefined ? {} : { dockerHost: flags.dockerHost }),
       maxBlock: parseDurationFlag(flags.maxBlock, '--max-block'),
-      ...credentials,
       ...(flags.listenMetrics === undefined
         ? {}
         : { listenMetrics: parseEndpointFlag(flags.listenMetrics, '--listen-metrics') }),
@@ -264,7 +268,7 @@ const USER = /^[\w.-]+(:[\w.-]+)?$/;
 
 /** If `local`, all managers and clients are on this machine, and the default allows everything. */
 function parseAllowFlags(
-  flags: Flags,
+  flags: Omit<Flags, 'managers'>,
   local: boolean,
 ): { readonly exec: boolean; readonly containers: false | ContainerPolicy } {
   const { allow, allowMount, allowUser, allowNetwork } = flags;
@@ -313,14 +317,39 @@ function parseAllowFlags(
 
 /** For `quorate config check`. */
 export async function check(flags: Flags): Promise<string> {
-  const { options, file } = parseWorkerFlags(flags);
+  const { options } = parseWorkerFlags(flags);
+  return `Worker ${options.nodeId} connects to ${options.managers.join(', ')}, ${describeWork(options, flags)}.`;
+}
+
+export function describeWork(
+  options: ReturnType<typeof parseNodeFlags>['options'],
+  { handlers }: Pick<Flags, 'handlers'>,
+): string {
   const runs =
     [
       ...(options.exec ? ['programs'] : []),
       ...(options.containers === false ? [] : ['containers']),
-      ...(file === null ? [] : [`the handlers of ${flags.handlers}`]),
+      ...(handlers === undefined ? [] : [`the handlers of ${handlers}`]),
     ].join(' and ') || 'nothing';
-  return `Worker ${options.nodeId} connects to ${options.managers.join(', ')}, runs ${runs}, and has ${pluralize(options.capacity.slots, 'slot')}.`;
+  return `runs ${runs}, and has ${pluralize(options.capacity.slots, 'slot')}`;
+}
+
+const toHandlersError = ({ handlers }: Pick<Flags, 'handlers'>, error: Error): UsageError =>
+  new UsageError(`--handlers ${handlers ?? ''}: ${error.message}`, 'invalidHandlers');
+
+/** Returns the worker's option for --handlers. Threads load the file themselves. */
+export async function loadHandlerFile(
+  file: URL | null,
+  flags: Pick<Flags, 'handlers' | 'threads'>,
+): Promise<Pick<WorkerOptions, 'handlers'>> {
+  if (file === null) return {};
+  if (flags.threads !== undefined) return { handlers: file };
+  const { loadHandlers } = await import('../../worker/executors/handler/load-handlers.js');
+  try {
+    return { handlers: await loadHandlers(file) };
+  } catch (error) {
+    throw toHandlersError(flags, error as Error);
+  }
 }
 
 async function serve(
@@ -333,17 +362,10 @@ async function serve(
   const { nodeId: node, managers, exec } = options;
   // Loaded after the flags were checked, because it takes time.
   const { Worker } = await import('../../worker/index.js');
-  const { loadHandlers } = await import('../../worker/executors/handler/load-handlers.js');
-  const throwInvalidHandlers = (error: Error): never => {
-    throw new UsageError(`--handlers ${flags.handlers ?? ''}: ${error.message}`, 'invalidHandlers');
-  };
-  const handlers =
-    file === null || flags.threads !== undefined
-      ? file
-      : await loadHandlers(file).catch(throwInvalidHandlers);
+  const handlers = await loadHandlerFile(file, flags);
   const { stderrLogger } = await import('../../logger.js');
   const logger = stderrLogger(flags.logLevel, { node });
-  const worker = new Worker({ ...options, ...(handlers === null ? {} : { handlers }), logger });
+  const worker = new Worker({ ...options, ...handlers, logger });
   if (worker.execUser !== null && flags.tokenFile !== undefined)
     warnIfReadable(worker.execUser, flags.tokenFile, logger);
   const isolation = await worker.isolation.catch(async (error: Error) => {
@@ -352,7 +374,7 @@ async function serve(
   });
   const names = await worker.handlers.catch(async (error: Error) => {
     await worker.close();
-    return throwInvalidHandlers(error);
+    throw toHandlersError(flags, error);
   });
   announce(
     flags.json === true,

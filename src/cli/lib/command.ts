@@ -2,6 +2,9 @@ import { Command, Option } from 'commander';
 import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { systemClock } from '../../clock.js';
+import { readAccess } from '../../agent/files.js';
+import { findRunningAgents, isDirectory, requireAccess } from './config/agents.js';
+import { QuorateError } from '../../protocol/errors.js';
 import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
 import { ListCommand } from './list-command.js';
 import { printStderr } from './output.js';
@@ -36,9 +39,15 @@ export const createClusterCommand = (name: string, description: string): Command
 export const createListCommand = (name: string, description: string): Command =>
   addClusterOptions(new ListCommand(name).description(description));
 
+function clusterOption(): Option {
+  const option = managersOption(currentContext()?.managers.join(',') ?? findRunningAgents()[0]);
+  option.description += ", or the path of an agent's data directory, such as ./data";
+  return option;
+}
+
 function addClusterOptions(command: Command): Command {
   return command
-    .addOption(managersOption(currentContext()?.managers.join(',')))
+    .addOption(clusterOption())
     .addOption(tokenFileOption())
     .addOption(jsonOption())
     .addOption(
@@ -89,13 +98,26 @@ export async function forEachId(
   if (first !== null) throw new ExitError(first);
 }
 
+export const START_HINT =
+  'Start a cluster with quorate agent --data-dir ./data, or name the managers of yours with --managers';
+
+/** Whether any manager has responded to this command. */
+let hasResponded = false;
+
+/** Adds how to start a cluster if there seems to be none. One that lacks a leader needs no second. */
+export function withStartHint<Thrown>(error: Thrown): Thrown {
+  if (error instanceof QuorateError && error.code === 'noLeader' && !hasResponded)
+    error.message += ` ${START_HINT}.`;
+  return error;
+}
+
 /** The user is notified after this many milliseconds without a leader. */
 const SILENT_MS = 3000;
 
 /**
  * Returns the managers and the token of a command. Without a token in its flags or environment it
- * uses the one that `quorate login` has stored, but only for the managers that this token belongs
- * to.
+ * uses the one that `quorate login` has stored, or that of an agent of this user, but only for the
+ * managers that this token belongs to.
  */
 export function resolveTarget({ managers, tokenFile }: ClusterFlags): {
   readonly managers: string[];
@@ -106,13 +128,21 @@ export function resolveTarget({ managers, tokenFile }: ClusterFlags): {
     credentials,
   });
   const provided = readCredentials(tokenFile);
-  const context = currentContext();
-  if (provided.token !== undefined || context === null || context.token === null)
-    return toTarget(provided);
-  const stored = toTarget({ token: context.token });
-  return stored.managers.every((address) => context.managers.includes(address))
-    ? stored
-    : toTarget({});
+  if (isDirectory(managers)) {
+    const { address, token } = requireAccess(managers);
+    return { managers: [address], credentials: { ...(token && { token }), ...provided } };
+  }
+  if (provided.token !== undefined) return toTarget(provided);
+  const agents = findRunningAgents().flatMap((directory) => readAccess(directory) ?? []);
+  for (const known of [
+    ...agents.map(({ address, token }) => ({ managers: [address], token })),
+    currentContext(),
+  ]) {
+    if (known?.token == null) continue;
+    const target = toTarget({ token: known.token });
+    if (target.managers.every((address) => known.managers.includes(address))) return target;
+  }
+  return toTarget({});
 }
 
 /** Runs `work` with a client, and closes the client in any case. */
@@ -124,7 +154,10 @@ export async function withClient<T>(
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   const transport = createHttpTransport({
     ...credentials,
-    onDate: readDate,
+    onDate: (date) => {
+      hasResponded = true;
+      readDate(date);
+    },
     parseNumber: toRawNumber,
   });
   const client = new Client({ managers, requestTimeout: timeoutMs, transport });
@@ -132,11 +165,13 @@ export async function withClient<T>(
     const status = client.withoutLeader;
     if (status !== null)
       printStderr(
-        `no manager leads yet (${status}); trying for ${flags.requestTimeout}. Start the cluster, or name its managers with --managers`,
+        `no manager leads yet (${status}); trying for ${flags.requestTimeout}${hasResponded ? '' : `. ${START_HINT}`}`,
       );
   });
   try {
     return await work(client);
+  } catch (error) {
+    throw withStartHint(error);
   } finally {
     notice.cancel();
     await client.close();

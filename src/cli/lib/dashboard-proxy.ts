@@ -8,6 +8,7 @@ import {
 import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { type Trust, createTrust } from '../../client/trust.js';
+import { connectToSocket, getSocketPath } from '../../client/unix-socket.js';
 import { systemClock } from '../../clock.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
 import { KEY_PARAMETER, keyHeader, PAGE_ASSETS, PAGES } from '../../protocol/pages.js';
@@ -142,7 +143,8 @@ export class DashboardProxy {
     reply: ServerResponse,
   ): Promise<{ readonly sent: boolean; readonly reason: string } | null> {
     // The request supplies only the path, so it cannot choose the host that receives the token.
-    const target = new URL(manager);
+    const path = getSocketPath(manager);
+    const target = new URL(path === null ? manager : 'http://localhost');
     const secure = target.protocol === 'https:';
     const headers = Object.fromEntries(
       FORWARDED.filter((name) => request.headers[name] !== undefined).map((name) => [
@@ -161,6 +163,7 @@ export class DashboardProxy {
     return new Promise((resolve) => {
       const sent = (secure ? secureRequest : plainRequest)(target, {
         ...tls,
+        ...(path === null ? {} : { createConnection: () => connectToSocket(path) }),
         method: request.method,
         path: request.url,
         headers,

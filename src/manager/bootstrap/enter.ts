@@ -62,6 +62,7 @@ export async function inspectDirectory(
   }
   const intent = readIntent(directory);
   rejectDowngrade(settings, intent?.joinTarget?.addresses[0]);
+  if (intent?.joinTarget != null) requirePeerPort(settings);
   if (intent === null && expected.length === 0) throw new ConfigError(formatUnprepared(directory));
   const joinToken =
     intent?.newClusterId == null ? (token() ?? readJoinToken(directory)) : undefined;
@@ -127,9 +128,10 @@ export async function enterCluster(
     random: systemRandom,
     logger: options.logger,
   });
-  // With TLS, nothing is served while waiting, because the manager has no certificate yet.
+  // With TLS, nothing is served while waiting, because the manager has no certificate yet. One
+  // that is alone does not wait.
   const closeServer =
-    settings.tls === true
+    settings.tls === true || settings.isAlone === true
       ? () => Promise.resolve()
       : await serveBootstrap(bootstrapper, settings.listen.api).catch((error: unknown) => {
           throw listenError(error, 'the API', settings.listen.api, '--listen');
@@ -158,13 +160,22 @@ function rejectDowngrade(
   );
 }
 
+function requirePeerPort({ isAlone, directory }: ManagerSettings): void {
+  if (isAlone === true)
+    throw new ConfigError(
+      `${directory} belongs to a cluster of several managers without TLS, which an agent serves only with --insecure`,
+    );
+}
+
 /** The name comes from the address book, not from the flags. */
 function withIdentity(
   settings: ManagerSettings,
   { clusterId, serverId, known }: Pick<ClusterIdentity, 'clusterId' | 'serverId' | 'known'>,
 ): ManagerConfig {
-  const local = findManager(parseAddressBook({ book: known.text }), serverId);
+  const book = parseAddressBook({ book: known.text });
+  const local = findManager(book, serverId);
   rejectDowngrade(settings, local?.api);
+  if (book.managers.length > 1) requirePeerPort(settings);
   return {
     ...settings,
     name: local?.name ?? settings.name,
@@ -216,7 +227,7 @@ async function findCluster(
 const RETRY_MS = 1000;
 const formatTokenRequired = (directory: string): string =>
   `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Bootstrap a cluster with \`quorate init --data-dir ${directory}\`, or join one with a ` +
-  'token of the role manager (--token-file). In a network that you trust, give --insecure on all managers instead';
+  'token (--token-file) of the role manager, or admin for an agent. In a network that you trust, give --insecure on all managers instead';
 
 const formatUnprepared = (directory: string): string =>
   `${directory} belongs to no cluster yet. Bootstrap one with \`quorate init --data-dir ${directory}\`, join one with \`quorate join ADDRESS --data-dir ${directory}\`, ` +

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import type { Configuration } from '../../../raft/entry.js';
 import { majority } from '../../../raft/quorum.js';
 import { callUnverified } from '../../client/fetch-ca.js';
+import { getSocketPath } from '../../client/unix-socket.js';
 import { parseEndpoint } from '../../endpoint.js';
 import type { Logger } from '../../logger.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
@@ -138,6 +139,7 @@ const withoutScheme = (address: string): string => address.replace(/^https?:\/\/
 
 /** Whether `address` is known to lead to a socket that listens on `listen`. */
 async function listensOn(address: string, listen: Endpoint): Promise<boolean> {
+  if (getSocketPath(address) !== null) return true;
   const endpoint = parseEndpoint(withoutScheme(address));
   if (endpoint?.port !== listen.port) return false;
   if (!isAnyHost(listen)) return endpoint.host === listen.host;

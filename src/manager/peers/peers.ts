@@ -33,7 +33,8 @@ export interface TcpTransportOptions {
   /** The addresses at which others reach this manager. */
   readonly addresses: Addresses;
   readonly members: Members;
-  readonly listen: Endpoint;
+  /** Null to accept no connections. */
+  readonly listen: Endpoint | null;
   /** Null or absent for plain TCP. */
   readonly keys?: PeerKeys | null;
   /** Keeps the newest boot of each server across restarts. */
@@ -149,7 +150,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       };
       context.boots.onChange(shareBoots);
       server = new PeerServer(context, (from) => links.get(from)?.dial());
-      address = await server.listen(options.listen);
+      if (options.listen !== null) address = await server.listen(options.listen);
       keepalive = clock.after(limits.keepaliveMs, sendKeepalives);
       updateLinks(context);
       members.onChange(() => {

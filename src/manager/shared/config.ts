@@ -15,9 +15,14 @@ export interface ManagerSettings {
   /** Unique in its cluster. */
   readonly name: string;
   readonly directory: string;
-  /** Advertised addresses: host:port of the peer port, and the base URL of the API. */
+  /**
+   * Advertised addresses: host:port of the peer port, and the base URL of the API. If that is a Unix
+   * socket, it replaces `listen.api`.
+   */
   readonly at: { readonly peer: string; readonly api: string };
   readonly listen: { readonly peer: Endpoint; readonly api: Endpoint };
+  /** The manager opens no peer port, so no other one can join it. Default false. */
+  readonly isAlone?: boolean;
   /** Peer addresses by manager name, which override those in the address book. */
   readonly reach?: ReadonlyMap<string, string>;
   readonly labels: { readonly [label: string]: string };

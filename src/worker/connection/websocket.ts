@@ -2,6 +2,7 @@ import { WebSocket } from 'ws';
 import { toPermanentProblem, errorMessage } from '../../client/response.js';
 import { isPermanent, type Problem, problem } from '../../protocol/errors.js';
 import type { TlsOptions } from '../../client/trust.js';
+import { connectToSocket, getSocketPath } from '../../client/unix-socket.js';
 import {
   type Dial,
   WORKER_CONNECT_PATH,
@@ -48,7 +49,8 @@ function reportFailure(events: DialEvents, error: Error, address: string): void 
 export const createDialer =
   (keys: WorkerKeys, token: string | null): Dial =>
   (address, events, cluster) => {
-    const url = `${address.replace(/^http/, 'ws')}${WORKER_CONNECT_PATH}${cluster === null ? '' : `?cluster=${encodeURIComponent(cluster)}`}`;
+    const base = getSocketPath(address) === null ? address : 'http://localhost';
+    const url = `${base.replace(/^http/, 'ws')}${WORKER_CONNECT_PATH}${cluster === null ? '' : `?cluster=${encodeURIComponent(cluster)}`}`;
     if (!address.startsWith('https:')) return open(address, url, { token }, events);
     let socket: Socket | null = null;
     let isClosed = false;
@@ -79,7 +81,9 @@ function open(
   { token, tls = {} }: { readonly token: string | null; readonly tls?: TlsOptions },
   events: DialEvents,
 ): Socket {
+  const path = getSocketPath(address);
   const socket = new WebSocket(url, {
+    ...(path === null ? {} : { createConnection: () => connectToSocket(path) }),
     // @types/ws declares another checkServerIdentity than node:tls, to which ws passes it.
     ...(tls as object),
     perMessageDeflate: false,

@@ -1,4 +1,5 @@
 import { defineHandlers, QuorateClient } from 'quorate';
+import { startAgent } from 'quorate/agent';
 import { createTestCluster } from 'quorate/testing';
 
 const handlers = defineHandlers({ double: (number: number) => number * 2 });
@@ -10,6 +11,10 @@ async function main(): Promise<void> {
   await cluster.client.submit('double', 1, { priority: 'high' }).catch(() => {});
   await cluster.client.listTasks({ since: new Date() });
   await cluster.close();
-  if (result === 42 && cluster.client instanceof QuorateClient) console.log('ok');
+  const agent = await startAgent({ dataDir: `${process.env.OUTSIDE}/commonjs`, handlers });
+  const embedded: number = await agent.client.run('double', 21);
+  await agent.close();
+  if (result === 42 && embedded === 42 && cluster.client instanceof QuorateClient)
+    console.log('ok');
 }
 void main();

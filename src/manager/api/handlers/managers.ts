@@ -101,6 +101,11 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
           'wrongCluster',
           `this is cluster ${config.clusterId}, not ${clusterId}`,
         );
+      if (config.isAlone === true)
+        throw new QuorateError(
+          'invalidRequest',
+          `agent ${config.name} has no TLS, so it runs alone: restart it with --initial-cluster`,
+        );
       const holder = findManagerByName(book(), request.name);
       if (
         context.caller?.role === null &&

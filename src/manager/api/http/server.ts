@@ -1,10 +1,13 @@
 import fastify, { type FastifyInstance } from 'fastify';
+import { rmSync } from 'node:fs';
 import type { Socket } from 'node:net';
+import { basename, dirname } from 'node:path';
 import type { Server as TlsServer } from 'node:tls';
+import { openShortPath, toSocketAddress } from '../../../client/unix-socket.js';
 import type { Clock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { Endpoint, Limits } from '../../shared/config.js';
+import { type Endpoint, formatEndpoint, type Limits } from '../../shared/config.js';
 import type { Authorizer } from '../access/authorizer.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import type { Histogram } from 'prom-client';
@@ -37,7 +40,8 @@ export interface HttpOptions extends OperationsOptions {
   readonly tls?: ServerTls | null;
   readonly hostCheck: HostCheck;
   readonly limits: Pick<Limits, 'maxBodyBytes' | 'maxTaskBytes' | 'maxConnections' | 'maxWorkers'>;
-  readonly listen: Endpoint;
+  /** A port, or the path of a Unix socket that no other process uses. */
+  readonly listen: Endpoint | string;
   readonly logger: Logger;
   readonly clock: Clock;
   readonly version: string;
@@ -182,11 +186,20 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       },
     },
     async listen(): Promise<string> {
-      await app.listen({ host: options.listen.host, port: options.listen.port, backlog: 1024 });
+      const { listen } = options;
+      if (typeof listen === 'string') {
+        // A process that was killed has left its socket behind.
+        rmSync(listen, { force: true });
+        const folder = openShortPath(dirname(listen));
+        // The server removes the socket by this path when it closes.
+        app.server.once('close', folder.close);
+        await app.listen({ path: `${folder.path}/${basename(listen)}`, backlog: 1024 });
+        return toSocketAddress(listen);
+      }
+      await app.listen({ ...listen, backlog: 1024 });
       const address = app.server.address();
-      const port =
-        typeof address === 'object' && address !== null ? address.port : options.listen.port;
-      return `${tls === null ? 'http' : 'https'}://${options.listen.host.includes(':') ? `[${options.listen.host}]` : options.listen.host}:${port}`;
+      const port = typeof address === 'object' && address !== null ? address.port : listen.port;
+      return `${tls === null ? 'http' : 'https'}://${formatEndpoint({ ...listen, port })}`;
     },
     async close(graceMs = 5000): Promise<void> {
       closing = true;

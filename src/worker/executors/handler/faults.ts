@@ -16,6 +16,8 @@ interface ExitListener {
     cause: Error,
     isShutdown: boolean,
   ): void;
+  /** Reports a handler that blocks for too long. null if the process may be ended instead. */
+  readonly onBlocked: ((owner: CodeOwner, error: Error) => void) | null;
 }
 const workers = new Set<ExitListener>();
 
@@ -60,7 +62,8 @@ let exiting = false;
 
 /**
  * Called in the middle of the code that has blocked the main loop for `blockedMs`, since tick
- * number `tick`. Ends the process if that is too long. Otherwise returns after how many
+ * number `tick`. Ends the process if that is too long, or reports it to an
+ * application that embeds a worker. Otherwise returns after how many
  * milliseconds to call again, or 0 for never.
  */
 function onLoopBlocked(blockedMs: number, tick: number): number {
@@ -73,7 +76,14 @@ function onLoopBlocked(blockedMs: number, tick: number): number {
   );
   // The stack then begins with the interrupted code.
   Error.captureStackTrace(blockedError, onLoopBlocked);
-  process.exit(1);
+  const listeners = [...workers].flatMap(({ onBlocked }) => onBlocked ?? []);
+  if (listeners.length === 0) process.exit(1);
+  try {
+    for (const onBlocked of listeners) onBlocked(owner, blockedError);
+  } finally {
+    blockedError = null;
+  }
+  return 0;
 }
 
 /** Success, or the conventional code after SIGHUP, SIGINT or SIGTERM. */

@@ -1,0 +1,39 @@
+/** What an agent keeps beside its manager's data. Short commands load this, so it imports little. */
+import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+/**
+ * The folder that only the agent's user can enter. It has the lock, the worker's identity and logs,
+ * the Unix socket, and a file for each field of `AgentAccess`. storage/directory.ts ignores it.
+ */
+export const getAgentFolder = (dataDir: string): string => join(dataDir, 'agent');
+
+/** How an agent's worker, its client and its owner's commands reach its manager. */
+export interface AgentAccess {
+  /** The base URL of the API. */
+  readonly address: string;
+  /** The agent's admin token. Undefined if the manager requires none. */
+  readonly token: string | undefined;
+}
+
+/** Returns null if no agent has run in this directory, or if it belongs to another user. */
+export function readAccess(dataDir: string): AgentAccess | null {
+  const read = (name: keyof AgentAccess): string =>
+    readFileSync(join(getAgentFolder(dataDir), name), 'utf8').trim();
+  try {
+    return { address: read('address'), token: read('token') || undefined };
+  } catch {
+    return null;
+  }
+}
+
+export function writeAccess(dataDir: string, access: AgentAccess): void {
+  const stored = readAccess(dataDir);
+  // An unchanged agent must be able to start on a full disk.
+  if (stored?.address === access.address && stored.token === access.token) return;
+  for (const name of ['token', 'address'] as const) {
+    const path = join(getAgentFolder(dataDir), name);
+    writeFileSync(`${path}.new`, `${access[name] ?? ''}\n`, { mode: 0o600, flush: true });
+    renameSync(`${path}.new`, path);
+  }
+}

@@ -1,0 +1,66 @@
+/** The entry point of the thread in which an agent's manager runs, beyond the reach of handlers. */
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
+import type { Logger } from '../logger.js';
+import { readJoinToken } from '../manager/bootstrap/enter.js';
+import { openManager } from '../manager/open.js';
+import { parseManagerOptions } from '../manager/options.js';
+import { ConfigError } from '../manager/shared/config.js';
+import { getAgentFolder, writeAccess } from './files.js';
+import type { ManagerMessage, ManagerSetup } from './messages.js';
+import { lockDirectory, obtainToken, prepareEmptyDirectory } from './prepare.js';
+import { toAgentFlags } from './settings.js';
+
+const setup = workerData as ManagerSetup;
+const port = parentPort as MessagePort;
+const post = (message: ManagerMessage): void => port.postMessage(message);
+const fail = (error: Error): void =>
+  post({ type: 'failed', error, code: (error as NodeJS.ErrnoException).code });
+
+const createLogger = (fields: Record<string, unknown>): Logger => ({
+  log(level, message, more) {
+    if (level !== 'debug' || setup.logsDebug)
+      post({ type: 'log', record: [level, message, { ...fields, ...more }] });
+  },
+  child: (more) => createLogger({ ...fields, ...more }),
+});
+
+const stop = once(port, 'message').then(() => null);
+
+async function serve(): Promise<void> {
+  const flags = toAgentFlags(setup.flags);
+  const { settings, expected } = parseManagerOptions(flags);
+  const { directory } = settings;
+  if (settings.listen.api.port === 0)
+    throw new ConfigError('--listen: an agent needs a fixed port, not 0');
+  // The lock ends with this thread, which outlives the agent's worker.
+  await lockDirectory(directory);
+  const joinToken = setup.token ?? readJoinToken(directory);
+  await prepareEmptyDirectory(directory, expected.length > 1, joinToken);
+  const manager = await openManager(
+    setup.usesSocket ? { ...flags, socket: join(getAgentFolder(directory), 'api.sock') } : flags,
+    { logger: (name) => createLogger({ manager: name }), stop, token: () => joinToken },
+  );
+  if (manager === null) return;
+  void manager.failed.then(fail);
+  const { config } = manager;
+  try {
+    const token =
+      config.tokens === true
+        ? await Promise.race([obtainToken(config, joinToken), stop])
+        : undefined;
+    if (token === null) return;
+    const access = { address: config.at.api, token };
+    writeAccess(directory, access);
+    post({ type: 'ready', info: { ...access, name: config.name, directory } });
+    await stop;
+  } finally {
+    await manager.stop();
+  }
+}
+
+// In a thread, `exit` ends only the thread.
+void serve()
+  .catch(fail)
+  .finally(() => process.exit());

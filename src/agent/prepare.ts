@@ -1,0 +1,129 @@
+/** What an agent does without being asked, and `quorate manager` leaves to its operator. */
+import { mkdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { createDirectory, openFailed } from '../../storage/directory.js';
+import { readIdentity } from '../../storage/peek.js';
+import { StorageError } from '../../storage/storage.js';
+import { Client } from '../client/client.js';
+import { createHttpTransport } from '../client/http-call.js';
+import { sleep, systemClock } from '../clock.js';
+import { readIntent, writeIntent } from '../manager/bootstrap/enter.js';
+import { createInitialCa } from '../manager/bootstrap/keyring.js';
+import { createInitIntent } from '../manager/bootstrap/prepare.js';
+import { readConsoleKey } from '../manager/keys/console.js';
+import { ConfigError, type ManagerConfig } from '../manager/shared/config.js';
+import { isPermanent, QuorateError } from '../protocol/errors.js';
+import { formatToken, parseToken } from '../protocol/token.js';
+import { randomString, systemRandom } from '../random.js';
+import { type FolderLock, lockFolder } from '../worker/folder-lock.js';
+import { getAgentFolder, readAccess } from './files.js';
+
+/** A file watcher may start the next process while the previous one is still ending. */
+const LOCK_WAIT_MS = 2000;
+const RETRY_MS = 100;
+
+/** Rejects with a StorageError if this is not a data directory, or if another agent uses it. */
+export async function lockDirectory(directory: string): Promise<FolderLock> {
+  // First, so that nothing is created among another program's files.
+  await readIdentity(directory);
+  const folder = getAgentFolder(directory);
+  try {
+    await createDirectory(directory);
+    mkdirSync(folder, { recursive: true, mode: 0o700 });
+    for (let waitedMs = 0; waitedMs < LOCK_WAIT_MS; waitedMs += RETRY_MS) {
+      const lock = await lockFolder(join(folder, 'lock'));
+      if (lock !== null) return lock;
+      await sleep(systemClock, RETRY_MS);
+    }
+  } catch (error) {
+    throw openFailed(directory, error);
+  }
+  throw new StorageError(
+    'storageLocked',
+    `The data directory ${directory} is in use by another agent. Stop that one first, or give this one a directory of its own.`,
+  );
+}
+
+/**
+ * Makes an empty directory bootstrap a cluster, unless it has peers: it may be a wiped disk, which
+ * must join them. Throws ConfigError if `token` does not fit.
+ */
+export async function prepareEmptyDirectory(
+  directory: string,
+  hasPeers: boolean,
+  token: string | undefined,
+): Promise<void> {
+  if ((await readIdentity(directory)) !== null) return;
+  if (token !== undefined && parseToken(token)?.role !== 'admin')
+    throw new ConfigError(
+      'an agent joins with a token of the role admin, because it is a manager, a worker and a client: quorate tokens create NAME --role admin',
+    );
+  if (readIntent(directory) !== null || hasPeers) return;
+  if (token !== undefined)
+    throw new ConfigError(
+      `${directory} is empty: to join the cluster of the token, give --initial-cluster. To bootstrap a new cluster, give no token`,
+    );
+  const intent = createInitIntent(systemRandom);
+  // The CA is needed only when the agent gets peers, but cannot be added then.
+  createInitialCa(systemRandom, directory, intent.newClusterId as string, systemClock.wallMs());
+  writeIntent(directory, intent);
+}
+
+/**
+ * Returns the agent's own admin token, so that the one with which it joined can be revoked. If the
+ * stored one is missing or invalid, another is created: with the console key, which works on the
+ * leader, or else with `joinToken`. Waits for a leader.
+ */
+export async function obtainToken(
+  { directory, name, at }: ManagerConfig,
+  joinToken: string | undefined,
+): Promise<string> {
+  const consoleToken = readConsoleKey(directory)?.token ?? '';
+  // The CA may have been rotated, or TLS switched on, since a token was created.
+  const caFingerprint = parseToken(consoleToken)?.caFingerprint ?? null;
+  const storedToken = readAccess(directory)?.token;
+  const request = {
+    name: `agent-${name.slice(0, 40)}-${randomString(systemRandom, 4)}`,
+    role: 'admin',
+    expiresAt: null,
+  } as const;
+  for (const candidate of [storedToken, consoleToken, joinToken]) {
+    const parsed = parseToken(candidate ?? '');
+    if (parsed === null) continue;
+    const token = formatToken({ ...parsed, caFingerprint });
+    const result = await callWith(at.api, token, async (client) =>
+      candidate === storedToken
+        ? client.whoAmI().then(() => token)
+        : (await client.createToken(request)).token,
+    );
+    if (result !== null) return result;
+  }
+  throw new QuorateError(
+    'tokenInvalid',
+    `agent ${name} has no valid token of its own: start it once with a token of the role admin (--token-file)`,
+  );
+}
+
+/** Repeats `call` while the cluster cannot respond. Returns null if the token is rejected. */
+async function callWith(
+  address: string,
+  token: string,
+  call: (client: Client) => Promise<string>,
+): Promise<string | null> {
+  const transport = createHttpTransport({ token });
+  const client = new Client({ managers: [address], transport });
+  try {
+    for (;;) {
+      try {
+        return await call(client);
+      } catch (error) {
+        const { code } = error as QuorateError;
+        if (isPermanent(code)) return null;
+        if (!['noLeader', 'overloaded', 'outcomeUnknown'].includes(code)) throw error;
+      }
+    }
+  } finally {
+    await client.close();
+    await transport.close();
+  }
+}

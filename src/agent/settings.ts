@@ -1,0 +1,12 @@
+import { type ManagerOptions, parseManagerOptions } from '../manager/options.js';
+
+/**
+ * Adds an agent's defaults to the flags of a manager: it requires tokens, and has peers only over
+ * TLS, because without TLS the peer port is open to every local user. Throws ConfigError.
+ */
+export function toAgentFlags(flags: ManagerOptions): ManagerOptions {
+  if (flags.insecure === true) return flags;
+  const { settings, expected } = parseManagerOptions(flags);
+  const tls = settings.tls === true || expected.length > 1;
+  return { ...flags, tokens: true, tls, isAlone: !tls };
+}

@@ -1,0 +1,133 @@
+import { existsSync } from 'node:fs';
+import { Command } from 'commander';
+import { readAccess } from '../../agent/files.js';
+import { parseEndpoint } from '../../endpoint.js';
+import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
+import { registerAgent } from '../lib/config/agents.js';
+import { configurable } from '../lib/config/configuration.js';
+import { ExitError, formatError, toExitCode, UsageError } from '../lib/exit.js';
+import { announce, runService, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
+import { continueOnOutputError, printStderr } from '../lib/output.js';
+import { serviceManager } from '../lib/sd-notify.js';
+import { readCredentials } from '../lib/token-file.js';
+import * as manager from './manager.js';
+import * as worker from './worker.js';
+
+type Flags = manager.Flags & Omit<worker.Flags, 'managers'>;
+
+/** The flags that mean something else here than for a manager or worker. */
+const DESCRIPTIONS: Readonly<Record<string, string>> = {
+  '--data-dir': 'the directory for all its data. An empty one becomes a new cluster',
+  '--initial-cluster':
+    'all agents of the cluster, including this one. They use TLS, and an empty directory joins the others',
+  '--token-file': 'the file with the admin token with which an empty directory joins',
+  '--label': 'a label of its manager and its node, such as zone=a; may be repeated',
+  '--tokens': 'callers of the API need a token, even with --insecure',
+  '--node': 'the node it serves (default: its name)',
+  '--allow':
+    'what tasks may run beside handlers: exec (programs of this machine), container, or handlers for nothing else. May be repeated (default: all, but only handlers with --insecure)',
+};
+
+export function command(): Command {
+  const agent = new Command('agent').description(
+    'Run a manager and a worker in one process. One agent is a whole installation, and three survive the loss of a machine. Callers need a token, which the commands of its own user find by themselves.',
+  );
+  for (const option of [...manager.createCommand().options, ...worker.createCommand().options]) {
+    const flag = option.long as string;
+    if (flag === '--managers' || agent.options.some(({ long }) => long === flag)) continue;
+    option.description = DESCRIPTIONS[flag] ?? option.description;
+    agent.addOption(option);
+  }
+  return configurable(agent, (flags: Flags) =>
+    runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
+  ).addHelpText('after', '\nExample:\n  quorate agent --data-dir ./data');
+}
+
+/** Checks the flags of the worker. Throws UsageError. */
+function parseWorkerFlags({ advertise, dataDir: _dataDir, ...flags }: Flags) {
+  const parsed = worker.parseNodeFlags(
+    {
+      ...flags,
+      allow: flags.allow ?? (flags.insecure === true ? ['handlers'] : ['exec', 'container']),
+      ...(advertise === undefined
+        ? {}
+        : { advertise: parseEndpoint(advertise)?.host ?? advertise }),
+    },
+    false,
+  );
+  if (!parsed.options.exec || process.getuid?.() !== 0) return parsed;
+  const user = chooseExecUser(flags.execUser, false);
+  if (user === null)
+    throw new UsageError(
+      'an agent runs no programs as root, because they could read its keys: give --exec-user with a user that it can switch to, or --allow handlers',
+      'invalidConfig',
+    );
+  return { ...parsed, options: { ...parsed.options, execUser: user.name } };
+}
+
+/** For `quorate config check`. */
+export async function check(flags: Flags): Promise<string> {
+  const { toAgentFlags } = await import('../../agent/settings.js');
+  const { parseManagerOptions } = await import('../../manager/options.js');
+  const { name, at, directory } = parseManagerOptions(toAgentFlags(flags)).settings;
+  const work = worker.describeWork(parseWorkerFlags(flags).options, flags);
+  return `Agent ${name} serves ${at.api}, ${work}. Its data is in ${directory}.`;
+}
+
+async function serve(
+  flags: Flags,
+  stopped: Promise<ShutdownReason>,
+  onStarted: () => void,
+): Promise<void> {
+  continueOnOutputError('the agent keeps running', 'own');
+  const { options, file, drainTimeoutMs } = parseWorkerFlags(flags);
+  // The token is needed only to join, so its file may be gone by the next start.
+  const isOptional = flags.tokenFile !== undefined && readAccess(flags.dataDir ?? '') !== null;
+  const { token } =
+    isOptional && !existsSync(flags.tokenFile)
+      ? { token: undefined }
+      : readCredentials(flags.tokenFile);
+  // Loaded after the flags were checked, because it takes time.
+  const { MANAGER_STOP_MS, RunningAgent } = await import('../../agent/agent.js');
+  const { stderrLogger } = await import('../../logger.js');
+  const logger = stderrLogger(flags.logLevel);
+  const agent = new RunningAgent({
+    manager: { flags, token, usesSocket: false, logsDebug: flags.logLevel === 'debug' },
+    worker: { ...options, nodeId: flags.node, ...(await worker.loadHandlerFile(file, flags)) },
+    logger,
+  });
+  const service = serviceManager();
+  service.status('is looking for its cluster');
+  let unregister = (): void => {};
+  // From now on the worker may adopt containers, so a signal must stop it in an orderly way.
+  agent.serving.then(onStarted, () => {});
+  const started = agent.startWorker();
+  const first = await Promise.race([started, stopped]);
+  const json = flags.json === true;
+  if (typeof first !== 'string') {
+    const { name, address, directory } = await agent.serving;
+    try {
+      unregister = registerAgent(directory);
+    } catch (error) {
+      const { message } = error as Error;
+      logger.log('warn', `commands find this agent only with --managers ${directory}: ${message}`);
+    }
+    service.status(`serves ${address}`);
+    announce(
+      json,
+      { event: 'ready', agent: name, address, data: directory, pid: process.pid },
+      `agent ${name} serves ${address} (data in ${directory})`,
+    );
+  }
+  const reason = await Promise.race([stopped, agent.failed]);
+  service.stopping();
+  const graceMs = typeof first === 'string' ? 0 : first.stopTimeoutMs;
+  stopWithin(drainTimeoutMs + graceMs + worker.STOP_EXTRA_MS + MANAGER_STOP_MS, 'the agent');
+  await agent.close({ timeout: drainTimeoutMs });
+  unregister();
+  if (reason instanceof Error) {
+    printStderr(formatError(reason));
+    throw new ExitError(toExitCode(reason));
+  }
+  announce(json, { event: 'stopped', reason }, `the agent stopped (${reason})`);
+}

@@ -1,0 +1,74 @@
+/**
+ * Types the examples of README.md as they stand, in an empty project, with the packed file. A
+ * `text` block is what the command before it prints. Needs the npm registry and port 7101.
+ */
+import { execFileSync } from 'node:child_process';
+import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
+import { homedir } from 'node:os';
+import { join } from 'node:path';
+import t from '../exact-tap.js';
+import { temporary } from '../e2e/cluster.js';
+import { BLOCKS, Terminal } from '../e2e/pages.js';
+import { packageRoot } from '../package-root.js';
+
+t.setTimeout(600_000);
+
+const README = BLOCKS.filter(({ page }) => page === 'README.md');
+const EXAMPLES = ['Three examples', 'A job', 'A workflow', 'A service'];
+
+const toCommands = (text: string): string[] =>
+  text
+    .trim()
+    .split('\n')
+    .map((line) => line.replace(/ {2,}#.*/, ''));
+
+/** In the README, `...` stands for any text. The width of a table's columns does not matter. */
+function toPattern(shown: string): RegExp {
+  const parts = shown.split('...').map((part) => part.replace(/[^\w\s]/g, '\\$&'));
+  return new RegExp(`^${parts.join('[^]*').replace(/ +/g, ' +')}$`);
+}
+
+t.test('the examples of README.md print what it shows', async (t) => {
+  const prefix = temporary(t);
+  const terminal = new Terminal(t, {
+    PATH: `${join(prefix, 'bin')}:${process.env['PATH']}`,
+    // Empty variables count as not set.
+    QUORATE_EXEC_USER: '',
+    QUORATE_DATA_DIR: '',
+    QUORATE_MAX_RESERVE_BYTES: '',
+    ...Object.fromEntries(
+      Object.entries(process.env).filter(([name]) => /^npm_config_/i.test(name)),
+    ),
+    npm_config_userconfig: join(homedir(), '.npmrc'),
+    npm_config_cache: execFileSync('npm', ['config', 'get', 'cache'], { encoding: 'utf8' }).trim(),
+    npm_config_prefix: prefix,
+    npm_config_prefer_offline: 'true',
+    npm_config_audit: 'false',
+  });
+  const project = join(terminal.home, 'project');
+  mkdirSync(project);
+  chmodSync(terminal.home, 0o755);
+
+  const install = README.find(({ text }) => text.includes('npm pack'))?.text ?? '';
+  const [build, pack = '', ...rest] = toCommands(install);
+  // Other tests use this build, so it must not be made again.
+  t.equal(build, 'make build');
+  await terminal.run(`${pack} --ignore-scripts`, packageRoot());
+  for (const command of rest) await terminal.run(command);
+
+  const compared: string[] = [];
+  let output = '';
+  for (const { heading, language, text } of README) {
+    if (!EXAMPLES.includes(heading)) continue;
+    if (language === 'text') {
+      t.match(output, toPattern(text), heading);
+      compared.push(heading);
+    } else if (language === 'sh')
+      for (const command of toCommands(text)) output = await terminal.run(command, project);
+    else writeFileSync(join(project, /^(?:#|\/\/) (\S+)\n/.exec(text)?.[1] as string), text);
+  }
+  t.same(compared, EXAMPLES);
+  const instances = output.match(/127\.0\.0\.1:\d+/g) ?? [];
+  const responses = instances.map(async (address) => (await fetch(`http://${address}`)).text());
+  t.same(await Promise.all(responses), ['hello', 'hello']);
+});

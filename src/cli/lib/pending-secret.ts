@@ -15,7 +15,7 @@ export async function withPendingSecret(
   command: unknown,
   create: (secret: string) => Promise<void>,
 ): Promise<void> {
-  const { createHash } = await import('node:crypto');
+  const { createHash } = process.getBuiltinModule('node:crypto');
   const file = join(
     configDirectory(),
     `pending-token-${createHash('sha256').update(JSON.stringify(command)).digest('hex').slice(0, 32)}`,

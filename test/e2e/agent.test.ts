@@ -242,7 +242,7 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
     app = startApp(t, options);
     t.equal((await client.waitFor(id)).state, 'succeeded');
   }
-  t.equal((await client.listNodes()).nodes.length, 1);
+  t.equal((await client.listNodes()).length, 1);
 });
 
 t.test('three embedded copies survive kill -9 of each in turn', async (t) => {
@@ -257,6 +257,7 @@ t.test('three embedded copies survive kill -9 of each in turn', async (t) => {
       dataDir: dataDirs[index] as string,
       name: `a${index}`,
       initialCluster,
+      manager: { lease: '2s', workerHeartbeat: '400ms' },
       ...credentials,
     });
   const apps = [0, 1, 2].map((index) => start(index, { token }));
@@ -273,7 +274,7 @@ t.test('three embedded copies survive kill -9 of each in turn', async (t) => {
     await start(index).ready();
   }
   t.same(await load.findFaults(client), []);
-  const { nodes } = await client.listNodes();
+  const nodes = await client.listNodes();
   t.same(nodes.map(({ id }) => id).sort(), ['a0', 'a1', 'a2']);
 });
 

@@ -37,7 +37,9 @@ t.test('the examples of README.md print what it shows', async (t) => {
     QUORATE_DATA_DIR: '',
     QUORATE_MAX_RESERVE_BYTES: '',
     ...Object.fromEntries(
-      Object.entries(process.env).filter(([name]) => /^npm_config_/i.test(name)),
+      Object.entries(process.env).filter(([name]) =>
+        /^npm_config_|_proxy$|^NODE_EXTRA_CA_CERTS$/i.test(name),
+      ),
     ),
     npm_config_userconfig: join(homedir(), '.npmrc'),
     npm_config_cache: execFileSync('npm', ['config', 'get', 'cache'], { encoding: 'utf8' }).trim(),

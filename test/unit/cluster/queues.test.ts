@@ -275,7 +275,7 @@ t.test('a stream of new queues or groups does not starve an old one', async (t) 
   for (const option of ['queue', 'group']) {
     const c = new Queues(1, ...many('old', 9));
     // New groups go first, up to a point. New queues do not.
-    const started = ids('new', option === 'group' ? 11 : 9).flatMap((id) => {
+    const started = ids('new', option === 'group' ? 12 : 9).flatMap((id) => {
       c.submit(id, { [option]: id });
       return c.run(1);
     });

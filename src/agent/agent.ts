@@ -4,6 +4,7 @@ import { Worker as Thread } from 'node:worker_threads';
 import { getSocketPath } from '../client/unix-socket.js';
 import { systemClock } from '../clock.js';
 import type { Logger } from '../logger.js';
+import { ConfigError } from '../manager/shared/config.js';
 import { packageRoot } from '../package.js';
 import { systemRandom } from '../random.js';
 import { StoredIdentity } from '../worker/identity.js';
@@ -20,6 +21,10 @@ export interface AgentSetup {
   readonly worker: Omit<WorkerOptions, 'managers' | 'token' | 'dataDir' | 'logger'>;
   readonly logger: Logger;
 }
+
+/** The code tells a service manager that a restart does not help. */
+const rejectOption = (subject: string) => (error: Error) =>
+  Promise.reject(new ConfigError(`${subject} ${error.message}`));
 
 export class RunningAgent {
   /** Resolves after a fatal error, when the agent has closed itself. */
@@ -77,7 +82,8 @@ export class RunningAgent {
       });
       this.#worker = worker;
       void worker.failed.then((error) => this.#fail(error));
-      await worker.isolation;
+      await worker.isolation.catch(rejectOption('isolation:'));
+      await worker.handlers.catch(rejectOption('the handler module'));
       await worker.start();
       return worker;
     } catch (error) {

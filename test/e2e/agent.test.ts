@@ -161,7 +161,10 @@ t.test('every end of an embedded agent frees its directory', async (t) => {
   await t.rejects(aborted, { message: 'not now' });
   await t.rejects(startAgent({ ...options, manager: { lease: '1' } }), { code: 'invalidConfig' });
   await t.rejects(startAgent({ ...options, manager: { insecure: true } }), /unknown option/);
-  await t.rejects(startAgent({ ...options, worker: { threads: 2 } }), /threads: functions/);
+  const missing = new URL('./missing.js', import.meta.url);
+  await t.rejects(startAgent({ dataDir, handlers: missing, logger: silentLogger }), {
+    code: 'invalidConfig',
+  });
 
   const { client, close, token } = await startAgent(options);
   t.equal(await client.run('double', 21, { id: 'kept' }), 42);

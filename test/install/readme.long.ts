@@ -2,12 +2,13 @@
  * Types the examples of README.md as they stand, in an empty project, with the packed file. A
  * `text` block is what the command before it prints. Needs the npm registry and port 7101.
  */
-import { execFileSync } from 'node:child_process';
-import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { temporary } from '../e2e/cluster.js';
+import { temporary, waitFor } from '../e2e/cluster.js';
 import { BLOCKS, Terminal } from '../e2e/pages.js';
 import { packageRoot } from '../package-root.js';
 
@@ -73,4 +74,28 @@ t.test('the examples of README.md print what it shows', async (t) => {
   const instances = output.match(/127\.0\.0\.1:\d+/g) ?? [];
   const responses = instances.map(async (address) => (await fetch(`http://${address}`)).text());
   t.same(await Promise.all(responses), ['hello', 'hello']);
+
+  t.comment('the job example without its last line, under a file watcher');
+  const file = join(project, 'resize.mts');
+  const program = readFileSync(file, 'utf8').replace('await close();', '');
+  writeFileSync(file, program);
+  const watcher = spawn('node_modules/.bin/tsx', ['watch', file], { cwd: project });
+  const exited = once(watcher, 'exit');
+  t.teardown(() => watcher.kill() && exited);
+  output = '';
+  for (const stream of [watcher.stdout, watcher.stderr])
+    stream.on('data', (text) => {
+      output += text;
+    });
+  for (const width of ['640', '641', '642']) {
+    if (width !== '640') writeFileSync(file, program.replace('640', width));
+    const line = `a.jpg is ${width} pixels wide`;
+    await t.resolves(
+      waitFor(
+        line,
+        () => output.includes(line),
+        () => output,
+      ),
+    );
+  }
 });

@@ -101,16 +101,6 @@ export async function forEachId(
 export const START_HINT =
   'Start a cluster with quorate agent --data-dir ./data, or name the managers of yours with --managers';
 
-/** Whether any manager has responded to this command. */
-let hasResponded = false;
-
-/** Adds how to start a cluster if there seems to be none. One that lacks a leader needs no second. */
-export function withStartHint<Thrown>(error: Thrown): Thrown {
-  if (error instanceof QuorateError && error.code === 'noLeader' && !hasResponded)
-    error.message += ` ${START_HINT}.`;
-  return error;
-}
-
 /** The user is notified after this many milliseconds without a leader. */
 const SILENT_MS = 3000;
 
@@ -152,6 +142,7 @@ export async function withClient<T>(
 ): Promise<T> {
   const { managers, credentials } = resolveTarget(flags);
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
+  let hasResponded = false;
   const transport = createHttpTransport({
     ...credentials,
     onDate: (date) => {
@@ -171,7 +162,10 @@ export async function withClient<T>(
   try {
     return await work(client);
   } catch (error) {
-    throw withStartHint(error);
+    // A cluster that responds, but lacks a leader, needs no second one.
+    if (error instanceof QuorateError && error.code === 'noLeader' && !hasResponded)
+      error.message += ` ${START_HINT}.`;
+    throw error;
   } finally {
     notice.cancel();
     await client.close();

@@ -221,7 +221,9 @@ export class LeaderRole {
     this.#tickedAt = nowMs;
     if (stalledMs > STALL_MS) {
       this.leadership?.onStall(stalledMs, nowMs);
-      logger.log('warn', 'the event loop was blocked, so this manager could not react', {
+      // One that is alone and does not lead yet is busy with its own start, and nobody waits for it.
+      const level = config.isAlone === true && this.leadership === null ? 'info' : 'warn';
+      logger.log(level, 'the event loop was blocked, so this manager could not react', {
         elapsedMs: Math.round(stalledMs),
       });
     } else if (lateMs > MAX_JITTER_MS) this.leadership?.liveness.onStall(lateMs, nowMs);

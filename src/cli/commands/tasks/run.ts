@@ -7,12 +7,7 @@ import { pause } from '../../../client/retry.js';
 import { systemClock, type Timer } from '../../../clock.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import {
-  type ClusterFlags,
-  createClusterCommand,
-  withClient,
-  withStartHint,
-} from '../../lib/command.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { formatDependencies, formatProgress } from '../../lib/describe.js';
 import { EXIT, ExitError, formatError } from '../../lib/exit.js';
 import {
@@ -81,7 +76,7 @@ export const command = (): Command =>
           !['noLeader', 'outcomeUnknown', 'shuttingDown', 'overloaded'].includes(error.code)
         )
           throw read?.file.locate(error) ?? error;
-        printStderr(formatError(withStartHint(error)));
+        printStderr(formatError(error));
         // outcomeUnknown means that the submit may have arrived.
         if (isSubmitted || error.code === 'outcomeUnknown')
           printStderr(

@@ -36,7 +36,8 @@ export function findRunningAgents(): string[] {
   try {
     return readdirSync(getFolder())
       .filter(isRunning)
-      .map((pid) => readlinkSync(join(getFolder(), pid)));
+      .map((pid) => readlinkSync(join(getFolder(), pid)))
+      .filter((dataDir) => readAccess(dataDir) !== null);
   } catch {
     return [];
   }

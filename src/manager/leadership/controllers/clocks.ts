@@ -32,7 +32,7 @@ export function dateController({ host, time }: ControllerContext): Controller {
         downtimeMs > 0
           ? 'all managers were off for a while: finished tasks are kept that much longer'
           : 'the date of the cluster is corrected';
-      host.logger.log('warn', message, { downtimeMs, aheadMs });
+      host.logger.log(downtimeMs > 0 ? 'info' : 'warn', message, { downtimeMs, aheadMs });
       yield { commands: [command] };
     },
   };

@@ -11,6 +11,7 @@ import { changeMembership } from './change.js';
 import type { Configuration, Entry, SnapshotMeta } from './entry.js';
 import type { RaftEvent, StepResult } from './event.js';
 import { onAppendRequest, onDown, onHeartbeat, onInstallSnapshot } from './follower.js';
+import { getLastContact } from './heartbeat.js';
 import { configurationAt, mayCampaign, rebaseConfigurations } from './history.js';
 import {
   minIndex,
@@ -34,6 +35,7 @@ import {
   propose,
   replicateAll,
 } from './leader.js';
+import { reachedByQuorum } from './membership.js';
 import type { Message } from './message.js';
 import { HALTED, ignored, OK } from './outcome.js';
 import type { RaftInit, RaftOptions, RaftStatus } from './raft-types.js';
@@ -127,6 +129,14 @@ export class Raft {
   get isCampaigning(): boolean {
     const { name } = this.#state.role;
     return name === 'preCandidate' || name === 'candidate';
+  }
+  /**
+   * The number of ticks until the first in which this server may send heartbeats, step down or
+   * campaign. An idle shell may deliver the ticks before it late, but before the next message.
+   * Infinity for a leader without peers.
+   */
+  get idleTicks(): number {
+    return getIdleTicks(this.#state);
   }
   /** Whether a write has been pending for so long that a leader steps down. */
   get hasHungDisk(): boolean {
@@ -232,6 +242,17 @@ function onTick(state: RaftState, stalled: boolean, graceTicks: number): StepRes
   const timeout = state.timerTicks + (getLeader(state) === NO_SERVER ? 0 : graceTicks);
   if (state.tick - state.timerAt < timeout) return OK;
   return state.repair !== null || !mayCampaign(state) ? requestMembership(state) : campaign(state);
+}
+
+function getIdleTicks(state: RaftState): number {
+  const { role, options, tick } = state;
+  if (role.name !== 'leader') return state.timerAt + options.electionTicks - tick;
+  if (role.peers.length === 0) return Number.POSITIVE_INFINITY;
+  if (role.transferTo !== NO_SERVER) return 1;
+  const quorumAt = reachedByQuorum(state.configuration, state, getLastContact);
+  return (
+    Math.min(role.heartbeatAt + options.heartbeatTicks, quorumAt + options.electionTicks) - tick
+  );
 }
 
 /** Compares terms (paper section 5.1; figure 2, rules for all servers), then dispatches. */

@@ -21,6 +21,8 @@ export interface Timer {
 /** The longest delay of a Node.js timer (about 25 days). A longer timer would fire at once. */
 const MAX_TIMER_MS = 0x7fff_ffff;
 
+const EARLY_MS = 2;
+
 export const systemClock: Clock = {
   nowMs: () => performance.now(),
   wallMs: () => Date.now(),
@@ -40,6 +42,13 @@ export const systemClock: Clock = {
     setImmediate(call);
   },
 };
+
+/**
+ * Calls at the next multiple of `periodMs`, so that the periodic checks of a process share one
+ * wake-up. It skips a multiple that is very near, because a timer can fire a little early.
+ */
+export const atNextPeriod = (clock: Clock, periodMs: number, call: () => void): Timer =>
+  clock.after(periodMs + EARLY_MS - ((clock.nowMs() + EARLY_MS) % periodMs), call);
 
 export const sleep = (clock: Clock, ms: number): Promise<void> =>
   new Promise((resolve) => {

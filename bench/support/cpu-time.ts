@@ -26,3 +26,13 @@ export function treeCpuMs(pid: number): number {
     }
   return ticks * 10;
 }
+
+/** How often the threads of a process have gone to sleep so far. */
+export function countWakeUps(pid: number): number {
+  let count = 0;
+  for (const thread of readdirSync(`/proc/${pid}/task`)) {
+    const status = readFileSync(`/proc/${pid}/task/${thread}/status`, 'utf8');
+    count += Number(/^voluntary_ctxt_switches:\s+(\d+)/m.exec(status)?.[1]);
+  }
+  return count;
+}

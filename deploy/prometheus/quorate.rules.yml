@@ -124,7 +124,7 @@ groups:
           summary: 'One in a hundred writes of manager {{ $labels.name }} of cluster {{ $labels.cluster }} takes {{ humanizeDuration $value }} or more'
           runbook_url: docs/runbook.md#quoratediskslow
       - alert: QuorateEventLoopSlow
-        expr: nodejs_eventloop_lag_p99_seconds{component="manager"} > 0.2
+        expr: quorate_event_loop_delay_seconds{component="manager"} > 0.2
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -243,7 +243,7 @@ tests:
     interval: 30s
     input_series:
       - *healthy
-      - { series: 'nodejs_eventloop_lag_p99_seconds{cluster="c", component="manager", name="m1"}', values: '0.001x9 0.4x40 0.001x40' }
+      - { series: 'quorate_event_loop_delay_seconds{cluster="c", component="manager", name="m1"}', values: '0.001x9 0.4x40 0.001x40' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m

@@ -3,7 +3,7 @@ import { readdir, stat, statfs, truncate, unlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { RESERVE } from '../../storage/directory.js';
-import type { Clock, Timer } from '../clock.js';
+import { atNextPeriod, type Clock, type Timer } from '../clock.js';
 import type { Logger } from '../logger.js';
 import {
   type DiskLevel,
@@ -149,7 +149,7 @@ export class DiskWatch {
     const fillMs =
       this.space === null ? CHECK_INTERVAL_MS : this.space.freeBytes / MAX_BYTES_PER_MS;
     const delayMs = Math.max(MIN_CHECK_INTERVAL_MS, Math.min(CHECK_INTERVAL_MS, fillMs));
-    if (!this.#closed) this.#timer = this.#clock.after(delayMs, () => void this.#check());
+    if (!this.#closed) this.#timer = atNextPeriod(this.#clock, delayMs, () => void this.#check());
   }
 
   async #reclaim({ freeBytes, sizeBytes }: DiskSpace): Promise<void> {

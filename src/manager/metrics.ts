@@ -477,6 +477,11 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     () => http()?.connectionsDropped ?? 0,
   );
 
+  gauge(
+    'event_loop_delay_seconds',
+    'The longest delay of a tick in the last 5 s',
+    () => replica.stats.tickDelayMs / 1000,
+  );
   counter(
     'event_loop_stalls_total',
     'Times the event loop was blocked for several ticks',

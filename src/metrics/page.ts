@@ -24,7 +24,11 @@ let processRegistry: Registry | null = null;
 
 function createProcessRegistry(): Registry {
   const register = new Registry();
-  collectDefaultMetrics({ register, eventLoopMonitoringPrecision: 20 });
+  // Sampling the event loop would wake an idle process 50 times a second. prom-client cannot turn it
+  // off, so it gets an interval that never ends, and its metrics are removed.
+  collectDefaultMetrics({ register, eventLoopMonitoringPrecision: 2 ** 31 - 1 });
+  for (const kind of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99'])
+    register.removeSingleMetric(`nodejs_eventloop_lag_${kind}_seconds`);
   // Gauges that are named like counters, which promtool rejects. Each is the sum of the gauge
   // without `_total`.
   for (const kind of ['handles', 'requests', 'resources'])

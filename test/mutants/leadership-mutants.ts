@@ -95,8 +95,8 @@ export const LEADERSHIP: readonly Mutant[] = [
       // Two more rules cover this case: ticks wait for the sockets, and late ones stop the leases.
       {
         file: 'src/manager/replica/ticker.ts',
-        find: 'this.#clock.soon(() => this.#deliver(firedAt));',
-        replace: 'this.#deliver(firedAt);',
+        find: 'this.#clock.soon(() => {',
+        replace: '((call: () => void) => call())(() => {',
       },
       {
         file: 'src/manager/replica/leader-role.ts',

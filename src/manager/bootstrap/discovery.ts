@@ -1,5 +1,5 @@
 import { serverId } from '../../../raft/ids.js';
-import type { Clock, Timer } from '../../clock.js';
+import { atNextPeriod, type Clock, type Timer } from '../../clock.js';
 import type { Transport } from '../../protocol/transport.js';
 import type { Members } from '../members/members.js';
 import { NO_INPUT } from '../shared/calls.js';
@@ -48,9 +48,9 @@ export function startDiscovery(options: DiscoveryOptions): () => void {
         .map(({ id }) => members.getAddresses(id)?.api),
     );
     await Promise.all(addresses.filter((address) => !known.has(address)).map(probe));
-    if (!closed) timer = clock.after(SEARCH_MS, () => void poll());
+    if (!closed) timer = atNextPeriod(clock, SEARCH_MS, () => void poll());
   };
-  if (addresses.length > 0) timer = clock.after(SEARCH_MS, () => void poll());
+  if (addresses.length > 0) timer = atNextPeriod(clock, SEARCH_MS, () => void poll());
   return () => {
     closed = true;
     timer?.cancel();

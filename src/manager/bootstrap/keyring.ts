@@ -2,7 +2,7 @@ import { chmodSync } from 'node:fs';
 import { computeFingerprint } from '../../client/fetch-ca.js';
 import { createHttpTransport } from '../../client/http-call.js';
 import { createTrust } from '../../client/trust.js';
-import { type Clock, sleep, type Timer } from '../../clock.js';
+import { atNextPeriod, type Clock, sleep, type Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { Unreachable } from '../../protocol/transport.js';
 import { isPermanent, type Problem, QuorateError } from '../../protocol/errors.js';
@@ -182,7 +182,7 @@ export function syncCas(
   };
   const next = (): void => {
     if (closed) return;
-    timer = clock.after(SYNC_MS, () => {
+    timer = atNextPeriod(clock, SYNC_MS, () => {
       sync()
         .catch((error: Error) =>
           logger.log(

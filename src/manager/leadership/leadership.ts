@@ -235,6 +235,11 @@ export class Leadership implements ControllerContext {
     this.#runner.tick(nowMs);
   }
 
+  /** For how long no tick is needed, unless the state changes. */
+  getIdleMs(): number {
+    return this.#runner.getIdleMs();
+  }
+
   /** The event loop was blocked for the last `ms`, so no heartbeat could be read. */
   onStall(ms: number, nowMs: MonotonicTime): void {
     for (const { controller } of this.#controllers) controller.onStall?.(ms, nowMs);

@@ -227,6 +227,13 @@ export class Liveness {
     return sessions;
   }
 
+  /** The time until a node counts as silent. From then on its lease must be watched closely. */
+  untilSilentMs(nowMs: MonotonicTime): number {
+    if (this.#declared.size > 0) return 0;
+    const lastSeenAt = oldestLease(this.#leases)?.lastSeenAt ?? Number.POSITIVE_INFINITY;
+    return lastSeenAt + this.#options.leaseMs * HANDOFF_SILENCE - (nowMs - this.#stalledMs);
+  }
+
   /** Whether no node is declared lost for now, because many are silent. */
   get inOutageGrace(): boolean {
     return this.#graceStartedAt !== null;

@@ -2,7 +2,7 @@ import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
-import { type Clock, systemClock, type Timer } from '../../clock.js';
+import { atNextPeriod, type Clock, systemClock, type Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import { type Random, systemRandom } from '../../random.js';
 import { getNewestVersion } from '../../model/versions.js';
@@ -71,7 +71,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
   const sendKeepalives = (): void => {
     if (context === null || closed) return;
     for (const connection of context.connections) connection.tick();
-    keepalive = clock.after(limits.keepaliveMs, sendKeepalives);
+    keepalive = atNextPeriod(clock, limits.keepaliveMs, sendKeepalives);
   };
 
   /** Keeps one link to each manager in the address book. */
@@ -151,7 +151,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       context.boots.onChange(shareBoots);
       server = new PeerServer(context, (from) => links.get(from)?.dial());
       if (options.listen !== null) address = await server.listen(options.listen);
-      keepalive = clock.after(limits.keepaliveMs, sendKeepalives);
+      keepalive = atNextPeriod(clock, limits.keepaliveMs, sendKeepalives);
       updateLinks(context);
       members.onChange(() => {
         if (context !== null) updateLinks(context);

@@ -39,7 +39,8 @@ const zeros = <Name extends string>(names: readonly Name[]): Record<Name, number
 
 export interface LeaderChangesOptions {
   readonly self: ServerId;
-  readonly tickMs: number;
+  /** How late the ticks were. */
+  readonly tickDelays: RecentDurations;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly members: Members;
@@ -56,8 +57,7 @@ export class LeaderChanges {
   };
   /** The reason for the current or next campaign. On a leader, for the campaign that it won. */
   campaignReason: CampaignReason = 'startup';
-  /** The times between two ticks, and those of synced writes. */
-  readonly ticks: RecentDurations;
+  /** The durations of synced writes. */
   readonly writes: RecentDurations;
   readonly #options: LeaderChangesOptions;
   /** The leader after the previous event, and the last one that was known. */
@@ -71,7 +71,6 @@ export class LeaderChanges {
 
   constructor(options: LeaderChangesOptions) {
     this.#options = options;
-    this.ticks = new RecentDurations(options.clock);
     this.writes = new RecentDurations(options.clock);
   }
 
@@ -169,7 +168,7 @@ export class LeaderChanges {
 
   #getStalls(): { eventLoopDelayMs: number; diskWriteMs: number } {
     return {
-      eventLoopDelayMs: Math.round(Math.max(0, this.ticks.longestMs - this.#options.tickMs)),
+      eventLoopDelayMs: Math.round(this.#options.tickDelays.longestMs),
       diskWriteMs: Math.round(this.writes.longestMs),
     };
   }

@@ -25,6 +25,7 @@ import { noLeaderError } from './errors.js';
 import type { LeadershipTransfer } from './leadership-transfer.js';
 import type { AppendResult, Proposals } from './proposals.js';
 import type { StateMachine } from './state-machine.js';
+import type { Ticks } from './ticker.js';
 import type { Verifier } from './verifier.js';
 import { isAtLeast } from '../shared/disk-space.js';
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
@@ -62,7 +63,7 @@ export interface LeaderRoleOptions {
 const MIN_BACKLOG_TASKS = 1000;
 /** If a tick is later than this, the delay does not count against the leases of nodes. */
 const MAX_JITTER_MS = 25;
-/** A longer gap between ticks is logged, and does not count against timeouts of tasks either. */
+/** A longer stall is logged, and does not count against timeouts of tasks either. */
 const STALL_MS = 500;
 const UNFIT_TO_LEAD = { clockWrong: 'its clock is wrong', diskFull: 'its disk is nearly full' };
 
@@ -75,7 +76,7 @@ export class LeaderRole {
   readonly #options: LeaderRoleOptions;
   readonly #host: LeadershipHost;
   #steppedDown = false;
-  #tickedAt: MonotonicTime = Number.POSITIVE_INFINITY;
+  #tickLateMs = 0;
 
   constructor(options: LeaderRoleOptions) {
     this.#options = options;
@@ -95,6 +96,7 @@ export class LeaderRole {
       },
       readInput: options.readInput,
       workerDelayMs: () => options.work.delayMs('worker'),
+      tickLateMs: () => this.#tickLateMs,
       proposeInternal: options.propose,
       sendHandoff: (handoff) => this.#broadcastHandoff(handoff),
       machines: monitor.machines,
@@ -209,24 +211,25 @@ export class LeaderRole {
   }
 
   /** Called with each tick, so that this manager's own delays count against no node and no task. */
-  accountForDelay(nowMs: MonotonicTime, stalledMs: number): void {
+  accountForDelay({ nowMs, lateMs, stalledMs }: Ticks): void {
     const { config, counters, logger } = this.#options;
+    this.#tickLateMs = lateMs;
     if (stalledMs > 0) {
       counters.stalls += 1;
-      counters.stallMs += stalledMs;
+      counters.stallMs += lateMs;
     }
-    // Credit the delay to the nodes' leases: a late leader is also slow to accept their
-    // connections.
-    const lateMs = nowMs - this.#tickedAt - config.timing.tickMs;
-    this.#tickedAt = nowMs;
-    if (stalledMs > STALL_MS) {
-      this.leadership?.onStall(stalledMs, nowMs);
+    if (lateMs > STALL_MS) {
+      const elapsedMs = Math.max(stalledMs, lateMs);
+      this.leadership?.onStall(elapsedMs, nowMs);
       // One that is alone and does not lead yet is busy with its own start, and nobody waits for it.
       const level = config.isAlone === true && this.leadership === null ? 'info' : 'warn';
       logger.log(level, 'the event loop was blocked, so this manager could not react', {
-        elapsedMs: Math.round(stalledMs),
+        elapsedMs: Math.round(elapsedMs),
       });
-    } else if (lateMs > MAX_JITTER_MS) this.leadership?.liveness.onStall(lateMs, nowMs);
+    }
+    // Credit the delay to the nodes' leases: a late leader is also slow to accept their
+    // connections.
+    else if (lateMs > MAX_JITTER_MS) this.leadership?.liveness.onStall(lateMs, nowMs);
   }
 
   verifyIfDue(nowMs: MonotonicTime): void {

@@ -25,6 +25,7 @@ export interface MembershipHost {
   /** Null while this manager does not lead. */
   status(): RaftStatus | null;
   step(event: RaftEvent): StepResult;
+  requestTick(): void;
   silentMs(server: ServerId): number;
   connectedMs(server: ServerId): number;
   /** Such a manager is connected, but takes no part in Raft. */
@@ -72,7 +73,12 @@ export class Membership {
         proposed: null,
       });
       this.#checkedAt = Number.NEGATIVE_INFINITY;
+      this.#host.requestTick();
     });
+  }
+
+  get isBusy(): boolean {
+    return this.#pending.length > 0;
   }
 
   get health(): PeerHealth {

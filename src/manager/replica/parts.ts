@@ -12,7 +12,6 @@ import type { ManagerConfig } from '../shared/config.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
 import { EffectRunner } from './effect-runner.js';
-import type { MonotonicTime } from '../../model/time.js';
 import { Failover } from './failover.js';
 import { HeartbeatDelay } from './heartbeat-delay.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
@@ -28,7 +27,7 @@ import { createCounters } from './replica-stats.js';
 import { Snapshots } from './snapshots.js';
 import { MachineMonitor } from './machine-monitor.js';
 import { StateMachine } from './state-machine.js';
-import { Ticker } from './ticker.js';
+import { Ticker, type TickerHost } from './ticker.js';
 import { WorkQueue } from '../shared/work-queue.js';
 import { Verifier } from './verifier.js';
 import { Waiters } from './waiters.js';
@@ -62,7 +61,7 @@ export interface ReplicaOptions {
 }
 
 /** What the parts may ask of their replica. No part calls it during its construction. */
-export interface PartsHost {
+export interface PartsHost extends TickerHost {
   /** Throws before the start. */
   readonly core: () => Raft;
   /** Whether the replica takes part in Raft, which it still does while it is stopping. */
@@ -74,7 +73,6 @@ export interface PartsHost {
   readonly readInput: InputReader;
   readonly step: (event: RaftEvent) => StepResult;
   readonly wake: () => void;
-  readonly tick: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void;
   readonly sendOverdueHeartbeats: () => void;
   readonly install: (message: InstallSnapshot) => boolean;
   readonly proposeInternal: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
@@ -162,11 +160,11 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     },
   );
   members.versions.current = () => machine.state.version;
-  const ticker = new Ticker(clock, timing.tickMs, host.tick);
+  const ticker = new Ticker(clock, timing.tickMs, host);
 
   const leaderChanges = new LeaderChanges({
     self: config.serverId,
-    tickMs: timing.tickMs,
+    tickDelays: ticker.delays,
     clock,
     logger,
     members,
@@ -237,6 +235,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     members,
     status: () => (isRunning() && core().isLeader ? core().status() : null),
     step,
+    requestTick: () => ticker.wake(),
     silentMs: (server) => transport.silentMs(server),
     connectedMs: (server) => transport.connectedMs(server),
     hasDiverged: (server) => verifier.hasDiverged(server),
@@ -321,6 +320,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
 
   const transportEvents: TransportEvents = {
     message: (message) => {
+      ticker.catchUp();
       if (message.type === 'heartbeat' || message.type === 'heartbeatResponse')
         heartbeatDelay.record(message, clock.nowMs());
       if (message.type === 'appendRequest' && message.entries.length > 0 && monitor.dropsEntries)

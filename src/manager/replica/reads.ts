@@ -36,8 +36,8 @@ export class Reads {
     this.#roundMs = roundMs;
   }
 
-  get pending(): boolean {
-    return this.#waiting.length > 0;
+  get isBusy(): boolean {
+    return this.#waiting.length > 0 || this.#open.length > 0;
   }
 
   add(nowMs: MonotonicTime): Promise<void> {

@@ -14,16 +14,15 @@ export class RecentDurations {
     this.#clock = clock;
   }
 
-  /** Ends the one in progress, if any, and starts the next. */
-  start(): void {
-    this.end();
-    this.#startedAt = this.#clock.nowMs();
+  /** Starts the next one. If it starts in the future and ends before then, its duration is 0. */
+  start(at: MonotonicTime = this.#clock.nowMs()): void {
+    this.#startedAt = at;
   }
 
   end(): void {
     if (this.#startedAt === null) return;
     const endedAt = this.#clock.nowMs();
-    const ms = endedAt - this.#startedAt;
+    const ms = Math.max(0, endedAt - this.#startedAt);
     const peaks = this.#peaks;
     this.#startedAt = null;
     while ((peaks.at(-1)?.ms ?? Number.POSITIVE_INFINITY) <= ms) peaks.pop();

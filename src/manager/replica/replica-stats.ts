@@ -5,12 +5,14 @@ import type { Proposals, ProposalStats } from './proposals.js';
 import type { Reads } from './reads.js';
 import type { Snapshots, SnapshotStats } from './snapshots.js';
 import type { StateMachine } from './state-machine.js';
+import type { Ticker } from './ticker.js';
 import type { Waiters } from './waiters.js';
 import type { LeadershipStats } from '../leadership/controllers/controller.js';
 
 export interface ReplicaCounters {
   iterations: number;
-  ticks: number;
+  /** How often ticks were delivered. */
+  tickDeliveries: number;
   stalls: number;
   stallMs: number;
   messagesSent: number;
@@ -22,7 +24,7 @@ export interface ReplicaCounters {
 
 export const createCounters = (): ReplicaCounters => ({
   iterations: 0,
-  ticks: 0,
+  tickDeliveries: 0,
   stalls: 0,
   stallMs: 0,
   messagesSent: 0,
@@ -49,6 +51,8 @@ export interface ReplicaStats extends ReplicaCounters {
   readonly waiters: number;
   readonly watches: number;
   readonly leases: number;
+  /** The longest recent delay of a tick. */
+  readonly tickDelayMs: number;
 }
 
 /** The parts of a replica that count something. */
@@ -60,6 +64,7 @@ interface Counting {
   readonly snapshots: Snapshots;
   readonly machine: StateMachine;
   readonly waiters: Waiters;
+  readonly ticker: Ticker;
   readonly role: { readonly leadership: Leadership | null };
 }
 
@@ -85,5 +90,6 @@ export function collectStats(parts: Counting): ReplicaStats {
     waiters: waiters.finished.size,
     watches: leadership === null ? 0 : leadership.watches.size,
     leases: leadership === null ? 0 : leadership.liveness.size,
+    tickDelayMs: parts.ticker.delays.longestMs,
   };
 }

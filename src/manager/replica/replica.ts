@@ -28,10 +28,13 @@ import {
 import { createCore, createParts, type Parts, type ReplicaOptions } from './parts.js';
 import type { ProposalClass } from './proposals.js';
 import { collectStats, type ReplicaStats } from './replica-stats.js';
+import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.js';
 
 const STOP_WAIT_MS = 1000;
 /** The maximum length of an iteration, so that timers and sockets are served too. */
 const MAX_ITERATION_MS = 2 * SLICE_MS;
+/** Duties without a deadline of their own are looked at this often, or more. */
+const MAX_SLEEP_MS = 500;
 /** A read that nobody waits for: it sends heartbeats, and unlike a tick advances no timeout. */
 const HEARTBEAT_ROUND: RaftEvent = { type: 'read', context: 0 };
 
@@ -68,6 +71,8 @@ export class Replica {
   #iterating = false;
   #heartbeatRoundAt: MonotonicTime = 0;
   #stopped: Promise<void> | null = null;
+  #announced = { term: 0, leaderId: NO_SERVER, isReady: false };
+  readonly #leaderListeners: (() => void)[] = [];
 
   constructor(options: ReplicaOptions) {
     this.#options = options;
@@ -84,7 +89,8 @@ export class Replica {
       readInput: this.readInput,
       step: (event) => this.#step(event),
       wake: () => this.#wake(),
-      tick: (ticks, nowMs, stalledMs) => this.#tick(ticks, nowMs, stalledMs),
+      tick: (ticks) => this.#tick(ticks),
+      idleTicks: () => this.#getIdleTicks(),
       sendOverdueHeartbeats: () => this.#sendOverdueHeartbeats(),
       install: (message) => this.#install(message),
       proposeInternal: (commands, bytes) => this.#enqueue(commands, bytes, 'internal'),
@@ -156,6 +162,12 @@ export class Replica {
       : entry;
   }
 
+  /** Calls `listener` after each change of the term, of `leader`, or of `leadership`. */
+  onLeaderChange(listener: () => void): void {
+    this.#leaderListeners.push(listener);
+    this.members.onChange(listener);
+  }
+
   /** The damage and the last index to restore during a repair. Null if the log is complete. */
   get repair(): { readonly until: LogIndex; readonly damage: string } | null {
     if (this.#raft?.isRepairing !== true) return null;
@@ -177,10 +189,10 @@ export class Replica {
 
   /** Whether it leads, has caught up, and has not stalled long enough for another election. */
   get leadershipConfirmed(): boolean {
-    const { tickMs, electionTicks } = this.config.timing;
+    const { tickMs, electionTicks, heartbeatTicks } = this.config.timing;
     return (
       this.role.leadership !== null &&
-      this.#clock.nowMs() - this.#parts.ticker.lastTickAt < tickMs * electionTicks
+      this.#clock.nowMs() - this.#parts.ticker.dueAt < tickMs * (electionTicks - heartbeatTicks)
     );
   }
 
@@ -322,6 +334,7 @@ export class Replica {
       this.#phase = 'stopping';
       this.#parts.failover.stop();
       this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
+      this.#announceLeader();
       this.waiters.wakeAll();
       this.#parts.reads.rejectAll(stoppingError());
       this.#parts.proposals.rejectQueued(stoppingError());
@@ -428,6 +441,46 @@ export class Replica {
     }
     if (more) this.#wake();
     this.work.wake();
+    if (this.#isBusy) this.#parts.ticker.wake();
+    this.#announceLeader();
+  }
+
+  /** Whether work is in progress. That includes each change of the state, until it is on disk. */
+  get #isBusy(): boolean {
+    const { machine, groupCommit, proposals, reads, membership } = this.#parts;
+    return (
+      !machine.writer.clean ||
+      !machine.queued.isEmpty() ||
+      groupCommit.busy ||
+      proposals.pendingCommands > 0 ||
+      reads.isBusy ||
+      membership.isBusy
+    );
+  }
+
+  /** The number of ticks until the first in which something may be due. */
+  #getIdleTicks(): number {
+    if (this.#phase !== 'running' || this.#isBusy) return 1;
+    const { tickMs, workerHeartbeatMs } = this.config.timing;
+    const idleMs = Math.min(
+      MAX_SLEEP_MS,
+      workerHeartbeatMs / 3,
+      this.leadership?.getIdleMs() ?? Number.POSITIVE_INFINITY,
+    );
+    const { idleTicks } = this.#core;
+    // While Raft has a timeout, it must get every tick, so all must fit into one delivery.
+    const limit = Number.isFinite(idleTicks) ? MAX_CATCH_UP_TICKS - 1 : idleTicks;
+    return Math.min(Math.floor(idleMs / tickMs), idleTicks, limit);
+  }
+
+  #announceLeader(): void {
+    const { term } = this.#core;
+    const { leaderId } = this;
+    const isReady = this.leadership !== null && !this.isStopping;
+    const last = this.#announced;
+    if (term === last.term && leaderId === last.leaderId && isReady === last.isReady) return;
+    this.#announced = { term, leaderId, isReady };
+    for (const listener of this.#leaderListeners) listener();
   }
 
   /** PERF: handles all input of one event loop iteration. Returns whether work remains. */
@@ -457,7 +510,7 @@ export class Replica {
   #sendOverdueHeartbeats(): void {
     const { tickMs, heartbeatTicks } = this.config.timing;
     const nowMs = this.#clock.nowMs();
-    const sentAt = Math.max(this.#parts.ticker.lastTickAt + tickMs, this.#heartbeatRoundAt);
+    const sentAt = Math.max(this.#parts.ticker.dueAt, this.#heartbeatRoundAt);
     if (nowMs - sentAt < heartbeatTicks * tickMs || !this.isLeader || this.#iterating) return;
     this.#heartbeatRoundAt = nowMs;
     this.#step(HEARTBEAT_ROUND);
@@ -483,17 +536,17 @@ export class Replica {
     return this.#machine.replacing?.index === message.snapshot.index;
   }
 
-  #tick(ticks: number, nowMs: MonotonicTime, stalledMs: number): void {
+  #tick(ticks: Ticks): void {
+    const { nowMs, stalledMs } = ticks;
     if (this.#phase === 'diverged') {
       this.monitor.tick(nowMs);
       this.membership.tick();
     }
     if (!this.#alive) return;
-    this.#parts.leaderChanges.ticks.start();
-    this.role.accountForDelay(nowMs, stalledMs);
-    this.#parts.counters.ticks += ticks;
+    this.role.accountForDelay(ticks);
+    this.#parts.counters.tickDeliveries += 1;
     const graceTicks = this.#parts.heartbeatDelay.getGraceTicks(nowMs);
-    for (let count = 0; count < ticks; count += 1)
+    for (let count = 0; count < ticks.count; count += 1)
       this.#step({ type: 'tick', stalled: stalledMs > 0, graceTicks });
     if (this.#raft !== null) this.#checkRole(this.#raft);
     this.monitor.tick(nowMs);
@@ -525,6 +578,7 @@ export class Replica {
     if (this.#raft !== null) this.#parts.leaderChanges.leave(this.#raft, reason);
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
     this.role.leadership = null;
+    if (this.#raft !== null) this.#announceLeader();
     this.#rejectAll();
     this.#parts.groupCommit.close().catch(() => undefined);
     void this.verifier.close();

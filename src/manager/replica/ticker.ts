@@ -1,36 +1,67 @@
 import type { Clock, Timer } from '../../clock.js';
 import type { MonotonicTime } from '../../model/time.js';
-
-/** A gap of more ticks than this is a stall, and counts as one tick (docs/raft-traps.md, A50). */
-const MAX_CATCH_UP_TICKS = 4;
+import { RecentDurations } from './recent-durations.js';
 
 /**
- * Ticks by the monotonic clock. A manager must not mistake its own delay for the silence of others.
- * So a tick is delivered only after the event loop has read what arrived before it was due, and a
- * stall is one tick with the length of the stall.
+ * The most ticks in one delivery. A delay of this many ticks is a stall, and counts as one tick
+ * (docs/raft-traps.md, A50).
+ */
+export const MAX_CATCH_UP_TICKS = 4;
+
+/** One delivery of ticks. */
+export interface Ticks {
+  readonly count: number;
+  readonly nowMs: MonotonicTime;
+  /** How much longer than planned the time since the last delivery was. */
+  readonly lateMs: number;
+  /** After a stall, the whole time since the last tick, as the stall may have begun then. Else 0. */
+  readonly stalledMs: number;
+}
+
+export interface TickerHost {
+  tick(ticks: Ticks): void;
+  /** The number of ticks that may pass before the next delivery. Asked after each. */
+  idleTicks(): number;
+}
+
+/**
+ * Ticks by the monotonic clock, and sleeps through the ticks in which nothing is due.
+ *
+ * A manager must not mistake its own delay for the silence of others. So a tick in which something
+ * is due is delivered only after the event loop has read what arrived before it, and a stall is one
+ * tick with the length of the stall.
  */
 export class Ticker {
-  /** When the last tick was due. */
-  lastTickAt: number;
+  /** How late the deliveries were. */
+  readonly delays: RecentDurations;
   readonly #clock: Clock;
   readonly #tickMs: number;
-  readonly #onTicks: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void;
+  readonly #host: TickerHost;
+  /** When the last tick was due, and when it was delivered. */
+  #lastTickAt: MonotonicTime;
+  #deliveredAt: MonotonicTime;
+  /** The number of ticks from the last one to the next delivery. */
+  #plannedTicks = 1;
   #timer: Timer | null = null;
 
-  constructor(
-    clock: Clock,
-    tickMs: number,
-    onTicks: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void,
-  ) {
+  constructor(clock: Clock, tickMs: number, host: TickerHost) {
     this.#clock = clock;
     this.#tickMs = tickMs;
-    this.#onTicks = onTicks;
-    this.lastTickAt = clock.nowMs();
+    this.#host = host;
+    this.delays = new RecentDurations(clock);
+    this.#lastTickAt = clock.nowMs();
+    this.#deliveredAt = this.#lastTickAt;
+  }
+
+  /** When the next delivery is due. */
+  get dueAt(): MonotonicTime {
+    return this.#lastTickAt + this.#plannedTicks * this.#tickMs;
   }
 
   start(): void {
-    this.lastTickAt = this.#clock.nowMs();
-    this.#arm();
+    this.#lastTickAt = this.#clock.nowMs();
+    this.#deliveredAt = this.#lastTickAt;
+    this.#arm(1);
   }
 
   stop(): void {
@@ -38,26 +69,56 @@ export class Ticker {
     this.#timer = null;
   }
 
-  #arm(): void {
-    this.#timer = this.#clock.after(this.#tickMs, () => {
-      this.#arm();
-      const firedAt = this.#clock.nowMs();
-      // Node.js runs timers, then reads sockets, then runs this.
-      this.#clock.soon(() => this.#deliver(firedAt));
-    });
+  /** Ends a sleep: the next tick is delivered when it is due. */
+  wake(): void {
+    if (this.#timer === null || this.#plannedTicks === 1) return;
+    const nextTick = this.#countTicks(this.#clock.nowMs()) + 1;
+    if (nextTick < this.#plannedTicks) this.#arm(nextTick);
   }
 
-  #deliver(firedAt: MonotonicTime): void {
-    if (this.#timer === null) return;
+  /**
+   * Delivers the ticks that have passed in a sleep, so that Raft knows the time of the next event.
+   * Nothing is due in them, so they need not wait for the sockets.
+   */
+  catchUp(): void {
+    if (this.#timer === null || this.#plannedTicks === 1) return;
+    const ticks = Math.min(this.#countTicks(this.#clock.nowMs()), this.#plannedTicks - 1);
+    if (ticks > 0 && !this.#isStalled) this.#deliver(ticks);
+  }
+
+  #countTicks(until: MonotonicTime): number {
+    return Math.floor((until - this.#lastTickAt) / this.#tickMs);
+  }
+
+  get #isStalled(): boolean {
+    return this.#countTicks(this.#clock.nowMs()) - this.#plannedTicks >= MAX_CATCH_UP_TICKS;
+  }
+
+  #arm(ticks: number): void {
+    this.#timer?.cancel();
+    this.#plannedTicks = ticks;
+    this.delays.start(this.dueAt);
+    const timer = this.#clock.after(Math.ceil(this.dueAt - this.#clock.nowMs()), () => {
+      // The timers of Node.js can fire up to a millisecond early.
+      const passed = Math.max(ticks, this.#countTicks(this.#clock.nowMs()));
+      // Node.js runs timers, then reads sockets, then runs this.
+      this.#clock.soon(() => {
+        if (this.#timer === timer) this.#deliver(passed);
+      });
+    });
+    this.#timer = timer;
+  }
+
+  #deliver(ticks: number): void {
     const nowMs = this.#clock.nowMs();
-    const elapsedMs = nowMs - this.lastTickAt;
-    if (Math.floor(elapsedMs / this.#tickMs) > MAX_CATCH_UP_TICKS) {
-      this.lastTickAt = nowMs;
-      this.#onTicks(1, nowMs, elapsedMs);
-    } else {
-      const ticks = Math.floor(Math.max(0, firedAt - this.lastTickAt) / this.#tickMs);
-      this.lastTickAt += ticks * this.#tickMs;
-      this.#onTicks(ticks, nowMs, 0);
-    }
+    const stalledMs = this.#isStalled ? nowMs - this.#lastTickAt : 0;
+    const lateMs = nowMs - this.#deliveredAt - this.#plannedTicks * this.#tickMs;
+    const count = stalledMs > 0 ? 1 : Math.min(ticks, MAX_CATCH_UP_TICKS);
+    this.delays.end();
+    this.#lastTickAt = stalledMs > 0 ? nowMs : this.#lastTickAt + ticks * this.#tickMs;
+    this.#deliveredAt = nowMs;
+    this.#plannedTicks = 1;
+    this.#host.tick({ count, nowMs, lateMs, stalledMs });
+    if (this.#timer !== null) this.#arm(Math.max(1, this.#host.idleTicks()));
   }
 }

@@ -10,35 +10,41 @@ import {
   type ConnectionEvent,
 } from './manager-connections.js';
 import {
+  getSharedMs,
   type OpenCommand,
   MESSAGE_COUNT,
   type ThreadData,
   type Envelope,
-  TICK_COUNT,
+  LAST_TICK,
 } from './thread.js';
 import { createDialer } from './websocket.js';
 
 const { counts, port } = workerData as ThreadData;
+/** How often a blocked main loop is checked. */
 const CHECK_INTERVAL_MS = 100;
 /** Shorter pauses of the main loop are normal, and are not reported. */
 const MIN_BLOCKED_MS = 1000;
 let lastTick = -1;
-let lastTickAt = systemClock.nowMs();
+/** The main loop is not blamed for a block that began before this thread had started. */
+const startedAt = systemClock.nowMs();
 
 /** How long code has blocked the main loop. A SIGSTOP counts as at most MIN_BLOCKED_MS. */
 let busyMs = 0;
 /** The value of `busyMs` at which the main thread is asked whose code blocks it. */
 let inspectAfterMs = MIN_BLOCKED_MS;
-let lastCheckAt = lastTickAt;
+let lastCheckAt = startedAt;
 
-/** Checks whether the main loop has ticked since the last check. */
+const getSilentMs = (tick: number): number =>
+  Math.min((getSharedMs() - tick) | 0, systemClock.nowMs() - startedAt);
+
+/** Checks whether the main loop has ticked, and sleeps until it could count as blocked. */
 function checkMainLoop(): void {
-  const tick = Atomics.load(counts, TICK_COUNT);
+  const tick = Atomics.load(counts, LAST_TICK);
   const nowMs = systemClock.nowMs();
   if (tick !== lastTick) {
     lastTick = tick;
-    lastTickAt = nowMs;
-    busyMs = 0;
+    // If the whole process was stopped, the main loop gets a moment to tick again.
+    busyMs = Math.min(getSilentMs(tick), MIN_BLOCKED_MS - CHECK_INTERVAL_MS);
     inspectAfterMs = MIN_BLOCKED_MS;
   } else busyMs += Math.min(nowMs - lastCheckAt, MIN_BLOCKED_MS);
   lastCheckAt = nowMs;
@@ -48,12 +54,12 @@ function checkMainLoop(): void {
       if (tick === lastTick) inspectAfterMs = busyMs + Math.max(recheckMs, MIN_BLOCKED_MS);
     });
   }
-  systemClock.after(CHECK_INTERVAL_MS, checkMainLoop);
+  systemClock.after(Math.max(CHECK_INTERVAL_MS, MIN_BLOCKED_MS - busyMs), checkMainLoop);
 }
 checkMainLoop();
 
 function blockedMs(): number {
-  const ms = systemClock.nowMs() - lastTickAt;
+  const ms = getSilentMs(Atomics.load(counts, LAST_TICK));
   return ms < MIN_BLOCKED_MS ? 0 : ms;
 }
 

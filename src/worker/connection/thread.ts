@@ -12,11 +12,15 @@ import type { ConnectionPort } from './port.js';
 import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
 
 /** How often the main loop shows that it is not blocked. */
-export const TICK_INTERVAL_MS = 250;
+const TICK_INTERVAL_MS = 500;
 
-/** Indexes of the shared counters: main loop ticks, and messages from the connection thread. */
-export const TICK_COUNT = 0;
+/** Indexes of the shared numbers: the time of the main loop's last tick, and the count of messages from the connection thread. */
+export const LAST_TICK = 0;
 export const MESSAGE_COUNT = 1;
+
+/** Monotonic milliseconds that are the same in all threads. They wrap around, so subtract with `| 0`. */
+export const getSharedMs = (): number =>
+  Number(BigInt.asIntN(32, process.hrtime.bigint() / 1_000_000n));
 
 export interface ThreadData {
   readonly counts: Int32Array;
@@ -43,9 +47,9 @@ interface SharedThread {
 let shared: SharedThread | null = null;
 let lastWorker = 0;
 
-/** How often the main loop has ticked, or -1 without a connection thread. */
-export const getTickCount = (): number =>
-  shared === null ? -1 : Atomics.load(shared.counts, TICK_COUNT);
+/** When the main loop ticked last, or -1 without a connection thread. */
+export const getLastTick = (): number =>
+  shared === null ? -1 : Atomics.load(shared.counts, LAST_TICK);
 
 /**
  * Opens the connections of one worker in the connection thread. That thread responds to the
@@ -128,7 +132,10 @@ function start(): SharedThread {
     execArgv: [],
     name: 'quorate-connections',
   });
-  const ticker = startTicker(systemClock, () => Atomics.add(counts, TICK_COUNT, 1));
+  // A block begins at any time before the next tick. The middle is the best guess.
+  const ticker = startTicker(systemClock, () =>
+    Atomics.store(counts, LAST_TICK, getSharedMs() + TICK_INTERVAL_MS / 2),
+  );
   const state: SharedThread = { counts, thread, port, clients: new Map(), commands: [], ticker };
   thread.setMaxListeners(0);
   thread.on('error', () => stop(state));
@@ -137,6 +144,7 @@ function start(): SharedThread {
 }
 
 function startTicker(clock: Clock, onTick: () => void): Timer {
+  onTick();
   let timer = clock.after(TICK_INTERVAL_MS, tick);
   function tick(): void {
     onTick();

@@ -73,6 +73,7 @@ t.test(
         storage: leader.replica.storagePort,
         readInput: leader.replica.readInput,
         state,
+        tickLateMs: () => Number.POSITIVE_INFINITY,
         workerDelayMs: () => 0,
         proposeInternal: async (commands) => {
           for (const { type } of commands) written.push({ type, at: nowMs });

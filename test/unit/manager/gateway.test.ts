@@ -20,13 +20,23 @@ const HEARTBEAT: AssignmentUpdate = { type: 'heartbeat', term: 1, revision: 2 };
 
 function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
   const clock = new ManualClock();
-  const leading = { word: { term: 0, address: null, ready: false } as LeaderInfo };
+  let leader: LeaderInfo = { term: 0, address: null, ready: false };
+  let onChange = (): void => {};
+  const leading = {
+    set word(next: LeaderInfo) {
+      leader = next;
+      onChange();
+    },
+  };
   const logger = memoryLogger();
   const server = new WorkerGateway({
     handlers: handlers as ApiHandlers,
     work: new WorkQueue(clock),
     checkCluster: () => {},
-    leader: () => leading.word,
+    leader: () => leader,
+    onLeaderChange: (listener) => {
+      onChange = listener;
+    },
     onWaiting: () => {},
     onHeartbeats: () => {},
     relay: async () => {

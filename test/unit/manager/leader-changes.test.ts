@@ -140,8 +140,8 @@ t.test('a long duration is remembered for 5 s, and then the next longest', async
   for (const ms of [900, 10, 300, 20]) {
     durations.start();
     await clock.advance(ms);
+    durations.end();
   }
-  durations.end();
   const seen = [durations.longestMs];
   for (const ms of [4800, 190, 100]) {
     await clock.advance(ms);

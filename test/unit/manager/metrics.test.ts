@@ -36,7 +36,7 @@ t.test(
       'process_cpu_seconds_total',
       'process_resident_memory_bytes',
       'nodejs_heap_size_used_bytes',
-      'nodejs_eventloop_lag_p99_seconds',
+      'quorate_event_loop_delay_seconds',
     ])
       t.match(text, new RegExp(`^${name} \\d`, 'm'));
 

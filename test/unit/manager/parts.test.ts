@@ -20,7 +20,6 @@ import {
 } from '../../../src/manager/shared/json-size.js';
 import { LogCompaction } from '../../../src/manager/replica/log-compaction.js';
 import { TaskIds } from '../../../src/manager/api/handlers/task-ids.js';
-import { Ticker } from '../../../src/manager/replica/ticker.js';
 import { AttemptTimeouts } from '../../../src/manager/leadership/controllers/timeouts.js';
 import { Watches } from '../../../src/manager/leadership/watches.js';
 import { ManualClock } from '../../manual-clock.js';
@@ -221,79 +220,50 @@ t.test(
   },
 );
 
-t.test(
-  'the cluster clock is monotonic and converges on the date, and the ticker makes up for late ticks',
-  async (t) => {
-    const clock = new ManualClock();
-    clock.wallOffsetMs = 50_000 - clock.nowMs();
-    const time = new ClusterClock(clock, 0, null);
-    t.equal(time.nowMs(), 50_000, 'a new cluster starts at the wall clock time');
-    clock.wallOffsetMs = 1;
-    clock.set(1010.7);
-    t.equal(time.nowMs(), 50_010, 'it follows the monotonic clock, in whole milliseconds');
-    clock.set(900);
-    t.equal(time.nowMs(), 50_010, 'it never runs backwards');
-    const none = { startAt: 0, downtimeMs: 0, aheadMs: 0 };
-    for (const byMs of [-1500, 0, 1500]) {
-      clock.set(0);
-      const inherited = new ClusterClock(clock, 60_000, 70_000);
-      t.equal(inherited.nowMs(), 70_000, "the previous leader's time overrides the wall clock");
-      t.equal(inherited.synchronize(70_000 + byMs, none), null);
-      clock.set(1_000_000);
-      t.equal(
-        inherited.nowMs(),
-        1_070_000 + Math.sign(byMs) * 1000,
-        'it approaches the date by 1 ms per second',
-      );
-      clock.set(4_000_000);
-      t.equal(inherited.nowMs(), 4_070_000 + byMs, 'and does not overshoot');
-    }
+t.test('the cluster clock is monotonic and converges on the date', async (t) => {
+  const clock = new ManualClock();
+  clock.wallOffsetMs = 50_000 - clock.nowMs();
+  const time = new ClusterClock(clock, 0, null);
+  t.equal(time.nowMs(), 50_000, 'a new cluster starts at the wall clock time');
+  clock.wallOffsetMs = 1;
+  clock.set(1010.7);
+  t.equal(time.nowMs(), 50_010, 'it follows the monotonic clock, in whole milliseconds');
+  clock.set(900);
+  t.equal(time.nowMs(), 50_010, 'it never runs backwards');
+  const none = { startAt: 0, downtimeMs: 0, aheadMs: 0 };
+  for (const byMs of [-1500, 0, 1500]) {
     clock.set(0);
-    const other = new ClusterClock(clock, 60_000, 70_000);
-    t.same(
-      other.synchronize(10_000, none),
-      { type: 'setClock', downtimeMs: 0, aheadMs: -60_000 },
-      'the date changes, and cluster time continues',
+    const inherited = new ClusterClock(clock, 60_000, 70_000);
+    t.equal(inherited.nowMs(), 70_000, "the previous leader's time overrides the wall clock");
+    t.equal(inherited.synchronize(70_000 + byMs, none), null);
+    clock.set(1_000_000);
+    t.equal(
+      inherited.nowMs(),
+      1_070_000 + Math.sign(byMs) * 1000,
+      'it approaches the date by 1 ms per second',
     );
-    t.equal(other.synchronize(10_000, { ...none, aheadMs: -60_000 }), null);
-    t.equal(other.nowMs(), 70_000);
-    const woken = new ClusterClock(clock, 60_000, null);
-    t.equal(woken.nowMs(), 60_000, 'the downtime is not known yet');
-    t.same(woken.synchronize(99_000, none), { type: 'setClock', downtimeMs: 39_000, aheadMs: 0 });
-    t.equal(woken.nowMs(), 99_000);
-    t.same(
-      new ClusterClock(clock, 60_000, null).synchronize(10_000, none),
-      { type: 'setClock', downtimeMs: 0, aheadMs: -50_000 },
-      'time never runs backwards',
-    );
-
-    const ticks: [number, number][] = [];
-    clock.set(0);
-    const ticker = new Ticker(clock, 50, (count, _nowMs, stalledMs) =>
-      ticks.push([count, stalledMs]),
-    );
-    ticker.start();
-    for (const nowMs of [51, 100, 149, 310, 60_310, 60_361]) {
-      clock.set(nowMs);
-      const before = ticks.length;
-      clock.fireNext();
-      t.equal(ticks.length, before, 'no tick before the sockets are read');
-      await new Promise<void>((resolve) => clock.soon(resolve));
-    }
-    t.same(
-      ticks,
-      [
-        [1, 0],
-        [1, 0],
-        [0, 0],
-        [4, 0],
-        [1, 60_010],
-        [1, 0],
-      ],
-      'late ticks are made up for, and a stall is one tick',
-    );
-  },
-);
+    clock.set(4_000_000);
+    t.equal(inherited.nowMs(), 4_070_000 + byMs, 'and does not overshoot');
+  }
+  clock.set(0);
+  const other = new ClusterClock(clock, 60_000, 70_000);
+  t.same(
+    other.synchronize(10_000, none),
+    { type: 'setClock', downtimeMs: 0, aheadMs: -60_000 },
+    'the date changes, and cluster time continues',
+  );
+  t.equal(other.synchronize(10_000, { ...none, aheadMs: -60_000 }), null);
+  t.equal(other.nowMs(), 70_000);
+  const woken = new ClusterClock(clock, 60_000, null);
+  t.equal(woken.nowMs(), 60_000, 'the downtime is not known yet');
+  t.same(woken.synchronize(99_000, none), { type: 'setClock', downtimeMs: 39_000, aheadMs: 0 });
+  t.equal(woken.nowMs(), 99_000);
+  t.same(
+    new ClusterClock(clock, 60_000, null).synchronize(10_000, none),
+    { type: 'setClock', downtimeMs: 0, aheadMs: -50_000 },
+    'time never runs backwards',
+  );
+});
 
 t.test('JSON size estimates, id generation and log size tracking work', async (t) => {
   let deep: unknown = 'x';

@@ -26,6 +26,7 @@ async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> 
       ...overrides,
     } as unknown as ApiHandlers,
     checkCluster: () => {},
+    onLeaderChange: () => {},
     leader: () => ({ term: 3, address: 'http://a:1', ready: false }),
     onWaiting: () => {},
     onHeartbeats: () => {},

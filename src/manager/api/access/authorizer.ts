@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import type { Role, Token } from '../../../model/access.js';
-import type { Clock, Timer } from '../../../clock.js';
+import { atNextPeriod, type Clock, type Timer } from '../../../clock.js';
 import { TOKEN_HINT, QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { parseToken } from '../../../protocol/token.js';
@@ -56,7 +56,7 @@ export class Authorizer {
     this.#certificates = new CertificateVerifier(options);
     this.cluster = clusterDigest(options.replica.config.clusterId);
     this.#leaderSeenAt = options.clock.nowMs();
-    this.#timer = options.clock.after(CHECK_INTERVAL_MS, () => this.#checkLeader());
+    this.#timer = atNextPeriod(options.clock, CHECK_INTERVAL_MS, () => this.#checkLeader());
   }
 
   close(): void {
@@ -133,7 +133,7 @@ export class Authorizer {
   }
 
   #checkLeader(): void {
-    this.#timer = this.#options.clock.after(CHECK_INTERVAL_MS, () => this.#checkLeader());
+    this.#timer = atNextPeriod(this.#options.clock, CHECK_INTERVAL_MS, () => this.#checkLeader());
     if (this.#options.replica.leaderId !== 0) this.#leaderSeenAt = this.#options.clock.nowMs();
   }
 

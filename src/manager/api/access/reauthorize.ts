@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../../../clock.js';
+import { atNextPeriod, type Clock, type Timer } from '../../../clock.js';
 
 const INTERVAL_MS = 1000;
 const BATCH_SIZE = 500;
@@ -24,8 +24,11 @@ export function reauthorizePeriodically<Item>(
       inProgress.add(item);
       void check(item).then(() => inProgress.delete(item));
     }
-    timer = clock.after(remaining.length === 0 ? INTERVAL_MS : BATCH_PAUSE_MS, sweep);
+    timer =
+      remaining.length === 0
+        ? atNextPeriod(clock, INTERVAL_MS, sweep)
+        : clock.after(BATCH_PAUSE_MS, sweep);
   };
-  let timer = clock.after(INTERVAL_MS, sweep);
+  let timer = atNextPeriod(clock, INTERVAL_MS, sweep);
   return { cancel: () => timer.cancel() };
 }

@@ -44,6 +44,8 @@ export interface GatewayOptions {
   readonly onHeartbeats: (heartbeats: readonly WorkerHeartbeat[]) => void;
   /** The current leader. `ready` means that this manager leads and accepts registrations. */
   readonly leader: () => LeaderInfo;
+  /** Calls `listener` whenever `leader` may have changed. */
+  readonly onLeaderChange: (listener: () => void) => void;
   /** Called repeatedly for each node whose worker awaits an invitation to register. */
   readonly onWaiting: (nodeId: string) => void;
   /** Opens the leader's stream for a worker that cannot reach it. Rejects if the leader does. */
@@ -58,8 +60,8 @@ export interface GatewayOptions {
   readonly logger: Logger;
 }
 
-/** How often this manager checks whether the leadership has moved. */
-const LEADER_POLL_MS = 20;
+/** The pause before workers are notified, so that the steps of an election make one message. */
+const NOTIFY_MS = 10;
 /** Connections notified of a new leader at once. The next batch waits behind their calls. */
 const NOTIFY_BATCH_SIZE = 200;
 /** Workers invited or registering. More would block the event loop; fewer cost round trips. */
@@ -67,7 +69,7 @@ export const MAX_INVITED = 1024;
 /** An invited worker that has not registered after this long loses its turn to the next one. */
 const INVITATION_TTL_MS = 250;
 const WAITING_REPORT_MS = 250;
-/** Heartbeats are gathered for this long. A follower passes them on in one message. */
+/** A follower gathers heartbeats for this long, and passes them on in one message. */
 const HEARTBEAT_BATCH_MS = 100;
 
 /** Who may keep a connection open. Each call on it must also pass the rule of its route. */
@@ -133,7 +135,7 @@ export class WorkerGateway {
   /** Only the latest heartbeat of each connection, so no worker can flood Raft's connection. */
   #heartbeats = new Map<Connection, WorkerHeartbeat>();
   #notifying = false;
-  #pollTimer: Timer;
+  #notifyTimer: Timer | null = null;
   #isClosed = false;
   readonly #reauthorization: Timer;
 
@@ -144,7 +146,8 @@ export class WorkerGateway {
     this.#reauthorization = reauthorizePeriodically(this.#clock, this.#connections, (connection) =>
       this.#recheck(connection),
     );
-    this.#pollTimer = this.#clock.after(LEADER_POLL_MS, () => this.#pollLeader());
+    options.onLeaderChange(() => this.#notifyLater());
+    this.#notifyLater();
   }
 
   get size(): number {
@@ -181,7 +184,7 @@ export class WorkerGateway {
 
   close(): void {
     this.#isClosed = true;
-    this.#pollTimer.cancel();
+    this.#notifyTimer?.cancel();
     this.#reauthorization.cancel();
     for (const { socket } of this.#connections) socket.close();
   }
@@ -201,8 +204,13 @@ export class WorkerGateway {
     connection.streams.clear();
   }
 
-  #pollLeader(): void {
-    this.#pollTimer = this.#clock.after(LEADER_POLL_MS, () => this.#pollLeader());
+  #notifyLater(): void {
+    if (!this.#isClosed) this.#notifyTimer ??= this.#clock.after(NOTIFY_MS, () => this.#notify());
+  }
+
+  /** Runs after a change of the leader, and then for as long as workers wait or are invited. */
+  #notify(): void {
+    this.#notifyTimer = null;
     const leader = this.#options.leader();
     if (
       leader.term !== this.#leader.term ||
@@ -225,6 +233,7 @@ export class WorkerGateway {
   }
 
   #notifyBatch(): void {
+    if (this.#waiting.size + this.#invited.size > 0) this.#notifyLater();
     if (this.#notifying) return;
     const leader = this.#leader;
     const text = JSON.stringify({ leader });
@@ -314,6 +323,10 @@ export class WorkerGateway {
     }
     if (typeof ack === 'number') confirm(connection, ack);
     requireOwnNode(connection.peer.caller, heartbeat.nodeId);
+    if (this.#leader.ready) {
+      this.#options.onHeartbeats([heartbeat]);
+      return;
+    }
     const isFirst = this.#heartbeats.size === 0;
     this.#heartbeats.set(connection, heartbeat);
     if (!isFirst) return;

@@ -17,6 +17,7 @@ export interface GatewaySource {
   /** Throws a QuorateError if the worker belongs elsewhere. */
   checkCluster(cluster: ClusterRef): void;
   leader(): LeaderInfo;
+  onLeaderChange(listener: () => void): void;
   onWaiting(nodeId: string): void;
   onHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void;
   relay(
@@ -43,6 +44,7 @@ export function createGatewaySource(
         ready: replica.isLeader && replica.leadership !== null && !replica.isStopping,
       };
     },
+    onLeaderChange: (listener) => replica.onLeaderChange(listener),
     onWaiting: (nodeId) => replica.leadership?.deferLease(toNodeId(nodeId)),
     onHeartbeats: (heartbeats) => replica.routeHeartbeats(heartbeats),
     relay: async (input, signal, caller) => {

@@ -23,23 +23,28 @@ export function dateController({ host, time }: ControllerContext): Controller {
             manager: host.nameOf(skewed.server),
             skewMs: Math.round(skewed.skewMs),
           });
-        if (skewed.server === host.config.serverId) host.stepDown('clockWrong');
       }
+      const handOverIfWrong = (): void => {
+        if (skewedClocks.some(({ server }) => server === host.config.serverId))
+          host.stepDown('clockWrong');
+      };
       const command = time.synchronize(date, lastClockSegment(clockSegments));
-      if (command === null) return;
+      if (command === null) return handOverIfWrong();
       const { downtimeMs, aheadMs } = command;
       const message =
         downtimeMs > 0
           ? 'all managers were off for a while: finished tasks are kept that much longer'
           : 'the date of the cluster is corrected';
       host.logger.log(downtimeMs > 0 ? 'info' : 'warn', message, { downtimeMs, aheadMs });
-      yield { commands: [command] };
+      // The correction comes first: the next leader could not tell a downtime from a wrong date.
+      yield { commands: [command], settled: handOverIfWrong };
     },
   };
 }
 
 /** Advances the time in the log when a delay, a backoff or a deadline ends. */
 export const timerController = ({ stats }: ControllerContext): Controller => ({
+  idleMs: (state, now) => (nextDueMs(state) ?? Number.POSITIVE_INFINITY) - now.cluster,
   *reconcile(state, now) {
     const dueAt = nextDueMs(state);
     if (dueAt === null || dueAt > now.cluster) return;

@@ -32,6 +32,11 @@ export interface Controller {
   readonly maxInFlight?: number;
   /** The runner stops iterating at `maxInFlight`, so code after a `yield` may not run. */
   reconcile(state: ClusterState, now: Now): Iterable<Decision>;
+  /**
+   * For how long it has nothing to do, unless the state changes. An idle manager sleeps through
+   * ticks, so a controller without this may run only twice a second.
+   */
+  idleMs?(state: ClusterState, now: Now): number;
   /** Called for each event of an applied log entry. */
   onEvent?(event: ClusterEvent, nowMs: MonotonicTime): void;
   /** Called after the event loop was blocked for `ms`. */
@@ -87,6 +92,8 @@ export interface LeadershipHost {
   readonly readInput: InputReader;
   /** How long the oldest unhandled call of a worker has waited. */
   workerDelayMs(): number;
+  /** How much later than planned the last tick was. */
+  tickLateMs(): number;
   /** Proposes commands of the leader itself, which no limit rejects. */
   proposeInternal(commands: readonly Command[], bytes: number): Promise<Outcome[]>;
 

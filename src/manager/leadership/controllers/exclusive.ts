@@ -13,6 +13,7 @@ const MAX_EXPIRED_PER_TICK = 1000;
 export function revocationController({ host, startedAt }: ControllerContext): Controller {
   const expiries = new Map<Epoch, MonotonicTime>();
   return {
+    idleMs: ({ revoked }) => (revoked.size > 0 ? 0 : Number.POSITIVE_INFINITY),
     *reconcile({ revoked, hasOldLeases }) {
       const nowMs = host.clock.nowMs();
       const commands: Command[] = [];

@@ -7,6 +7,7 @@ export function leaseController(context: ControllerContext): Controller {
   return {
     trigger: 'afterIo',
     maxInFlight: Number.POSITIVE_INFINITY,
+    idleMs: (_, now) => liveness.untilSilentMs(now.monotonic),
     onStall: (ms, nowMs) => liveness.onStall(ms, nowMs),
     warnings: () => [liveness.warning()].filter((warning) => warning !== null),
     *reconcile(_, now) {
@@ -41,8 +42,9 @@ export function handoffController({ host, term, liveness }: ControllerContext): 
     intervalMs: HANDOFF_INTERVAL_MS,
     reconcile(_, now) {
       // Up to one tick of delay is normal, because controllers run at the first tick after they are
-      // due.
-      const lagMs = Math.round(now.monotonic - dueAt - host.config.timing.tickMs);
+      // due. So is the time that an idle manager has slept.
+      const overdueMs = now.monotonic - dueAt - host.config.timing.tickMs;
+      const lagMs = Math.round(Math.min(overdueMs, host.tickLateMs()));
       dueAt = now.monotonic + HANDOFF_INTERVAL_MS;
       const handoff = { term, at: now.cluster, silent: liveness.silent(now.monotonic) };
       host.sendHandoff(lagMs > 0 ? { ...handoff, lagMs } : handoff);

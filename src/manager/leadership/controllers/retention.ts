@@ -41,6 +41,7 @@ export function taskRetentionController({ host }: ControllerContext): Controller
   let isFull = false;
   let excess: Map<string, OutcomeCounts> | null = null;
   return {
+    idleMs: () => (from === 1 ? Number.POSITIVE_INFINITY : 0),
     *reconcile(state, now) {
       isFull = (isFull || from === 1) && isIndexFull(state);
       if (now.monotonic < nextAt && !isFull) return;

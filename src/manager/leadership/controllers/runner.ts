@@ -58,6 +58,16 @@ export class ControllerRunner {
     }
   }
 
+  /** The time until the first controller has something to do. */
+  getIdleMs(): number {
+    const { host, time } = this.#context;
+    const now = { monotonic: host.clock.nowMs(), cluster: time.nowMs() };
+    let idleMs = Number.POSITIVE_INFINITY;
+    for (const { controller } of this.#slots)
+      idleMs = Math.min(idleMs, controller.idleMs?.(host.state, now) ?? idleMs);
+    return idleMs;
+  }
+
   iterate(): void {
     for (const slot of this.#slots)
       if (slot.controller.trigger === 'iteration')

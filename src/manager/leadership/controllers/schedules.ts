@@ -42,6 +42,8 @@ export function scheduleController(context: ControllerContext): Controller {
   return {
     // Thousands of schedules that are due together must not wait for one commit after the other.
     maxInFlight: 8,
+    idleMs: ({ schedules, clockSegments }, { cluster }) =>
+      schedules.untilDueMs(cluster, toWallTime(clockSegments, cluster)),
     *reconcile(state, now) {
       const { machines } = context.host;
       const { capacityBytes } = machines.getQuorumDisks(context.host.voters(), now.monotonic);

@@ -7,12 +7,14 @@ import type { Controller, ControllerContext } from './controller.js';
 /** A pass ends once it has looked at this many instances and nodes. The next one continues. */
 const MAX_VISITS = 5000;
 const BYTES_PER_CHANGE = 128;
+const INTERVAL_MS = 100;
 
 /** Starts and stops the instances of services. It writes nothing while all are as they should be. */
 export function serviceController({ watches }: ControllerContext): Controller {
   let cursor: Iterator<Service> | null = null;
   return {
-    intervalMs: 100,
+    intervalMs: INTERVAL_MS,
+    idleMs: ({ services }) => (services.byId.size > 0 ? INTERVAL_MS : Number.POSITIVE_INFINITY),
     *reconcile(state, now) {
       const { services, nodes } = state;
       if (services.byId.size === 0) return;

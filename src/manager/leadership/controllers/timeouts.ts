@@ -45,6 +45,7 @@ export function timeoutController({ host }: ControllerContext): Controller {
           host.state,
         );
     },
+    idleMs: (_, now) => timeouts.nextAt - now.monotonic,
     onStall: (ms) => timeouts.onStall(ms),
     *reconcile(state, now) {
       const due = timeouts.due(now.monotonic, MAX_TIMEOUTS_PER_TICK, state);
@@ -74,6 +75,10 @@ export class AttemptTimeouts {
 
   get size(): number {
     return this.#heap.items.length;
+  }
+
+  get nextAt(): MonotonicTime {
+    return this.#heap.first?.at ?? Number.POSITIVE_INFINITY;
   }
 
   add(

@@ -1,7 +1,7 @@
 import { inspect } from 'node:util';
 import { type CodeOwner, getCurrentOwner } from './code-owner.js';
 import { LOOP_BLOCKED } from '../../connection/inspect-main.js';
-import { getTickCount } from '../../connection/thread.js';
+import { getLastTick } from '../../connection/thread.js';
 
 /**
  * An error that a handler throws outside of its promise would end the whole process, with every
@@ -61,14 +61,14 @@ let blockedError: Error | null = null;
 let exiting = false;
 
 /**
- * Called in the middle of the code that has blocked the main loop for `blockedMs`, since tick
- * number `tick`. Ends the process if that is too long, or reports it to an
+ * Called in the middle of the code that has blocked the main loop for `blockedMs`, since its tick
+ * at `tick`. Ends the process if that is too long, or reports it to an
  * application that embeds a worker. Otherwise returns after how many
  * milliseconds to call again, or 0 for never.
  */
 function onLoopBlocked(blockedMs: number, tick: number): number {
   const owner = getCurrentOwner();
-  if (owner === null || tick !== getTickCount()) return 0;
+  if (owner === null || tick !== getLastTick()) return 0;
   const remainingMs = owner.remainingBlockMs(blockedMs);
   if (remainingMs > 0) return remainingMs;
   blockedError = new Error(

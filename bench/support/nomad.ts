@@ -1,0 +1,62 @@
+/** A Nomad cluster on loopback, with default timing. Null where `nomad` is not installed. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { installed } from './etcd.js';
+import { end, freePorts, remove, start, temporary, waitFor } from './processes.js';
+import { getJson } from './quorate.js';
+
+/** They would call the metadata services of clouds. */
+const CLOUD_FINGERPRINTS = 'env_aws,env_gce,env_azure,env_digitalocean';
+
+export async function startNomad(
+  servers: number,
+  clients: number,
+): Promise<{ readonly pids: readonly number[]; stop(): Promise<void> } | null> {
+  if (!installed('nomad')) return null;
+  const directory = temporary('nomad');
+  const free = await freePorts(3 * (servers + clients));
+  const ports = Array.from({ length: servers + clients }, (_, at) => {
+    const [http, rpc, serf] = free.slice(3 * at);
+    return { http, rpc, serf };
+  });
+  const addresses = (kind: 'rpc' | 'serf'): string[] =>
+    ports.slice(0, servers).map((each) => `127.0.0.1:${each[kind]}`);
+  const server = {
+    enabled: true,
+    bootstrap_expect: servers,
+    server_join: { retry_join: addresses('serf'), retry_interval: '1s' },
+  };
+  const client = {
+    enabled: true,
+    servers: addresses('rpc'),
+    options: { 'fingerprint.denylist': CLOUD_FINGERPRINTS },
+  };
+  const agents = ports.map((own, at) => {
+    const file = join(directory, `${at}.json`);
+    const config = {
+      name: `agent-${at}`,
+      data_dir: join(directory, String(at)),
+      bind_addr: '127.0.0.1',
+      advertise: { http: '127.0.0.1', rpc: '127.0.0.1', serf: '127.0.0.1' },
+      ports: own,
+      disable_update_check: true,
+      consul: { auto_advertise: false, server_auto_join: false, client_auto_join: false },
+      ...(at < servers ? { server } : { client }),
+    };
+    writeFileSync(file, JSON.stringify(config));
+    return start('nomad', ['agent', '-config', file]);
+  });
+  const hasAllClients = async (): Promise<true | null> => {
+    const url = `http://127.0.0.1:${ports[0]?.http}/v1/nodes`;
+    const nodes = (await getJson(url)) as { Status: string }[];
+    return nodes.filter(({ Status }) => Status === 'ready').length === clients || null;
+  };
+  await waitFor('Nomad', hasAllClients, 60_000, () => agents.at(-1)?.said() ?? '');
+  return {
+    pids: agents.map(({ child }) => child.pid as number),
+    async stop() {
+      await Promise.all(agents.map((agent) => end(agent, 'SIGKILL')));
+      remove(directory);
+    },
+  };
+}

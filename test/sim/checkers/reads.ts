@@ -170,6 +170,7 @@ const DATES: ReadonlySet<string> = new Set([
   'finishedAt',
   'backoffUntil',
   'quarantinedUntil',
+  'stuckAt',
   'runAt',
   'startDeadline',
   'deadline',

@@ -239,14 +239,14 @@ export class QuorateClient<
 
   /** Creates or changes the schedule with this id. Idempotent. Throws InvalidInputError. */
   override async upsertSchedule(schedule: ScheduleOf<Run>): Promise<ScheduleView> {
-    await this.#check(schedule?.task?.run);
-    for (const task of schedule?.workflow?.tasks ?? []) await this.#check(task?.run);
+    await this.#check(schedule?.task);
+    for (const task of schedule?.workflow?.tasks ?? []) await this.#check(task);
     return super.upsertSchedule(schedule);
   }
 
   /** Begins a graph of tasks. Nothing is sent before its `submit()`. Default id: a UUID v7. */
   workflow(id: string = this.#newId(), options: WorkflowOptions = {}): Workflow<HandlerMap, Run> {
-    checkOptions('workflow', options, { dependsOn: true, labels: true });
+    checkOptions('workflow', options, { dependsOn: true, labels: true, parameters: true });
     return new Workflow(this, id, options);
   }
 
@@ -263,7 +263,7 @@ export class QuorateClient<
     });
     const collect = async (task: TaskWithId): Promise<void> => {
       if (this.#middleware.length === 0) {
-        await this.#check(task?.run);
+        await this.#check(task);
         tasks.push(task as TaskWithId<Run>);
         return;
       }
@@ -324,16 +324,22 @@ export class QuorateClient<
           this.submitOne(task as TaskWithId<Run>, options.awaitsResult === true)
         );
       };
-      return this.#check(task?.run)?.then(send) ?? send();
+      return this.#check(task)?.then(send) ?? send();
     } catch (error) {
       return Promise.reject(error);
     }
   }
 
   /** Throws for an input that the worker would reject. An asynchronous schema gives a promise. */
-  #check(run: AnyRun | undefined): Promise<unknown> | null {
-    if (run?.type !== 'handler') return null;
-    const { name, input } = run;
+  #check(task: Pick<TaskRequest, 'run' | 'array'> | undefined): Promise<unknown> | null {
+    if (task?.run?.type !== 'handler') return null;
+    const { run, array } = task;
+    return Array.isArray(array?.inputs)
+      ? Promise.all(array.inputs.map(async (input) => this.#checkInput(run.name, input)))
+      : this.#checkInput(run.name, run.input);
+  }
+
+  #checkInput(name: string, input: unknown): Promise<unknown> | null {
     checkJsonInput(name, input);
     const handler =
       this.#handlers !== null && Object.hasOwn(this.#handlers, name)
@@ -369,10 +375,11 @@ async function rejectOptions(method: string, options: object): Promise<never> {
   throw new QuorateError('invalidRequest', detail);
 }
 
+/** False also if the task has several inputs, which need the whole check. */
 function hasJsonInput(task: TaskWithId): boolean {
   try {
     if (task.run.type === 'handler') checkJsonInput(task.run.name, task.run.input);
-    return true;
+    return task.array?.inputs === undefined;
   } catch {
     return false;
   }

@@ -28,6 +28,8 @@ export interface WorkflowOptions {
   readonly dependsOn?: readonly WorkflowDependency[];
   /** The labels of the workflow itself, by which lists can find it. */
   readonly labels?: { readonly [name: string]: string };
+  /** Values that all its tasks get: programs as variables, and handlers in `context.parameters`. */
+  readonly parameters?: { readonly [name: string]: string };
 }
 
 /** What a workflow needs of its client. */
@@ -134,6 +136,22 @@ export class Workflow<
     const id = task.id ?? `${kind}-${this.#tasks.length + 1}`;
     this.#tasks.push({ ...task, id, ...this.#toDependsOn(dependsOn) });
     return new TaskHandle(this.#client, this.id, id, this.#attached);
+  }
+
+  /**
+   * Adds an array that runs a handler once for each input. An empty one succeeds at once.
+   *
+   * @throws QuorateError invalidRequest after `submit()`.
+   */
+  addEach<Name extends NameOf<HandlerMap>>(
+    name: Name,
+    inputs: readonly InputOf<HandlerMap, Name>[],
+    options: Omit<WorkflowTaskOptions, 'array'> & {
+      readonly array?: Omit<NonNullable<TaskRequest['array']>, 'from' | 'to' | 'inputs' | 'matrix'>;
+    } = {},
+  ): TaskHandle<unknown> {
+    const array = { ...options.array, inputs };
+    return this.add({ ...options, run: { type: 'handler', name } as AnyRun as Run, array });
   }
 
   /** The workflow without its id, as a schedule takes it: `upsertSchedule({ workflow })`. */

@@ -46,7 +46,7 @@ const MAX_DEPTH = 256;
 export const parsePayload = (text: string, parseNumber = toRawNumber): unknown =>
   parse(text, parseNumber, true);
 
-/** Like JSON.parse, for a request, response or record. Exact within `input` and `value` fields. */
+/** Like JSON.parse, for a request, response or record. Exact within `input`, `inputs` and `value`. */
 export const parseDocument = (text: string, parseNumber = toRawNumber): unknown =>
   parse(text, parseNumber, false);
 
@@ -63,7 +63,8 @@ function parse(text: string, parseNumber: NumberParser, isPayload: boolean): unk
     for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
       // In a worker's call, `input` is a whole request rather than a task's input, so it is not
       // exact.
-      const exact = isExact || key === 'value' || (key === 'input' && !('call' in fields));
+      const exact =
+        isExact || key === 'value' || key === 'inputs' || (key === 'input' && !('call' in fields));
       fields[key] = merge(fields[key], (twin as typeof fields)[key], exact, depth + 1);
     }
     return value;

@@ -120,6 +120,10 @@ export interface ArrayRange {
   readonly maxParallel: number | null;
 }
 
+export type ParameterValues = { readonly [name: string]: string };
+/** The values of each name. An array has one element for each combination. */
+export type Matrix = { readonly [name: string]: readonly string[] };
+
 /** A spec without its default options. An id that begins with `:` is relative to the workflow. */
 export interface TaskTemplate extends Partial<TaskSpecOptions> {
   readonly id: TaskId;
@@ -142,6 +146,11 @@ export interface WorkflowSpec {
   }[];
   readonly array?: ArrayRange;
   readonly template?: TaskTemplate;
+  /** One for each element: the JSON input of a handler, or the text of a program's variable. */
+  readonly inputs?: readonly string[];
+  /** Like `parameters`, it is stored only here, and added to the assignments of the members. */
+  readonly matrix?: Matrix;
+  readonly parameters?: ParameterValues;
   /** The members in topological order. The submit replaces them by `names` and `attached`. */
   readonly members?: readonly TaskTemplate[];
   readonly names?: readonly string[];

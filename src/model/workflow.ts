@@ -141,6 +141,10 @@ export const workflowOf = (spec: TaskSpec): WorkflowSpec | undefined =>
 
 export const arraySize = ({ from, to }: Pick<ArrayRange, 'from' | 'to'>): number => to - from + 1;
 
+/** The inputs of an array's elements, if they are handlers that have one each. */
+export const getHandlerInputs = (workflow: WorkflowSpec | undefined) =>
+  workflow?.template?.run.type === 'handler' ? workflow.inputs : undefined;
+
 export const workflowSize = ({ array, names = [] }: WorkflowSpec): number =>
   array === undefined ? names.length : arraySize(array);
 

@@ -23,6 +23,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-containers-'));
   mkdirSync(join(folder, 'secrets'));
   writeFileSync(join(folder, 'secrets', 'TOKEN'), 'a-value\n', { mode: 0o600 });
+  writeFileSync(join(folder, 'secrets', 'LONG_TOKEN'), 'a-much-longer-value\n', { mode: 0o600 });
   // For `docker login` and the worker.
   process.env['DOCKER_CONFIG'] = join(folder, 'docker');
   process.env['PATH'] = `${folder}:${process.env['PATH']}`;
@@ -93,6 +94,37 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.match((await client.waitFor('reader:7', WAIT)).result, {
       output: /^7\n\{"id":"source","state":"succeeded",.*"output":"one\\n","error":null\}\n$/,
     });
+    await noneLeft();
+  });
+
+  await t.test('a container leaves a value in a file, and later ones get variables', async (t) => {
+    const write = (script: string) => `f=$QUORATE_VALUE_FILE; ${script}`;
+    const show =
+      'echo $QUORATE_RESULT_BUILD_TAG $QUORATE_WORKFLOW_ID $QUORATE_STEP $QUORATE_ARRAY_SIZE';
+    const tasks = [
+      sh('build', write(`echo '{"tag":"v1"}' > $f`), {}, { user: '1234' }),
+      sh(
+        'use',
+        show,
+        { dependsOn: ['build'], array: { matrix: { IMAGE: [IMAGE] } } },
+        { image: `\${IMAGE}` },
+      ),
+      sh('removed', write('rm $f')),
+      sh('link', write('rm $f; echo 1 > /other; ln -s /other $f')),
+      sh('fifo', write('rm $f; mkfifo $f')),
+      sh('directory', write('rm $f; mkdir $f; echo 1 > $f/inner')),
+      sh('huge', write('head -c 30000000 /dev/zero > $f')),
+      sh('leak', write('echo \\"$LONG_TOKEN\\" > $f'), { secrets: ['LONG_TOKEN'] }),
+    ];
+    await client.submitWorkflow({ id: 'values', tasks });
+    await client.waitFor('values', WAIT);
+    const resultOf = async (name: string) => (await client.getTask(`values:${name}`)).result;
+    t.equal((await resultOf('use:0'))?.output, 'v1 values use 1\n');
+    t.match(await resultOf('removed'), { value: null, error: null });
+    for (const name of ['link', 'fifo', 'directory'])
+      t.match(await resultOf(name), { value: null, error: /^invalidValue: .* not a regular file/ });
+    t.match(await resultOf('huge'), { value: null, error: /^invalidValue: .* 30000000 bytes/ });
+    t.match(await resultOf('leak'), { value: null, error: /^secretInResult: / });
     await noneLeft();
   });
 

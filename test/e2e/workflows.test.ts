@@ -121,6 +121,51 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   t.match(await cluster.client.getWorkflow('c'), { counts: { cancelled: 2 } });
 });
 
+const RELEASE = `
+parameters: { TAG: 1.10, NOTE: }
+tasks:
+  - id: build
+    run: [sh, -c, 'echo "$NOTE"; echo ''{"file":"app-\${TAG}"}'' > $QUORATE_VALUE_FILE']
+  - id: test
+    run: [echo, '\${PYTHON}']
+    array: { matrix: { PYTHON: [3.9, 3.10] }, maxParallel: 1 }
+    dependsOn: [build]
+  - id: copy
+    run: [sh, -c, 'echo $QUORATE_STEP $QUORATE_RESULT_BUILD_FILE $QUORATE_ARRAY_INPUT of $QUORATE_ARRAY_SIZE']
+    array: { inputs: [0640, { to: $(id) }], maxParallel: 1 }
+    dependsOn: [build, test]
+`;
+
+t.test('parameters, a matrix, a list and a value, from the command line', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+  const file = join(temporary(t), 'release.yaml');
+  writeFileSync(file, RELEASE);
+  const cli = (line: string, ...more: string[]) => cluster.cli(...line.split(' '), ...more);
+  const output = (tag: string): string =>
+    [
+      'build | $(id); "',
+      'test:0 (3.9) | 3.9',
+      'test:1 (3.10) | 3.10',
+      `copy:0 | copy app-${tag} 0640 of 2`,
+      `copy:1 | copy app-${tag} {"to":"$(id)"} of 2\n`,
+    ].join('\n');
+  const note = ['--param', 'NOTE=$(id); "'];
+  t.match(await cli(`run --file ${file}`, ...note), { code: 0, stdout: output('1.10') });
+  await cli(`schedules add s --every 1d --file ${file} --param TAG=2`, ...note);
+  const { taskId } = await cluster.client.runSchedule('s');
+  t.match(await cli(`logs -f ${taskId}`), { code: 0, stdout: output('2') });
+  for (const [flags, error] of [
+    [[], ':2: parameters.NOTE: it has no value'],
+    [['--param', 'TAGS=1'], ':2: parameters: --param TAGS is not among them; did you mean TAG?'],
+    [[...note, '--param', 'TAG=1;id'], ':5: tasks[0].run[2]: TAG is "1;id", which a shell could'],
+  ] as const)
+    t.match(await cli(`run --file ${file}`, ...flags), { code: 2, stderr: containing(error) });
+  t.match(await cli('run --max-parallel 1 --matrix A=x,y --matrix B=z -- printenv A'), {
+    stdout: '0 (x, z) | x\n1 (y, z) | y\n',
+  });
+  t.match(await cli('run --inputs [] -- false'), { code: 0, stderr: /succeeded .*: no tasks\n/ });
+});
+
 const until = (client: QuorateClient, id: string, test: (view: WorkflowView) => boolean) =>
   waitFor(`workflow ${id}`, async () => test(await client.getWorkflow(id)));
 

@@ -14,7 +14,23 @@ import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 
 /** The host programs that are copied into the test image, with their libraries. */
-const PROGRAMS = ['sh', 'cat', 'env', 'gzip', 'head', 'id', 'ls', 'seq', 'sleep', 'tail', 'touch'];
+const PROGRAMS = [
+  'sh',
+  'cat',
+  'env',
+  'gzip',
+  'head',
+  'id',
+  'ln',
+  'ls',
+  'mkdir',
+  'mkfifo',
+  'rm',
+  'seq',
+  'sleep',
+  'tail',
+  'touch',
+];
 export const IMAGE = 'tiny:1';
 /** Asynchronous, because the engine is slow to stop and other work must continue. */
 const run = promisify(execFile);

@@ -95,7 +95,7 @@ export class Draw {
   /** A task as a schedule can have it. */
   template(): Omit<TaskRequest, 'id' | 'runAt' | 'delay' | 'deadline' | 'startDeadline'> {
     const { one, duration } = this;
-    const input = this.#random.chance(0.05) ? LARGE_TEXT : one(null, 1);
+    const input = this.#random.chance(0.05) ? LARGE_TEXT : one(undefined, undefined, 1);
     return {
       ...(this.#random.chance(0.85)
         ? { run: { type: 'handler', name: one(...HANDLERS), input } }
@@ -118,8 +118,12 @@ export class Draw {
         timeout: duration,
         stopTimeout: duration,
         array: () => ({
-          from: 0,
-          to: one(0, 2, 5),
+          ...one(
+            { from: 0, to: one(0, 2, 5) },
+            { from: 0, to: one(0, 2, 5) },
+            { inputs: one([], [1, 'two'], [LARGE_TEXT, null]) },
+            { matrix: { A: ['1', '2'], B: one([], ['3']) } },
+          ),
           ...(this.flag() && { maxParallel: one(1, 2) }),
         }),
       }),
@@ -234,6 +238,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       body: {
         id: draw.one(...WORKFLOWS, draw.newId()),
         tasks: draw.steps(),
+        ...draw.some({ parameters: () => ({ A: draw.one('1', '2') }) }),
         ...draw.some({ dependsOn: () => draw.dependencies(draw.taskId) }),
       },
     }),

@@ -92,7 +92,12 @@ export class GraphWorkload {
         on: random.weighted({ succeeded: 5, failed: 1, finished: 2 }),
       })),
       ...(random.chance(0.15) && {
-        array: { from: 1, to: random.between(1, 4), maxParallel: random.between(1, 2) },
+        array: {
+          ...(random.chance(0.7)
+            ? { from: 1, to: random.between(1, 4) }
+            : { matrix: { A: ['1', '2'].slice(random.between(0, 2)), B: ['3', '4'] } }),
+          maxParallel: random.between(1, 2),
+        },
       }),
     };
   }

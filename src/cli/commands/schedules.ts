@@ -224,7 +224,7 @@ function formatSchedule(schedule: ScheduleView): string {
     [
       'runs',
       schedule.workflow === undefined
-        ? `${formatRun(task.run)}${task.array ? ` (array ${task.array.from}-${task.array.to})` : ''}`
+        ? `${formatRun(task.run)}${task.array ? ` (array of ${formatCount(task.array.to - task.array.from + 1)})` : ''}`
         : `a workflow of ${pluralize(schedule.workflow.tasks.length, 'task')}`,
     ],
     ['next', next.length === 0 ? formatIdleState(schedule) : next.map(formatTime).join('\n')],

@@ -18,6 +18,7 @@ import {
 import { parseId, parseInteger } from '../lib/parse.js';
 import { formatFields, formatTable } from '../lib/table.js';
 import { sanitize } from '../lib/text.js';
+import { formatMemberId } from '../lib/workflow-logs.js';
 import { countEnded, formatCounts, formatMemberState } from '../lib/workflow-progress.js';
 
 interface Flags extends ClusterFlags {
@@ -128,7 +129,7 @@ async function show(client: Client, id: string, max: number, flags: Flags): Prom
         { title: 'DEPENDS ON', shrinks: true, maxWidth: 200 },
       ],
       tasks.map((task) => [
-        task.id,
+        formatMemberId(task),
         formatMemberState(task),
         task.nodeId ?? '-',
         task.startedAt === null
@@ -163,7 +164,7 @@ function formatWorkflow(view: WorkflowView): string {
   const rows: [string, string | false | null][] = [
     [array === null ? 'workflow' : 'array', view.id],
     ['state', colorizeState(view.state) + (isStopping ? ' (cancel requested)' : '')],
-    ['indexes', array && `${array.from}-${array.to}`],
+    ['indexes', array && view.size > 0 && `${array.from}-${array.to}`],
     ['max parallel', array?.maxParallel?.toString() ?? null],
     ['tasks', `${formatCount(view.size)}: ${formatCounts(view)}`],
     ['depends on', formatDependencies(view.dependsOn)],

@@ -25,6 +25,9 @@ export interface TaskFlags extends FlagValues {
   dependsOn?: string[];
   skipResults?: boolean;
   array?: string;
+  inputs?: string;
+  matrix?: string[];
+  param?: string[];
   maxParallel?: string;
 }
 
@@ -58,6 +61,17 @@ export function addTaskOptions(command: Command): Command {
       '--array <from-to>',
       'run it once for each index, as tasks ID:INDEX with QUORATE_ARRAY_INDEX: 1-5000',
     )
+    .option('--inputs <json>', 'run it once for each item of this list, as an array')
+    .option(
+      '--matrix <name=values>',
+      'run it once for each combination, as an array: NODE=20,22; may be repeated',
+      collect,
+    )
+    .option(
+      '--param <name=value>',
+      'a parameter of the workflow in --file; may be repeated',
+      collect,
+    )
     .option(
       '--max-parallel <n>',
       'the most elements of the array that run at once (default: no limit)',
@@ -70,12 +84,12 @@ export const taskDefaults = (flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> 
   ...parseLinks(flags),
 });
 
-function parseLinks({ dependsOn, skipResults, array, maxParallel }: TaskFlags) {
+function parseLinks(flags: TaskFlags) {
+  const { dependsOn, skipResults, maxParallel, param } = flags;
+  if (param !== undefined) throw new UsageError('--param goes with the --file of a workflow');
   const links: Pick<TaskRequest, 'dependsOn' | 'array'> = {};
   if (dependsOn === undefined && skipResults === true)
     throw new UsageError('--skip-results goes with --depends-on ID');
-  if (array === undefined && maxParallel !== undefined)
-    throw new UsageError('--max-parallel goes with --array FROM-TO');
   if (dependsOn !== undefined)
     links.dependsOn = dependsOn.map((text) => {
       const [id = '', on = 'succeeded', ...rest] = text.split('=');
@@ -83,14 +97,38 @@ function parseLinks({ dependsOn, skipResults, array, maxParallel }: TaskFlags) {
         throw new UsageError(`--depends-on ${text}: expected ID, ID=failed or ID=finished`);
       return { id: parseId(id, '--depends-on'), on, ...(skipResults && { results: false }) };
     });
-  if (array === undefined) return links;
-  const [, from, to] = /^(\d{1,10})-(\d{1,10})$/.exec(array) ?? [];
-  if (from === undefined)
-    throw new UsageError(`--array ${array}: expected FROM-TO, such as 1-5000`);
-  links.array = { from: Number(from), to: Number(to) };
+  const array = parseArray(flags);
+  if (array === null && maxParallel !== undefined)
+    throw new UsageError('--max-parallel goes with --array, --inputs or --matrix');
+  if (array === null) return links;
   if (maxParallel !== undefined)
-    links.array.maxParallel = parseInteger(maxParallel, '--max-parallel', 1, 2 ** 31 - 1);
-  return links;
+    array.maxParallel = parseInteger(maxParallel, '--max-parallel', 1, 2 ** 31 - 1);
+  return { ...links, array };
+}
+
+function parseArray({
+  array,
+  inputs,
+  matrix,
+}: TaskFlags): NonNullable<TaskRequest['array']> | null {
+  if ((array ?? inputs ?? matrix) === undefined) return null;
+  const [, from, to] = /^(\d{1,10})-(\d{1,10})$/.exec(array ?? '') ?? [];
+  if (array !== undefined && from === undefined)
+    throw new UsageError(`--array ${array}: expected FROM-TO, such as 1-5000`);
+  const lists = matrix?.map((text) => splitPair(text, '--matrix'));
+  return {
+    ...(array !== undefined && { from: Number(from), to: Number(to) }),
+    ...(inputs !== undefined && { inputs: parseJson(inputs, '--inputs') as unknown[] }),
+    ...(lists && {
+      matrix: Object.fromEntries(lists.map(([name, values]) => [name, values.split(',')])),
+    }),
+  };
+}
+
+export function splitPair(text: string, flag: string): [name: string, value: string] {
+  const at = text.indexOf('=');
+  if (at < 1) throw new UsageError(`${flag} ${text}: expected NAME=VALUE`);
+  return [text.slice(0, at), text.slice(at + 1)];
 }
 
 /** Throws UsageError for a flag that --file cannot take as a default, or for one of `more`. */

@@ -4,6 +4,7 @@ import { parseId } from './parse.js';
 import {
   commandDefaults,
   rejectSingleTaskFlags,
+  splitPair,
   type TaskFlags,
   taskDefaults,
   withCommandDefaults,
@@ -13,21 +14,21 @@ import type { DefinitionFile } from './config/definition-file.js';
 export const isWorkflowFile = (path: string): boolean => /\.ya?ml$/i.test(path);
 
 /**
- * Reads a workflow in YAML or JSON. --id, --label and --depends-on are for the workflow; other flags
+ * Reads a workflow in YAML or JSON. --id, --label, --param and --depends-on are for the workflow; other flags
  * are defaults for its tasks. The manager checks the rest.
  */
 export async function readWorkflowFile(
   path: string,
-  flags: TaskFlags,
+  { param = [], ...flags }: TaskFlags,
   argv: readonly string[],
 ): Promise<{ workflow: WorkflowRequest; file: DefinitionFile }> {
   if (argv.length > 0) throw new UsageError('--file and a command were given: name one of them');
-  rejectSingleTaskFlags(flags, ['array', 'unique'], 'the file');
+  rejectSingleTaskFlags(flags, ['array', 'inputs', 'matrix', 'unique'], 'the file');
   // The parser is loaded only if there is a file.
   const file = new (await import('./config/definition-file.js')).DefinitionFile(path);
+  const { didYouMean, nearest } = await import('../../protocol/nearest.js');
   const written = file.content as WorkflowRequest;
   if (!Array.isArray(written.tasks)) {
-    const { nearest } = await import('../../protocol/nearest.js');
     const typo = nearest('tasks', Object.keys(written)) ?? 'tasks';
     throw file.errorAt(
       [typo],
@@ -36,6 +37,14 @@ export async function readWorkflowFile(
         : 'unknown field; did you mean tasks?',
     );
   }
+  const given = param.map((text) => splitPair(text, '--param'));
+  const declared = Object.keys(written.parameters ?? {});
+  for (const [name] of given)
+    if (!declared.includes(name))
+      throw file.errorAt(
+        ['parameters'],
+        `--param ${name} is not among them${didYouMean(name, declared)}`,
+      );
   const { dependsOn, labels, ...defaults } = taskDefaults(flags);
   const runDefaults = commandDefaults(flags);
   const workflow = {
@@ -43,6 +52,9 @@ export async function readWorkflowFile(
     ...(flags.id === undefined ? null : { id: parseId(flags.id, '--id') }),
     ...(dependsOn && { dependsOn: [written.dependsOn ?? [], dependsOn].flat() }),
     ...(labels && { labels: { ...written.labels, ...labels } }),
+    ...(given.length > 0 && {
+      parameters: { ...written.parameters, ...Object.fromEntries(given) },
+    }),
     tasks: written.tasks.map((task) =>
       typeof task === 'object' && task !== null
         ? { ...defaults, ...task, run: withCommandDefaults(task.run, runDefaults) }

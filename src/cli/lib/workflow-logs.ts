@@ -4,6 +4,7 @@ import type { WorkflowTask } from '../../protocol/schemas/workflows.js';
 import { formatError } from './exit.js';
 import { LogLines } from './log-lines.js';
 import { formatCount } from './output.js';
+import { sanitize } from './text.js';
 
 /** How many logs are read at once, and how much of each is held in memory. */
 const MAX_CONCURRENT_READS = 8;
@@ -42,6 +43,10 @@ interface Batch {
   readonly hasMore: boolean;
   readonly error: string | null;
 }
+
+/** The id, and the values of a matrix after it: `release:test:3 (22, linux)`. */
+export const formatMemberId = ({ id, matrix }: WorkflowTask): string =>
+  matrix === undefined ? id : `${id} (${sanitize(Object.values(matrix).join(', '))})`;
 
 /** Changes whenever a task that is not running can have new output. */
 const toMark = ({ state, startedAt, finishedAt }: WorkflowTask): string =>
@@ -144,7 +149,10 @@ export class WorkflowLogs {
 
   async #printTask(task: WorkflowTask, first: Batch): Promise<void> {
     const position = this.#positions.get(task.id) as Position;
-    position.printer ??= this.#options.createPrinter(task.id.slice(this.#id.length + 1), task.id);
+    position.printer ??= this.#options.createPrinter(
+      formatMemberId(task).slice(this.#id.length + 1),
+      task.id,
+    );
     const { printer } = position;
     // A task that keeps writing must not hold up the others.
     const isLast = !this.#options.follow || !isOnNode(task);

@@ -2,7 +2,12 @@ import type { Client } from '../../client/client.js';
 import type { WorkflowTask, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { colorizeState, formatCount, formatDuration } from './output.js';
 import { ProgressBar } from './progress.js';
-import { createLinePrinter, type WorkflowLogOptions, WorkflowLogs } from './workflow-logs.js';
+import {
+  createLinePrinter,
+  formatMemberId,
+  type WorkflowLogOptions,
+  WorkflowLogs,
+} from './workflow-logs.js';
 
 const POLL_MS = 500;
 /** Listing a large workflow keeps a manager busy, so it is listed less often. */
@@ -19,13 +24,13 @@ export const formatCounts = ({ counts }: Pick<WorkflowView, 'counts'>): string =
   Object.entries(counts)
     .filter(([, count]) => count > 0)
     .map(([state, count]) => `${formatCount(count)} ${state}`)
-    .join(', ');
+    .join(', ') || 'no tasks';
 
 export const formatMemberState = ({ state, skipped }: WorkflowTask): string =>
   skipped ? 'skipped' : colorizeState(state ?? 'purged');
 
 function formatMember(task: WorkflowTask): string {
-  const { id, causedBy, nodeId, startedAt, finishedAt } = task;
+  const { causedBy, nodeId, startedAt, finishedAt } = task;
   const took =
     startedAt === null || finishedAt === null
       ? ''
@@ -34,7 +39,7 @@ function formatMember(task: WorkflowTask): string {
     causedBy === null
       ? `${nodeId === null ? '' : ` on ${nodeId}`}${took}`
       : ` because of ${causedBy}`;
-  return `${id} ${formatMemberState(task)}${why}`;
+  return `${formatMemberId(task)} ${formatMemberState(task)}${why}`;
 }
 
 interface FollowOptions {

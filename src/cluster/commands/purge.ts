@@ -204,7 +204,7 @@ export class Needs {
 /** A workflow has no input that could hold the `hash`, so it is added to its digest. */
 function digestLinks(links: TaskLinks, hash: string): TaskLinks {
   if (links.workflow === undefined) return { ...links, isDigest: true };
-  const { template: _template, members: _members, ...workflow } = links.workflow;
+  const { template, members, inputs, matrix, parameters, ...workflow } = links.workflow;
   return { ...links, workflow: { ...workflow, digest: workflow.digest + hash }, isDigest: true };
 }
 

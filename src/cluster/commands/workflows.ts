@@ -13,6 +13,7 @@ import {
   type ForcedEnding,
   fromTemplate,
   getEnding,
+  getHandlerInputs,
   memberId,
   NO_TALLY,
   type WorkflowRecord,
@@ -130,8 +131,11 @@ function expand(context: ApplyContext, entry: WorkflowEntry, budget: number): nu
   const cost = Math.ceil((entry.elementBytes + entry.elementPayloadBytes) / BYTES_PER_STEP);
   const count = Math.min(unexpanded, Math.ceil(budget / cost));
   const first = workflowSize(workflow) - unexpanded;
-  for (let index = first; index < first + count; index++)
-    addTask(context, { ...element, id: memberId(id, workflow, index) }, null);
+  const inputs = getHandlerInputs(workflow);
+  for (let index = first; index < first + count; index++) {
+    const input = inputs?.[index] ?? element.input;
+    addTask(context, { ...element, id: memberId(id, workflow, index), input }, null);
+  }
   graph.update(entry, { unexpanded: unexpanded - count });
   return count * cost;
 }

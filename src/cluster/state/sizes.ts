@@ -20,7 +20,7 @@ import type { SchedulingClass } from './entries.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { isLargeInput, payloadBytes } from '../codec/payload.js';
 import type { TaskId } from '../../model/ids.js';
-import { arraySize, fromTemplate } from '../../model/workflow.js';
+import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
 
 /*
  * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
@@ -144,18 +144,27 @@ function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
   let bytes = ENTRY_BYTES + (parent?.length ?? 0) + dependsOn.length * EDGE_BYTES;
   bytes += valueBytes(dependsOn);
   if (workflow === undefined) return bytes;
-  const { uses, names, attached, template, members = [] } = workflow;
+  const { uses, names, attached, inputs, matrix, parameters, template, members = [] } = workflow;
   for (const each of template === undefined ? members : [template])
     bytes += templateBytes(fromTemplate(each));
-  return bytes + WORKFLOW_BYTES + valueBytes([uses, names, attached]);
+  return (
+    bytes +
+    WORKFLOW_BYTES +
+    valueBytes([uses, names, attached]) +
+    valueBytes(inputs) +
+    valueBytes(matrix) +
+    valueBytes(parameters)
+  );
 }
 
-/** The size of an array's last element, or 0 for other tasks. */
+/** The size of an array's last element, with the average of the inputs, or 0 for other tasks. */
 export function elementBytes({ id, own }: TaskSpec): number {
   const { template, array } = own.links?.workflow ?? {};
   if (template === undefined) return 0;
   const links = { dependsOn: [], parent: id };
-  return specBytes(fromTemplate({ ...template, id: `${id}:${array?.to}` as TaskId, links }));
+  const last = fromTemplate({ ...template, id: `${id}:${array?.to}` as TaskId, links });
+  const inputs = getHandlerInputs(own.links?.workflow);
+  return specBytes(last) + Math.ceil(valueBytes(inputs) / (inputs?.length || 1));
 }
 
 /** The size of all tasks that a spec creates, before it is submitted, with the options in each record. */

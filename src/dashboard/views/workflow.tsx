@@ -190,6 +190,7 @@ function Details({ workflow }: { readonly workflow: WorkflowView }) {
         Reason: workflow.causedBy === null && workflow.error,
         Indexes:
           array &&
+          workflow.size > 0 &&
           `${array.from} to ${array.to}${array.maxParallel === null ? '' : `, at most ${count(array.maxParallel)} at once`}`,
         'Depends on': links(dependsOn.map(({ id }) => id)),
         'Shared tasks': links(Object.values(workflow.attached)),

@@ -10,7 +10,8 @@ import { queueOf } from '../../model/queue.js';
 import { measureJson } from '../shared/json-size.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
-import { getArrayIndex } from '../../model/workflow.js';
+import { fillRun, getCombination } from '../../model/parameters.js';
+import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
 
 /** JSON without a line feed. PERF: copies input texts instead of parsing and serializing them. */
 export function serializeUpdate(update: AssignmentUpdate): string {
@@ -35,14 +36,40 @@ export function withContext(
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
   const limited = withRateLimits(assignment, spec, state.queues);
   if (spec.own.links === null) return limited;
-  const arrayIndex = getArrayIndex(spec);
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
-    ...limited,
-    ...(arrayIndex === null ? null : { arrayIndex }),
+    ...withParents(limited, spec, state),
     ...(hasResults(state, spec) ? { hasResults: true } : null),
     ...(dependencyTraces && { dependencyTraces }),
   };
+}
+
+/** Adds what a task gets from its array and its workflow. They are unfinished while it is. */
+function withParents(
+  assignment: Assignment,
+  spec: TaskSpec,
+  { tasks }: Reader['state'],
+): Assignment {
+  const getParent = ({ own }: TaskSpec) => own.links?.parent && tasks.get(own.links.parent);
+  const arrayIndex = getArrayIndex(spec);
+  const step = arrayIndex === null ? spec : (getParent(spec) as TaskSpec);
+  const owner = getParent(step);
+  const { array, inputs, matrix } = workflowOf(step) ?? {};
+  const values = {
+    ...(owner && workflowOf(owner)?.parameters),
+    ...(matrix && getCombination(matrix, arrayIndex as number)),
+  };
+  const hasValues = Object.keys(values).length > 0;
+  const placed = {
+    ...assignment,
+    ...(owner && { workflowId: owner.id, step: step.id.slice(owner.id.length + 1) }),
+    ...(array && { arrayIndex: arrayIndex as number, arraySize: arraySize(array) }),
+  };
+  if (placed.run.type === 'handler') return hasValues ? { ...placed, parameters: values } : placed;
+  const run = hasValues ? fillRun(placed.run, values) : placed.run;
+  if (inputs === undefined) return { ...placed, run };
+  const env = { ...run.env, QUORATE_ARRAY_INPUT: inputs[arrayIndex as number] as string };
+  return { ...placed, run: { ...run, env } };
 }
 
 function withInstance(assignment: Assignment, { id }: TaskSpec, services: Services): Assignment {
@@ -72,10 +99,11 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues):
 }
 
 /** The approximate size of an assignment as JSON. */
-export function assignmentBytes({ run, headers, rateLimits }: Assignment): number {
+export function assignmentBytes({ run, headers, rateLimits, parameters }: Assignment): number {
   return (
     OVERHEAD_BYTES +
     (headers === undefined ? 0 : measureJson(headers, MAX_JSON_DEPTH)) +
+    (parameters === undefined ? 0 : measureJson(parameters, MAX_JSON_DEPTH)) +
     (rateLimits === undefined ? 0 : measureJson(rateLimits, MAX_JSON_DEPTH)) +
     (run instanceof LazyHandlerRun ? run.inputText.length : measureJson(run, MAX_JSON_DEPTH))
   );

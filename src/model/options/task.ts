@@ -94,8 +94,9 @@ const BACKOFF = object({
   }),
 });
 
+export const MAX_KEY_CHARS = 256;
 const UNIQUE = object({
-  key: option(text({ minLength: 1, maxLength: 256 }), {
+  key: option(text({ minLength: 1, maxLength: MAX_KEY_CHARS }), {
     description: 'At most one task of the queue with this key runs at a time',
     flag: 'unique',
     placeholder: 'key',

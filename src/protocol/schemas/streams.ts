@@ -50,7 +50,17 @@ export const AssignmentSchema = Type.Object({
         'Set if it is exclusive: it may run only under a lease of this many milliseconds',
     }),
   ),
+  workflowId: Type.Optional(Type.String()),
+  step: Type.Optional(
+    Type.String({ description: 'The name of it, or its array, in the workflow' }),
+  ),
+  parameters: Type.Optional(
+    Type.Record(Type.String(), Type.String(), {
+      description: 'For a handler. Those of a program or container are filled into its run',
+    }),
+  ),
   arrayIndex: Type.Optional(Type.Integer()),
+  arraySize: Type.Optional(Type.Integer()),
   hasResults: Type.Optional(
     Type.Boolean({ description: 'The results of its dependencies are at /v1/nodes/{id}/results' }),
   ),

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import type { SerializedError, TaskStatus } from '../../model/model.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
+import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
 import { Duration, Id, Nullable, Time, closed, FieldProblemFields } from './common.js';
 import { RunSchema } from './run.js';
@@ -35,13 +36,40 @@ export const DependencyViewSchema = Type.Object({
   results: Type.Optional(Type.Boolean()),
 });
 const ArrayIndex = Type.Integer({ minimum: 0, maximum: 2 ** 31 - 1 });
-const ArrayRangeSchema = Type.Object(
+/** The names of parameters or of a matrix, with their values. */
+export const ParameterMap = <Value extends Type.TSchema>(value: Value, description: string) =>
+  Type.Unsafe<{ readonly [name: string]: Static<Value> }>(
+    Type.Record(Type.String({ pattern: PARAMETER_PATTERN }), value, {
+      ...closed,
+      maxProperties: 64,
+      description,
+    }),
+  );
+export const ParameterValue = Type.String({ maxLength: 1024, pattern: '^[^\\x00]*$' });
+const ArraySchema = Type.Object(
   {
-    from: ArrayIndex,
-    to: ArrayIndex,
+    from: Type.Optional(ArrayIndex),
+    to: Type.Optional(ArrayIndex),
+    inputs: Type.Optional(
+      Type.Unsafe<readonly unknown[]>(
+        Type.Array(Type.Unknown(), {
+          description: "One for each element: a handler's input, or QUORATE_ARRAY_INPUT",
+        }),
+      ),
+    ),
+    matrix: Type.Optional(
+      ParameterMap(
+        Type.Unsafe<readonly string[]>(Type.Array(ParameterValue, { maxItems: 256 })),
+        'Each combination of these values gives one element its parameters',
+      ),
+    ),
     maxParallel: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 31 - 1 })),
   },
-  { ...closed, description: 'Runs it once for each index, both ends included, as tasks ID:INDEX' },
+  {
+    ...closed,
+    description:
+      'Runs it as tasks ID:INDEX: for each index of from and to (both included), or of inputs, or of matrix',
+  },
 );
 
 /** A task to submit. Everything but `run` has a default; the default id is a new UUID v7. */
@@ -51,7 +79,7 @@ export const TaskRequestSchema = Type.Object(
     run: RunSchema,
     ...requestFields(REQUEST_ROWS),
     dependsOn: Type.Optional(DependsOn),
-    array: Type.Optional(ArrayRangeSchema),
+    array: Type.Optional(ArraySchema),
   },
   closed,
 );

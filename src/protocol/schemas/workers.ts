@@ -159,8 +159,14 @@ export interface Assignment extends RunOptions {
   readonly headers?: { readonly [name: string]: string };
   /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */
   readonly leaseDuration?: number;
+  /** Missing unless it, or its array, is a step of a workflow. `step` is its name there. */
+  readonly workflowId?: string;
+  readonly step?: string;
+  /** For a handler. Those of a program or container are filled into its run. */
+  readonly parameters?: { readonly [name: string]: string };
   /** Missing unless it is an element of an array. */
   readonly arrayIndex?: number;
+  readonly arraySize?: number;
   /** It has dependencies, whose results are at GET /v1/nodes/{id}/results. */
   readonly hasResults?: boolean;
   readonly dependencyTraces?: DependencyTraces;

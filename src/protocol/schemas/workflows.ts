@@ -1,6 +1,13 @@
 import { type Static, Type } from 'typebox';
 import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.js';
-import { DependencyViewSchema, DependsOn, TaskRequestSchema, TaskStateSchema } from './tasks.js';
+import {
+  DependencyViewSchema,
+  DependsOn,
+  ParameterMap,
+  ParameterValue,
+  TaskRequestSchema,
+  TaskStateSchema,
+} from './tasks.js';
 import { Id, Labels, Nullable, closed } from './common.js';
 
 export const WorkflowTaskRequestSchema = Type.Object(
@@ -24,6 +31,12 @@ export const WorkflowDefinitionSchema = Type.Object(
     }),
     dependsOn: Type.Optional(DependsOn),
     labels: Type.Optional(Labels),
+    parameters: Type.Optional(
+      ParameterMap(
+        Nullable(ParameterValue),
+        'Values that all its tasks get. null marks one that must be given, and is rejected',
+      ),
+    ),
   },
   closed,
 );
@@ -105,6 +118,9 @@ export const WorkflowTaskSchema = Type.Object({
   state: Type.Union([TaskStateSchema, Type.Null()], { description: 'null if it was purged' }),
   skipped: Type.Boolean({ description: 'It was cancelled, as a failure did not occur' }),
   isArray: Type.Boolean(),
+  matrix: Type.Optional(
+    Type.Record(Type.String(), Type.String(), { description: "Its values of the array's matrix" }),
+  ),
   queue: Nullable(Type.String()),
   handler: Nullable(Type.String()),
   dependsOn: Type.Array(DependencyViewSchema),

@@ -63,6 +63,8 @@ export interface Executor {
   start(assignment: Assignment, hooks: ExecutorHooks, resources?: AttemptResources): RunningAttempt;
 }
 
+/** The longest value of a result, as JSON. */
+export const MAX_VALUE_BYTES = 1 << 20;
 /** Longer error texts are cut. */
 const MAX_ERROR_CHARS = 16_384;
 

@@ -69,7 +69,7 @@ export class SecretMask {
     if (leaked !== null)
       return codedFailure(
         'secretInResult',
-        `the result contains the secret ${leaked}, so it was not stored: remove the secret from what the handler returns`,
+        `the result contains the secret ${leaked}, so it was not stored: remove the secret from its value`,
         { ...result, value: null, nonRetryable: true },
       );
     return { ...outcome, result: { ...result, ...this.error(result) } };

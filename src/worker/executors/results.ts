@@ -1,9 +1,12 @@
 import { appendFile } from 'node:fs';
 import { promisify } from 'node:util';
 import { stringifyJson } from '../../model/json-numbers.js';
+import { toVariableText } from '../../model/parameters.js';
 import type { DependencyResult } from '../../protocol/handlers.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { ResultReader } from './executor.js';
+import type { ResultsPage } from '../../protocol/schemas/workflows.js';
+import type { ExecutorHooks, ResultReader } from './executor.js';
+import { VALUE_FILE } from './value-file.js';
 
 /** The name of the file in which a program or container gets the results of its dependencies. */
 export const RESULTS_FILE = 'quorate-results.ndjson';
@@ -22,13 +25,59 @@ export async function collectResults<Value>(
   return results;
 }
 
-/** Writes a line of JSON for each result, and holds one page in memory. */
-export async function writeResults(read: ResultReader, descriptor: number): Promise<void> {
-  for await (const page of readPages(read))
+/** For all variables from results together. Linux allows 128 KiB for one, and 2 MiB for all. */
+const MAX_VARIABLE_BYTES = 65_536;
+
+/**
+ * Writes a line of JSON for each result, and holds one page in memory. Returns the variables for
+ * their values. The attempt's stderr names the first one that is left out.
+ */
+export async function writeResults(
+  { workflowId }: Assignment,
+  { readResults, output }: Pick<ExecutorHooks, 'readResults' | 'output'>,
+  descriptor: number,
+): Promise<Record<string, string>> {
+  const variables: Record<string, string> = {};
+  let remaining = MAX_VARIABLE_BYTES;
+  let omitted: string | undefined;
+  for await (const page of readPages(readResults)) {
     await promisify(appendFile)(
       descriptor,
       page.map((each) => `${stringifyJson(each)}\n`).join(''),
     );
+    for (const [name, text] of page.flatMap((result) => toVariables(result, workflowId))) {
+      const bytes = name.length + Buffer.byteLength(text);
+      if (bytes > remaining || text.includes('\0') || name in variables) omitted ??= name;
+      else {
+        variables[name] = text;
+        remaining -= bytes;
+      }
+    }
+  }
+  if (omitted !== undefined) {
+    const notice = `quorate: ${omitted.slice(0, 200)} is too large, has a NUL or is given twice: read it from $QUORATE_RESULTS_FILE\n`;
+    output.write('stderr', Buffer.from(notice));
+  }
+  return variables;
+}
+
+/** The prefix keeps a result from setting PATH, LD_PRELOAD or any other variable with a meaning. */
+function toVariables(
+  { id, state, value }: ResultsPage['results'][number],
+  workflowId: string | undefined,
+): [name: string, text: string][] {
+  const isStep = workflowId !== undefined && id.startsWith(`${workflowId}:`);
+  const step = isStep ? id.slice(workflowId.length + 1) : id;
+  // A name with a colon is an element of an array, or a step of another workflow.
+  if (state !== 'succeeded' || value == null || step.includes(':')) return [];
+  const isObject = Object.getPrototypeOf(value) === Object.prototype;
+  const fields: [string, unknown][] = isObject
+    ? Object.entries(value).map(([field, each]) => [`${step}_${field}`, each])
+    : [[step, value]];
+  return fields.map(([name, each]) => [
+    `QUORATE_RESULT_${name.replace(/\W/g, '_').toUpperCase()}`,
+    toVariableText(each),
+  ]);
 }
 
 async function* readPages(read: ResultReader | undefined) {
@@ -38,8 +87,16 @@ async function* readPages(read: ResultReader | undefined) {
   }
 }
 
-/** The variables of a task in an array or with dependencies. `directory` has the file of results. */
-export const toWorkflowVariables = ({ arrayIndex, hasResults }: Assignment, directory: string) => ({
-  ...(arrayIndex === undefined ? null : { QUORATE_ARRAY_INDEX: String(arrayIndex) }),
-  ...(hasResults === true ? { QUORATE_RESULTS_FILE: `${directory}/${RESULTS_FILE}` } : null),
-});
+/** The variables for a task's place in a workflow, and for its files, which are in `directory`. */
+export function toWorkflowVariables(assignment: Assignment, directory: string) {
+  const { workflowId, step, arrayIndex, arraySize, hasResults, instance } = assignment;
+  return {
+    ...(workflowId !== undefined && { QUORATE_WORKFLOW_ID: workflowId, QUORATE_STEP: `${step}` }),
+    ...(arrayIndex !== undefined && {
+      QUORATE_ARRAY_INDEX: String(arrayIndex),
+      QUORATE_ARRAY_SIZE: String(arraySize),
+    }),
+    ...(hasResults === true && { QUORATE_RESULTS_FILE: `${directory}/${RESULTS_FILE}` }),
+    ...(instance === undefined && { QUORATE_VALUE_FILE: `${directory}/${VALUE_FILE}` }),
+  };
+}

@@ -180,6 +180,7 @@ t.test(
         'QUORATE_EPOCH',
         'QUORATE_NODE_ID',
         'QUORATE_TASK_ID',
+        'QUORATE_VALUE_FILE',
         'UID',
         'spring.profiles-active',
       ],

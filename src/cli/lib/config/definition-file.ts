@@ -110,6 +110,16 @@ export class DefinitionFile {
   #convertField(field: unknown, parent: FieldPath, key: string): unknown {
     const path = [...parent, key];
     if (DATA_FIELDS.includes(key)) return field;
+    if (key === 'parameters')
+      return mapFields(field, (text, name) =>
+        text === null ? null : this.#toText(text, [...path, name]),
+      );
+    if (key === 'matrix')
+      return mapFields(field, (values, name) => this.#toTexts(values, [...path, name]));
+    if (key === 'inputs') {
+      const { node } = this.#find([...parent.slice(0, -1), 'run', 'type']);
+      return isScalar(node) && node.value === 'handler' ? field : this.#toTexts(field, path);
+    }
     if (TEXT_MAPS.includes(key))
       return mapFields(field, (text, name) => this.#toText(text, [...path, name]));
     if (!COMMAND_FIELDS.includes(key) || isFields(field)) return this.#convert(field, path);
@@ -118,8 +128,7 @@ export class DefinitionFile {
   }
 
   #toWords(command: unknown, path: FieldPath): unknown[] {
-    if (Array.isArray(command))
-      return command.map((word, index) => this.#toText(word, [...path, index]));
+    if (Array.isArray(command)) return this.#toTexts(command, path) as unknown[];
     const line = String(this.#toText(command, path)).trim();
     if (line === '' || command === null)
       throw this.errorAt(path, `it has no command: write ${COMMAND_EXAMPLE}`);
@@ -128,6 +137,11 @@ export class DefinitionFile {
       path,
       `no shell reads this line: write [sh, -c, ${JSON.stringify(line)}], or its words as ${COMMAND_EXAMPLE}`,
     );
+  }
+
+  #toTexts(list: unknown, path: FieldPath): unknown {
+    if (!Array.isArray(list)) return list;
+    return list.map((each, index) => this.#toText(each, [...path, index]));
   }
 
   /** A number or boolean as it was written, because YAML changes 1.50 and 0640. */

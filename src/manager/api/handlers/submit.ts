@@ -3,7 +3,7 @@ import { type TaskId, taskId } from '../../../model/ids.js';
 import { withCompressedInput } from '../../../cluster/codec/payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
-import { FINISHED, NO_RESULT, type TaskSpec } from '../../../model/model.js';
+import { FINISHED, NO_RESULT, type ParameterValues, type TaskSpec } from '../../../model/model.js';
 import { findTask } from '../../../cluster/queries/views.js';
 import { canSee } from '../../../model/scope.js';
 import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
@@ -18,7 +18,6 @@ import {
 } from '../../../protocol/errors.js';
 import { MAX_JSON_DEPTH } from '../../../model/model.js';
 import type { SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
-import { validateImageName } from '../../../protocol/image-name.js';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../shared/json-size.js';
 import { type Caller, checkRunPermission } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
@@ -34,6 +33,7 @@ import {
   validateOrderedSteps,
   withLinks,
 } from './workflows/links.js';
+import { validateReferences } from './workflows/parameters.js';
 import { requireSuccess } from './outcomes.js';
 import { type Proposal, describeRejection, STATE_FULL_RETRY_MS } from './rejections.js';
 import { toClusterTime } from '../../../model/dates.js';
@@ -240,7 +240,7 @@ export function validateTask(
   request: TaskRequest,
   id: TaskId,
   caller: Caller | null,
-  maxDependencies?: number,
+  workflow?: { readonly maxDependencies: number; readonly parameters: ParameterValues | undefined },
 ): number | Rejection {
   const denied = checkRunPermission(request, caller);
   if (denied !== null) return rejectTask(id, { path: [], reason: denied }, 'permissionDenied');
@@ -267,8 +267,9 @@ export function validateTask(
   const invalid =
     validateTaskOptions(request) ??
     validateRun(request) ??
+    (request.run.type === 'handler' ? null : validateReferences(request, workflow?.parameters)) ??
     validateConstraints(request.constraints) ??
-    (hasLinks(request) ? validateLinks(request, id, maxDependencies) : null) ??
+    (hasLinks(request) ? validateLinks(request, id, workflow?.maxDependencies) : null) ??
     validateOrderedSteps(countOrderedSteps(deps.replica, request, size), 'array');
   return invalid === null ? size : rejectTask(id, invalid);
 }
@@ -300,8 +301,6 @@ function validateRun({ run, secrets = [] }: TaskRequest): FieldProblem | null {
     return run.argv[0] === ''
       ? invalid(['argv', 0], 'it is empty: give the name of the program')
       : null;
-  const imageError = validateImageName(run.image);
-  if (imageError !== null) return invalid(['image'], imageError);
   if (run.entrypoint?.[0] === '')
     return invalid(['entrypoint', 0], 'it is empty: name a program, or give [] for no entry point');
   const targets = (run.mounts ?? []).map(({ target }) => target);

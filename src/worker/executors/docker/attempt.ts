@@ -28,8 +28,9 @@ import {
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
 import { ImagePullError, pullImage } from './pull.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
-import { toWorkflowVariables } from '../results.js';
-import { copyResults } from './results-archive.js';
+import { toWorkflowVariables, writeResults } from '../results.js';
+import { succeedWith } from '../value-file.js';
+import { copyFiles, fetchValueFile, openResultsFile } from './results-archive.js';
 
 /** What an attempt needs from its executor. */
 export interface AttemptContext {
@@ -81,6 +82,7 @@ export class ContainerAttempt implements RunningAttempt {
   #exitedUnobserved = false;
   /** The container, if it was not seen to end after SIGKILL. */
   #survivorId: string | null = null;
+  #resultVariables: Record<string, string> = {};
   #pulled = false;
   #isGuarded = false;
   #hasStarted = false;
@@ -222,17 +224,14 @@ export class ContainerAttempt implements RunningAttempt {
   async #continue(): Promise<ExecutionOutcome> {
     const { docker } = this.#context;
     let state: ContainerState['Status'] = 'created';
-    if (this.#id === null) this.#id = await this.#create();
-    else {
+    if (this.#id !== null) {
       state = (await docker.inspect(this.#id)).State.Status;
       this.#exitedUnobserved = state === 'exited';
     }
+    if (state === 'created' && this.#stopReason === null) await this.#prepare();
     const id = this.#id;
     if (id === null || (state === 'created' && this.#stopReason !== null))
       return this.#stoppedOutcome();
-    const { readResults } = this.#hooks;
-    if (state === 'created' && readResults !== undefined)
-      await copyResults(docker, id, readResults);
     const { copied } =
       state === 'created' ? await this.#output.attach(id) : { copied: this.#output.resume(id) };
     if (state === 'created') {
@@ -252,6 +251,20 @@ export class ContainerAttempt implements RunningAttempt {
     const { State } = await docker.inspect(id);
     this.#output.checkEnd(Date.parse(State.FinishedAt));
     return this.#outcome(State);
+  }
+
+  /** Creates the container unless it exists, and copies its files into it. */
+  async #prepare(): Promise<void> {
+    const results = this.#hooks.readResults === undefined ? null : await openResultsFile();
+    try {
+      if (results !== null)
+        this.#resultVariables = await writeResults(this.#assignment, this.#hooks, results.fd);
+      this.#id ??= await this.#create();
+      if (this.#id !== null && this.#assignment.instance === undefined)
+        await copyFiles(this.#context.docker, this.#id, results);
+    } finally {
+      await results?.close();
+    }
   }
 
   /** Starts the watchdog once, if there is one. Returns why that failed, or null. */
@@ -321,6 +334,7 @@ export class ContainerAttempt implements RunningAttempt {
     const own = {
       ...this.#context.variables,
       ...toTraceVariables(this.#assignment),
+      ...this.#resultVariables,
       ...toWorkflowVariables(this.#assignment, ''),
       QUORATE_TASK_ID: taskId,
       QUORATE_EPOCH: epoch,
@@ -410,7 +424,10 @@ export class ContainerAttempt implements RunningAttempt {
         error: 'the container was stopped from outside: its engine was stopped or restarted',
       });
     // A pipeline exits with 0 if only its first part was killed.
-    if (exitCode === 0 && !OOMKilled) return createOutcome('succeeded', fields);
+    if (exitCode === 0 && !OOMKilled)
+      return this.#assignment.instance === undefined
+        ? succeedWith(await fetchValueFile(this.#context.docker, this.#id as string), fields)
+        : createOutcome('succeeded', fields);
     if (!OOMKilled && !events.includes('oom'))
       return createOutcome('failed', { ...fields, error: `exited with code ${exitCode}` });
     const reason =

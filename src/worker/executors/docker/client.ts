@@ -113,6 +113,18 @@ export class DockerClient {
     );
   }
 
+  /** Passes a path of a container to `read`, as a tar archive. Returns null if it does not exist. */
+  readArchive<Result>(
+    id: string,
+    path: string,
+    read: (archive: Readable) => Promise<Result>,
+  ): Promise<Result | null> {
+    return this.#request(async (docker, abortSignal) => {
+      const archive = (await docker.getContainer(id).getArchive({ path, abortSignal })) as Readable;
+      return read(archive).finally(() => archive.destroy());
+    }).catch((error) => ignoreStatus(404)(error) ?? null);
+  }
+
   /** Does nothing if the container runs already. */
   async start(id: string): Promise<void> {
     await this.#request((docker, abortSignal) =>

@@ -1,34 +1,53 @@
-import { mkdtemp, open, rm } from 'node:fs/promises';
+/** Copies files into and out of a container. A mount would need a shared file system. */
+import { type FileHandle, mkdtemp, open, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ResultReader } from '../executor.js';
-import { RESULTS_FILE, writeResults } from '../results.js';
+import { buffer } from 'node:stream/consumers';
+import type { Readable } from 'node:stream';
+import { RESULTS_FILE } from '../results.js';
+import { checkValueFile, NO_VALUE, VALUE_FILE, type ValueFile } from '../value-file.js';
 import type { DockerClient } from './client.js';
 
-/** Copies the results to the root of a created container. A mount would need a shared file system. */
-export async function copyResults(
-  docker: DockerClient,
-  id: string,
-  read: ResultReader,
-): Promise<void> {
-  // An archive begins with the size, so the results go to a file first. It has no name.
+/** An archive begins with the size, so the results go to a file first. It has no name. */
+export async function openResultsFile(): Promise<FileHandle> {
   const directory = await mkdtemp(join(tmpdir(), 'quorate-results-'));
-  const file = await open(join(directory, RESULTS_FILE), 'wx+').finally(() =>
+  return open(join(directory, RESULTS_FILE), 'wx+').finally(() =>
     rm(directory, { recursive: true }),
   );
-  try {
-    await writeResults(read, file.fd);
-    const { size } = await file.stat();
-    const { default: tar } = await import('tar-stream');
-    const archive = tar.pack();
+}
+
+/** Puts the results, and a value file that any user can write, into a created container's root. */
+export async function copyFiles(
+  docker: DockerClient,
+  id: string,
+  results: FileHandle | null,
+): Promise<void> {
+  const { default: tar } = await import('tar-stream');
+  const archive = tar.pack();
+  archive.entry({ name: VALUE_FILE, mode: 0o666 }, '');
+  if (results === null) archive.finalize();
+  else {
+    const { size } = await results.stat();
     const entry = archive.entry({ name: RESULTS_FILE, size, mode: 0o444 }, () =>
       archive.finalize(),
     );
-    const content = file.createReadStream({ start: 0, autoClose: false });
+    const content = results.createReadStream({ start: 0, autoClose: false });
     // The archive ends with an error if the file cannot be read, and so does the request.
     content.on('error', (error) => archive.destroy(error)).pipe(entry);
-    await docker.extract(id, archive);
-  } finally {
-    await file.close();
   }
+  await docker.extract(id, archive);
+}
+
+/** Reads the value file of a container that has exited. Throws the engine's errors. */
+export async function fetchValueFile(docker: DockerClient, id: string): Promise<ValueFile> {
+  const { default: tar } = await import('tar-stream');
+  const readFirstEntry = (archive: Readable) =>
+    new Promise<ValueFile>((resolve, reject) => {
+      const entries = tar.extract().on('entry', ({ type, size = 0 }, content) => {
+        resolve(checkValueFile(type === 'file', size) ?? buffer(content));
+      });
+      entries.on('error', reject).on('finish', () => resolve(NO_VALUE));
+      archive.on('error', (error) => entries.destroy(error)).pipe(entries);
+    });
+  return (await docker.readArchive(id, `/${VALUE_FILE}`, readFirstEntry)) ?? NO_VALUE;
 }

@@ -13,7 +13,6 @@ import {
   failure,
   finishedAttempt,
   codedFailure,
-  type ResultReader,
   type RunningAttempt,
   safeString,
   type StopReason,
@@ -46,6 +45,7 @@ import { ScratchDirectories } from './scratch.js';
 import { signalName, signalNumber } from '../signals.js';
 import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
 import { RESULTS_FILE, toWorkflowVariables, writeResults } from '../results.js';
+import { readValueFile, succeedWith } from '../value-file.js';
 
 /** The only variables that programs inherit, so that the worker's secrets do not leak. */
 export const INHERITED_VARIABLES = [
@@ -173,7 +173,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       }
       const login =
         user === null ? null : { ...loginVariables(user.name), HOME: user.home ?? scratch };
-      const program: Program = {
+      const program = {
         argv: run.argv,
         environment: {
           HOME: scratch,
@@ -189,7 +189,12 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         oomScoreAdj: oomScoreAdjFor(resources.memoryMiB),
         mergeOutput: settings.mergeOutput,
         groups: group?.directories ?? [],
-      };
+      } satisfies Program;
+      const prepared =
+        readResults &&
+        prepareResults(assignment, { readResults, output }, resultsFile as number).then(
+          (results) => void Object.assign(program.environment, results),
+        );
       const attempt = new ExecAttempt(
         assignment,
         program,
@@ -199,7 +204,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
           onStarted,
           group,
           watchdog,
-          prepared: readResults && prepareResults(readResults, resultsFile as number),
+          prepared,
         },
         options,
         launchers,
@@ -218,16 +223,16 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
   };
 }
 
-async function prepareResults(read: ResultReader, descriptor: number): Promise<void> {
+const prepareResults: typeof writeResults = async (assignment, hooks, descriptor) => {
   try {
     fchmodSync(descriptor, 0o444);
-    await writeResults(read, descriptor);
+    return await writeResults(assignment, hooks, descriptor);
   } catch (error) {
     throw new Error(`the results of its dependencies cannot be fetched: ${safeString(error)}`);
   } finally {
     closeSync(descriptor);
   }
-}
+};
 
 const loginVariables = (name: string): Record<string, string> => ({
   USER: name,
@@ -494,9 +499,9 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
         `the node ran out of memory for tasks, and the kernel killed a process of this one (${cause})`,
         fields,
       );
-    return code === 0
-      ? createOutcome('succeeded', fields)
-      : createOutcome('failed', { ...fields, error: cause });
+    if (code !== 0) return createOutcome('failed', { ...fields, error: cause });
+    if (this.#assignment.instance !== undefined) return createOutcome('succeeded', fields);
+    return succeedWith(readValueFile(this.#program.scratch, this.#program.user?.uid), fields);
   }
 
   #end(outcome: ExecutionOutcome): void {

@@ -18,6 +18,7 @@ import {
   type ExecutorHooks,
   failure,
   finishedAttempt,
+  MAX_VALUE_BYTES,
   type RunningAttempt,
   type StopReason,
   stoppedState,
@@ -75,8 +76,6 @@ export class StoppedError extends Error {
   }
 }
 
-/** The longest result of a handler, as JSON. */
-const MAX_VALUE_BYTES = 1 << 20;
 const MAX_MESSAGE_CHARS = 1024;
 
 export function createHandlerExecutor(options: {
@@ -124,6 +123,7 @@ export function createHandlerExecutor(options: {
   };
 }
 
+const NO_PARAMETERS = Object.freeze({});
 const noResults: HandlerContext['results'] = () => collectResults(undefined);
 const streamNoResults: HandlerContext['streamResults'] = () => streamResults(undefined);
 
@@ -221,6 +221,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       devices: this.#resources.devices,
       secrets: this.#resources.secrets,
       arrayIndex: this.#assignment.arrayIndex ?? null,
+      arraySize: this.#assignment.arraySize ?? null,
+      workflowId: this.#assignment.workflowId ?? null,
+      step: this.#assignment.step ?? null,
+      parameters: this.#assignment.parameters ?? NO_PARAMETERS,
       dependencyTraces: this.#assignment.dependencyTraces ?? null,
       results: read === undefined ? noResults : () => collectResults(read),
       streamResults: read === undefined ? streamNoResults : () => streamResults(read),

@@ -4,7 +4,7 @@ import { toTemplate } from '../../../../cluster/commands/links.js';
 import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/workflows.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import { RawNumber } from '../../../../model/json-numbers.js';
+import { RawNumber, stringifyJson } from '../../../../model/json-numbers.js';
 import {
   type Dependency,
   handlerOf,
@@ -14,6 +14,7 @@ import {
   type WorkflowSpec,
   WORKFLOW_RUN,
 } from '../../../../model/model.js';
+import { countCombinations, toVariableText } from '../../../../model/parameters.js';
 import { queueOf } from '../../../../model/queue.js';
 import { partsOf } from '../../../../model/scope.js';
 import {
@@ -45,7 +46,7 @@ export const parseDependencies = (dependsOn: TaskRequest['dependsOn'] = []): Dep
 
 /** Returns what is wrong, or null. `maxDependencies` is higher within a workflow. */
 export function validateLinks(
-  { dependsOn, array, unique }: Pick<TaskRequest, 'dependsOn' | 'array' | 'unique'>,
+  { dependsOn, array, unique, run }: Partial<TaskRequest>,
   id: string,
   maxDependencies = MAX_EARLIER_DEPENDENCIES,
 ): FieldProblem | null {
@@ -63,9 +64,21 @@ export function validateLinks(
       `it has ${seen.size} tasks, and at most ${maxDependencies} are allowed: depend on their workflow or array instead`,
     );
   if (array === undefined) return null;
-  const size = arraySize(array);
-  if (size < 1)
-    return invalid(['array', 'to'], `${array.to} is less than array.from (${array.from})`);
+  const { from, to, inputs, matrix } = array;
+  const forms = [from ?? to, inputs, matrix].filter((form) => form !== undefined);
+  if (forms.length !== 1 || (from === undefined) !== (to === undefined))
+    return invalid(['array'], 'give either from and to, or inputs, or matrix');
+  const size = countElements(array);
+  if (size < 1 && from !== undefined)
+    return invalid(['array', 'to'], `${to} is less than array.from (${from})`);
+  if (inputs !== undefined && run?.type === 'handler' && run.input !== undefined)
+    return invalid(['run', 'input'], 'array.inputs gives each element its input: remove this one');
+  const unfit = run?.type === 'handler' ? -1 : (inputs?.findIndex(isUnfitVariable) ?? -1);
+  if (unfit >= 0)
+    return invalid(
+      ['array', 'inputs', unfit],
+      `a program gets it as a variable, which has at most ${MAX_VARIABLE_BYTES} bytes and no NUL`,
+    );
   if (size > MAX_ARRAY_SIZE)
     return invalid(
       ['array'],
@@ -73,7 +86,24 @@ export function validateLinks(
     );
   if (typeof unique === 'object' && unique?.onConflict === 'coalesce')
     return invalid(['unique', 'onConflict'], 'an array cannot be coalesced: use another value');
-  return validateIdLength(`${id}:${array.to}`);
+  return validateIdLength(`${id}:${toRange(array).to}`);
+}
+
+type ArrayRequest = NonNullable<TaskRequest['array']>;
+
+/** The elements of a list or matrix count from 0. An empty one ends at -1. */
+const toRange = ({ from = 0, to, inputs, matrix = {} }: ArrayRequest) => ({
+  from,
+  to: to ?? (inputs?.length ?? countCombinations(matrix)) - 1,
+});
+export const countElements = (array: ArrayRequest): number => arraySize(toRange(array));
+
+/** Linux allows 128 KiB for one variable. */
+const MAX_VARIABLE_BYTES = 65_536;
+
+function isUnfitVariable(input: unknown): boolean {
+  const text = toVariableText(input);
+  return text.includes('\0') || Buffer.byteLength(text) > MAX_VARIABLE_BYTES;
 }
 
 /** The steps of creating an array in an ordered group, or 0. `bytes` is the size of the request. */
@@ -81,7 +111,7 @@ export function countOrderedSteps(replica: Replica, request: TaskRequest, bytes:
   const { array, run, queue = '', group = '' } = request;
   return array !== undefined &&
     isInOrderedGroup(replica.state.queues, { run, options: { queue }, own: { group } })
-    ? arraySize(array) * Math.ceil(bytes / BYTES_PER_STEP)
+    ? countElements(array) * Math.ceil(bytes / (array.inputs?.length || 1) / BYTES_PER_STEP)
     : 0;
 }
 
@@ -109,10 +139,13 @@ export const validateIdLength = (id: string): FieldProblem | null =>
 export function withLinks(spec: TaskSpec, request: TaskRequest, caller: Caller | null): TaskSpec {
   const links = toLinks(request.dependsOn, caller);
   if (request.array === undefined) return withOptions(spec, { links });
-  const { from, to, maxParallel = null } = request.array;
+  const { inputs, matrix, maxParallel = null } = request.array;
+  const toText = spec.run.type === 'handler' ? stringifyJson : toVariableText;
   return toWorkflowTask({ id: spec.id, ...optionsOf(spec) }, [spec], links, {
     digest: digestRequests([request]),
-    array: { from, to, maxParallel },
+    array: { ...toRange(request.array), maxParallel },
+    ...(inputs && { inputs: inputs.map((input) => toText(input)) }),
+    ...(matrix && { matrix }),
     template: toTemplate(withOptions({ ...spec, id: taskId('') }, { unique: null })),
   });
 }

@@ -2,9 +2,9 @@ import { withOptions } from '../../../../model/spec.js';
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import { scopedKey } from '../../../../cluster/state/unique-keys.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import type { TaskSpec, Unique } from '../../../../model/model.js';
+import type { ParameterValues, TaskSpec, Unique } from '../../../../model/model.js';
+import { sortedKeys } from '../../../../model/options/types.js';
 import {
-  arraySize,
   dependencyId,
   MAX_ARRAY_SIZE,
   MAX_DEPENDENCIES,
@@ -23,6 +23,7 @@ import {
 import type { WorkflowDefinition } from '../../../../protocol/schemas/workflows.js';
 import type { Caller } from '../../access/roles.js';
 import {
+  countElements,
   countOrderedSteps,
   digestRequests,
   parseDependencies,
@@ -32,6 +33,7 @@ import {
   validateLinks,
   validateOrderedSteps,
 } from './links.js';
+import { fillKey } from './parameters.js';
 import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { Rejection } from '../../../../model/command.js';
@@ -50,7 +52,7 @@ export interface WorkflowOptions {
 /** Validates a workflow, and returns its task and its size in bytes. Throws QuorateError. */
 export async function toWorkflowSpec(
   deps: Pick<SubmitDeps, 'maxTaskBytes' | 'replica'>,
-  { tasks, dependsOn = [], labels = {} }: WorkflowDefinition,
+  { tasks, dependsOn = [], labels = {}, parameters: given }: WorkflowDefinition,
   { id, maxBytes, unique }: WorkflowOptions,
   caller: Caller | null,
 ): Promise<{ spec: TaskSpec; bytes: number }> {
@@ -62,14 +64,23 @@ export async function toWorkflowSpec(
     if (problem !== null) throw invalid([...prefix, ...problem.path], problem.reason);
   };
   check(validateLinks({ dependsOn }, id));
+  for (const [name, value] of Object.entries(given ?? {}))
+    if (value === null)
+      throw invalid(
+        ['parameters', name],
+        `it has no value: give one, as with --param ${name}=VALUE`,
+      );
+  const parameters = given && (sortedKeys(given) as ParameterValues);
+  const parametersText = JSON.stringify(parameters) ?? '';
   const indexes = new Map(tasks.map((task, index) => [task.id, index]));
   const earlier = new Set<string>(parseDependencies(dependsOn).map(dependencyId));
   const keys = new Set<string>();
   const members: TaskSpec[] = [];
   const edges: number[][] = [];
-  const totals = { bytes: 0, edges: 0, elements: 0, orderedSteps: 0 };
-  let digest = '';
-  for (const [index, task] of tasks.entries()) {
+  const totals = { bytes: parametersText.length, edges: 0, elements: 0, orderedSteps: 0 };
+  let digest = parametersText;
+  for (const [index, written] of tasks.entries()) {
+    const task = fillKey(written, parameters, (why) => invalid(['tasks', index, 'unique'], why));
     if (index > 0 && index % SLICE_TASKS === 0) await deps.replica.work.resume('submit');
     const fullId = taskId(`${id}:${task.id}`);
     if (indexes.get(task.id) !== index)
@@ -78,7 +89,10 @@ export async function toWorkflowSpec(
         `two tasks are named ${task.id}`,
       );
     check(validateIdLength(fullId), 'tasks', index);
-    const bytes = validateTask(deps, task, fullId, caller, MAX_DEPENDENCIES);
+    const bytes = validateTask(deps, task, fullId, caller, {
+      maxDependencies: MAX_DEPENDENCIES,
+      parameters,
+    });
     if (typeof bytes !== 'number') throw nestError(['tasks', index], fromProblem(bytes));
     const spec = toTaskSpec(deps.replica, task, taskId(`:${task.id}`), caller);
     const local: number[] = [];
@@ -106,7 +120,7 @@ export async function toWorkflowSpec(
       digest = digestRequests(tasks.slice(index - (index % SLICE_TASKS), index + 1), digest);
     totals.bytes += bytes;
     totals.edges += own.length;
-    totals.elements += task.array === undefined ? 0 : arraySize(task.array);
+    totals.elements += task.array === undefined ? 0 : countElements(task.array);
     totals.orderedSteps += countOrderedSteps(deps.replica, task, bytes);
     if (totals.bytes > maxBytes)
       throw new QuorateError(
@@ -135,6 +149,7 @@ export async function toWorkflowSpec(
   const own = { id, labels, unique, submittedBy: caller?.name ?? '', tokenId: caller?.token ?? '' };
   const spec = toWorkflowTask(own, members, toLinks(dependsOn, caller), {
     digest,
+    ...(parameters && { parameters }),
     members: order.map((index) => toTemplate(members[index] as TaskSpec)),
   });
   return { spec, bytes: totals.bytes };

@@ -12,7 +12,8 @@ import { toWallTime } from '../../../../model/dates.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/model.js';
 import { canSee } from '../../../../model/scope.js';
-import { MAX_WORKFLOW_BYTES } from '../../../../model/workflow.js';
+import { getCombination } from '../../../../model/parameters.js';
+import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { measureJson } from '../../../shared/json-size.js';
@@ -166,6 +167,7 @@ export function workflowHandlers(options: HandlersOptions) {
       const owner = requireWorkflow(params.id, caller);
       const isInStep = await selectStep(owner, query.step);
       const { state } = replica;
+      const { matrix } = workflowOf(owner) ?? {};
       const active = query.state === undefined ? null : countActiveMembers(state);
       const { views, next } = takePage(
         listMembers(createReader(), owner, from),
@@ -174,7 +176,7 @@ export function workflowHandlers(options: HandlersOptions) {
           if (!isInStep(index)) return null;
           const view = memberView(state, id, task);
           return active === null || getCountedState(state, task, view, active) === query.state
-            ? view
+            ? { ...view, ...(matrix && { matrix: getCombination(matrix, index) }) }
             : null;
         },
       );

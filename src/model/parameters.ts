@@ -1,0 +1,59 @@
+/** The parameters of a workflow and the values of a matrix (docs/workflows.md#parameters). */
+import { stringifyJson } from './json-numbers.js';
+import type { Matrix, ParameterValues } from './model.js';
+
+export const PARAMETER_PATTERN = '^[A-Za-z][A-Za-z0-9_]{0,63}$';
+
+/** `${NAME}`, or its escape `$${NAME}`, as Compose writes them. */
+const REFERENCE = /\$?\$\{(\w+)\}/g;
+
+/** Replaces `${NAME}`. A name that `values` lacks stays as it is, because it may be a shell's. */
+export const fillText = (text: string, values: ParameterValues): string =>
+  text.replace(REFERENCE, (reference, name: string) => {
+    if (!Object.hasOwn(values, name)) return reference;
+    return reference.startsWith('$$') ? reference.slice(1) : (values[name] as string);
+  });
+
+/** The name in each `${NAME}` of a text. */
+export const listReferences = (text: string): string[] =>
+  [...text.matchAll(REFERENCE)].flatMap(([all, name]) => (all[1] === '$' ? [] : [name as string]));
+
+/** The fields of a `run` that are lists of words. */
+export const COMMAND_FIELDS = ['argv', 'entrypoint', 'command'] as const;
+
+export type FillableRun = { readonly image?: string; readonly env?: ParameterValues } & {
+  readonly [Field in (typeof COMMAND_FIELDS)[number]]?: readonly string[] | null;
+};
+
+/** Fills in the image, commands and variables of a run, and adds the values as variables. */
+export function fillRun<Run extends FillableRun>(run: Run, values: ParameterValues): Run {
+  const fill = (text: string): string => fillText(text, values);
+  const env = Object.entries(run.env ?? {}).map(([name, text]) => [name, fill(text)]);
+  const commands = COMMAND_FIELDS.flatMap((field) =>
+    run[field] == null ? [] : [[field, run[field].map(fill)]],
+  );
+  return {
+    ...run,
+    ...Object.fromEntries(commands),
+    ...(run.image !== undefined && { image: fill(run.image) }),
+    env: { ...values, ...Object.fromEntries(env) },
+  };
+}
+
+/** The values of the element with this index. The last name changes fastest. */
+export function getCombination(matrix: Matrix, index: number): ParameterValues {
+  let stride = countCombinations(matrix);
+  return Object.fromEntries(
+    Object.entries(matrix).map(([name, values]) => {
+      stride /= values.length;
+      return [name, values[Math.floor(index / stride) % values.length] as string];
+    }),
+  );
+}
+
+export const countCombinations = (matrix: Matrix): number =>
+  Object.values(matrix).reduce((count, values) => count * values.length, 1);
+
+/** A JSON value as a program gets it in a variable: a string as it is, anything else as JSON. */
+export const toVariableText = (value: unknown): string =>
+  typeof value === 'string' ? value : stringifyJson(value);

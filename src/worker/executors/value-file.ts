@@ -1,0 +1,82 @@
+/** The file in which a program or container leaves the `value` of its result. It is not trusted. */
+import { closeSync, constants, fstatSync, lstatSync, openSync, readSync } from 'node:fs';
+import { join } from 'node:path';
+import { parsePayload, stringifyJson, toBigInt } from '../../model/json-numbers.js';
+import { type Json, MAX_JSON_DEPTH } from '../../model/model.js';
+import {
+  type AttemptResult,
+  codedFailure,
+  createOutcome,
+  type ExecutionOutcome,
+  MAX_VALUE_BYTES,
+} from './executor.js';
+
+export const VALUE_FILE = 'quorate-value.json';
+
+/** The bytes of the file, which are none if it is missing; or why it was not read. */
+export type ValueFile = Uint8Array | string;
+export const NO_VALUE: ValueFile = new Uint8Array();
+
+/** Why a file with these properties must not be read, or null. */
+export function checkValueFile(isRegular: boolean, size: number): string | null {
+  if (!isRegular) return 'is not a regular file';
+  return size > MAX_VALUE_BYTES
+    ? `has ${size} bytes, and at most ${MAX_VALUE_BYTES} are allowed: store the data elsewhere`
+    : null;
+}
+
+/** Reads the file in a scratch directory. It must be the program's own, as the worker may be root. */
+export function readValueFile(scratch: string, uid: number | undefined): ValueFile {
+  const path = join(scratch, VALUE_FILE);
+  let descriptor: number | undefined;
+  try {
+    if (lstatSync(scratch, { throwIfNoEntry: false })?.isDirectory() !== true) return NO_VALUE;
+    const found = lstatSync(path, { throwIfNoEntry: false });
+    if (found === undefined) return NO_VALUE;
+    if (!found.isFile()) return checkValueFile(false, 0) as string;
+    // Another program can swap the file at any time, so only the open one counts.
+    descriptor = openSync(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
+    const stats = fstatSync(descriptor);
+    if (uid !== undefined && stats.uid !== uid) return 'belongs to another user';
+    const problem = checkValueFile(stats.isFile(), stats.size);
+    if (problem !== null) return problem;
+    const bytes = Buffer.alloc(stats.size);
+    return bytes.subarray(0, readSync(descriptor, bytes));
+  } catch (error) {
+    return `cannot be read (${(error as NodeJS.ErrnoException).code})`;
+  } finally {
+    if (descriptor !== undefined) closeSync(descriptor);
+  }
+}
+
+/** The outcome of a program that has exited with 0. It has done its work, so it is not retried. */
+export function succeedWith(file: ValueFile, fields: Partial<AttemptResult>): ExecutionOutcome {
+  const invalid = (reason: string): ExecutionOutcome =>
+    codedFailure('invalidValue', `$QUORATE_VALUE_FILE ${reason}`, {
+      ...fields,
+      nonRetryable: true,
+    });
+  if (typeof file === 'string') return invalid(file);
+  if (file.length === 0) return createOutcome('succeeded', fields);
+  let value: Json;
+  try {
+    value = parsePayload(new TextDecoder('utf-8', { fatal: true }).decode(file), toBigInt) as Json;
+  } catch {
+    // The parser's message quotes a part of the text, which may be a part of a secret.
+    return invalid('is not one JSON value in UTF-8: write one such as {"version":"1.2"}');
+  }
+  if (!isStorable(value, MAX_JSON_DEPTH))
+    return invalid(`nests deeper than ${MAX_JSON_DEPTH} levels, or has a number like 1e999`);
+  // It can grow, because 1e20 is written with all its digits.
+  const bytes = Buffer.byteLength(stringifyJson(value));
+  const problem = checkValueFile(true, bytes);
+  return problem === null
+    ? createOutcome('succeeded', { ...fields, value }, bytes)
+    : invalid(problem);
+}
+
+function isStorable(value: unknown, levels: number): boolean {
+  if (typeof value === 'number') return Number.isFinite(value);
+  if (typeof value !== 'object' || value === null) return true;
+  return levels > 0 && Object.values(value).every((part) => isStorable(part, levels - 1));
+}

@@ -361,9 +361,11 @@ function checkNodes(state: ClusterState): void {
     sessions.add(node.session);
     invariant(
       node.state === 'lost'
-        ? node.assigned.size === 0
+        ? [...node.assigned.values()].every(
+            ({ options }) => options.kind === 'instance' && !options.exclusive,
+          )
         : (node.state === 'draining') === node.draining,
-      'a lost node has no tasks, and any other is draining if requested',
+      'a lost node has only instances, and any other is draining if requested',
       id,
       node.state,
     );

@@ -83,9 +83,10 @@ function hasEnded(service: ServiceView, version: number): boolean {
     if (rollout.state === 'rollingBack' && !isStuck) return false;
     const outcome =
       rollout.state === 'failed'
-        ? 'there is no earlier version to return to, so the cluster keeps starting it'
+        ? 'the cluster keeps starting it: there is no earlier version, or it may have changed the data of one'
         : `it ${isBack ? 'was' : 'is being'} rolled back to version ${service.version}`;
-    const text = `version ${version} has failed, and ${outcome}. Instance ${failure.instanceId}: ${failure.reason}`;
+    const cause = failure.instanceId === null ? 'There was' : `Instance ${failure.instanceId}:`;
+    const text = `version ${version} has failed, and ${outcome}. ${cause} ${failure.reason}`;
     throw new RolloutError('rolloutFailed', service, text, failure.instanceId);
   }
   if (service.version !== version) {

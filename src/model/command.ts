@@ -78,6 +78,8 @@ type CommandBody =
       readonly nodeId: NodeId;
       readonly session: Session;
       readonly reason: string;
+      /** Its instances are known to have ended too. */
+      readonly endsInstances?: true;
     }
   /** With a session: only if still lost under it. Without: also revokes name and certificates. */
   | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
@@ -137,11 +139,10 @@ type CommandBody =
     }
   | { readonly type: 'scaleService'; readonly id: string; readonly replicas: number }
   | { readonly type: 'restartService'; readonly id: string; readonly requestId: string }
-  /** With null, to the last version before the current one whose rollout completed. */
   | {
       readonly type: 'rollbackService';
       readonly id: string;
-      readonly version: number | null;
+      readonly version: number;
       readonly requestId: string;
     }
   | { readonly type: 'removeService'; readonly id: string }

@@ -124,7 +124,7 @@ export const toRule = ({ rule, host, pathPrefix }: ServiceRoute): string =>
     .filter(Boolean)
     .join(' && ');
 
-/** The settings of a service that apply to all its versions. */
+/** What a definition says beside the template. A change of these replaces no instance. */
 export interface ServiceSettings {
   readonly id: string;
   /** Decides which tokens may see, change and run it, and nothing else. Never changes. */
@@ -140,12 +140,16 @@ export interface ServiceSettings {
 export interface ServiceVersion {
   readonly number: number;
   readonly template: InstanceTemplate;
+  /** What a rollback to it restores. Its route never changes, and `scale` changes all versions. */
+  readonly settings: ServiceSettings;
+  /** The first digest that one of its instances has reported, or null. */
+  readonly imageDigest: string | null;
   /** The token that created it, which may see its `env`. */
   readonly tokenId: string;
   readonly createdAt: ClusterTime;
 }
 
-/** failed: there was no version to roll back to. Its instances are still restarted, and it may still complete. */
+/** failed: it could not be rolled back. Its instances are still restarted, and it may still complete. */
 export const ROLLOUT_STATES = [
   'progressing',
   'complete',
@@ -169,16 +173,30 @@ export interface Rollout {
   readonly startedAt: ClusterTime;
   /** How many instances of the new version have failed. */
   readonly failures: number;
-  /** The failure that ended it, with the end of that instance's output; or null. */
-  readonly failure: (InstanceFailure & { readonly output: string }) | null;
+  readonly failure: RolloutFailure | null;
+  /** When `update.progressDeadline` begins to run. It may lie in the future. */
+  readonly progressAt: ClusterTime;
+  /** The nodes on which a global service did not work before. They cannot fail the rollout. */
+  readonly brokenNodeIds: readonly NodeId[];
+}
+
+/** What has ended a rollout: an instance, with the end of its output, or else the deadline. */
+export interface RolloutFailure extends Omit<InstanceFailure, 'instanceId'> {
+  readonly instanceId: TaskId | null;
+  readonly output: string;
 }
 
 export interface Service extends ServiceSettings {
   /** The version that instances should have. */
   readonly version: number;
-  /** The version whose rollout completed last, and the one before it; or null. */
+  /** The version whose rollout completed last, or null. */
   readonly stableVersion: number | null;
-  readonly previousVersion: number | null;
+  /** The versions that have served, latest last. A rollback drops those after its target. */
+  readonly servedVersions: readonly number[];
+  /** Whether a version other than the stable one may have run, and changed data, since then. */
+  readonly hasUnstableRun: boolean;
+  /** The nodes that have the data of a single writer. Its instances run on the first `replicas`. */
+  readonly dataNodeIds: readonly NodeId[];
   /** Oldest first. The newest is always kept, so that no number is used twice. */
   readonly versions: readonly ServiceVersion[];
   readonly rollout: Rollout;
@@ -197,6 +215,7 @@ export interface Service extends ServiceSettings {
 
 /** Where a new instance may run. */
 export interface InstancePlacement {
+  readonly version: number;
   /** null for any node. */
   readonly nodeId: NodeId | null;
   /** The value of the `spreadBy` label, which is empty for a node without it. null for any. */
@@ -205,26 +224,37 @@ export interface InstancePlacement {
   readonly restarts: number;
 }
 
+/** The last report about an instance. */
+export interface RecordedStatus extends Required<Omit<InstanceStatus, 'imageDigest'>> {
+  /** The attempt that it is about. */
+  readonly epoch: Epoch;
+  /** Since when `health` has held. */
+  readonly since: ClusterTime;
+  /** Whether this attempt has ever been healthy. */
+  readonly wasHealthy: boolean;
+}
+
 /** Belongs to the task with the same id. After a failure it stays until it is replaced. */
 export interface Instance extends InstancePlacement {
   readonly id: TaskId;
   readonly serviceId: string;
-  readonly version: number;
   readonly createdAt: ClusterTime;
-  /** The last report, with the attempt that it is about, and since when `health` has held. */
-  readonly status: (InstanceStatus & { readonly epoch: Epoch; readonly since: ClusterTime }) | null;
+  /** That of its version when it was created, or else the first that it has reported; or null. */
+  readonly imageDigest: string | null;
+  readonly status: RecordedStatus | null;
   /** Why it is being stopped as a failure, or null. */
   readonly failure: string | null;
   /** When its task ended in a failure, or 0. */
   readonly failedAt: ClusterTime;
 }
 
-/** Only `healthy` instances are listed for discovery. failed: it waits for its replacement. */
+/** unknown: its node is lost, and it may still run there. failed: it waits for its replacement. */
 export const INSTANCE_STATES = [
   'pending',
   'starting',
   'healthy',
   'unhealthy',
+  'unknown',
   'stopping',
   'failed',
 ] as const;
@@ -246,6 +276,10 @@ export interface ServiceStep {
   readonly start: readonly InstancePlacement[];
   /** The rollout or the removal has ended. */
   readonly isDone: boolean;
+  /** An instance of the desired version is available, which `servedVersions` does not show yet. */
+  readonly hasServed: boolean;
+  /** Why the rollout has missed its progress deadline, or null. */
+  readonly failure: string | null;
 }
 
 export const getVersion = (service: Service, number = service.version): ServiceVersion =>
@@ -254,13 +288,30 @@ export const getVersion = (service: Service, number = service.version): ServiceV
 export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
   state === 'progressing' || state === 'rollingBack';
 
-const ANYWHERE: InstancePlacement = { nodeId: null, zone: null, restarts: 0 };
+export const isSingleWriter = ({ template }: ServiceVersion): boolean =>
+  findSingleWriterMount(template.task) !== undefined;
+
+/**
+ * The version that is kept at strength during an update, and restored if the update fails; or null.
+ * There is none once a new version may have changed a single writer's data.
+ */
+export function findFallback(service: Service): ServiceVersion | null {
+  const { version, stableVersion, servedVersions, rollout } = service;
+  const number = stableVersion ?? servedVersions.findLast((each) => each !== version) ?? version;
+  if (rollout.state !== 'progressing' || number === version) return null;
+  const fallback = getVersion(service, number);
+  const hasData = isSingleWriter(fallback) || isSingleWriter(getVersion(service));
+  return hasData && service.hasUnstableRun ? null : fallback;
+}
+
+type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;
+const ANYWHERE: Place = { nodeId: null, zone: null };
 
 /** The task of an instance. It has one attempt, because the controller replaces it. */
 export function toInstanceSpec(
   { id: serviceId, queue, spreadBy }: ServiceSettings,
   { template, tokenId }: Pick<ServiceVersion, 'template' | 'tokenId'>,
-  { nodeId, zone }: InstancePlacement = ANYWHERE,
+  { nodeId, zone }: Place = ANYWHERE,
   id = '' as TaskId,
 ): TaskSpec {
   const spec = fromTemplate({ ...template.task, id });

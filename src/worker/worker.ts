@@ -313,7 +313,7 @@ export class Worker {
 
   /** Whether tasks may run containers here and the container engine responds. */
   get runsContainers(): boolean {
-    return this.#containers?.available === true;
+    return this.#containers?.available ?? this.#options.executors?.container !== undefined;
   }
 
   #openConnections(managers: readonly string[]): ConnectionPort {

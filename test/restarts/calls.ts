@@ -181,8 +181,13 @@ export class Draw {
 
   serviceOptions = () => ({
     command: [this.one('v1', 'v2')],
+    ...this.one({}, { image: 'db' }, { image: 'db', mounts: [{ source: '/srv', target: '/srv' }] }),
     ...this.one({ replicas: this.one(1, 2) }, { mode: 'global' }, { exclusive: true }),
-    update: { minHealthyTime: this.one(0, 1000), healthyDeadline: this.one(3000, 60_000) },
+    update: {
+      minHealthyTime: this.one(0, 1000),
+      healthyDeadline: this.one(3000, 60_000),
+      progressDeadline: this.one(1000, 60_000),
+    },
     ...this.some({ ports: () => ['http'], queue: this.queue, shutdownDelay: this.duration }, 0.3),
   });
 
@@ -192,14 +197,16 @@ export class Draw {
     const attempt = { taskId, epoch };
     if (this.#random.chance(instance === undefined ? 0.3 : 0.8)) {
       const running = { ...attempt, state: 'running', progress: null } as const;
-      const health = one('starting', 'healthy', 'healthy', 'healthy', 'unhealthy');
+      const health = one('starting', 'healthy', 'healthy', 'healthy', 'unhealthy', 'waiting');
+      const imageDigest = `sha256:${one('a', 'b').repeat(64)}`;
+      const status = { health, message: null, host: 'host', restarts: one(0, 0, 1), imageDigest };
       return instance === undefined
         ? one(
             running,
             { ...running, progress: { fraction: 0.5, message: null } },
             { ...running, stuck: {} },
           )
-        : { ...running, instance: { health, message: null, host: 'host', ports: { http: 80 } } };
+        : { ...running, instance: { ...status, ports: { http: 80 } } };
     }
     this.#scene.attempts.delete(epoch);
     return {
@@ -343,6 +350,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
           labels: { zone: draw.one('east', 'west') },
           capabilities: {
             programs: true,
+            containers: true,
             handlers: HANDLERS,
             ...draw.some({ concurrency: () => ({ a: 1 }) }),
           },

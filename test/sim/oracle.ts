@@ -29,6 +29,7 @@ import { EventChecker } from './checkers/events.js';
 import { Ledger } from './checkers/ledger.js';
 import { ReadChecker } from './checkers/reads.js';
 import { ScheduleChecker } from './checkers/schedules.js';
+import { RolloutChecker } from './checkers/rollouts.js';
 import { isInstanceId, ServiceChecker } from './checkers/services.js';
 import { SimFailure } from './failure.js';
 import { RecordDigest, type Share, getShare } from './record-digest.js';
@@ -52,6 +53,7 @@ export class Oracle {
   readonly queues = new QueueChecker();
   readonly workflows = new WorkflowChecker();
   readonly services = new ServiceChecker();
+  readonly rollouts = new RolloutChecker();
   readonly events = new EventChecker();
   /** The records that a disk must hold, including those of finished tasks. */
   readonly records = new Map<string, Uint8Array>();
@@ -114,6 +116,7 @@ export class Oracle {
       this.workflows.batch(block, outcomes);
       this.ledger.block(...plain, entry.index);
       this.services.batch(block, this.state);
+      this.rollouts.batch(block, outcomes, this.state);
       this.queues.batch(block, outcomes);
       this.schedules.block(block, outcomes, entry.index);
       this.asked.block(...plain, entry.index);

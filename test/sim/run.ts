@@ -143,6 +143,7 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   take('queues.', oracle.queues.stats);
   take('workflows.', oracle.workflows.stats);
   take('services.', oracle.services.stats);
+  take('services.', oracle.rollouts.stats);
   take('asked.', oracle.asked.stats);
   take('reads.', oracle.reads.stats);
   take('schedules.', oracle.schedules.stats);

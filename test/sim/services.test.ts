@@ -1,4 +1,4 @@
-/** Services under the usual faults (checkers/services.ts). The load of tasks is light. */
+/** Services under the usual faults (checkers/services.ts, rollouts.ts). The load of tasks is light. */
 import t from '../exact-tap.js';
 import { slow } from '../slow.js';
 import type { ProfileName } from './profiles.js';
@@ -11,7 +11,17 @@ const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
 const SEEDS = Number(process.env['SERVICE_SEEDS'] ?? 3);
 
 slow.test('services keep their limits, and converge', async (t) => {
-  const sums = { starts: 0, stops: 0, atMaxSurge: 0, atMaxUnavailable: 0, rollbacks: 0 };
+  const sums = {
+    starts: 0,
+    stops: 0,
+    atMaxSurge: 0,
+    atMaxUnavailable: 0,
+    rollbacks: 0,
+    silent: 0,
+    unhealthy: 0,
+    hopeless: 0,
+    writerStarts: 0,
+  };
   for (let seed = FIRST; seed < FIRST + SEEDS; seed++) {
     const profile = PROFILES[seed % PROFILES.length] as ProfileName;
     const { failure, counts } = await runSeed(seed, {

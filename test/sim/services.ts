@@ -1,5 +1,5 @@
 import { type QuorateClient, QuorateError } from '../../src/client/index.js';
-import { getVersion, type Service } from '../../src/model/service.js';
+import { getVersion, type InstanceOptions, type Service } from '../../src/model/service.js';
 import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
 import {
   createOutcome,
@@ -7,26 +7,46 @@ import {
   type Executor,
   stoppedState,
 } from '../../src/worker/executors/executor.js';
+import type { SimFailure } from './failure.js';
 import { exclusiveProgram } from './programs.js';
-import type { SimRandom } from './random.js';
+import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
+import type { World } from './world.js';
 
 const EXPECTED = /^(serviceNotFound|serviceConflict|upgradeUnfinished)$/;
-const IDS = { 'svc-replicated': 4, 'svc-global': 1, 'svc-exclusive': 1 };
+const IDS = { 'svc-replicated': 4, 'svc-global': 1, 'svc-exclusive': 1, 'svc-writer': 2 };
 const CRASH_MS = 150;
 const FOREVER_MS = 3_600_000;
 
-/** good: runs until it is stopped. crash: exits soon. sick: fails every health check. */
-type Fate = 'good' | 'crash' | 'sick';
+/** The checks of good versions fail for OUTAGE_MS in each period, until the cluster is healed. */
+const OUTAGE_PERIOD_MS = 11_000;
+const OUTAGE_MS = 3000;
+
+/**
+ * good: runs until it is stopped. crash: exits soon. sick: fails every health check. huge: fits no
+ * node.
+ */
+type Fate = 'good' | 'crash' | 'sick' | 'huge';
 
 export const isGoodVersion = (service: Service): boolean =>
   getVersion(service).template.task.labels?.['fate'] === 'good';
 
-/** Adds the programs of services, and their health checks, to an executor. */
-export function simulateServers(process: Process, random: SimRandom, others: Executor): Executor {
+/** Adds the programs and containers of services, and their health checks, to an executor. */
+export function simulateServers(
+  world: World,
+  process: Process,
+  nodeId: string,
+  others: Executor,
+): Executor {
+  const random = new SimRandom(world.plan.seed, `servers of ${nodeId}`);
+  const isDependencyDown = (): boolean =>
+    world.healthySinceMs === null && world.scheduler.nowMs % OUTAGE_PERIOD_MS < OUTAGE_MS;
+  let writers = 0;
   return {
     start(assignment, hooks, resources) {
-      const [program, fate] = assignment.run.type === 'exec' ? assignment.run.argv : [];
+      const { run } = assignment;
+      const [program, fate] =
+        run.type === 'exec' ? run.argv : run.type === 'container' ? run.image.split(':') : [];
       if (hooks.onStarted !== undefined) process.clock.soon(hooks.onStarted);
       if (program !== 'serve' && program !== 'check')
         return others.start(assignment, hooks, resources);
@@ -34,10 +54,25 @@ export function simulateServers(process: Process, random: SimRandom, others: Exe
       const done = new Promise<ExecutionOutcome>((settle) => {
         resolve = settle;
       });
+      if (run.type === 'container') {
+        const { version } = assignment.instance as InstanceOptions;
+        try {
+          world.oracle.rollouts.writerStarted(assignment.taskId, version, nodeId, writers);
+        } catch (error) {
+          world.scheduler.breakWith(error as SimFailure);
+        }
+        writers++;
+        void done.then(() => writers--);
+      }
       const endAfter = (ms: number, state: ExecutionOutcome['state']): void =>
-        void process.clock.after(ms, () => resolve(createOutcome(state, {})));
+        void process.clock.after(ms, () =>
+          resolve(createOutcome(state, { exitCode: state === 'succeeded' ? 0 : 1 })),
+        );
       if (program === 'check')
-        endAfter(random.real(1, 50), fate === 'sick' ? 'failed' : 'succeeded');
+        endAfter(
+          random.real(1, 50),
+          fate === 'sick' || isDependencyDown() ? 'failed' : 'succeeded',
+        );
       else if (fate === 'crash') endAfter(CRASH_MS, 'failed');
       return {
         done,
@@ -80,8 +115,12 @@ export class ServiceWorkload {
       get: 1,
     });
     if (what === 'apply')
-      return this.apply(id, random.weighted<Fate>({ good: 4, crash: 1, sick: 1 }));
-    if (what === 'scale') return client.scaleService(id, random.between(0, this.#maxReplicas));
+      return this.apply(id, random.weighted<Fate>({ good: 4, crash: 1, sick: 1, huge: 1 }));
+    if (what === 'scale')
+      return client.scaleService(
+        id,
+        random.between(0, id === 'svc-writer' ? 1 : this.#maxReplicas),
+      );
     if (what === 'restart') return client.restartService(id);
     if (what === 'rollback') return client.rollbackService(id);
     return what === 'remove' ? client.removeService(id) : client.getService(id);
@@ -95,16 +134,30 @@ export class ServiceWorkload {
     const random = this.#random;
     const maxSurge = random.between(0, 2);
     // A version that crashes never becomes available.
-    const update = { minHealthyTime: 600, healthyDeadline: 500, maxFailures: random.between(0, 1) };
+    const update = {
+      minHealthyTime: 600,
+      healthyDeadline: 500,
+      progressDeadline: 8000,
+      maxFailures: random.between(0, 1),
+    };
     const common = {
       labels: { fate, build: String(random.between(1, 3)) },
       stopTimeout: random.pick([20, 300]),
       shutdownDelay: random.pick([0, 200]),
-      resources: { slots: id === 'svc-replicated' ? 1 : 0 },
+      resources: {
+        slots: id === 'svc-replicated' ? 1 : 0,
+        ...(fate === 'huge' && { memory: '256GiB' }),
+      },
       ...((fate === 'sick' || random.chance(0.5)) && {
-        healthCheck: { command: ['check', fate], interval: 1000 },
+        healthCheck: { command: ['check', fate], interval: 1000, failureThreshold: 2 },
       }),
     };
+    if (id === 'svc-writer') {
+      const { healthCheck: _, ...options } = common;
+      const mounts = [{ source: '/srv/data', target: '/data' }];
+      const image = `serve:${fate === 'sick' ? 'crash' : fate}`;
+      return { ...options, image, mounts, update, replicas: 1 };
+    }
     if (id === 'svc-exclusive') {
       const { run, ...lease } = exclusiveProgram(
         id,

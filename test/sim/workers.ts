@@ -10,7 +10,7 @@ import { type WorkerIdentity, createIdentity } from '../../src/worker/identity.j
 import { createHandlerExecutor } from '../../src/worker/executors/handler/handler.js';
 import { simulatePrograms } from './programs.js';
 import { SimFailure } from './failure.js';
-import { SimRandom } from './random.js';
+import type { SimRandom } from './random.js';
 import { simulateServers } from './services.js';
 import type { Process } from './scheduler.js';
 import type { WorkInput } from './workload.js';
@@ -77,6 +77,14 @@ export class SimWorker {
           },
         },
       };
+      const servers =
+        (world.plan.exclusive || world.plan.services) &&
+        simulateServers(
+          world,
+          process,
+          this.nodeId,
+          simulatePrograms(world, process, this.nodeId, this.#random.fork('programs')),
+        );
       const worker = new Worker({
         nodeId: this.nodeId,
         managers: world.addresses,
@@ -85,7 +93,7 @@ export class SimWorker {
         devices: { gpu: ['0', '1', '2'] },
         handlers,
         advertise: this.nodeId,
-        ...((world.plan.exclusive || world.plan.services) && {
+        ...(servers && {
           executors: {
             handler: createHandlerExecutor({
               handlers,
@@ -93,11 +101,8 @@ export class SimWorker {
               logger: world.logger(process),
               maxBlockMs: 300_000,
             }),
-            exec: simulateServers(
-              process,
-              new SimRandom(world.plan.seed, `servers of ${this.nodeId}`),
-              simulatePrograms(world, process, this.nodeId, this.#random.fork('programs')),
-            ),
+            exec: servers,
+            ...(world.plan.services && { container: servers }),
           },
         }),
         connection: world.lines(process, this.nodeId, this.#random.fork('lines')),

@@ -77,10 +77,11 @@ export abstract class ServiceClient extends AccessClient {
   }
 
   /**
-   * Begins to roll out an earlier version, by default the last that completed. Needs the role
-   * execute.
+   * Begins to roll out an earlier version, by default the last other one that has served. Needs
+   * the role execute.
    *
-   * @throws QuorateError serviceNotFound; serviceConflict if there is no such version.
+   * @throws QuorateError serviceNotFound; serviceConflict if there is no such version;
+   * permissionDenied if the token was not granted the host of its route.
    */
   rollbackService(id: string, version?: number): Promise<ServiceView> {
     const requestId = randomString(this.context.random, 16);

@@ -1,7 +1,17 @@
+import type { NodeId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
-import type { InstanceFailure, InstanceStatus, Service } from '../../model/service.js';
-import { wasStable } from '../queries/services.js';
+import {
+  getVersion,
+  type Instance,
+  type InstanceFailure,
+  type InstanceStatus,
+  isSingleWriter,
+  type Service,
+} from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
+import { isExempt, wasStable } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
+import { failRollout, withVersion } from './rollouts.js';
 
 /* What the tasks of instances do to their service. */
 
@@ -10,92 +20,121 @@ export const MAX_FAILURES = 10;
 const MAX_REASON_CHARS = 512;
 const MAX_OUTPUT_CHARS = 4096;
 
-/** Stores a change of a service, with an event if its rollout has changed or a user asked. */
-export function putService({ state, index }: ApplyContext, service: Service, isEvent = true): void {
-  const before = state.services.byId.get(service.id)?.rollout.state ?? null;
-  state.services.put({ ...service, revision: index });
-  if (isEvent || before !== service.rollout.state)
-    state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
-}
-
 export function reportInstance({ state }: ApplyContext, task: Task, status: InstanceStatus): void {
   const { services, recorder, nowMs } = state;
   const instance = services.instances.get(task.id);
   if (instance === undefined || instance.failedAt > 0) return;
-  const last = instance.status?.epoch === task.status.epoch ? instance.status : null;
-  const { health, message, host, ports } = status;
-  // A stopping instance keeps the time since which it was healthy.
-  const since =
-    last !== null && [last.health, 'stopping', 'restarting'].includes(health) ? last.since : nowMs;
+  const { epoch, nodeId } = task.status;
+  const last = instance.status?.epoch === epoch ? instance.status : null;
+  const { health, message, host, ports, restarts = 0, imageDigest = null } = status;
+  const hasRestarted = restarts > (last?.restarts ?? 0);
+  // An instance that ends keeps the time since which it was healthy.
+  const isUnchanged = !hasRestarted && [last?.health, 'stopping', 'restarting'].includes(health);
+  const since = last !== null && isUnchanged ? last.since : nowMs;
+  const wasHealthy = health === 'healthy' || last?.wasHealthy === true;
   services.putInstance({
     ...instance,
-    status: { health, message, host, ports, epoch: task.status.epoch, since },
+    imageDigest: instance.imageDigest ?? imageDigest,
+    status: { health, message, host, ports, restarts, epoch, since, wasHealthy },
   });
-  const { queue } = services.byId.get(instance.serviceId) as Service;
+  const before = services.byId.get(instance.serviceId) as Service;
+  let service = health === 'waiting' ? before : withRun(before, instance, nodeId as NodeId);
+  const version = getVersion(service, instance.version);
+  if (version.imageDigest === null && imageDigest !== null)
+    service = { ...service, versions: withVersion(service, { ...version, imageDigest }) };
+  if (wasHealthy && !last?.wasHealthy && instance.version === service.version)
+    service = withProgress(service, nowMs + service.update.minHealthyTime);
+  if (hasRestarted) {
+    const reason = 'it has exited, and its worker has restarted it in place';
+    service = withFailure(service, toFailure(instance, nodeId, nowMs, reason));
+  }
+  if (service !== before) services.put(service);
   if (last?.health !== health)
-    recorder.record(
-      'instance',
-      instance.id,
-      last?.health ?? null,
-      health,
-      queue,
-      task.status.nodeId,
-    );
+    recorder.record('instance', instance.id, last?.health ?? null, health, service.queue, nodeId);
+}
+
+/** Called when a worker gives an instance back, which may have run there without a report. */
+export function onInstanceReleased({ state: { services } }: ApplyContext, task: Task): void {
+  const instance = services.instances.get(task.id) as Instance;
+  const service = services.byId.get(instance.serviceId) as Service;
+  services.put(withRun(service, instance, task.status.nodeId as NodeId));
+}
+
+/** Records that the instance has run on this node, or may have. */
+function withRun(service: Service, { version }: Instance, nodeId: NodeId): Service {
+  const { dataNodeIds, replicas, stableVersion } = service;
+  const hasUnstableRun = service.hasUnstableRun || version !== stableVersion;
+  if (replicas !== null && isSingleWriter(getVersion(service, version)))
+    if (!dataNodeIds.includes(nodeId))
+      return { ...service, hasUnstableRun, dataNodeIds: [...dataNodeIds, nodeId] };
+  return hasUnstableRun === service.hasUnstableRun ? service : { ...service, hasUnstableRun };
+}
+
+const withProgress = (service: Service, progressAt: ClusterTime): Service =>
+  service.rollout.state === 'progressing' && progressAt > service.rollout.progressAt
+    ? { ...service, rollout: { ...service.rollout, progressAt } }
+    : service;
+
+const toFailure = (
+  { id: instanceId, version }: Instance,
+  nodeId: NodeId | null,
+  at: ClusterTime,
+  reason: string,
+): InstanceFailure => ({
+  instanceId,
+  version,
+  nodeId,
+  at,
+  reason: reason.slice(0, MAX_REASON_CHARS),
+});
+
+const withFailure = (service: Service, failure: InstanceFailure): Service => ({
+  ...service,
+  failures: [...service.failures, failure].slice(-2 * MAX_FAILURES),
+  failureCount: service.failureCount + 1,
+});
+
+/** Whether nothing of a finished task's last attempt has run, as its worker has reported. */
+function hasNeverRun({ status: { attempts, result, state } }: Task): boolean {
+  const attempt = attempts.at(-1);
+  if (attempt === undefined) return true;
+  const hasExited = state === 'succeeded' || (result?.exitCode ?? result?.signal ?? null) !== null;
+  return !hasExited && attempt.outcome !== 'lost';
 }
 
 /** Called when the task of an instance finishes. */
 export function onInstanceFinished(context: ApplyContext, task: Task): void {
-  const { services, nowMs } = context.state;
+  const { state } = context;
+  const { services, nowMs } = state;
   const instance = services.instances.get(task.id);
   if (instance === undefined) return;
   services.removeInstance(instance);
+  const attempt = task.status.attempts.at(-1);
+  const nodeId = attempt?.nodeId ?? null;
+  const before = services.byId.get(instance.serviceId) as Service;
+  const isCurrent = instance.version === before.version;
+  let service = hasNeverRun(task) ? before : withRun(before, instance, nodeId as NodeId);
   if (
     instance.failure === null &&
     (task.status.cancelRequested || task.status.state === 'cancelled')
-  )
+  ) {
+    if (!isCurrent && instance.status?.wasHealthy) service = withProgress(service, nowMs);
+    if (service !== before) services.put(service);
     return;
-  const service = services.byId.get(instance.serviceId) as Service;
-  const attempt = task.status.attempts.at(-1);
+  }
   const reason = instance.failure ?? attempt?.reason ?? 'it ended with exit code 0';
-  const failure: InstanceFailure = {
-    instanceId: instance.id,
-    version: instance.version,
-    nodeId: attempt?.nodeId ?? null,
-    at: nowMs,
-    reason: reason.slice(0, MAX_REASON_CHARS),
-  };
-  const recorded: Service = {
-    ...service,
-    failures: [...service.failures, failure].slice(-2 * MAX_FAILURES),
-    failureCount: service.failureCount + 1,
-  };
+  const failure = toFailure(instance, nodeId, nowMs, reason);
+  service = withFailure(service, failure);
+  services.put(service);
   // A lost node says nothing about the version, so the instance is replaced without a backoff.
-  if (instance.failure === null && attempt?.outcome === 'lost') {
-    services.put(recorded);
-    return;
-  }
+  if (instance.failure === null && attempt?.outcome === 'lost') return;
   const restarts = wasStable(instance, nowMs) ? 0 : instance.restarts;
-  services.putInstance({ ...instance, nodeId: failure.nodeId, restarts, failedAt: nowMs });
-  const { rollout, version, stableVersion, update } = service;
-  if (rollout.state !== 'progressing' || instance.version !== version || service.isRemoving) {
-    services.put(recorded);
-    return;
-  }
-  const failures = rollout.failures + 1;
-  if (failures <= update.maxFailures) {
-    services.put({ ...recorded, rollout: { ...rollout, failures } });
-    return;
-  }
-  const canRollBack = stableVersion !== null && stableVersion !== version;
+  services.putInstance({ ...instance, nodeId, restarts, failedAt: nowMs });
+  const { rollout, update, isRemoving } = service;
+  if (rollout.state !== 'progressing' || !isCurrent || isRemoving) return;
+  if (isExempt(state, service, nodeId)) return;
+  service = { ...service, rollout: { ...rollout, failures: rollout.failures + 1 } };
   const output = (task.status.result?.output ?? '').slice(-MAX_OUTPUT_CHARS);
-  putService(context, {
-    ...recorded,
-    version: canRollBack ? stableVersion : version,
-    rollout: {
-      ...rollout,
-      state: canRollBack ? 'rollingBack' : 'failed',
-      failures,
-      failure: { ...failure, output },
-    },
-  });
+  if (rollout.failures < update.maxFailures) services.put(service);
+  else failRollout(context, service, { ...failure, output });
 }

@@ -13,6 +13,7 @@ import type { ClusterState, NodeEntry, ApplyContext } from '../state/state.js';
 import { admitWorker, ownsNode, releaseName } from './node-owners.js';
 import { loseTasks, type LossCause } from './quarantine.js';
 import { abandonAttempt, requestStop } from './tasks.js';
+import { survivesSilence } from '../queries/services.js';
 import { nodeBytes } from '../state/sizes.js';
 import { checkNodeSpace } from '../state/usage.js';
 import { sortedKeys } from '../../model/options/types.js';
@@ -209,12 +210,16 @@ export function advanceNodes(context: ApplyContext): void {
   for (const node of nodes.values()) health.update(node);
 }
 
-/** Marks a node as lost, unless it has registered again since the leader decided it. */
+/**
+ * Marks a node as lost, unless it has registered again since the leader decided it. Its running
+ * instances stay on it until they are replaced, unless `endsInstances` is set.
+ */
 export function loseNode(
   context: ApplyContext,
   id: NodeId,
   expectedSession: Session,
   reason: string,
+  endsInstances: boolean,
 ): Outcome {
   const node = context.state.nodes.get(id);
   if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
@@ -227,7 +232,9 @@ export function loseNode(
   node.state = 'lost';
   loseTasks(
     context,
-    [...node.assigned.values()],
+    [...node.assigned.values()].filter(
+      (task) => endsInstances || !survivesSilence(context.state, node, task),
+    ),
     node.stopping ? 'stopping' : 'silent',
     `node ${id} was lost: ${reason}`,
   );

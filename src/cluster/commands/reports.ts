@@ -1,5 +1,5 @@
 import { isJob } from '../../model/kind.js';
-import { reportInstance } from './instances.js';
+import { onInstanceReleased, reportInstance } from './instances.js';
 import { changeTask } from '../state/change-task.js';
 import { hasUntriedNode, variantOf } from '../queries/avoid.js';
 import { holdQueue } from '../state/queues/queue-table.js';
@@ -148,6 +148,7 @@ function applyRelease(
   { result, postpone }: FinalItem,
 ): void {
   const { queues, nowMs } = context.state;
+  if (task.options.kind === 'instance') onInstanceReleased(context, task);
   // A postponed instance would keep its service below strength, so it is only released.
   if (postpone !== undefined && isJob(task.options)) {
     if (postpone.queue) holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);

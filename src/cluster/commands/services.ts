@@ -1,27 +1,32 @@
 import type { Outcome, CommandOf } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
-import type { Json } from '../../model/model.js';
 import {
   getVersion,
   type InstancePlacement,
-  type InstanceTemplate,
   MAX_SERVICES,
-  type Rollout,
   type Service,
   type ServiceSettings,
   type ServiceStep,
+  type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
-import { sameJson } from '../codec/json.js';
-import { observe, observeAll } from '../queries/services.js';
+import { findRollbackTarget, isSame, observe, observeAll } from '../queries/services.js';
 import { findFinished, findSlot } from '../state/finished.js';
 import { serviceBytes } from '../state/services/services.js';
 import { specBytes } from '../state/sizes.js';
-import type { ApplyContext, ClusterState } from '../state/state.js';
+import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { checkSpace, hasRoomForInstance } from '../state/usage.js';
-import { MAX_FAILURES, putService } from './instances.js';
+import { MAX_FAILURES } from './instances.js';
 import { deleteTask } from './purge.js';
-import { addTask, cancel } from './tasks.js';
+import {
+  beginRollout,
+  completeRollout,
+  failRollout,
+  putService,
+  restoreVersion,
+  switchVersion,
+} from './rollouts.js';
+import { abandonAttempt, addTask, cancel } from './tasks.js';
 
 type Upsert = CommandOf<'upsertService'>;
 
@@ -29,7 +34,6 @@ type Upsert = CommandOf<'upsertService'>;
 const MAX_VERSIONS = 10;
 const MAX_REQUEST_IDS = 8;
 
-const isSame = (a: object, b: object): boolean => sameJson(a as Json, b as Json);
 const conflict = (id: string, reason: string): Outcome => ({ code: 'serviceConflict', id, reason });
 
 const pickSettings = (service: ServiceSettings): ServiceSettings => {
@@ -51,15 +55,17 @@ export function checkService(state: ClusterState, { settings, template }: Upsert
   return checkSpace(state, bytes + (existing === undefined ? serviceBytes(template) : 0));
 }
 
-/** Creates or changes a service. Only another template starts a rollout. */
-export function upsertService(context: ApplyContext, command: Upsert, isScale = false): Outcome {
+/** Creates or changes a service. Another template or route makes a new version. */
+export function upsertService(context: ApplyContext, command: Upsert): Outcome {
   const { state, index } = context;
-  const { settings, template, tokenId } = command;
-  const existing = state.services.byId.get(settings.id);
+  const { template, tokenId } = command;
+  const settings = pickSettings(command.settings);
+  const { id } = settings;
+  const existing = state.services.byId.get(id);
   const isCurrent = existing !== undefined && isSame(getVersion(existing).template, template);
   // The user now asks for the version that the rollback restored, so the rollout counts as
   // complete.
-  const acceptsRollback = isCurrent && !isScale && existing.rollout.state === 'rolledBack';
+  const acceptsRollback = isCurrent && existing.rollout.state === 'rolledBack';
   if (
     isCurrent &&
     !acceptsRollback &&
@@ -69,39 +75,71 @@ export function upsertService(context: ApplyContext, command: Upsert, isScale = 
     return { code: 'ok', revision: existing.revision };
   const error = checkService(state, command);
   if (error !== null) return error;
-  const service: Service = {
-    ...(existing ?? createService(context)),
-    ...pickSettings(settings),
-    ...(acceptsRollback && { rollout: { ...beginRollout(context), state: 'complete' } }),
-    // Scaling to zero clears a failed rollout, so that later instances get a new chance.
-    ...(existing?.rollout.state === 'failed' &&
-      settings.replicas === 0 && { rollout: beginRollout(context) }),
-    // A service that is recreated during its removal must not roll back to its old versions.
-    ...(existing?.isRemoving && !isCurrent && { stableVersion: null, previousVersion: null }),
+  let service: Service = {
+    ...(existing ?? createService(context, settings)),
+    ...(acceptsRollback && { rollout: { ...beginRollout(context, id), state: 'complete' } }),
+    // A service that is recreated during its removal must not return to its old versions or nodes.
+    ...(existing?.isRemoving && !isCurrent && NO_HISTORY),
     isRemoving: false,
   };
-  const { stableVersion } = service;
-  if (isCurrent) putService(context, service);
-  // Reuse the stable version if it has this template, so that its instances need not be replaced.
-  else if (stableVersion !== null && isSame(getVersion(service, stableVersion).template, template))
-    putService(context, { ...service, version: stableVersion, rollout: beginRollout(context) });
-  else addVersion(context, service, template, tokenId);
+  // The instances of the current or the stable version stay if it has this template.
+  const twin = [service.version, service.stableVersion]
+    .map((number) => service.versions.find((each) => each.number === number))
+    .find((each) => each !== undefined && isSame(each.template, template));
+  if (twin === undefined || !isSame(twin.settings.route, settings.route)) {
+    const imageDigest = twin?.imageDigest ?? null;
+    service = addVersion(context, service, { template, settings, imageDigest, tokenId }, twin);
+  } else if (!isCurrent) service = switchVersion(context, service, twin, undefined);
+  const isScale = isCurrent && settings.replicas !== existing.replicas;
+  putService(context, withSettings(context, service, settings, isScale));
   return { code: 'ok', revision: index };
 }
 
-const beginRollout = ({ state }: ApplyContext): Rollout => ({
-  state: 'progressing',
-  startedAt: state.nowMs,
-  failures: 0,
-  failure: null,
-});
+/** With `isScale`, the number of replicas also holds after a rollback. */
+function withSettings(
+  context: ApplyContext,
+  service: Service,
+  settings: ServiceSettings,
+  isScale: boolean,
+): Service {
+  const { state } = context;
+  const { id, replicas } = settings;
+  const { rollout, dataNodeIds } = service;
+  const versions = service.versions.map((each) => {
+    if (each.number === service.version) return { ...each, settings };
+    const isScaled = isScale && replicas !== null && each.settings.replicas !== null;
+    return isScaled ? { ...each, settings: { ...each.settings, replicas } } : each;
+  });
+  // A single writer with fewer replicas keeps those that serve.
+  const isShrinking = (replicas ?? 0) < (service.replicas ?? 0);
+  const healthy = observeAll(state, id).filter((each) => isShrinking && each.state === 'healthy');
+  const serving = new Set(healthy.map(({ nodeId }) => nodeId));
+  return {
+    ...service,
+    ...settings,
+    versions,
+    dataNodeIds: dataNodeIds.toSorted((a, b) => Number(serving.has(b)) - Number(serving.has(a))),
+    // Scaling to zero clears a failed rollout, so that later instances get a new chance.
+    rollout:
+      rollout.state === 'failed' && replicas === 0
+        ? beginRollout(context, id)
+        : { ...rollout, progressAt: Math.max(rollout.progressAt, state.nowMs) },
+  };
+}
 
-const createService = (context: ApplyContext): Omit<Service, keyof ServiceSettings> => ({
-  version: 0,
+const NO_HISTORY = {
   stableVersion: null,
-  previousVersion: null,
+  servedVersions: [],
+  hasUnstableRun: false,
+  dataNodeIds: [],
+} satisfies Partial<Service>;
+
+const createService = (context: ApplyContext, settings: ServiceSettings): Service => ({
+  ...settings,
+  ...NO_HISTORY,
+  version: 0,
   versions: [],
-  rollout: beginRollout(context),
+  rollout: beginRollout(context, settings.id),
   failures: [],
   failureCount: 0,
   requestIds: [],
@@ -113,17 +151,23 @@ const createService = (context: ApplyContext): Omit<Service, keyof ServiceSettin
 function addVersion(
   context: ApplyContext,
   service: Service,
-  template: InstanceTemplate,
-  tokenId: string,
-): void {
+  contents: Omit<ServiceVersion, 'number' | 'createdAt'>,
+  twin?: ServiceVersion,
+): Service {
   const { services, nowMs } = context.state;
   const number = (service.versions.at(-1)?.number ?? 0) + 1;
-  const needed = new Set([service.stableVersion, service.previousVersion]);
+  const added = { ...contents, number, createdAt: nowMs };
+  const { stableVersion, servedVersions } = service;
+  const needed = new Set([stableVersion, servedVersions.at(-1)]);
+  needed.add(findRollbackTarget(service, added)?.number);
+  if (service.version > 0) needed.add(findRollbackTarget(service)?.number);
   for (const { version } of services.instancesOf(service.id).values()) needed.add(version);
-  const versions = [...service.versions, { number, template, tokenId, createdAt: nowMs }].filter(
-    (each) => each.number > number - MAX_VERSIONS || needed.has(each.number),
-  );
-  putService(context, { ...service, version: number, versions, rollout: beginRollout(context) });
+  const isKept = (each: number): boolean => each > number - MAX_VERSIONS || needed.has(each);
+  return {
+    ...switchVersion(context, service, added, twin),
+    versions: [...service.versions.filter((each) => isKept(each.number)), added],
+    servedVersions: servedVersions.filter(isKept),
+  };
 }
 
 /** The commands of users for a service that exists. */
@@ -141,39 +185,38 @@ export function changeService(
     return ok;
   }
   if (existing.isRemoving) return conflict(id, 'it is being removed: apply it again to keep it');
-  const { template, tokenId } = getVersion(existing);
+  const current = getVersion(existing);
+  const { template, tokenId } = current;
   if (command.type === 'scaleService') {
     const { replicas } = command;
     if (existing.replicas === null)
       return conflict(id, 'it is global, with one instance on each matching node: add nodes');
     if (replicas > 1 && template.task.exclusive === true)
       return conflict(id, 'it is exclusive, and can have at most one replica');
+    if (existing.versions.every(({ settings }) => (settings.replicas ?? replicas) === replicas))
+      return { code: 'ok', revision: existing.revision };
     const settings = { ...pickSettings(existing), replicas };
-    return upsertService(context, { type: 'upsertService', settings, template, tokenId }, true);
+    const error = checkService(state, { type: 'upsertService', settings, template, tokenId });
+    if (error === null) putService(context, withSettings(context, existing, settings, true));
+    return error ?? ok;
   }
   if (existing.requestIds.includes(command.requestId)) return ok;
   const requestIds = [...existing.requestIds, command.requestId].slice(-MAX_REQUEST_IDS);
   const service = { ...existing, requestIds };
   if (command.type === 'restartService') {
-    addVersion(context, service, template, tokenId);
+    const { run } = template.task;
+    const imageDigest =
+      run.type === 'container' && run.pull === 'always' ? null : current.imageDigest;
+    putService(context, addVersion(context, service, { ...current, imageDigest }));
     return ok;
   }
-  const { stableVersion, previousVersion, versions } = service;
-  const version =
-    command.version ?? (stableVersion === service.version ? previousVersion : stableVersion);
-  if (command.version === null && ['rollingBack', 'rolledBack'].includes(service.rollout.state))
+  const target = service.versions.find(({ number }) => number === command.version);
+  if (target === undefined)
     return conflict(
       id,
-      `it was already rolled back to version ${service.version}: name a version to go further back`,
+      `it has no version ${command.version}: choose one of ${service.versions.map(({ number }) => number).join(', ')}`,
     );
-  if (version === null) return conflict(id, 'no earlier version has completed: apply one');
-  if (!versions.some(({ number }) => number === version))
-    return conflict(
-      id,
-      `it has no version ${version}: choose one of ${versions.map(({ number }) => number).join(', ')}`,
-    );
-  if (version !== service.version)
-    putService(context, { ...service, version, rollout: beginRollout(context) });
+  if (target !== current) putService(context, restoreVersion(context, service, target));
   return ok;
 }
 
@@ -202,27 +245,24 @@ export function reconcileService(
     const task = findFinished(state.finished, instanceId, context.lookup);
     if (task?.options.serviceId === id) deleteTask(context, instanceId, 0);
   }
-  const trimmed = { ...service, failures: service.failures.slice(-MAX_FAILURES) };
-  if (!step.isDone) putService(context, trimmed, false);
-  else if (!service.isRemoving) putService(context, completeRollout(trimmed));
+  const { version, servedVersions } = service;
+  const changed = {
+    ...service,
+    failures: service.failures.slice(-MAX_FAILURES),
+    servedVersions: step.hasServed
+      ? [...servedVersions.filter((each) => each !== version), version]
+      : servedVersions,
+  };
+  if (step.failure !== null) {
+    const failure = { instanceId: null, version, nodeId: null, at: state.nowMs, output: '' };
+    failRollout(context, changed, { ...failure, reason: step.failure });
+  } else if (!step.isDone) putService(context, changed, false);
+  else if (!service.isRemoving) putService(context, completeRollout(changed));
   else {
     services.remove(id);
     state.recorder.record('service', id, service.rollout.state, null, service.queue);
   }
   return { code: 'ok', revision: index };
-}
-
-function completeRollout(service: Service): Service {
-  const { rollout, version, stableVersion, previousVersion } = service;
-  const isRollback = rollout.state === 'rollingBack';
-  return {
-    ...service,
-    rollout: isRollback
-      ? { ...rollout, state: 'rolledBack' }
-      : { ...rollout, state: 'complete', failure: null },
-    stableVersion: version,
-    previousVersion: version === stableVersion ? previousVersion : stableVersion,
-  };
 }
 
 function stopInstances(context: ApplyContext, id: string, { stop, minHealthy }: ServiceStep): void {
@@ -240,7 +280,9 @@ function stopInstances(context: ApplyContext, id: string, { stop, minHealthy }: 
       healthy--;
     }
     if (isFailure) state.services.putInstance({ ...instance, failure: reason });
-    cancel(context, instanceId, reason);
+    if (current === 'unknown')
+      abandonAttempt(context, state.tasks.get(instanceId) as TaskEntry, 'lost', reason);
+    else cancel(context, instanceId, reason);
   }
 }
 
@@ -258,13 +300,15 @@ function startInstance(
   const name = `${service.id}:${state.queuedSeq + 1}`;
   let id = name as TaskId;
   for (let suffix = 2; isTaken(id); suffix++) id = `${name}-${suffix}` as TaskId;
-  const spec = toInstanceSpec(service, getVersion(service), placement, id);
+  const version = getVersion(service, placement.version);
+  const spec = toInstanceSpec(service, version, placement, id);
   if (!hasRoomForInstance(state, spec)) return;
   addTask(context, spec, null);
   state.services.putInstance({
     id,
     serviceId: service.id,
-    version: service.version,
+    version: placement.version,
+    imageDigest: version.imageDigest,
     nodeId: placement.nodeId,
     zone: placement.zone,
     restarts: placement.restarts,

@@ -146,7 +146,8 @@ const COMMANDS: {
     subject: node,
   },
   loseNode: {
-    apply: (context, command) => loseNode(context, command.nodeId, command.session, command.reason),
+    apply: (context, { nodeId, session, reason, endsInstances = false }) =>
+      loseNode(context, nodeId, session, reason, endsInstances),
     subject: node,
   },
   removeNode: {

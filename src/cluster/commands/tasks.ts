@@ -32,6 +32,7 @@ import { findHold } from '../state/queues/holds.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
 import {
   MAX_RETAINED_ATTEMPTS,
+  type ClusterState,
   type NodeEntry,
   type TaskEntry,
   type ApplyContext,
@@ -96,7 +97,7 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       null,
       reason === '' ? 'cancelled before it was started' : reason,
     );
-  } else if (force) {
+  } else if (force || isOnLostNode(state, task)) {
     const attempts = withReason(task, reason === '' ? 'cancelled by force' : reason);
     changeTask(context, task, { cancelRequested: true, attempts });
     sendStop(context, task, 'superseded');
@@ -107,6 +108,12 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
   }
   return { code: 'ok', revision: index };
 }
+
+/** Only an instance can be. No worker would report its end. */
+const isOnLostNode = ({ nodes }: ClusterState, { id, status }: TaskEntry): boolean => {
+  const node = nodes.get(status.nodeId as NodeId);
+  return node?.state === 'lost' && node.assigned.has(id);
+};
 
 /** Lets the steps of workflows.ts end its members, and then the workflow itself. */
 export function stopWorkflow(context: ApplyContext, task: TaskEntry, ending: ForcedEnding): void {

@@ -1,10 +1,13 @@
 import { getStopCause } from '../../model/attempts.js';
+import { sameJson } from '../codec/json.js';
 import type { NodeId } from '../../model/ids.js';
-import type { Task, TaskSpec } from '../../model/model.js';
+import type { Json, Task, TaskSpec } from '../../model/model.js';
 import {
   getVersion,
   type Instance,
   type InstanceState,
+  isAdoptable,
+  type ServiceVersion,
   type Service,
   toInstanceSpec,
 } from '../../model/service.js';
@@ -21,22 +24,49 @@ export interface ObservedInstance {
   readonly nodeId: NodeId | null;
 }
 
-export function observe({ tasks }: ClusterState, instance: Instance): ObservedInstance {
+export function observe({ tasks, nodes }: ClusterState, instance: Instance): ObservedInstance {
   if (instance.failedAt > 0) return { instance, state: 'failed', nodeId: instance.nodeId };
   const task = tasks.get(instance.id) as Task;
-  return {
-    instance,
-    state: getState(instance, task),
-    nodeId: task.status.nodeId ?? instance.nodeId,
-  };
+  const nodeId = task.status.nodeId ?? instance.nodeId;
+  return { instance, state: getState(instance, task, nodes.get(nodeId as NodeId)), nodeId };
 }
 
-function getState({ status }: Instance, task: Task): InstanceState {
+function getState({ status }: Instance, task: Task, node?: NodeEntry): InstanceState {
   if (task.status.state === 'pending') return 'pending';
-  if (task.status.revocation !== null || getStopCause(task) !== null) return 'stopping';
+  if (task.status.revocation !== null) return 'stopping';
+  if (node?.state === 'lost') return 'unknown';
+  if (getStopCause(task) !== null) return 'stopping';
   const health = status?.epoch === task.status.epoch ? status.health : 'starting';
   return health === 'waiting' || health === 'restarting' ? 'starting' : health;
 }
+
+/** Which of a service's instances discovery lists: those on lost nodes only if it has no other. */
+export function selectListed(
+  { tasks }: ClusterState,
+  all: readonly ObservedInstance[],
+): ObservedInstance[] {
+  const healthy = all.filter(({ state }) => state === 'healthy');
+  if (healthy.length > 0) return healthy;
+  return all.filter(
+    ({ state, instance: { id, status } }) =>
+      state === 'unknown' &&
+      status?.health === 'healthy' &&
+      getStopCause(tasks.get(id) as Task) === null,
+  );
+}
+
+/** Whether the task is an instance that its node's worker leaves running for the next process. */
+export const awaitsAdoption = (node: NodeEntry, { run, options }: Task): boolean =>
+  node.restarting && options.kind === 'instance' && isAdoptable(run, options.exclusive);
+
+/** Whether the task is an instance that probably still runs when its node has fallen silent. */
+export const survivesSilence = ({ services }: ClusterState, node: NodeEntry, task: Task): boolean =>
+  task.options.kind === 'instance' &&
+  !task.options.exclusive &&
+  task.status.state === 'running' &&
+  getStopCause(task) === null &&
+  services.instances.get(task.id)?.status?.health !== 'stopping' &&
+  (!node.stopping || awaitsAdoption(node, task));
 
 /** In no particular order. */
 export const observeAll = (state: ClusterState, id: string): ObservedInstance[] =>
@@ -76,6 +106,28 @@ export const fitsSomeNode = (state: ClusterState, serviceId: string, spec: TaskS
 export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boolean =>
   services.instances.size > 0 &&
   [...node.assigned.values()].some((task) => task.options.kind === 'instance');
+
+export const isSame = (a: unknown, b: unknown): boolean => sameJson(a as Json, b as Json);
+
+/** Whether the instances of one version can stand for those of the other. */
+export const runsTheSame = (a: ServiceVersion, b: ServiceVersion): boolean =>
+  isSame(a.template, b.template) &&
+  (a.imageDigest ?? b.imageDigest) === (b.imageDigest ?? a.imageDigest);
+
+/** The last version that has served and differs from `from` in more than a restart, if any. */
+export const findRollbackTarget = (service: Service, from = getVersion(service)) =>
+  service.servedVersions
+    .map((number) => getVersion(service, number))
+    .findLast(
+      (each) => !runsTheSame(each, from) || !isSame(each.settings.route, from.settings.route),
+    );
+
+/** Whether a node of a global service has no say in its rollout: the service did not work there. */
+export const isExempt = ({ nodes }: ClusterState, service: Service, nodeId: NodeId | null) =>
+  service.replicas === null &&
+  service.servedVersions.length > 0 &&
+  (service.rollout.brokenNodeIds.includes(nodeId as NodeId) ||
+    (nodes.get(nodeId as NodeId)?.registeredAt ?? 0) > service.rollout.startedAt);
 
 const MIN_BACKOFF_MS = 1000;
 const MAX_BACKOFF_MS = 60_000;

@@ -109,7 +109,13 @@ export async function restore(
     // Mark the node as lost, because its attempts belong to the old timeline. Its worker can
     // rejoin.
     if (state !== 'lost')
-      commands.push({ type: 'loseNode', nodeId: id, session, reason: LOST_REASON });
+      commands.push({
+        type: 'loseNode',
+        nodeId: id,
+        session,
+        reason: LOST_REASON,
+        endsInstances: true,
+      });
     if (isIndependent) commands.push({ type: 'removeNode', nodeId: id });
     return true;
   };

@@ -73,7 +73,7 @@ function withParents(
 }
 
 function withInstance(assignment: Assignment, { id }: TaskSpec, services: Services): Assignment {
-  const { serviceId, version } = services.instances.get(id) as Instance;
+  const { serviceId, version, imageDigest } = services.instances.get(id) as Instance;
   const service = services.byId.get(serviceId) as Service;
   const { task: _, ...options } = getVersion(service, version).template;
   const { healthyDeadline } = service.update;
@@ -82,7 +82,7 @@ function withInstance(assignment: Assignment, { id }: TaskSpec, services: Servic
     // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
     // during the delay. The worker needs the timeout without it.
     stopTimeout: assignment.stopTimeout - options.shutdownDelay,
-    instance: { ...options, service: serviceId, version, healthyDeadline, imageDigest: null },
+    instance: { ...options, service: serviceId, version, healthyDeadline, imageDigest },
   };
 }
 

@@ -3,17 +3,27 @@ import type { ClusterTime, MonotonicTime } from '../../model/time.js';
 import type { HandoffState } from '../peers/transport.js';
 
 const NONE: ReadonlySet<Session> = new Set();
+/** A longer time without a leader is an outage, and no ordinary failover. */
+const MIN_OUTAGE_MS = 4000;
 
 /** The last leader's handoff state, possibly this manager's own, for when this one leads next. */
 export class HandoffCache {
   #last: HandoffState | null = null;
   #receivedAt: MonotonicTime = 0;
+  #outageEndedAt: ClusterTime = 0;
 
   /** A handoff state of an older term than the last one is ignored. */
   receive(handoff: HandoffState, nowMs: MonotonicTime): void {
     if (this.#last !== null && handoff.term < this.#last.term) return;
+    this.#outageEndedAt = this.outageEndedAt(nowMs, handoff.at);
     this.#last = handoff;
     this.#receivedAt = nowMs;
+  }
+
+  /** When the last outage ended, if there is a leader now. This manager's start counts as one. */
+  outageEndedAt(nowMs: MonotonicTime, clusterMs: ClusterTime): ClusterTime {
+    const isEnding = this.#last === null || nowMs - this.#receivedAt > MIN_OUTAGE_MS;
+    return isEnding ? clusterMs : this.#outageEndedAt;
   }
 
   /** The current cluster time, or null if no handoff state has arrived since the start. */

@@ -81,6 +81,7 @@ export class Leadership implements ControllerContext {
   readonly startedAt: MonotonicTime;
   readonly liveness: Liveness;
   readonly watches: Watches;
+  readonly handoffCache: HandoffCache;
   readonly busy = new BusyNodes();
   readonly handlerHistory = new HandlerHistory();
   readonly time: ClusterClock;
@@ -101,6 +102,7 @@ export class Leadership implements ControllerContext {
   constructor(host: LeadershipHost, term: Term, handoffCache: HandoffCache) {
     this.host = host;
     this.term = term;
+    this.handoffCache = handoffCache;
     const { config, clock, state } = host;
     const nowMs = clock.nowMs();
     this.startedAt = nowMs;

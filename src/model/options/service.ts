@@ -25,7 +25,11 @@ export const UPDATE_ROWS = {
   }),
   healthyDeadline: option(CHECK_DURATION, {
     default: '1m',
-    description: 'How long a new instance may take to become healthy',
+    description: 'How long an instance may take to become healthy, or to recover',
+  }),
+  progressDeadline: option(duration({ min: '1s', max: '1d' }), {
+    default: '5m',
+    description: 'An update is rolled back when it has waited this long without progress',
   }),
   maxFailures: option(INSTANCES, {
     default: 1,

@@ -218,14 +218,24 @@ const ServiceSummarySchema = Type.Object({
     healthy: Type.Integer(),
     available: Type.Integer({ description: 'Healthy for at least update.minHealthyTime' }),
     updated: Type.Integer({ description: 'Healthy, and of the desired version' }),
-    total: Type.Integer({ description: 'With those that wait, start or stop' }),
+    total: Type.Integer({
+      description: 'With those that wait, start or stop, but not those on lost nodes',
+    }),
   }),
   blocked: Nullable(Type.String({ description: 'Why an instance cannot start, and what to do' })),
   rollout: Type.Object({
     state: Type.Enum(ROLLOUT_STATES),
     startedAt: Type.Number(),
     failures: Type.Integer(),
-    failure: Nullable(Type.Object({ ...FailureFields, output: Type.String() })),
+    failure: Nullable(
+      Type.Object({
+        ...FailureFields,
+        instanceId: Nullable(
+          Type.String({ description: 'null if it has missed its progress deadline' }),
+        ),
+        output: Type.String(),
+      }),
+    ),
   }),
   failureCount: Type.Integer(),
   createdAt: Type.Number(),
@@ -238,7 +248,14 @@ export const ServiceViewSchema = Type.Object({
   ...ServiceSummarySchema.properties,
   definition: ServiceDefinitionSchema,
   versions: Type.Array(
-    Type.Object({ number: Type.Integer(), createdAt: Type.Number(), runs: Type.String() }),
+    Type.Object({
+      number: Type.Integer(),
+      createdAt: Type.Number(),
+      runs: Type.String(),
+      imageDigest: Type.Optional(
+        Nullable(Type.String({ description: 'For a container; null if it is unpinned' })),
+      ),
+    }),
   ),
   instances: Type.Array(InstanceViewSchema),
   failures: Type.Array(Type.Object(FailureFields), { description: 'The latest, oldest first' }),
@@ -284,7 +301,7 @@ export const RestartServiceBodySchema = Type.Object({ requestId: RequestId }, cl
 export const RollbackServiceBodySchema = Type.Object(
   {
     version: Type.Optional(
-      Count(1, Number.MAX_SAFE_INTEGER, 'Default: the last one that completed'),
+      Count(1, Number.MAX_SAFE_INTEGER, 'Default: the last other one that has served'),
     ),
     requestId: RequestId,
   },

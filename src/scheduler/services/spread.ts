@@ -17,10 +17,15 @@ import type { InstancePlacement } from '../../model/service.js';
 export interface ServiceContext {
   readonly state: ClusterState;
   readonly nowMs: number;
+  /** When the managers last returned from an outage, and when the cluster was last paused; or 0. */
+  readonly outageEndedAt: number;
+  readonly pausedAt: number;
   isConnected(nodeId: NodeId): boolean;
   /** The loads of the nodes that this pass has chosen so far. */
   readonly loads: Map<NodeEntry, NodeLoad>;
 }
+
+export type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;
 
 /** Counts instances by zone and by node, and chooses the place of the next one. */
 export class Spread {
@@ -46,6 +51,10 @@ export class Spread {
   /** How many nodes may get an instance, if they have room. */
   get nodeCount(): number {
     return this.#nodes.length;
+  }
+
+  isEligible(nodeId: NodeId): boolean {
+    return this.#nodes.some(({ id }) => id === nodeId);
   }
 
   /** No instance is placed on these nodes from now on. */
@@ -100,7 +109,7 @@ export class Spread {
   }
 
   /** Places an instance. If no node has room, picks only the least crowded zone to wait in. */
-  place(avoided: ReadonlySet<NodeId | null>): Omit<InstancePlacement, 'restarts'> {
+  place(avoided: ReadonlySet<NodeId | null>): Place {
     const node = this.findNode(avoided);
     if (node !== null) return this.#placeOn(node);
     const count = (zone: string): number => this.#byZone.get(zone) ?? 0;
@@ -114,7 +123,7 @@ export class Spread {
    * Chooses a node, and excludes it. `nodeCount` must not be 0. Without room anywhere, the instance
    * waits for one node, because the scheduler could put it beside another instance.
    */
-  placeAlone(avoided: ReadonlySet<NodeId | null>): Omit<InstancePlacement, 'restarts'> {
+  placeAlone(avoided: ReadonlySet<NodeId | null>): Place {
     const node =
       this.findNode(avoided) ??
       this.#nodes.find((each) => canPlace(each, this.#spec, getInstanceLoad(each))) ??
@@ -123,7 +132,7 @@ export class Spread {
     return this.#placeOn(node);
   }
 
-  #placeOn(node: NodeEntry): Omit<InstancePlacement, 'restarts'> {
+  #placeOn(node: NodeEntry): Place {
     const load = createLoad(node);
     addLoad(load, this.#context.loads.get(node) ?? node);
     addUsage(load, this.#spec, 1);

@@ -7,32 +7,45 @@ import { fail } from '../failure.js';
 export const isInstanceId = (id: string): boolean => id.startsWith('svc-');
 
 /** An instance whose task has not finished. */
-interface Live {
+export interface Live {
   readonly id: TaskId;
   readonly version: number;
   readonly nodeId: string | null;
   readonly isExclusive: boolean;
   readonly isHealthy: boolean;
   readonly isOnLeavingNode: boolean;
+  /** Its node is lost, and its last report was `healthy`. */
+  readonly isSilent: boolean;
+  readonly isStopping: boolean;
+  /** Since when it fails the check that it once passed, or null. */
+  readonly unhealthySince: number | null;
 }
 
 /** Reads the tasks, and uses none of the controller's queries. */
-function listLive({ tasks, nodes, services }: ClusterState, serviceId: string): Live[] {
+export function listLive({ tasks, nodes, services }: ClusterState, serviceId: string): Live[] {
   return [...services.instancesOf(serviceId).values()].flatMap(({ id, version, ...instance }) => {
     const task = tasks.get(id);
     if (task === undefined) return [];
     const nodeId = task.status.nodeId ?? instance.nodeId;
     const node = nodeId === null ? undefined : nodes.get(nodeId);
-    const isHealthy =
-      task.status.state === 'running' &&
-      !task.status.cancelRequested &&
-      task.status.revocation === null &&
-      instance.status?.epoch === task.status.epoch &&
-      instance.status.health === 'healthy';
-    const isOnLeavingNode = nodeId !== null && (node?.state !== 'ready' || node.stopping);
-    return [
-      { id, version, nodeId, isExclusive: task.options.exclusive, isHealthy, isOnLeavingNode },
-    ];
+    const isStopping =
+      task.status.cancelRequested || task.status.evicted || task.status.revocation !== null;
+    const isRunning = task.status.state === 'running' && !isStopping;
+    const status =
+      isRunning && instance.status?.epoch === task.status.epoch ? instance.status : null;
+    const isLost = node?.state === 'lost';
+    return {
+      id,
+      version,
+      nodeId,
+      isExclusive: task.options.exclusive,
+      isHealthy: status?.health === 'healthy' && !isLost,
+      isOnLeavingNode: nodeId !== null && (node?.state !== 'ready' || node.stopping),
+      isSilent: status?.health === 'healthy' && isLost,
+      isStopping,
+      unhealthySince:
+        status?.health === 'unhealthy' && status.wasHealthy && !isLost ? status.since : null,
+    };
   });
 }
 
@@ -80,9 +93,14 @@ export class ServiceChecker {
     }
   }
 
-  #checkStarts({ id, replicas, update }: Service, before: readonly Live[], after: Live[]): void {
+  #checkStarts(
+    { id, replicas, update, version }: Service,
+    before: readonly Live[],
+    after: Live[],
+  ): void {
     const started = after.filter((each) => !before.some((old) => old.id === each.id));
-    if (started.length === 0) return;
+    // Instances of the old version may keep the number that it had.
+    if (!started.some((each) => each.version === version)) return;
     this.stats.starts += started.length;
     const counted = after.filter(
       (each) =>
@@ -117,7 +135,9 @@ export class ServiceChecker {
               !isOnLeavingNode && !left.some((each) => each.nodeId === nodeId),
           ).length
         : replicas - new Set(left.map((each) => each.id)).size;
-    if (unavailable > update.maxUnavailable)
+    // A rollback without room may stop one instance, as the update did.
+    const isRollback = stopped.every(({ version }) => version > service.version);
+    if (unavailable > Math.max(update.maxUnavailable, Number(isRollback)))
       fail(
         'maxUnavailable',
         `${id} lacks ${unavailable} instances after a stop, and may lack ${update.maxUnavailable}`,

@@ -103,7 +103,14 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
       );
     apply({ type: 'restartService', id: 'api', requestId: 'r' }, { type: 'resume', queue: null });
     const service = state.services.byId.get('api') as Service;
-    const context = { state, nowMs: state.nowMs, isConnected: () => true, loads: new Map() };
+    const context = {
+      state,
+      nowMs: state.nowMs,
+      isConnected: () => true,
+      loads: new Map(),
+      outageEndedAt: 0,
+      pausedAt: 0,
+    };
     const step = planService(context, service) as NonNullable<ReturnType<typeof planService>>;
     const { session } = c.workers.get('w1') as FakeWorker;
     const pairs = [...state.services.instances.keys()].map((taskId) => ({
@@ -175,18 +182,14 @@ t.test('a backlog of small tasks does not starve a large instance', async (t) =>
   t.ok(ended <= 10, `it started after ${ended} tasks`);
 });
 
-t.test('an unhealthy instance is replaced while it stops, but not twice in a row', async (t) => {
+t.test('an unhealthy instance is stopped once its replacement is available', async (t) => {
   const c = await ServiceCluster.open(['a']);
   const [first] = (await c.deploy('api', { update: { maxSurge: 2 } })).instances;
-  c.holdsStops = true;
   await c.setHealth(first?.id as string, 'unhealthy');
   const { instances } = await c.until('api', ({ counts }) => counts.healthy === 1, 3000);
-  t.match(instances, [{ state: 'stopping' }, { state: 'healthy', restarts: 1 }]);
-  await c.setHealth(instances[1]?.id as string, 'unhealthy');
-  await c.elapse(1000);
-  c.holdsStops = false;
+  t.match(instances, [{ state: 'unhealthy' }, { state: 'healthy', restarts: 1 }]);
+  t.match(await c.settle('api', 1000), { counts: { total: 1 }, failureCount: 1 });
   t.equal(c.startTimes.length, 2);
-  t.match(await c.until('api', ({ state }) => state === 'ready'), { counts: { total: 1 } });
 });
 
 t.test('another definition inherits nothing from a service that is being removed', async (t) => {

@@ -26,7 +26,8 @@ export const callerOf = (role: Role, queues?: string[]): Partial<CallContext> =>
 
 /**
  * One manager and fake workers, on virtual time. The program `crash` exits at once, `slow` stays
- * in the state `starting`, and any other is healthy.
+ * in the state `starting`, and any other is healthy. The same holds for images; `missing` cannot be
+ * pulled, and `locked` waits for its mount.
  */
 export class ServiceCluster {
   readonly sim: VirtualCluster;
@@ -35,6 +36,13 @@ export class ServiceCluster {
   readonly startTimes: number[] = [];
   /** Stopped instances do not end while this is set. */
   holdsStops = false;
+  /** While this is set, no new instance becomes healthy. */
+  isDependencyDown = false;
+  /** The digest to which every tag points, if any. */
+  digest: string | undefined;
+  /** Every instance on this node exits at once. */
+  brokenNodeId = '';
+  readonly #silent = new Map<string, FakeWorker>();
 
   private constructor(sim: VirtualCluster) {
     this.sim = sim;
@@ -63,25 +71,31 @@ export class ServiceCluster {
     return this.sim.wait(this.sim.call(this.sim.leader, name, input, context) as never) as never;
   }
 
-  async join(id: string, zone: string, slots = 10): Promise<void> {
-    const { session } = await this.call('registerNode', {
+  /** A worker that has been here before still holds its attempts, and drops those not kept. */
+  async join(id: string, zone: string, slots = 10, extra: object = {}): Promise<void> {
+    const before = this.workers.get(id) ?? this.#silent.get(id);
+    const held = [...(before?.attempts.values() ?? [])];
+    const { session, keep } = await this.call('registerNode', {
       body: {
         id,
         labels: { zone },
         capabilities: { programs: true, containers: true, handlers: ['work'] },
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
         incarnation: 'i1',
-        held: [],
+        held: held.map(({ taskId, epoch }) => ({ taskId, epoch })),
+        ...extra,
       },
     });
     const reader = await this.sim.watch(this.sim.leader, id, session);
     void reader.drain();
-    const attempts = new Map<number, Assignment>();
+    const kept = held.filter(({ epoch }) => keep.some((each) => each.epoch === epoch));
+    const attempts = new Map(kept.map((each) => [each.epoch, each]));
     this.workers.set(id, { id, session, reader, attempts, stopping: new Set(), reportedAt: 0 });
   }
 
   /** The worker falls silent, and its connection stays open. */
   kill(id: string): void {
+    this.#silent.set(id, this.workers.get(id) as FakeWorker);
     this.workers.delete(id);
   }
 
@@ -125,6 +139,34 @@ export class ServiceCluster {
         if (each.taskId === instanceId) await this.report(worker, [toHealth(worker, each, health)]);
   }
 
+  async crash(instanceId: string): Promise<void> {
+    for (const worker of this.workers.values())
+      for (const { taskId, epoch } of worker.attempts.values())
+        if (taskId === instanceId && worker.attempts.delete(epoch))
+          await this.report(worker, [{ taskId, epoch, state: 'failed', result: { exitCode: 1 } }]);
+  }
+
+  scale(id: string, replicas: number) {
+    return this.call('scaleService', { params: { id }, body: { replicas } });
+  }
+
+  rollback(id: string, body: { version?: number } = {}, context: Partial<CallContext> = {}) {
+    return this.call('rollbackService', { params: { id }, body }, context);
+  }
+
+  /** The ids of the instances that discovery lists. */
+  async listed(id: string): Promise<string[]> {
+    const { endpoints } = await this.call('listEndpoints', { params: { id } });
+    return endpoints.map((each) => each.id);
+  }
+
+  /** Waits until the service has exactly its instances, and all are available. */
+  settle(id: string, withinMs = 30_000): Promise<ServiceView> {
+    const isSettled = ({ state, counts, instances }: ServiceView): boolean =>
+      state === 'ready' && counts.available === instances.length && counts.total === counts.desired;
+    return this.until(id, isSettled, withinMs);
+  }
+
   async #step(worker: FakeWorker): Promise<void> {
     const { reader, attempts, stopping } = worker;
     const items: unknown[] = [];
@@ -132,15 +174,20 @@ export class ServiceCluster {
       if (line.type !== 'set' && line.type !== 'change') continue;
       for (const assignment of line.type === 'set' ? line.assignments : line.start) {
         const { taskId, epoch, run } = assignment;
+        if (attempts.has(epoch)) continue;
+        const given = run.type === 'exec' ? run.argv[0] : run.type === 'container' && run.image;
+        const name = worker.id === this.brokenNodeId ? 'crash' : given;
         if (run.type === 'exec') this.startTimes.push(this.nowMs);
-        if (run.type === 'exec' && run.argv[0] === 'crash') {
-          items.push({ taskId, epoch, state: 'failed', result: { exitCode: 3, output: 'boom' } });
+        if (name === 'crash' || name === 'missing') {
+          const result = name === 'crash' ? { exitCode: 3, output: 'boom' } : { error: 'no image' };
+          items.push({ taskId, epoch, state: 'failed', result });
           continue;
         }
         attempts.set(epoch, assignment);
-        const isSlow = run.type === 'exec' && run.argv[0] === 'slow';
+        const isSlow = name === 'slow' || this.isDependencyDown;
+        const health = name === 'locked' ? 'waiting' : isSlow ? 'starting' : 'healthy';
         if (run.type === 'handler') items.push(running(taskId, epoch));
-        else items.push(toHealth(worker, assignment, isSlow ? 'starting' : 'healthy'));
+        else items.push(toHealth(worker, assignment, health, this.digest));
       }
       for (const { epoch } of line.stop) stopping.add(epoch);
     }
@@ -155,14 +202,27 @@ export class ServiceCluster {
   }
 }
 
-function toHealth({ id }: FakeWorker, { taskId, epoch, instance }: Assignment, health: string) {
+function toHealth(
+  { id }: FakeWorker,
+  { taskId, epoch, instance }: Assignment,
+  health: string,
+  digest?: string,
+) {
   const ports = Object.fromEntries(
     (instance?.ports ?? []).map(({ name }) => [name, 20_000 + epoch]),
   );
-  const status = { health, message: null, host: id, ports };
+  const status = {
+    health,
+    message: null,
+    host: id,
+    ports,
+    imageDigest: instance?.imageDigest ?? digest,
+  };
   return { taskId, epoch, state: 'running', progress: null, instance: status };
 }
 
 /** The nodes of the healthy instances, sorted. */
 export const nodesOf = ({ instances }: ServiceView): string[] =>
   instances.flatMap(({ state, nodeId }) => (state === 'healthy' ? [nodeId as string] : [])).sort();
+
+export const idsOf = ({ instances }: ServiceView): string[] => instances.map(({ id }) => id);

@@ -1,7 +1,7 @@
 /** Two instances of a service never run on one node if either has a writable mount that is not shared. */
 import t from '../../exact-tap.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import { nodesOf, ServiceCluster } from './helpers.js';
+import { idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const DATA = { source: '/srv/db', target: '/data' };
 const PLAIN = { image: 'db:1' };
@@ -12,7 +12,7 @@ const params = { id: 'db' };
 const restart = (c: ServiceCluster) => c.call('restartService', { params, body: {} });
 const rollback = (c: ServiceCluster) => c.call('rollbackService', { params, body: {} });
 const update = (c: ServiceCluster, definition: ServiceDefinition) =>
-  c.apply('db', { ...definition, update: { minHealthyTime: 500 } });
+  c.apply('db', { ...definition, update: { minHealthyTime: 500, healthyDeadline: 1000 } });
 
 /** The states of the instances after `change`, while none can end. Then lets the service settle. */
 async function statesDuring(c: ServiceCluster, change: () => Promise<unknown>): Promise<string[]> {
@@ -42,11 +42,70 @@ for (const mode of ['replicated', 'global'] as const)
     c.sim.checkAll();
   });
 
-t.test('an instance with a writable mount stops first in a drain', async (t) => {
+t.test(
+  'a writer never moves: not for a drain, a crash, a lost node or a removed one',
+  async (t) => {
+    const c = await ServiceCluster.open(['a', 'a']);
+    const first = await c.deploy('db', WRITER);
+    const [id = ''] = nodesOf(first);
+    await c.call('drainNode', { params: { id }, body: {} });
+    await c.elapse(3000);
+    t.strictSame((await c.get('db')).instances, first.instances);
+    t.match((await c.get('db')).blocked, RegExp(`on node ${id}, which is draining`));
+    await c.call('undrainNode', { params: { id }, body: {} });
+
+    await c.crash(idsOf(first)[0] as string);
+    const second = await c.settle('db');
+    t.strictSame(nodesOf(second), [id]);
+
+    c.kill(id);
+    await c.elapse(20_000);
+    t.strictSame(idsOf(await c.get('db')), idsOf(second));
+    t.strictSame(await c.listed('db'), idsOf(second));
+    await c.call('removeNode', { params: { id } });
+    await c.elapse(3000);
+    t.match((await c.get('db')).blocked, RegExp(`on node ${id}, which is gone`));
+    t.strictSame(idsOf(await c.get('db')), []);
+    await c.join(id, 'a');
+    t.strictSame(nodesOf(await c.settle('db')), [id]);
+  },
+);
+
+t.test('writers keep their nodes through a scale-down, and those that serve stay', async (t) => {
+  for (const lost of ['w1', 'w2']) {
+    const c = await ServiceCluster.open(['a', 'a']);
+    await c.deploy('db', { ...WRITER, replicas: 2 });
+    await c.join('w3', 'a');
+    c.kill(lost);
+    const left = await c.until('db', ({ counts }) => counts.healthy === 1);
+    const listed = await c.listed('db');
+    await c.scale('db', 1);
+    t.strictSame(idsOf(await c.settle('db')), listed);
+    await c.scale('db', 0);
+    await c.settle('db');
+    await c.join(lost, 'a');
+    await c.scale('db', 1);
+    t.strictSame(nodesOf(await c.settle('db')), nodesOf(left));
+    await c.scale('db', 2);
+    t.strictSame(nodesOf(await c.settle('db')), ['w1', 'w2']);
+  }
+});
+
+t.test('the update of a writer is rolled back only if it has never started', async (t) => {
   const c = await ServiceCluster.open(['a', 'a']);
-  const [id] = nodesOf(await c.deploy('db', WRITER));
-  const drain = () => c.call('drainNode', { params: { id }, body: {} });
-  t.strictSame(await statesDuring(c, drain), ['stopping']);
+  const nodes = nodesOf(await c.deploy('db', WRITER));
+  const endOf = async (image: string) => {
+    await c.apply('db', { ...WRITER, image, update: { progressDeadline: '5s' } });
+    const { rollout } = await c.until('db', ({ state }) => state !== 'updating');
+    return rollout.state;
+  };
+  t.equal(await endOf('missing'), 'rolledBack');
+  t.equal(await endOf('locked'), 'rolledBack');
+  t.equal(await endOf('crash'), 'failed');
+  t.equal(await endOf('missing'), 'failed', 'the version before it has started');
+  t.equal((await rollback(c)).version, 1);
+  t.strictSame(nodesOf(await c.settle('db')), nodes);
+  c.sim.checkAll();
 });
 
 t.test('mounts that are shared or read-only allow a surge', async (t) => {
@@ -91,7 +150,7 @@ t.test('a writer is not stopped for a version that no node can run', async (t) =
     await c.elapse(3000);
     const { counts, blocked } = await c.get('db');
     t.match(counts, { healthy: 1, updated: 0 });
-    t.match(blocked, /^no ready node can run version/);
+    t.match(blocked, /can never fit here|has no secret MISSPELT/);
   }
   await c.deploy('db', { ...WRITER, image: 'db:2', resources: { slots: 10 } });
 });

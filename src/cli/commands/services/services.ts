@@ -62,7 +62,7 @@ export const command = (): Command =>
     )
     .addCommand(
       createChange('rollback', 'Roll out an earlier version.')
-        .option('--to <version>', 'default: the last one whose rollout completed')
+        .option('--to <version>', 'default: the last other one that has served')
         .action((id: string, { to }: { to?: string }, self: Command) => {
           const version = to === undefined ? to : parseInteger(to, '--to', 1, 2 ** 31);
           return change(self, (client) => client.rollbackService(parseId(id, 'service'), version));

@@ -59,7 +59,7 @@ export function History({
         text: describe(event),
       })),
     ...failures.map(({ instanceId, version, at, reason }) => ({
-      key: instanceId,
+      key: `${instanceId} ${at}`,
       at,
       text: (
         <>

@@ -63,7 +63,7 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
       {rollout.failure !== null && (
         <>
           <Failure failure={rollout.failure} earlier={rollout.failures - 1} />
-          <Output text={rollout.failure.output} />
+          {rollout.failure.instanceId !== null && <Output text={rollout.failure.output} />}
         </>
       )}
     </section>
@@ -74,12 +74,19 @@ const Failure = ({
   failure: { instanceId, version, nodeId, at, reason },
   earlier = 0,
 }: {
-  readonly failure: ServiceView['failures'][number];
+  readonly failure: Omit<NonNullable<ServiceView['rollout']['failure']>, 'output'>;
   readonly earlier?: number;
 }) => (
   <div>
     <p>
-      Instance <TaskLink id={instanceId} /> of version {version} failed <Ago at={at} />
+      {instanceId === null ? (
+        'The rollout'
+      ) : (
+        <>
+          Instance <TaskLink id={instanceId} />
+        </>
+      )}{' '}
+      of version {version} failed <Ago at={at} />
       {nodeId !== null && ` on ${nodeId}`}
       {earlier > 0 && `, after ${pluralize(earlier, 'other')}`}:
     </p>

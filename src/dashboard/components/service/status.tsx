@@ -8,6 +8,7 @@ const TONES: { readonly [state: string]: string } = {
   degraded: 'failed',
   unhealthy: 'failed',
   failed: 'failed',
+  unknown: 'warn',
   removing: 'warn',
 };
 
@@ -27,6 +28,6 @@ export function describeRollout({ rollout, version, blocked }: ServiceSummary): 
     complete: `Version ${version} is rolled out`,
     rollingBack: `${failed}, rolling back to version ${version}`,
     rolledBack: `${failed} and was rolled back`,
-    failed: `${failed}, with no version to roll back to`,
+    failed: `${failed}, and cannot be rolled back`,
   }[rollout.state];
 }

@@ -165,6 +165,7 @@ export function workerHandlers(options: HandlersOptions) {
         nodeId,
         session,
         reason: 'its worker was stopped',
+        endsInstances: true,
         actor,
       };
       const commands: Command[] = [...requireLeadership(replica).releaseUnsent(nodeId), lost];

@@ -13,6 +13,7 @@ import type { HandoffState } from '../../peers/transport.js';
 import type { ManagerConfig } from '../../shared/config.js';
 import type { DiskLevel } from '../../shared/disk-space.js';
 import type { ClusterClock } from '../cluster-clock.js';
+import type { HandoffCache } from '../handoff-cache.js';
 import type { LeaderCounts } from '../leader-counts.js';
 import type { Liveness } from '../liveness.js';
 import type { Machines } from '../machines.js';
@@ -69,6 +70,7 @@ export interface ControllerContext {
   readonly time: ClusterClock;
   readonly liveness: Liveness;
   readonly watches: Watches;
+  readonly handoffCache: HandoffCache;
   readonly stats: LeadershipStats;
   /** The level that the disks of most managers have reached. Set by the disk controller. */
   diskLevel: DiskLevel;

@@ -92,7 +92,7 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
   let nextAt: MonotonicTime = 0;
   let cursor: Iterator<NodeEntry> | null = null;
   return {
-    *reconcile({ nodes, clockSegments }, now) {
+    *reconcile({ nodes, clockSegments, services }, now) {
       // Not while many nodes are silent: operators need the list then, and the cause is probably
       // the network near this manager.
       if (liveness.inOutageGrace || now.monotonic < nextAt) return;
@@ -110,7 +110,8 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
           node.updatedAt +
             downtimeSince(clockSegments, node.updatedAt) +
             host.config.limits.lostNodeRetentionMs <=
-            now.cluster
+            now.cluster &&
+          !hasReplica(services, node)
         )
           due.push(node);
       }
@@ -125,3 +126,9 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
     },
   };
 }
+
+/** A replica that is still on a lost node has not been replaced, and must be kept if it returns. */
+const hasReplica = (services: ClusterState['services'], { assigned }: NodeEntry): boolean =>
+  [...assigned.values()].some(
+    ({ options }) => services.byId.get(options.serviceId ?? '')?.replicas !== null,
+  );

@@ -1,5 +1,6 @@
+import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import type { Command } from '../../../model/command.js';
-import { findSingleWriterMount, getVersion, type Service } from '../../../model/service.js';
+import { isRollingOut, type Service } from '../../../model/service.js';
 import { planService } from '../../../scheduler/services/reconcile.js';
 import type { ServiceContext } from '../../../scheduler/services/spread.js';
 import type { Controller, ControllerContext } from './controller.js';
@@ -10,17 +11,21 @@ const BYTES_PER_CHANGE = 128;
 const INTERVAL_MS = 100;
 
 /** Starts and stops the instances of services. It writes nothing while all are as they should be. */
-export function serviceController({ watches }: ControllerContext): Controller {
+export function serviceController({ watches, handoffCache }: ControllerContext): Controller {
   let cursor: Iterator<Service> | null = null;
+  let pausedAt = 0;
   return {
     intervalMs: INTERVAL_MS,
     idleMs: ({ services }) => (services.byId.size > 0 ? INTERVAL_MS : Number.POSITIVE_INFINITY),
     *reconcile(state, now) {
       const { services, nodes } = state;
       if (services.byId.size === 0) return;
+      if (state.paused.has(ALL_TASKS)) pausedAt = now.cluster;
       const context: ServiceContext = {
         state,
         nowMs: now.cluster,
+        outageEndedAt: handoffCache.outageEndedAt(now.monotonic, now.cluster),
+        pausedAt,
         isConnected: (nodeId) => watches.get(nodeId) !== undefined,
         loads: new Map(),
       };
@@ -35,8 +40,7 @@ export function serviceController({ watches }: ControllerContext): Controller {
         }
         const { id, revision, replicas } = service;
         const step = planService(context, service);
-        const visitsNodes =
-          replicas === null || findSingleWriterMount(getVersion(service).template.task);
+        const visitsNodes = replicas === null || isRollingOut(service) || step !== null;
         visits += 10 + services.instancesOf(id).size + (visitsNodes ? nodes.size : 0);
         if (step === null) continue;
         commands.push({ type: 'reconcileService', id, revision, step });

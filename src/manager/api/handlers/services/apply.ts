@@ -22,6 +22,7 @@ import type {
   Manifest,
   ServiceDefinition,
 } from '../../../../protocol/schemas/services.js';
+import { describeMisfit, describeNodeShortage } from '../../../../scheduler/services/obstacles.js';
 import { fitInstances } from '../../../../scheduler/services/spread.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { type Caller, permissionDenied } from '../../access/roles.js';
@@ -32,7 +33,6 @@ import { requireLeadership } from '../reads.js';
 import { parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService, toDefinition } from './definition.js';
 import { diff } from './diff.js';
-import { describeNodeShortage } from './errors.js';
 import { describeRejection } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
 
@@ -215,13 +215,16 @@ function checkFit(
 ): NonNullable<Change['fit']> {
   const { id, replicas, update } = settings;
   const spec = toInstanceSpec(settings, { template, tokenId: '' });
-  const nodes = findEligibleNodes(state, spec);
+  const mount = findSingleWriterMount(spec);
+  const dataNodeIds = (mount && state.services.byId.get(id)?.dataNodeIds) ?? [];
+  const isBound = replicas !== null && dataNodeIds.length >= replicas;
+  const isAllowed = (node: NodeEntry): boolean => !isBound || dataNodeIds.includes(node.id);
+  const nodes = findEligibleNodes(state, spec).filter(isAllowed);
   const desired = replicas ?? nodes.length;
   if (nodes.length === 0 && replicas !== 0)
     return {
       fits: false,
-      detail:
-        'no ready node can run it: check its constraints and secrets, and what the workers allow',
+      detail: `no ready node${isBound ? ' with its data' : ''} can run it: ${describeMisfit([...state.nodes.values()].filter(isAllowed), spec, settings.queue)}`,
     };
   const getLoad = (node: NodeEntry): NodeLoad => loads.get(node) ?? getInstanceLoad(node);
   const hasRoom = (node: NodeEntry): boolean => canPlace(node, spec, getLoad(node));
@@ -235,7 +238,6 @@ function checkFit(
     loads.set(node, getLoad(node));
     addUsage(getLoad(node), task, -1);
   }
-  const mount = findSingleWriterMount(spec);
   if (mount !== undefined && nodes.length < desired)
     return { fits: false, detail: describeNodeShortage(mount) };
   const perNode = replicas === null || mount !== undefined ? 1 : desired;

@@ -12,7 +12,6 @@ import {
   type Service,
   type ServiceRoute,
   type ServiceSettings,
-  withoutSurge,
 } from '../../../../model/service.js';
 import { QuorateError, fieldError } from '../../../../protocol/errors.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
@@ -82,7 +81,7 @@ export function parseService(
 }
 
 /** All teams share the proxy, so a limited token can only have the hosts that it was granted. */
-function checkRoute({ state }: Replica, route: ServiceRoute, caller: Caller | null): void {
+export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Caller | null): void {
   const { rule, host, pathPrefix } = route;
   if ((rule === undefined) === ((host ?? pathPrefix) === undefined))
     throw fieldError(
@@ -292,9 +291,7 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
       ...pick(healthCheck, Object.keys(CHECK_ROWS)),
     },
     spreadBy,
-    // A rollback can restore a single-writer mount without changing `update`, so surge is removed
-    // here.
-    update: findSingleWriterMount(task) ? withoutSurge(update) : update,
+    update,
     shutdownDelay,
     route,
     queue,

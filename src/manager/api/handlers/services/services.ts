@@ -1,6 +1,8 @@
+import { findRollbackTarget } from '../../../../cluster/queries/services.js';
 import type { Command } from '../../../../model/command.js';
 import { inScope } from '../../../../model/scope.js';
 import { getVersion, type Service, toRule } from '../../../../model/service.js';
+import { QuorateError } from '../../../../protocol/errors.js';
 import { formatEndpoint } from '../../../shared/config.js';
 import { randomString } from '../../../../random.js';
 import type { Caller } from '../../access/roles.js';
@@ -9,6 +11,7 @@ import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
 import { applyManifest } from './apply.js';
+import { checkRoute } from './definition.js';
 import { listEndpoints, toSummary, toView } from './views.js';
 import { serviceNotFound } from '../errors.js';
 
@@ -62,11 +65,16 @@ export function serviceHandlers(options: HandlersOptions) {
     restartService: ({ params: { id }, body }, { caller = null }) =>
       changeAndView({ type: 'restartService', id, requestId: toRequestId(body.requestId) }, caller),
 
-    rollbackService: ({ params: { id }, body: { version = null, requestId } }, { caller = null }) =>
-      changeAndView(
-        { type: 'rollbackService', id, version, requestId: toRequestId(requestId) },
-        caller,
-      ),
+    rollbackService: async ({ params: { id }, body }, { caller = null }) => {
+      await replica.read();
+      const service = requireService(id, caller);
+      const requestId = toRequestId(body.requestId);
+      if (service.requestIds.includes(requestId)) return toView(replica, service, caller);
+      const version = body.version ?? requireRollbackTarget(service);
+      const route = service.versions.find(({ number }) => number === version)?.settings.route;
+      if (route != null) checkRoute(replica, route, caller);
+      return changeAndView({ type: 'rollbackService', id, version, requestId }, caller);
+    },
 
     removeService: async ({ params: { id } }, { caller = null }) => ({
       revision: await change({ type: 'removeService', id }, caller),
@@ -107,9 +115,14 @@ export function serviceHandlers(options: HandlersOptions) {
       const routers: Record<string, unknown> = {};
       const services: Record<string, unknown> = {};
       for (const service of listVisible(caller)) {
-        const { id, route } = service;
+        const { id } = service;
+        const endpoints = listEndpoints(replica, id);
+        // A new route takes effect with the first instance of its version.
+        const serving =
+          endpoints.find(({ version }) => version === service.version) ?? endpoints[0];
+        const { route } = getVersion(service, serving?.version).settings;
         const { port: named, host: _host, pathPrefix: _prefix, ...router } = route ?? {};
-        const servers = listEndpoints(replica, id).flatMap(({ version, host, ports }) => {
+        const servers = endpoints.flatMap(({ version, host, ports }) => {
           // An older version may have other ports.
           const [first] = getVersion(service, version).template.ports;
           const port =
@@ -124,4 +137,15 @@ export function serviceHandlers(options: HandlersOptions) {
       return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };
     },
   });
+}
+
+function requireRollbackTarget(service: Service): number {
+  const { id, version, rollout } = service;
+  const target = findRollbackTarget(service);
+  const isRolledBack = rollout.state === 'rollingBack' || rollout.state === 'rolledBack';
+  if (target !== undefined && !isRolledBack) return target.number;
+  const reason = isRolledBack
+    ? `it was already rolled back to version ${version}: name a version to go further back`
+    : 'no earlier version with another definition has served: apply one, or name a version';
+  throw new QuorateError('serviceConflict', `service ${id}: ${reason}`);
 }

@@ -1,0 +1,97 @@
+import {
+  findEligibleNodes,
+  isLeaving,
+  type ObservedInstance,
+  observeAll,
+} from '../../cluster/queries/services.js';
+import { findHold } from '../../cluster/state/queues/holds.js';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
+import { hasRoomForInstance } from '../../cluster/state/usage.js';
+import type { Mount, TaskSpec } from '../../model/model.js';
+import { inScope } from '../../model/scope.js';
+import {
+  findSingleWriterMount,
+  getVersion,
+  type Service,
+  toInstanceSpec,
+} from '../../model/service.js';
+import { findObstacles } from '../filters.js';
+import { Room } from './room.js';
+
+/** A pending instance counts as blocked only after this long: every new one is briefly pending. */
+const MIN_BLOCKED_MS = 1000;
+const MAX_EXPLAINED_NODES = 100;
+
+export const describeNodeShortage = ({ source }: Mount): string =>
+  `each instance writes to ${source}, so it needs a matching node of its own: add a node, or give the mount shared: true`;
+
+/** Why an instance cannot start on the node that comes closest, among `nodes`. */
+export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue: string): string {
+  const [closest] = [...nodes]
+    .filter((node) => !isLeaving(node) && inScope(node.queues, queue))
+    .slice(0, MAX_EXPLAINED_NODES)
+    .map((node) => ({ id: node.id, reasons: findObstacles(node, spec) }))
+    .sort((a, b) => a.reasons.length - b.reasons.length || (a.id < b.id ? -1 : 1));
+  if (closest === undefined) return 'no node is ready: start a worker';
+  const details = closest.reasons.map(({ detail }) => detail).join('; ');
+  return `on ${closest.id}, ${details || 'the room is being freed'}`;
+}
+
+/** Why the service cannot start an instance that it needs, and what to do; or null. */
+export function findObstacle(
+  state: ClusterState,
+  service: Service,
+  nowMs: number,
+  all: readonly ObservedInstance[] = observeAll(state, service.id),
+): string | null {
+  const { replicas, version, queue, dataNodeIds, update } = service;
+  const spec = toInstanceSpec(service, getVersion(service));
+  const waiting = all.find(
+    (each) => each.state === 'starting' && each.instance.status?.health === 'waiting',
+  )?.instance;
+  if (waiting !== undefined) return `instance ${waiting.id} waits: ${waiting.status?.message}`;
+  const mount = replicas === null ? undefined : findSingleWriterMount(spec);
+  const bound = mount === undefined ? [] : dataNodeIds.slice(0, replicas as number);
+  for (const nodeId of bound) {
+    const node = state.nodes.get(nodeId);
+    if (node?.state !== 'ready')
+      return `its data in ${mount?.source} is on node ${nodeId}, which is ${node?.state ?? 'gone'}, and it does not move: bring the node back, or remove the service and apply it again to start elsewhere`;
+  }
+  const placed = all.filter(({ state }) => state !== 'pending' && state !== 'failed');
+  const current = placed.filter(({ instance }) => instance.version === version);
+  if (current.length >= (replicas ?? Number.POSITIVE_INFINITY) && placed.length === all.length)
+    return null;
+  const eligible = findEligibleNodes(state, spec);
+  const isBound = bound.length > 0 && bound.length === replicas;
+  const candidates = isBound ? bound.map((id) => state.nodes.get(id) as NodeEntry) : null;
+  const explain = (nodes: Iterable<NodeEntry> | null): string =>
+    describeMisfit(nodes ?? (eligible.length > 0 ? eligible : state.nodes.values()), spec, queue);
+  if (eligible.length === 0 && replicas !== 0)
+    return `no ready node can run version ${version}: ${explain(candidates)}`;
+  if (mount !== undefined && eligible.length < (replicas as number))
+    return describeNodeShortage(mount);
+  if (current.length < (replicas ?? eligible.length) && !hasRoomForInstance(state, spec))
+    return 'the state of the cluster is full: raise it with quorate settings --max-state-size';
+  const old = placed.filter(
+    (each) => each.instance.version !== version && each.state !== 'unknown',
+  );
+  const isReplaceable = (): boolean => {
+    const room = new Room(state, service, getVersion(service));
+    return old.some((each) => room.fitsInstead(each));
+  };
+  const pending = all.find(
+    ({ state, instance }) => state === 'pending' && nowMs - instance.createdAt >= MIN_BLOCKED_MS,
+  )?.instance;
+  if (pending === undefined) {
+    const isStuck = old.length > 0 && current.length < (replicas ?? eligible.length);
+    return isStuck && old.every((each) => each.state !== 'stopping') && !isReplaceable()
+      ? `no room for version ${version}, even in place of an old instance: ${explain(candidates)}`
+      : null;
+  }
+  if (findHold(state, state.tasks.get(pending.id) as TaskEntry, nowMs)?.reason === 'paused')
+    return `instance ${pending.id} cannot start during a pause: quorate resume`;
+  const node = pending.nodeId === null ? undefined : state.nodes.get(pending.nodeId);
+  const advice =
+    update.maxUnavailable === 0 && isReplaceable() ? ', or set update.maxUnavailable to 1' : '';
+  return `no room for instance ${pending.id}: ${explain(node ? [node] : null)}. Add a node, or ask for less${advice}`;
+}

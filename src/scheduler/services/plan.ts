@@ -1,0 +1,183 @@
+import {
+  awaitsAdoption,
+  getRestartTime,
+  isAvailable,
+  isLeaving,
+  type ObservedInstance,
+  observeAll,
+} from '../../cluster/queries/services.js';
+import type { TaskEntry } from '../../cluster/state/state.js';
+import { hasRoomForInstance } from '../../cluster/state/usage.js';
+import type { TaskId } from '../../model/ids.js';
+import type { TaskSpec } from '../../model/model.js';
+import {
+  findFallback,
+  getVersion,
+  type InstancePlacement,
+  isSingleWriter,
+  type Service,
+  type ServiceStep,
+  type ServiceVersion,
+  toInstanceSpec,
+  withoutSurge,
+} from '../../model/service.js';
+import { Room } from './room.js';
+import type { ServiceContext } from './spread.js';
+
+/** Limits of one step. Each start looks at every node. */
+export const MAX_CHANGES = 256;
+const MAX_NODE_VISITS = 50_000;
+/** After errors, Traefik does not poll for up to 21 s, so it would not notice an unlisting. */
+const HOLD_AFTER_OUTAGE_MS = 30_000;
+/** An instance that is pending for this long lacks room. */
+export const PATIENCE_MS = 5000;
+
+/** One step of a service while it is being planned, and what its rules need to know. */
+export class Plan {
+  readonly context: ServiceContext;
+  readonly service: Service;
+  readonly version: ServiceVersion;
+  readonly spec: TaskSpec;
+  /** Without `silent`. */
+  readonly all: readonly ObservedInstance[];
+  /** Instances on lost nodes. A replicated single writer is not among them: it keeps its place. */
+  readonly silent: readonly ObservedInstance[];
+  /** The version that replaces lost instances while the desired one has no room, or null. */
+  readonly fallback: ServiceVersion | null;
+  /**
+   * Whether the desired version, or one that still has an instance, has a mount for a single writer.
+   * Then there is no surge, and no instance starts on a node that has another.
+   */
+  readonly isSingleWriter: boolean;
+  readonly update: Service['update'];
+  readonly maxStarts: number;
+  readonly stops = new Map<ObservedInstance, ServiceStep['stop'][number]>();
+  readonly forgotten = new Set<TaskId>();
+  readonly starts: InstancePlacement[] = [];
+  /** How many must stay healthy, if that many are. */
+  minHealthy = 0;
+  readonly #rooms = new Map<ServiceVersion, Room>();
+
+  constructor(context: ServiceContext, service: Service) {
+    const { state } = context;
+    this.context = context;
+    this.service = service;
+    this.version = getVersion(service);
+    this.spec = toInstanceSpec(service, this.version);
+    const observed = observeAll(state, service.id);
+    const isSilent = (each: ObservedInstance): boolean =>
+      each.state === 'unknown' && !(service.replicas && isSingleWriter(this.versionOf(each)));
+    this.all = observed.filter((each) => !isSilent(each));
+    this.silent = observed.filter(isSilent);
+    this.fallback = service.isRemoving ? null : findFallback(service);
+    const live = this.live();
+    this.isSingleWriter =
+      isSingleWriter(this.version) || live.some((each) => isSingleWriter(this.versionOf(each)));
+    const update = this.isSingleWriter ? withoutSurge(service.update) : service.update;
+    // An update that has made room for itself by stopping instances is undone in the same way.
+    const mustGiveWay =
+      update.maxUnavailable === 0 &&
+      live.some((each) => this.lacksRoom(each)) &&
+      live.some(
+        (each) =>
+          each.instance.version > service.version &&
+          this.versionOf(each).settings.update.maxUnavailable > 0,
+      );
+    this.update = mustGiveWay ? { ...update, maxUnavailable: 1 } : update;
+    this.maxStarts = hasRoomForInstance(state, this.spec)
+      ? Math.min(MAX_CHANGES, Math.ceil(MAX_NODE_VISITS / state.nodes.size))
+      : 0;
+  }
+
+  /** The room for a version before this step. PERF: the first call is O(nodes). */
+  room(version = this.version): Room {
+    const room = this.#rooms.get(version) ?? new Room(this.context.state, this.service, version);
+    this.#rooms.set(version, room);
+    return room;
+  }
+
+  /** Whether the desired version, or else the fallback, fits once this instance has ended. */
+  isReplaceable(each: ObservedInstance): boolean {
+    return [this.version, this.fallback].some(
+      (version) => version !== null && this.room(version).fitsInstead(each),
+    );
+  }
+
+  /** It has no effect on an instance that a proxy may have listed since before an outage. */
+  stop(each: ObservedInstance, reason: string, isFailure = false): void {
+    if (this.stops.has(each) || this.stops.size >= 2 * MAX_CHANGES) return;
+    const { id, status, createdAt } = each.instance;
+    const { nowMs, outageEndedAt } = this.context;
+    const isHeld = nowMs < outageEndedAt + HOLD_AFTER_OUTAGE_MS && createdAt < outageEndedAt;
+    if (isHeld && status?.wasHealthy && Object.keys(status.ports).length > 0) return;
+    this.stops.set(each, {
+      id,
+      reason,
+      ...(isFailure && { isFailure }),
+      ...(each.state === 'pending' && { isPending: true }),
+    });
+  }
+
+  stopOutdated(each: ObservedInstance): void {
+    const update = `version ${this.service.version} replaces it`;
+    this.stop(each, this.isMoving(each) ? `node ${each.nodeId} is draining` : update);
+  }
+
+  /** The instances that are unfinished after this step. A stopped pending task ends at once. */
+  live(instances = this.all): ObservedInstance[] {
+    return instances.filter(
+      (each) => each.state !== 'failed' && !(each.state === 'pending' && this.stops.has(each)),
+    );
+  }
+
+  /** The instances that are active and not being stopped, by this step or an earlier one. */
+  active(instances = this.all): ObservedInstance[] {
+    return instances.filter(
+      (each) => each.state !== 'failed' && each.state !== 'stopping' && !this.stops.has(each),
+    );
+  }
+
+  versionOf({ instance }: ObservedInstance): ServiceVersion {
+    return getVersion(this.service, instance.version);
+  }
+
+  /** An instance that has found another image under the tag than its version's first is not. */
+  isCurrent({ instance: { version, imageDigest } }: ObservedInstance): boolean {
+    const { number, imageDigest: pinned } = this.version;
+    return version === number && (imageDigest ?? pinned) === (pinned ?? imageDigest);
+  }
+
+  isFallback({ instance }: ObservedInstance): boolean {
+    return instance.version === this.fallback?.number;
+  }
+
+  /** Whether it must leave its node. A single writer cannot, and an adopted container need not. */
+  isMoving(each: ObservedInstance): boolean {
+    const { nodes, tasks } = this.context.state;
+    if (each.nodeId === null) return false;
+    const node = nodes.get(each.nodeId);
+    if (!isLeaving(node)) return false;
+    if (this.service.replicas !== null && isSingleWriter(this.versionOf(each))) return false;
+    return !(
+      node?.state === 'ready' && awaitsAdoption(node, tasks.get(each.instance.id) as TaskEntry)
+    );
+  }
+
+  isAvailable(each: ObservedInstance): boolean {
+    return isAvailable(this.service, each, this.context.nowMs);
+  }
+
+  /** Whether an update may count on it. Only new instances must first prove themselves. */
+  isServing(each: ObservedInstance): boolean {
+    return this.isCurrent(each) ? this.isAvailable(each) : each.state === 'healthy';
+  }
+
+  /** Whether the backoff of a failed instance is over. */
+  isDue({ instance }: ObservedInstance): boolean {
+    return getRestartTime(instance) <= this.context.nowMs;
+  }
+
+  lacksRoom({ state, instance }: ObservedInstance): boolean {
+    return state === 'pending' && this.context.nowMs - instance.createdAt >= PATIENCE_MS;
+  }
+}

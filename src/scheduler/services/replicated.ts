@@ -1,0 +1,338 @@
+import {
+  fitsSomeNode,
+  isLeaving,
+  type ObservedInstance,
+  wasStable,
+} from '../../cluster/queries/services.js';
+import { findHold } from '../../cluster/state/queues/holds.js';
+import type { TaskEntry } from '../../cluster/state/state.js';
+import type { NodeId } from '../../model/ids.js';
+import { isSingleWriter, type ServiceVersion, toInstanceSpec } from '../../model/service.js';
+import { MAX_CHANGES, PATIENCE_MS, type Plan } from './plan.js';
+import { Room } from './room.js';
+import { type Place, Spread } from './spread.js';
+
+/** An instance that has not started on its node by then is placed again. */
+const NODE_PATIENCE_MS = 2000;
+/** For this long, new instances avoid a node on which one has failed. */
+const AVOID_MS = 300_000;
+/** The order in which surplus instances are stopped. Available ones come last. */
+const SURPLUS_ORDER = ['pending', 'unknown', 'unhealthy', 'starting', 'healthy'];
+
+/** Returns whether the service is as it should be. `unhealthy` is the instance to replace next. */
+export const planReplicated = (plan: Plan, replicas: number, unhealthy?: ObservedInstance) =>
+  new ReplicatedPlanner(plan, replicas, unhealthy).run();
+
+class ReplicatedPlanner {
+  readonly #plan: Plan;
+  /** The instance whose replacement starts beside it. */
+  readonly #unhealthy: ObservedInstance | undefined;
+  /** The version to start because the desired one has no room, or null. */
+  readonly #fallback: ServiceVersion | null;
+  /** An exclusive instance never exists beside another, whichever of the two is the exclusive one. */
+  readonly #isExclusive: boolean;
+  readonly #desired: number;
+  /** Whether no node could run the desired version even without jobs and old instances. */
+  readonly #isHopeless: boolean;
+  /** How many instances of any version to keep: for a hopeless version, no fewer than before. */
+  readonly #strength: number;
+  readonly #avoided = new Set<NodeId | null>();
+  /** The `restarts` that the next instances inherit. */
+  readonly #inherited: number[] = [];
+
+  constructor(plan: Plan, replicas: number, unhealthy?: ObservedInstance) {
+    const { fallback, spec, service, context } = plan;
+    const isExclusive = ({ template }: ServiceVersion): boolean => template.task.exclusive === true;
+    const running = plan.live().filter(({ state }) => state !== 'pending');
+    const canFallBack =
+      fallback !== null &&
+      !plan.room().fits(null) &&
+      !(isExclusive(fallback) && running.some((each) => plan.isCurrent(each)));
+    this.#plan = plan;
+    this.#unhealthy = plan.update.maxSurge > 0 ? unhealthy : undefined;
+    this.#fallback = canFallBack ? fallback : null;
+    const wasExclusive =
+      (canFallBack && isExclusive(fallback)) ||
+      plan.live().some((each) => isExclusive(plan.versionOf(each)));
+    this.#isExclusive = spec.options.exclusive || wasExclusive;
+    this.#desired = this.#isExclusive ? Math.min(1, replicas) : replicas;
+    this.#isHopeless =
+      canFallBack && replicas > 0 && !fitsSomeNode(context.state, service.id, spec);
+    const before = this.#isHopeless && !isExclusive(fallback as ServiceVersion);
+    this.#strength = Math.max(this.#desired, (before && fallback?.settings.replicas) || 0);
+  }
+
+  run(): boolean {
+    const plan = this.#plan;
+    const desired = this.#desired;
+    plan.minHealthy = this.#getMinHealthy();
+    this.#giveUpSilent();
+    for (const each of plan.active())
+      if (each.state === 'pending' && this.#isMisplaced(each)) {
+        plan.stop(each, 'it is placed again');
+        this.#avoided.add(each.nodeId);
+        this.#inherited.push(each.instance.restarts);
+      }
+    const spare = plan.service.dataNodeIds.slice(
+      Math.max(this.#strength, plan.service.replicas ?? 0),
+    );
+    for (const each of plan.active())
+      if (spare.includes(each.nodeId as NodeId) && isSingleWriter(plan.versionOf(each)))
+        plan.stop(each, 'its service has too many instances');
+
+    const isKept = (each: ObservedInstance) => plan.isCurrent(each) && !plan.isMoving(each);
+    const kept = plan.active().filter((each) => isKept(each) && each !== this.#unhealthy);
+    const failed = plan.all.filter((each) => each.state === 'failed' && plan.isCurrent(each));
+    for (const { instance } of failed.splice(Math.max(0, desired - kept.length)))
+      plan.forgotten.add(instance.id);
+    this.#scaleDown(kept, kept.length - desired);
+    this.#stopOutdated(plan.active().filter((each) => !isKept(each)));
+    if (this.#fallback !== null) this.#startFallback(this.#fallback);
+    this.#startCurrent(
+      kept.filter((each) => !plan.stops.has(each)),
+      failed,
+    );
+    const live = plan.live();
+    return (
+      live.length === desired &&
+      failed.length + plan.starts.length === 0 &&
+      live.every((each) => plan.isCurrent(each) && plan.isAvailable(each))
+    );
+  }
+
+  #getMinHealthy(): number {
+    const plan = this.#plan;
+    let count = this.#isExclusive ? 0 : this.#desired;
+    // An update that removes the single-writer mount would otherwise wait for replicas that the old
+    // restriction keeps from starting.
+    if (plan.isSingleWriter && !isSingleWriter(plan.version)) {
+      const spread = this.#count([]);
+      const taken = new Set(plan.live().map(({ nodeId }) => nodeId));
+      spread.exclude(taken);
+      if (spread.nodeCount === 0) count = Math.min(count, taken.size);
+    }
+    return Math.max(0, count - plan.update.maxUnavailable);
+  }
+
+  /** An instance on a lost node is kept until another serves in its place. */
+  #giveUpSilent(): void {
+    const plan = this.#plan;
+    if (plan.silent.length === 0) return;
+    const serving = plan.all.filter((each) => plan.isAvailable(each) && !plan.isMoving(each));
+    const isAlone = this.#isExclusive && !this.#isHopeless;
+    const needed = isAlone ? 0 : Math.max(0, this.#strength - serving.length);
+    const newestFirst = plan.silent.toSorted((a, b) => b.instance.createdAt - a.instance.createdAt);
+    for (const each of newestFirst.slice(needed)) plan.stop(each, `node ${each.nodeId} was lost`);
+  }
+
+  /** Stops those that serve least, and then those in the most crowded places. */
+  #scaleDown(kept: ObservedInstance[], count: number): void {
+    if (count <= 0) return;
+    const plan = this.#plan;
+    const rank = (each: ObservedInstance): number =>
+      plan.isAvailable(each) ? SURPLUS_ORDER.length : SURPLUS_ORDER.indexOf(each.state);
+    const spread = this.#count(kept);
+    for (let left = Math.min(count, MAX_CHANGES); left > 0; left--) {
+      const each = findFirst(kept, spread, rank);
+      kept.splice(kept.indexOf(each), 1);
+      plan.stop(each, 'its service has too many instances');
+    }
+  }
+
+  #stopOutdated(outdated: readonly ObservedInstance[]): void {
+    if (outdated.length === 0) return;
+    const plan = this.#plan;
+    for (const each of outdated) {
+      if (each.state !== 'pending' && each.state !== 'starting') continue;
+      const isStandIn = plan.isFallback(each) && !plan.isMoving(each);
+      if (!isStandIn || plan.room().fitsInstead(each)) plan.stopOutdated(each);
+    }
+    const inState = (state: string) => outdated.filter((each) => each.state === state);
+    const [healthy, unhealthy] = [inState('healthy'), inState('unhealthy')];
+    // Unlike an update, a drain ignores `maxUnavailable` and keeps all replicas available, unless an
+    // instance must stop before its replacement starts.
+    const stopsFirst = this.#isExclusive || plan.isSingleWriter;
+    const minInDrain =
+      stopsFirst && this.#strength === this.#desired ? plan.minHealthy : this.#strength;
+    const moving = healthy.filter((each) => plan.isMoving(each));
+    const staying = healthy.filter((each) => !plan.isMoving(each));
+    this.#stopDownTo(unhealthy, plan.minHealthy, plan.active(unhealthy).length);
+    this.#stopDownTo(moving, minInDrain);
+    this.#stopDownTo(staying, plan.minHealthy);
+  }
+
+  /**
+   * Stops candidates while more than `min` instances serve, counting `others` too. Unless its
+   * replacement already serves, an instance is stopped only if that fits into the room then.
+   */
+  #stopDownTo(given: readonly ObservedInstance[], min: number, others = 0): void {
+    const plan = this.#plan;
+    const candidates = plan.active(given);
+    const active = plan.active();
+    const healthy = active.filter(({ state }) => state === 'healthy');
+    let serving = healthy.filter((each) => plan.isServing(each) || plan.isMoving(each)).length;
+    serving += others;
+    if (candidates.length === 0 || serving <= min) return;
+    const room = new Room(plan.context.state, plan.service, plan.version);
+    for (const each of plan.live())
+      if (each.state === 'stopping' || plan.stops.has(each)) room.free(each);
+    const placed = active.filter(({ state }) => state !== 'pending').length;
+    for (let left = Math.min(this.#desired - placed, MAX_CHANGES); left > 0 && room.take(); )
+      left--;
+    const hasReplacement = (each: ObservedInstance): boolean =>
+      room.fitsInstead(each) || (plan.isMoving(each) && plan.isReplaceable(each));
+    const spread = this.#count(healthy);
+    for (let left = MAX_CHANGES; left > 0 && serving > min; left--, serving--) {
+      const isSurplus = serving > this.#strength;
+      const choice = isSurplus ? candidates : candidates.filter(hasReplacement);
+      if (choice.length === 0) return;
+      // Of surplus instances, first those that make room for the next replacement.
+      const each = findFirst(choice, spread, (one) => Number(isSurplus && !room.fitsInstead(one)));
+      candidates.splice(candidates.indexOf(each), 1);
+      plan.stopOutdated(each);
+      room.free(each);
+      if (!isSurplus) room.take();
+    }
+  }
+
+  /** Replaces lost instances by the old version. Pending ones of the new version give way. */
+  #startFallback(fallback: ServiceVersion): void {
+    const plan = this.#plan;
+    const waiting = plan
+      .active()
+      .filter((each) => each.state === 'pending' && plan.isCurrent(each));
+    const placed = this.#counted().filter((each) => !waiting.includes(each));
+    const failed = plan.all.filter((each) => each.state === 'failed' && plan.isFallback(each));
+    const due = failed.filter((each) => plan.isDue(each));
+    const intact = placed.filter((each) => each !== this.#unhealthy && !each.instance.failure);
+    const count = Math.min(
+      this.#strength - intact.length - (failed.length - due.length),
+      this.#strength + this.#maxSurge - placed.length,
+    );
+    if (count <= 0 || !plan.room(fallback).fits(null)) return;
+    const room = this.#desired + this.#maxSurge - placed.length - count;
+    for (const each of waiting.slice(plan.isSingleWriter ? 0 : Math.max(0, room)))
+      plan.stop(each, `version ${fallback.number} runs until there is room for it`);
+    const inherited = due.map(({ instance }) => instance.restarts + 1);
+    for (const place of this.#place(fallback, count, intact))
+      plan.starts.push({ ...place, version: fallback.number, restarts: inherited.pop() ?? 0 });
+  }
+
+  #startCurrent(kept: readonly ObservedInstance[], failed: readonly ObservedInstance[]): void {
+    const plan = this.#plan;
+    const due = failed.filter((each) => plan.isDue(each));
+    const failing = plan
+      .live()
+      .filter(
+        (each) =>
+          plan.isCurrent(each) && (each.instance.failure ?? plan.stops.get(each)?.isFailure),
+      );
+    // A failing instance is replaced while it is still stopping, unless it is in a crash loop.
+    const looping = failing.filter(
+      ({ instance }) => instance.restarts > 0 && !wasStable(instance, plan.context.nowMs),
+    ).length;
+    const count = Math.min(
+      this.#desired - kept.length - looping - (failed.length - due.length),
+      this.#desired + this.#maxSurge - this.#counted().length - plan.starts.length,
+    );
+    if (count <= 0 || (plan.starts.length > 0 && plan.isSingleWriter)) return;
+    // Beside an instance on a lost node, an exclusive one would not be alone.
+    if (this.#isExclusive && plan.silent.some((each) => !plan.stops.has(each))) return;
+    const places = this.#place(plan.version, count, kept);
+    const inherited = this.#inherited;
+    for (const { instance } of due.slice(0, places.length)) {
+      plan.forgotten.add(instance.id);
+      inherited.push(instance.restarts + 1);
+    }
+    const replaced = failing.length - looping + Number(this.#unhealthy !== undefined);
+    for (let left = replaced; left > 0; left--) inherited.unshift(1);
+    for (const place of places)
+      plan.starts.push({ ...place, version: plan.version.number, restarts: inherited.pop() ?? 0 });
+  }
+
+  /** Places up to `wanted` instances. A single writer returns to the nodes that have its data. */
+  #place(version: ServiceVersion, wanted: number, beside: readonly ObservedInstance[]): Place[] {
+    const plan = this.#plan;
+    const { context, service } = plan;
+    const { dataNodeIds } = service;
+    const count = Math.min(wanted, plan.maxStarts);
+    const spread = this.#count(beside, version);
+    for (const { nodeId, at } of service.failures)
+      if (context.nowMs - at < AVOID_MS) this.#avoided.add(nodeId);
+    if (!plan.isSingleWriter && !isSingleWriter(version))
+      return Array.from({ length: count }, () => spread.place(this.#avoided));
+    const taken = new Set(plan.live().map(({ nodeId }) => nodeId));
+    const places: Place[] = [];
+    let maxNew = count;
+    if (isSingleWriter(version)) {
+      const own = plan.live().filter((each) => plan.versionOf(each) === version);
+      const occupied = new Set([...dataNodeIds, ...own.map(({ nodeId }) => nodeId)]);
+      maxNew = this.#strength - occupied.size;
+      for (const each of plan.all)
+        if (each.state === 'failed' && plan.isCurrent(each) && !plan.isDue(each))
+          if (dataNodeIds.includes(each.nodeId as NodeId)) taken.add(each.nodeId);
+      for (const nodeId of dataNodeIds.slice(0, this.#strength))
+        if (!taken.has(nodeId) && places.length < count && spread.isEligible(nodeId))
+          places.push({ nodeId, zone: null });
+      for (const nodeId of dataNodeIds) taken.add(nodeId);
+    }
+    spread.exclude(taken);
+    for (; maxNew > 0 && places.length < count && spread.nodeCount > 0; maxNew--)
+      places.push(spread.placeAlone(this.#avoided));
+    return places;
+  }
+
+  get #maxSurge(): number {
+    return this.#isExclusive ? 0 : this.#plan.update.maxSurge;
+  }
+
+  /** The instances that count towards `maxSurge`. */
+  #counted(): ObservedInstance[] {
+    const plan = this.#plan;
+    const stopsFirst = this.#isExclusive || plan.isSingleWriter;
+    return plan.live().filter((each) => stopsFirst || !plan.isMoving(each));
+  }
+
+  #count(instances: readonly ObservedInstance[], version = this.#plan.version): Spread {
+    const { context, service } = this.#plan;
+    const spread = new Spread(context, toInstanceSpec(service, version), service.spreadBy);
+    for (const { instance, nodeId } of instances) spread.add(nodeId, instance.zone);
+    return spread;
+  }
+
+  #isMisplaced(each: ObservedInstance): boolean {
+    const plan = this.#plan;
+    const { state, nowMs } = plan.context;
+    const { id, nodeId, zone, createdAt } = each.instance;
+    const version = plan.versionOf(each);
+    const dataNodeIds = isSingleWriter(version) ? plan.service.dataNodeIds : [];
+    if (nodeId !== null && dataNodeIds.includes(nodeId)) return false;
+    if (nodeId !== null && isLeaving(state.nodes.get(nodeId))) return true;
+    if (findHold(state, state.tasks.get(id) as TaskEntry, nowMs) !== null) return false;
+    if (nowMs - createdAt < (nodeId === null ? PATIENCE_MS : NODE_PATIENCE_MS)) return false;
+    if (nodeId === null ? zone === null : !plan.isSingleWriter) return nodeId !== null;
+    const spread = this.#count([], version);
+    // A single writer is always pinned to a node, so it is placed again only if another has room.
+    if (plan.isSingleWriter)
+      spread.exclude(new Set([...dataNodeIds, ...plan.live().map((other) => other.nodeId)]));
+    if (zone !== null && !spread.feasibleZones.includes(zone)) return true;
+    return spread.findNode(new Set()) !== null;
+  }
+}
+
+/** The instance of the lowest rank; among those, the newest in the most crowded place. Uncounts it. */
+function findFirst(
+  instances: readonly ObservedInstance[],
+  spread: Spread,
+  rank: (each: ObservedInstance) => number,
+): ObservedInstance {
+  const first = instances.reduce((a, b) =>
+    (rank(a) - rank(b) ||
+      spread.compare(b.nodeId, a.nodeId) ||
+      b.instance.createdAt - a.instance.createdAt) <= 0
+      ? a
+      : b,
+  );
+  spread.add(first.nodeId, first.instance.zone, -1);
+  return first;
+}

@@ -1,0 +1,88 @@
+import { findEligibleNodes, type ObservedInstance } from '../../cluster/queries/services.js';
+import type { NodeLoad } from '../../cluster/state/entries.js';
+import { addLoad, addUsage, canPlace, createLoad } from '../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import type { NodeId } from '../../model/ids.js';
+import type { TaskSpec } from '../../model/model.js';
+import {
+  isSingleWriter,
+  type Service,
+  type ServiceVersion,
+  toInstanceSpec,
+} from '../../model/service.js';
+
+/** Where an instance of one version fits beside all that runs now, and where after a stop. */
+export class Room {
+  readonly #spec: TaskSpec;
+  readonly #nodes: ReadonlyMap<NodeId | null, NodeEntry>;
+  /** The nodes on which the replacement of an instance must run too. null for all. */
+  readonly #fixedNodeIds: readonly (NodeId | null)[] | null;
+  /** The loads that `free` and `take` have changed. */
+  readonly #loads = new Map<NodeEntry, NodeLoad>();
+  /** A node with room, null if there is none, or undefined if that must be looked up. */
+  #vacant: NodeEntry | null | undefined;
+
+  constructor(state: ClusterState, service: Service, version: ServiceVersion) {
+    const { replicas } = service;
+    const dataNodeIds = isSingleWriter(version) ? service.dataNodeIds : [];
+    const isBound = replicas !== null && dataNodeIds.length >= Math.max(1, replicas);
+    this.#spec = toInstanceSpec(service, version);
+    this.#fixedNodeIds = replicas === null ? null : dataNodeIds;
+    this.#nodes = new Map(
+      findEligibleNodes(state, this.#spec)
+        .filter(({ id }) => !isBound || dataNodeIds.includes(id))
+        .map((node) => [node.id, node]),
+    );
+  }
+
+  /** Whether it fits on this node or, with null, on any. */
+  fits(nodeId: NodeId | null): boolean {
+    const node = nodeId === null ? this.#findVacant() : this.#nodes.get(nodeId);
+    return node != null && canPlace(node, this.#spec, this.#loads.get(node));
+  }
+
+  /** Whether the replacement of this instance fits once it has ended. */
+  fitsInstead(each: ObservedInstance): boolean {
+    if (this.#fixedNodeIds?.includes(each.nodeId) === false && this.fits(null)) return true;
+    const node = this.#nodes.get(each.nodeId);
+    return node !== undefined && canPlace(node, this.#spec, this.#without(node, each));
+  }
+
+  /** Counts on the end of this instance. */
+  free(each: ObservedInstance): void {
+    const node = this.#nodes.get(each.nodeId);
+    if (node === undefined) return;
+    this.#loads.set(node, this.#without(node, each));
+    if (this.#vacant === null && this.fits(node.id)) this.#vacant = node;
+  }
+
+  /** Sets room aside for one instance, if it may run anywhere. Returns whether it did. */
+  take(): boolean {
+    const node = this.#fixedNodeIds?.length === 0 ? this.#findVacant() : null;
+    if (node === null) return false;
+    const load = this.#copyLoad(node);
+    addUsage(load, this.#spec, 1);
+    this.#loads.set(node, load);
+    this.#vacant = undefined;
+    return true;
+  }
+
+  #findVacant(): NodeEntry | null {
+    if (this.#vacant === undefined)
+      this.#vacant = [...this.#nodes.values()].find(({ id }) => this.fits(id)) ?? null;
+    return this.#vacant;
+  }
+
+  #copyLoad(node: NodeEntry): NodeLoad {
+    const load = createLoad(node);
+    addLoad(load, this.#loads.get(node) ?? node);
+    return load;
+  }
+
+  #without(node: NodeEntry, { instance }: ObservedInstance): NodeLoad {
+    const load = this.#copyLoad(node);
+    const task = node.assigned.get(instance.id);
+    if (task !== undefined) addUsage(load, task.schedulingClass, -1);
+    return load;
+  }
+}

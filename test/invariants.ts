@@ -30,6 +30,7 @@ import {
 import { sumOutcomes } from '../src/cluster/state/finished.js';
 import { checkGraph } from './graph-invariants.js';
 import { checkKinds } from './kind-invariants.js';
+import { payloadsOf } from '../src/cluster/state/payloads.js';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
@@ -52,9 +53,9 @@ export function checkPayloads(records: ReadonlyMap<string, Uint8Array>): void {
   const unused = new Set([...records.keys()].filter((key) => key.startsWith(PAYLOAD_RANGE.gte)));
   for (const [key, value] of records) {
     if (!key.startsWith('t/') && !key.startsWith('f/')) continue;
-    for (const { id, input } of decodePack(value))
-      if (typeof input !== 'string')
-        invariant(unused.delete(payloadKey(input.id)), 'no payload is lost or shared', id);
+    for (const task of decodePack(value))
+      for (const { id } of payloadsOf(task))
+        invariant(unused.delete(payloadKey(id)), 'no payload is lost or shared', task.id);
   }
   invariant(unused.size === 0, 'no payload is left behind', [...unused].join());
 }

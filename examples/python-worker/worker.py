@@ -6,6 +6,7 @@ QUORATE_MANAGERS has the base URLs, separated by commas. If the managers require
 QUORATE_TOKEN; or, with TLS, the files QUORATE_CA and QUORATE_CERTIFICATE (with key and chain).
 """
 
+import base64
 import http.client
 import itertools
 import json
@@ -63,6 +64,10 @@ class Attempt:
             timer.start()
         try:
             run = assignment["run"]
+            if "payloadError" in run:
+                raise ValueError(run["payloadError"])
+            if "payload" in run:
+                run["input"] = base64.b64decode(run["payload"]["data"])
             value = None if self.reason else HANDLERS[run["name"]](run["input"], self.stopping)
             if len(json.dumps(value, allow_nan=False)) > 500_000:
                 raise ValueError("the result is too large")

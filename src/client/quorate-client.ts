@@ -34,6 +34,7 @@ import { isSharedTask } from './join.js';
 import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
 import { Workflow, type WorkflowOptions } from './workflow.js';
 import { SCHEDULE_ROWS } from '../model/options/schedule.js';
+import { types } from 'node:util';
 
 /**
  * Wraps the submit of each task, which has its id by then. `next` submits the task or a changed
@@ -403,4 +404,5 @@ const toHandlerRun = (name: string, input: unknown): AnyRun => ({
   name,
   ...(input === undefined ? {} : { input }),
 });
-const asJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value) ?? 'null');
+const asJson = (value: unknown): unknown =>
+  types.isUint8Array(value) ? value : JSON.parse(JSON.stringify(value) ?? 'null');

@@ -1,5 +1,7 @@
 import type { Clock } from '../clock.js';
-import { RawJson, stringifyJson } from '../model/json-numbers.js';
+import { types } from 'node:util';
+import { MAX_INLINE_CHARS } from '../model/payload.js';
+import { encodeValue } from '../payload.js';
 import { QuorateError, fromProblem, formatFieldProblem } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import { type RetryContext, execute } from './retry.js';
@@ -223,28 +225,36 @@ function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResul
     : result;
 }
 
-/** Smaller inputs are cheaper to serialize with their request. */
-const MIN_SERIALIZED_BYTES = 2048;
-
 /**
- * Serializes a large input at once. PERF: its objects then die young, instead of being copied by
- * each collection until the response has arrived.
+ * Replaces an input that is large, or bytes, by a payload. PERF: its objects then die young, instead
+ * of being copied by each collection until the response has arrived.
  */
-export function prepareTask(task: TaskRequest): Pick<Submission, 'task' | 'bytes'> {
-  const { run } = task;
-  const bytes = estimateBytes(task, MIN_SERIALIZED_BYTES);
-  if (bytes < MIN_SERIALIZED_BYTES) return { task, bytes };
-  let prepared = task;
+export function withPayload<Task extends { readonly run: object }>(task: Task): Task {
+  const input = (task?.run as { readonly input?: unknown } | undefined)?.input;
+  if (!types.isUint8Array(input) && estimateBytes(input, MAX_INLINE_CHARS) < MAX_INLINE_CHARS)
+    return task;
   try {
-    if (run.type === 'handler' && run.input !== undefined)
-      prepared = {
-        ...task,
-        run: { ...run, input: new RawJson(stringifyJson(run.input)) as never },
-      };
+    const payload = encodeValue(input);
+    return typeof payload === 'object'
+      ? { ...task, run: { ...task.run, input: null, payload } }
+      : task;
   } catch {
     // The request reports what is wrong.
+    return task;
   }
-  return { task: prepared, bytes: estimateBytes(prepared) };
+}
+
+/** The same for the tasks of a workflow or schedule, or the schedules to apply. */
+export function withPayloads<Body>(body: Body): Body {
+  const { task, tasks, workflow, schedules } = (body ?? {}) as Record<string, never>;
+  const named = Object.entries(schedules ?? {}).map(([id, each]) => [id, withPayloads(each)]);
+  return {
+    ...body,
+    ...(task === undefined ? null : { task: withPayload(task) }),
+    ...(Array.isArray(tasks) && { tasks: (tasks as TaskRequest[]).map(withPayload) }),
+    ...(workflow === undefined ? null : { workflow: withPayloads(workflow) }),
+    ...(named.length > 0 && { schedules: Object.fromEntries(named) }),
+  };
 }
 
 /**
@@ -254,7 +264,6 @@ export function prepareTask(task: TaskRequest): Pick<Submission, 'task' | 'bytes
 export function estimateBytes(value: unknown, budget = MAX_BYTES, depth = 0): number {
   if (typeof value === 'string') return value.length + 2;
   if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return 8;
-  if (value instanceof RawJson) return value.text.length;
   let bytes = 2;
   if (Array.isArray(value)) {
     for (const item of value) {

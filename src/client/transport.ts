@@ -11,7 +11,7 @@ import { problem } from '../protocol/errors.js';
 import type { EventLine } from '../protocol/events.js';
 import type { RequestInput } from '../protocol/http.js';
 import { LineSplitter } from '../protocol/ndjson.js';
-import { FORWARDED_HEADER, type RouteName, routes } from '../protocol/routes.js';
+import { FORWARDED_HEADER, PAYLOADS_HEADER, type RouteName, routes } from '../protocol/routes.js';
 import type { Route } from '../protocol/routes/route.js';
 import { bearer } from '../protocol/token.js';
 import type { AssignmentUpdate } from '../protocol/schemas/workers.js';
@@ -21,6 +21,7 @@ import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
 import { type EncodedRequest, encodeRequest } from './request.js';
 import { type NumberParser, parseDocument, toBigInt } from '../model/json-numbers.js';
+import { decodeToValues } from '../payload.js';
 
 /** The options of `createHttpTransport`. */
 export interface HttpTransportOptions {
@@ -45,6 +46,8 @@ export interface HttpTransportOptions {
    * an integer becomes a bigint, and any other number is rounded.
    */
   readonly parseNumber?: NumberParser;
+  /** For Quorate's own use: replaces the payloads in a response. Default: by their values. */
+  readonly decodePayloads?: (response: unknown, parseNumber: NumberParser) => void;
   /** Receives the `date` header of each response. */
   readonly onDate?: (date: string | undefined) => void;
 }
@@ -212,9 +215,12 @@ export class HttpTransport implements Transport {
           });
           response.destroy();
         });
-        response.on('end', () =>
-          resolve(parseResponse(label, statusCode, chunks, bytes, parseNumber) as Result | Failure),
-        );
+        response.on('end', () => {
+          const result = parseResponse(label, statusCode, chunks, bytes, parseNumber);
+          const { decodePayloads = decodeToValues } = this.#options;
+          if (result.kind === 'ok') decodePayloads(result.response, parseNumber);
+          resolve(result as Result | Failure);
+        });
       };
       const start = (): void => {
         try {
@@ -244,7 +250,7 @@ export class HttpTransport implements Transport {
     const { token } = this.#options;
     const authorization = options.authorization ?? (token === undefined ? null : bearer(token));
     // Not the faster array of names and values: OpenTelemetry's HTTP instrumentation garbles that.
-    const headers: Record<string, string | number> = { host: url.host };
+    const headers: Record<string, string | number> = { host: url.host, [PAYLOADS_HEADER]: '1' };
     if (method !== 'GET') headers['content-length'] = Buffer.byteLength(body ?? '');
     if (body !== null) headers['content-type'] = 'application/json';
     if (authorization !== null) headers['authorization'] = authorization;

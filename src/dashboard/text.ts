@@ -1,5 +1,6 @@
 import type { EventView } from '../protocol/events.js';
 import { stringifyJson } from '../model/json-numbers.js';
+import { describePayload } from '../model/payload.js';
 
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
@@ -67,7 +68,8 @@ export function formatRun(run: unknown): string {
         /^[\w@%+=:,./[\]-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`,
       )
       .join(' ');
-  return input === undefined || input === null ? name : `${name} ${stringifyJson(input)}`;
+  const text = input == null ? describePayload(run as object) : stringifyJson(input);
+  return text === null ? name : `${name} ${text}`;
 }
 
 const EVENT_TEXT: { readonly [type: string]: string } = {

@@ -222,6 +222,7 @@ export async function startManager(
     const call = createHttpTransport({
       clock,
       parseNumber: toRawNumber,
+      decodePayloads: () => {},
       ...(keyring === null ? {} : { trust: keyring.trust }),
     });
     closers.push(() => call.close());

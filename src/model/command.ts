@@ -248,7 +248,13 @@ export type Outcome =
       readonly state: TaskState;
       readonly revision: Revision;
     }
-  | { readonly code: 'taskConflict'; readonly taskId: TaskId; readonly isDeleted?: true }
+  | {
+      readonly code: 'taskConflict';
+      readonly taskId: TaskId;
+      readonly isDeleted?: true;
+      /** Only the bytes of the input differ from those of the task submitted at this revision. */
+      readonly otherInputAt?: Revision;
+    }
   /** Task `holder` has the unique key. */
   | {
       readonly code: 'uniqueConflict';

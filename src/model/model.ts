@@ -4,6 +4,7 @@ import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
 import { TASK_ROWS, WORKER_ROWS } from './options/task.js';
 import type { ClusterTime } from './time.js';
 import type { TaskKind } from './kind.js';
+import type { EncodedPayload, Payload } from './payload.js';
 
 export type Json =
   | null
@@ -20,20 +21,15 @@ export const MAX_JSON_DEPTH = 64;
 export type Run =
   | ExecRun
   | ContainerRun
-  | { readonly type: 'handler'; readonly name: string; readonly input: Json };
-/** Describes the JSON text of a large input, which has its own record (docs/decisions/state.md). */
-export interface Payload {
-  /** The number of its record. 0 until its submit is applied. */
-  readonly id: number;
-  /** The length and the CRC-32 of the text in UTF-8, whatever its compression. */
-  readonly bytes: number;
-  readonly checksum: number;
-  /** Only in a submit: the record, on its way into the state. */
-  readonly record?: Uint8Array;
-}
-/** JSON text, or a reference to it. An InputReader gives the text of both. */
+  | {
+      readonly type: 'handler';
+      readonly name: string;
+      /** null if there is a `payload`. */
+      readonly input: Json;
+      readonly payload?: EncodedPayload;
+    };
+/** A short JSON text, or a payload. */
 export type StoredInput = string | Payload;
-export type InputReader = (input: StoredInput) => string;
 /** A Run as the cluster stores it: without a handler's input, so that tasks can share it. */
 export type JobRun = ExecRun | ContainerRun | { readonly type: 'handler'; readonly name: string };
 /** A workflow runs nothing itself. */
@@ -221,7 +217,7 @@ type KindOptions =
 export interface TaskSpec {
   readonly id: TaskId;
   readonly run: StoredRun;
-  /** A handler's input. It stays JSON text, because no manager reads it. */
+  /** A handler's input. It is opaque to `apply`. */
   readonly input: StoredInput;
   readonly options: SharedOptions;
   readonly own: OwnOptions;
@@ -298,7 +294,10 @@ export const NO_RESULT = {
  * What an attempt has left: its exit code or signal, the last 64 KiB of its output, and its value
  * or error.
  */
-export type AttemptResult = Readonly<typeof NO_RESULT>;
+export type AttemptResult<Form = Payload> = Readonly<typeof NO_RESULT> & {
+  /** Stands in place of a `value` that is large, or bytes. */
+  readonly payload?: Form;
+};
 
 /** The fields of an attempt that are points in time. */
 export const ATTEMPT_TIMES = {

@@ -116,9 +116,10 @@ export type Handlers = { readonly [name: string]: Handler | CheckedHandler };
 
 export type NameOf<HandlerMap extends Handlers> = Extract<keyof HandlerMap, string>;
 /** The type of the input that a client sends to this handler. */
-export type InputOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = OnlyJson<
+export type InputOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = BytesOrJson<
   HandlerInput<HandlerMap[Name]>
 >;
+type BytesOrJson<Value> = Value extends Uint8Array ? Uint8Array : OnlyJson<Value>;
 /** No value has this type. Its name appears in the compiler's message. */
 interface InputMustBeJson {
   readonly 'use a string, number, array or plain object': never;
@@ -147,10 +148,16 @@ export type ResultOf<HandlerMap extends Handlers, Name extends keyof HandlerMap>
   HandlerMap[Name]
 >;
 type HandlerResult<Entry> = Entry extends { readonly run: (...args: never[]) => infer Result }
-  ? AsJson<Awaited<Result>>
+  ? AsReceived<Awaited<Result>>
   : Entry extends (...args: never[]) => infer Result
-    ? AsJson<Awaited<Result>>
+    ? AsReceived<Awaited<Result>>
     : never;
+/** A Buffer arrives as a plain Uint8Array. */
+type AsReceived<Value> = 0 extends 1 & Value
+  ? Value
+  : Value extends Uint8Array
+    ? Uint8Array
+    : AsJson<Value>;
 
 // biome-ignore lint/suspicious/noConfusingVoidType: a handler that returns nothing has this type
 type Nothing = undefined | void;

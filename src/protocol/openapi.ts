@@ -85,11 +85,10 @@ const EXAMPLES: { [Name in RouteName]?: { body: BodyOf<Name>; response?: Respons
   createToken: { body: { name: 'shop', role: 'submit', ttl: '90d' } },
 };
 
-/** The schema of each line, for requests and responses in NDJSON. */
-const LINES: { [Name in RouteName]?: { body?: TSchema; response: TSchema } } = {
-  submitTasks: { body: task.TaskRequestSchema, response: task.SubmitResultSchema },
-  watchAssignments: { response: stream.AssignmentUpdateSchema },
-  watchEvents: { response: stream.EventLineSchema },
+/** The schema of each line, for responses in NDJSON. */
+const LINES: { [Name in RouteName]?: TSchema } = {
+  watchAssignments: stream.AssignmentUpdateSchema,
+  watchEvents: stream.EventLineSchema,
 };
 
 type JsonObject = Record<string, unknown>;
@@ -145,7 +144,7 @@ function toOperation(name: RouteName, components: Components) {
   const { role, summary }: Route = routes[name];
   const contract: Contract = contracts[name];
   const content = (part: 'body' | 'response') => {
-    const [json, line] = [contract[part], LINES[name]?.[part]];
+    const [json, line] = [contract[part], part === 'response' && LINES[name]];
     const title = [name, part].map((word) => word.replace(/^./, (c) => c.toUpperCase())).join('');
     return {
       ...(json && {

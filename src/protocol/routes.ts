@@ -59,3 +59,5 @@ export const listRoutesWith = <Flag extends keyof Route>(flag: Flag): RouteWith<
 
 /** Set to 1 by a follower that forwards a request, so that it is not forwarded twice. */
 export const FORWARDED_HEADER = 'x-quorate-forwarded';
+/** Set to 1 by a caller that decodes payloads itself. Other callers get plain JSON. */
+export const PAYLOADS_HEADER = 'x-quorate-payloads';

@@ -10,6 +10,7 @@ import type { RequestResult } from '../protocol/transport.js';
 import type { ManagerRequest, Socket } from '../protocol/worker-messages.js';
 import type { ConnectionPort, HeartbeatConfig } from '../worker/connection/port.js';
 import { ADDRESS, type MemoryManager } from './memory-manager.js';
+import { decodeToValues } from '../payload.js';
 
 export interface MemoryConnection extends ConnectionPort {
   /** The node and session that a worker keeps alive, or null. */
@@ -64,10 +65,12 @@ export function connectInMemory(
     heartbeat: null,
     progressIntervalMs: 0,
     call: (_, route, input, { signal }) =>
-      request(route, input, signal, (response) => ({
-        kind: 'ok',
-        response: copy(response) as never,
-      })),
+      request(route, input, signal, (sent) => {
+        const response = copy(sent);
+        // A worker decodes the results of dependencies where the attempt runs.
+        if (route !== 'listResults') decodeToValues(response);
+        return { kind: 'ok', response: response as never };
+      }),
     watch: (_, input, { signal }) =>
       request('watchAssignments', input, signal, (updates) => ({
         kind: 'ok',

@@ -22,7 +22,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   unsupportedMediaType: [
     'api',
-    'The body is neither JSON in UTF-8 nor, for submits, NDJSON; or it is compressed',
+    'The body is not JSON in UTF-8, or it is compressed',
     'Send it as `application/json`, uncompressed',
   ],
   routeNotFound: ['api', 'The API has no such path', '`GET /v1/openapi.json` lists them'],

@@ -92,24 +92,3 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
     },
   );
 }
-
-t.test('concurrent NDJSON streams do not exhaust a small heap', async (t) => {
-  const cluster = await TestCluster.start(t, {
-    managers: 1,
-    workers: [],
-    env: SMALL_HEAP,
-    plainText: 'each stream would fetch the CA from the busy manager, with a short timeout',
-  });
-  const body = `${JSON.stringify({ run: handler(OBJECTS) })}\n`.repeat(2);
-  await Promise.all(
-    Array.from({ length: 100 }, async () => {
-      const response = await cluster.fetch(`${cluster.local.addressOf(1)}/v1/tasks`, {
-        method: 'POST',
-        headers: { 'content-type': 'application/x-ndjson' },
-        body,
-      });
-      t.match(await response.text(), /"pending"|outcomeUnknown|overloaded/);
-    }),
-  );
-  cluster.local.assertNobodyDied();
-});

@@ -301,13 +301,6 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
   }
   if (may('watchEvents'))
     await follow('events', false, begin(caller, manager, 'GET', routes.watchEvents.path).end());
-  if (may('submitTasks')) {
-    const sent = begin(caller, manager, 'POST', routes.submitTasks.path, {
-      'content-type': 'application/x-ndjson',
-    });
-    sent.write(`${JSON.stringify(TASK)}\n`);
-    await follow('NDJSON submit', false, sent);
-  }
   if (may('registerNode')) {
     const upgrade = {
       connection: 'upgrade',
@@ -441,15 +434,14 @@ t.test(
     });
     await events.next();
     const requests: ClientRequest[] = [];
-    for (const manager of managers)
-      for (const type of ['application/json', 'application/x-ndjson']) {
-        const sent = begin(caller, manager, 'POST', routes.submitTasks.path, {
-          'content-type': type,
-          expect: '100-continue',
-        });
-        await once(sent, 'continue');
-        requests.push(sent);
-      }
+    for (const manager of managers) {
+      const sent = begin(caller, manager, 'POST', routes.submitTasks.path, {
+        'content-type': 'application/json',
+        expect: '100-continue',
+      });
+      await once(sent, 'continue');
+      requests.push(sent);
+    }
     const responses = Promise.all(requests.map(responseTo));
     await admin.revokeToken(id);
     for (const sent of requests) sent.end(JSON.stringify({ id: 'late', ...TASK }));

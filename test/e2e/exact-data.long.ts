@@ -50,23 +50,19 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
   const leader = await local.leader();
   const follower = (leader % 3) + 1;
   const api = `${local.addressOf(follower)}/v1`;
-  for (const type of ['json', 'x-ndjson']) {
-    const post = async (input: string): Promise<string> => {
-      const headers = { 'content-type': `application/${type}` };
-      return (
-        await cluster.fetch(`${api}/tasks`, { method: 'POST', headers, body: line(type, input) })
-      ).text();
-    };
-    await waitFor('the submit', async () => (await post(INTEGERS)).includes('"existing":true'));
-    await waitFor('a conflict in the last digit', async () =>
-      (await post(INTEGERS.replace('993', '992'))).includes('taskConflict'),
-    );
-    await client.waitFor(type);
-  }
+  const post = async (input: string): Promise<string> => {
+    const request = { method: 'POST', headers: { 'content-type': 'application/json' } };
+    return (await cluster.fetch(`${api}/tasks`, { ...request, body: line('json', input) })).text();
+  };
+  await waitFor('the submit', async () => (await post(INTEGERS)).includes('"existing":true'));
+  await waitFor('a conflict in the last digit', async () =>
+    (await post(INTEGERS.replace('993', '992'))).includes('taskConflict'),
+  );
+  await client.waitFor('json');
 
   await local.stopOne(local.managers.get(follower) as never);
   await cluster.restart(follower);
-  for (const id of ['run', 'json', 'x-ndjson'])
+  for (const id of ['run', 'json'])
     t.equal((await get(`${api}/tasks/${id}?consistency=stale`)).split(INTEGERS).length, 3, id);
   t.match(await cli('schedules', '--json'), containing(INTEGERS));
 });

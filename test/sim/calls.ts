@@ -18,6 +18,7 @@ import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
 import { responseViolation, requestViolation } from './validation.js';
 import { ANONYMOUS, type Caller } from '../../src/manager/api/access/roles.js';
+import { decodeToJson } from '../../src/payload.js';
 
 /**
  * The manager currently listening at an address. `handlers` is null while it starts and after it
@@ -123,6 +124,7 @@ export class SimCallPort implements Transport {
                   'protocol',
                   `the response of ${server.endpoint} to ${route} violates the schema: ${complaint}`,
                 );
+              decodeToJson(response);
               connection.answer(
                 JSON.stringify(this.#hooks.answered(server.endpoint, route, response)),
                 (text) => {

@@ -1,4 +1,4 @@
-import { revisionOf } from '../../src/model/model.js';
+import { type AttemptResult, type Json, type Task, revisionOf } from '../../src/model/model.js';
 import { createTask, specOf } from '../../src/model/spec.js';
 import { applyBatch } from '../../src/cluster/commands/apply.js';
 import { markDurable, liveRecords, takeChanges } from '../../src/cluster/state/dirty-set.js';
@@ -13,13 +13,14 @@ import {
 } from '../../src/cluster/codec/records.js';
 import { EventTail } from '../../src/cluster/queries/events.js';
 import type { Event } from '../../src/model/event.js';
-import type { CommandBatch, Outcome } from '../../src/model/command.js';
+import type { Command, CommandBatch, Outcome } from '../../src/model/command.js';
 import type { TaskId } from '../../src/model/ids.js';
-import type { InputReader, TaskSpec } from '../../src/model/model.js';
-import { readInput } from '../../src/cluster/state/payloads.js';
+import type { TaskSpec } from '../../src/model/model.js';
+import type { PayloadReader } from '../../src/model/payload.js';
+import { readPayload } from '../../src/cluster/state/payloads.js';
 import { checkInvariants, checkPayloads } from '../invariants.js';
 import { type ClusterState, createState } from '../../src/cluster/state/state.js';
-import { findTask, taskView } from '../../src/cluster/queries/views.js';
+import { findTask, taskView, type TaskSnapshot } from '../../src/cluster/queries/views.js';
 import { QueueChecker } from './checkers/queues.js';
 import type { Entry } from '../../raft/entry.js';
 import { revision } from '../../src/model/ids.js';
@@ -36,6 +37,7 @@ import { RecordDigest, type Share, getShare } from './record-digest.js';
 import { getSlot } from '../../src/cluster/state/pack-header.js';
 import { isWorkflowId, withoutWorkflows, WorkflowChecker } from './checkers/workflows.js';
 import { isTaskEvent } from '../../src/model/kind.js';
+import { decodeToJson, decodeValue, expand } from '../../src/payload.js';
 
 const DIGESTS_KEPT = 4000;
 
@@ -71,7 +73,7 @@ export class Oracle {
   readonly empty: Digests = { all: this.#all.text, live: this.#live.text };
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
-  readonly #readInput: InputReader = (input) => readInput(this.state, input, this.finished);
+  readonly #readPayload: PayloadReader = (input) => readPayload(this.state, input, this.finished);
   readonly #tail = new EventTail(
     this.state.recorder.all,
     { revision: 0, index: 0 },
@@ -108,9 +110,7 @@ export class Oracle {
       }
       block = {
         ...block,
-        commands: block.commands.map((command) =>
-          command.type === 'submit' ? { ...command, task: this.#withText(command.task) } : command,
-        ),
+        commands: block.commands.map((command) => this.#withoutPayloads(command)),
       };
       const plain = withoutWorkflows(block, outcomes);
       this.workflows.batch(block, outcomes);
@@ -197,7 +197,7 @@ export class Oracle {
       this.reads.changed(
         id,
         stored === null ? index : revisionOf(stored),
-        stored && taskView(stored, this.#readInput),
+        stored && this.#view(stored),
       );
       return;
     }
@@ -208,15 +208,43 @@ export class Oracle {
       return;
     }
     const spec = this.#withText(stored);
-    const task = createTask(spec, stored.submitted, stored.queuedSeq, { ...stored.status });
+    const task = createTask(spec, stored.submitted, stored.queuedSeq, {
+      ...stored.status,
+      result: this.#withValue(stored.status.result),
+    });
     this.ledger.record(id, task, index);
     this.asked.record(id, task, index);
-    this.reads.changed(id, revisionOf(task), taskView(task, this.#readInput));
+    this.reads.changed(id, revisionOf(task), this.#view(stored));
   }
 
   /** The checkers see every input as text, however it is stored. */
   #withText(spec: TaskSpec): TaskSpec {
-    return { ...specOf(spec), input: this.#readInput(spec.input) };
+    const { input } = spec;
+    const text = typeof input === 'string' ? input : expand(this.#readPayload(input)).toString();
+    return { ...specOf(spec), input: text };
+  }
+
+  #withoutPayloads(command: Command): Command {
+    if (command.type === 'submit') return { ...command, task: this.#withText(command.task) };
+    if (command.type !== 'report') return command;
+    const items = command.items.map((item) =>
+      item.state === 'running'
+        ? item
+        : { ...item, result: this.#withValue(item.result) as AttemptResult },
+    );
+    return { ...command, items };
+  }
+
+  #withValue(stored: AttemptResult | null): AttemptResult | null {
+    if (stored?.payload === undefined) return stored;
+    const { payload, ...result } = stored;
+    return { ...result, value: decodeValue(this.#readPayload(payload)) as Json };
+  }
+
+  #view(task: Task): TaskSnapshot {
+    const view = taskView(task, this.#readPayload);
+    decodeToJson(view);
+    return view;
   }
 }
 

@@ -239,7 +239,13 @@ export class SimWorker {
       }
       if (input.fate === 'fail' || (input.fate === 'failFirst' && context.attempt === 1))
         throw plainError(`${input.fate} in attempt ${context.attempt}`);
-      const value = { taskId: context.taskId, epoch: context.epoch, draw: this.#random.uint32() };
+      const value = {
+        taskId: context.taskId,
+        epoch: context.epoch,
+        draw: this.#random.uint32(),
+        // A large input gives a large result.
+        ...(input.padding !== undefined && { padding: input.padding }),
+      };
       runs.ended(run, 'released', value);
       return value;
     } catch (error) {

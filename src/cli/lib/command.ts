@@ -13,6 +13,7 @@ import { parseDurationFlag, parseManagerAddresses } from './parse.js';
 import { currentContext } from './contexts.js';
 import { baseUrlFor, type Credentials, tokenFileOption, readCredentials } from './token-file.js';
 import { toRawNumber } from '../../model/json-numbers.js';
+import { decodeToJson } from '../../payload.js';
 
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
 
@@ -150,6 +151,7 @@ export async function withClient<T>(
       readDate(date);
     },
     parseNumber: toRawNumber,
+    decodePayloads: decodeToJson,
   });
   const client = new Client({ managers, requestTimeout: timeoutMs, transport });
   const notice = systemClock.after(SILENT_MS, () => {

@@ -16,6 +16,7 @@ import { formatErrorLine, sanitize, shellQuote } from './text.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { formatErrorChain } from '../../model/error-text.js';
 import { formatOtherOptions, TASK_ROWS } from '../../model/options/task.js';
+import { describePayload, type PayloadHeader } from '../../model/payload.js';
 
 /** Formats tasks and nodes for people. */
 
@@ -27,6 +28,7 @@ interface RunView {
   readonly command?: readonly string[];
   readonly name?: string;
   readonly input?: unknown;
+  readonly payload?: PayloadHeader;
 }
 
 /** What a task runs, on one line: `sha256sum 'a file'`, `resize {"width":10}`. */
@@ -41,9 +43,8 @@ export function formatRun(run: unknown): string {
         ...[...(view.entrypoint ?? []), ...(view.command ?? [])].map(shellQuote),
       ].join(' '),
     );
-  return sanitize(
-    `${view.name ?? '?'}${view.input === undefined || view.input === null ? '' : ` ${stringifyJson(view.input)}`}`,
-  );
+  const input = view.input == null ? describePayload(view) : stringifyJson(view.input);
+  return sanitize(`${view.name ?? '?'}${input === null ? '' : ` ${input}`}`);
 }
 
 const TASK_COLUMNS: readonly Column[] = [
@@ -159,7 +160,8 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     if (result.signal !== null) rows.push(['signal', result.signal]);
     if (result.error !== null)
       rows.push(['error', formatErrorChain(result).split(/\r?\n/).map(sanitize).join('\n')]);
-    if (result.value !== null) rows.push(['value', sanitize(stringifyJson(result.value))]);
+    const value = result.value === null ? describePayload(result) : stringifyJson(result.value);
+    if (value !== null) rows.push(['value', sanitize(value)]);
   }
   const parts = [formatFields(rows)];
   if (task.attempts.length > 0) parts.push(formatAttemptTable(task));

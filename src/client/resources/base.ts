@@ -7,6 +7,7 @@ import { type Random, systemRandom } from '../../random.js';
 import { parseDurationOption } from '../duration.js';
 import { Managers } from '../managers.js';
 import { type OperationResult, type RetryContext, type RetryLimits, execute } from '../retry.js';
+import { withPayloads } from '../submit-batcher.js';
 
 export interface ClientOptions {
   /** Base URLs of some managers, such as http://127.0.0.1:7101. The client finds the others. */
@@ -24,6 +25,8 @@ export interface ClientOptions {
 }
 
 /** The input of a call. The parts that have no required field may be omitted. */
+const ROUTES_WITH_TASKS: readonly RouteName[] = ['submitWorkflow', 'upsertSchedule', 'apply'];
+
 type CallInput<Name extends RouteName, Input = RequestInput<Name>> = Partial<RequestInput<Name>> & {
   [Part in keyof Input as Input[Part] extends null
     ? never
@@ -76,7 +79,8 @@ export abstract class BaseClient {
     input: CallInput<Name>,
     limits = this.limitsFor(),
   ): Promise<OperationResult<Name>> {
-    const { params = {}, query = {}, body = null } = input;
+    const { params = {}, query = {}, body: given = null } = input;
+    const body = ROUTES_WITH_TASKS.includes(name) ? withPayloads(given) : given;
     return execute(this.#context, name, { params, query, body } as RequestInput<Name>, limits);
   }
 

@@ -16,7 +16,7 @@ import type { AnyRun, ByHandler, TaskWithId, WithDates } from '../handler-types.
 import { getSuccessor } from '../join.js';
 import { type LogChunk, type LogOptions, readLog } from '../logs.js';
 import { toQuery } from '../request.js';
-import { SubmitBatcher, prepareTask } from '../submit-batcher.js';
+import { estimateBytes, SubmitBatcher, withPayload } from '../submit-batcher.js';
 import { TaskWaiter, type WaitOptions } from '../wait.js';
 import { ScheduleClient } from './schedules.js';
 
@@ -404,7 +404,8 @@ export abstract class TaskClient<
       });
       return;
     }
-    const { task: prepared, bytes } = prepareTask(task as TaskRequest);
+    const prepared = withPayload(task as TaskRequest);
+    const bytes = estimateBytes(prepared);
     this.#batcher.add({ task: prepared, bytes, awaitsResult, settle, fail });
   }
 }

@@ -19,6 +19,7 @@ function validateNested(value: unknown, levels: number): string | null {
   if (typeof value === 'number')
     return Number.isFinite(value) ? null : 'a number is too large for JSON';
   if (typeof value !== 'object' || value === null) return null;
+  if (value instanceof Uint8Array) return 'bytes are no JSON';
   if (levels === 0) return `a value nests deeper than ${MAX_JSON_DEPTH} levels`;
   if (Array.isArray(value)) {
     for (const item of value) {

@@ -19,7 +19,7 @@ import {
 } from '../../model/model.js';
 import { createSpec, withOptions } from '../../model/spec.js';
 import { stringifyJson } from '../../model/json-numbers.js';
-import { formatInput, parseInput } from './payload.js';
+import { formatInput, formatReference, parseInput, parseReference } from './payload.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
 
 /**
@@ -220,7 +220,15 @@ export const stateLetter = (state: State): string => LETTERS[state] ?? state;
 export const stateFromLetter = (letter: unknown): State =>
   STATES.get(letter as string) ?? (letter as State);
 
-export const packResult = (result: AttemptResult | null): PackedFields | null =>
-  result === null ? null : packFields(NO_RESULT, result);
-export const unpackResult = (packed: unknown): AttemptResult =>
-  packed === 0 ? NO_RESULT : pickFields(NO_RESULT, packed as Partial<AttemptResult>);
+export function packResult(result: AttemptResult | null): PackedFields | null {
+  if (result === null) return null;
+  const { payload } = result;
+  return packFields(NO_RESULT, result, payload ? { payload: formatReference(payload) } : 0);
+}
+
+export function unpackResult(packed: unknown): AttemptResult {
+  if (packed === 0) return NO_RESULT;
+  const result = pickFields(NO_RESULT, packed as Partial<AttemptResult>);
+  const { payload } = packed as { readonly payload?: string };
+  return payload === undefined ? result : { ...result, payload: parseReference(payload) };
+}

@@ -1,75 +1,62 @@
-import { brotliCompressSync, brotliDecompressSync, constants, crc32 } from 'node:zlib';
-import type { Payload, StoredInput, TaskSpec } from '../../model/model.js';
+import { crc32 } from 'node:zlib';
+import type { StoredInput, TaskSpec } from '../../model/model.js';
+import type { EncodedPayload, Payload } from '../../model/payload.js';
 import { asBuffer, CodecError } from './bytes.js';
 
-/** A longer input is a payload. Must never change: outcomes and record keys depend on it. */
-export const MAX_INLINE_CHARS = 2048;
+/** The stored size of the task's input if that is a payload, else 0. */
+export const payloadBytes = ({ input }: TaskSpec): number =>
+  typeof input === 'string' ? 0 : input.storedBytes;
 
-/** The first byte of a payload's record says how the text follows. */
-const PLAIN = 1;
-const BROTLI = 2;
-/** PERF: as fast as JSON.stringify, also for data that does not shrink. */
-const BROTLI_OPTIONS = { params: { [constants.BROTLI_PARAM_QUALITY]: 1 } };
+export const toBytes = (data: Uint8Array | string): Uint8Array =>
+  typeof data === 'string' ? Buffer.from(data, 'base64') : data;
 
-export const isLargeInput = (input: StoredInput): boolean =>
-  typeof input !== 'string' || input.length > MAX_INLINE_CHARS;
+const toBase64 = (data: Uint8Array | string): string =>
+  typeof data === 'string' ? data : asBuffer(data).toString('base64');
 
-/** The size of the task's input if that is or will be a payload, else 0. */
-export function payloadBytes({ input }: TaskSpec): number {
-  if (!isLargeInput(input)) return 0;
-  return typeof input === 'string' ? Buffer.byteLength(input) : input.bytes;
+/** Prepares a payload for the log. It does not look into the data. */
+export function toStoredPayload(encoded: EncodedPayload): Payload {
+  const { type, encoding, length, sha256 } = encoded;
+  const data = toBytes(encoded.data);
+  const checksum = crc32(data);
+  return { id: 0, storedBytes: data.length, checksum, type, encoding, length, sha256, data };
 }
 
-/**
- * Compresses a large input for a submit. Never call it in `apply`: the result depends on the
- * version of the library.
- */
-export function withCompressedInput(spec: TaskSpec): TaskSpec {
-  const { input } = spec;
-  if (typeof input !== 'string' || !isLargeInput(input)) return spec;
-  return { ...spec, input: encodePayload(input, BROTLI) };
+/** Throws CodecError unless `data` is what the leader received. */
+export function toEncodedPayload(payload: Payload, data: Uint8Array): EncodedPayload {
+  const { id, storedBytes, checksum, type, encoding, length, sha256 } = payload;
+  if (data.length !== storedBytes || crc32(data) !== checksum)
+    throw new CodecError('damaged', `Payload ${id} has another checksum: the data is damaged`);
+  return { type, encoding, length, sha256, data: toBase64(data) };
 }
 
-/** A text becomes a payload without compression, so that all replicas get the same record. */
-export const toPayload = (input: StoredInput): Payload =>
-  typeof input === 'string' ? encodePayload(input, PLAIN) : input;
-
-function encodePayload(text: string, encoding: typeof PLAIN | typeof BROTLI): Payload {
-  const plain = Buffer.from(text);
-  const body = encoding === PLAIN ? plain : brotliCompressSync(plain, BROTLI_OPTIONS);
-  const record = Buffer.concat([Uint8Array.of(encoding), body]);
-  return { id: 0, bytes: plain.length, checksum: crc32(plain), record };
-}
-
-/** Returns the text. Throws CodecError unless `record` has exactly the text that was submitted. */
-export function decodePayload({ id, bytes, checksum }: Payload, record: Uint8Array): string {
-  let cause: unknown;
-  try {
-    const body = asBuffer(record).subarray(1);
-    // PERF: one chunk that has room to spare saves a copy.
-    const plain =
-      record[0] === BROTLI ? brotliDecompressSync(body, { chunkSize: bytes + 64 }) : body;
-    if (plain.length === bytes && crc32(plain) === checksum) return plain.toString();
-  } catch (error) {
-    cause = error;
-  }
-  throw new CodecError(
-    'damaged',
-    `Payload ${id} is not the input that was submitted: the data is damaged`,
-    { cause },
-  );
-}
+/** The input in a form that can be written as JSON, for a schedule or workflow. */
+export const toTemplateInput = (input: StoredInput): StoredInput =>
+  typeof input === 'string' || input.data === undefined
+    ? input
+    : { ...input, data: toBase64(input.data) };
 
 /** No JSON text begins like this, so a reference can stand in place of an input. */
 export const REFERENCE_MARK = '#';
 
-export const formatInput = (input: StoredInput): string =>
-  typeof input === 'string'
-    ? input
-    : `${REFERENCE_MARK}${input.id},${input.bytes},${input.checksum}`;
+/** Everything but the data. */
+export const formatReference = (payload: Payload): string =>
+  `${REFERENCE_MARK}${payload.id},${payload.storedBytes},${payload.checksum},${payload.type},${payload.encoding},${payload.length},${payload.sha256}`;
 
-export function parseInput(text: string): StoredInput {
-  if (text[0] !== REFERENCE_MARK) return text;
-  const [id, bytes, checksum] = text.slice(1).split(',');
-  return { id: Number(id), bytes: Number(bytes), checksum: Number(checksum) };
+export function parseReference(text: string): Payload {
+  const [id, storedBytes, checksum, type, encoding, length, sha256] = text.slice(1).split(',');
+  return {
+    id: Number(id),
+    storedBytes: Number(storedBytes),
+    checksum: Number(checksum),
+    type: type as Payload['type'],
+    encoding: encoding as Payload['encoding'],
+    length: Number(length),
+    sha256: sha256 as string,
+  };
 }
+
+export const formatInput = (input: StoredInput): string =>
+  typeof input === 'string' ? input : formatReference(input);
+
+export const parseInput = (text: string): StoredInput =>
+  text[0] === REFERENCE_MARK ? parseReference(text) : text;

@@ -17,30 +17,36 @@ import {
   TabbedTexts,
 } from '../codec/packing.js';
 import { isCommandType } from './table.js';
+import { toBytes } from '../codec/payload.js';
+import type { Payload } from '../../model/payload.js';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;
-/** Ends the text, which never contains it. Length-prefixed payload records follow. */
+/** Ends the text, which never contains it. The data of the payloads follows. */
 const END_OF_TEXT = 0;
-const LENGTH_BYTES = 4;
+
+/** The payloads of inputs and results that the commands bring into the state, in order. */
+function listPayloads(commands: readonly Command[]): Payload[] {
+  const payloads: Payload[] = [];
+  for (const command of commands)
+    if (command.type === 'submit') {
+      if (typeof command.task.input !== 'string') payloads.push(command.task.input);
+    } else if (command.type === 'report')
+      for (const item of command.items)
+        if (item.state !== 'running' && item.result.payload) payloads.push(item.result.payload);
+  return payloads;
+}
 
 /** Throws CodecError `unwritable` for a value that managers could not decode or encode again. */
 export function encodeBatch(batch: CommandBatch): Uint8Array {
   const { commands } = batch;
   let inputs = '';
-  const records: Uint8Array[] = [];
-  for (const command of commands) {
-    if (command.type !== 'submit') continue;
-    inputs += tabbedInput(command.task);
-    const { input } = command.task;
-    if (typeof input === 'string') continue;
-    const { record } = input;
-    if (record === undefined)
-      throw new CodecError('unwritable', `Task ${command.task.id} has a payload without its data`);
-    const length = Buffer.allocUnsafe(LENGTH_BYTES);
-    length.writeUInt32BE(record.length);
-    records.push(length, record);
-  }
+  for (const command of commands)
+    if (command.type === 'submit') inputs += tabbedInput(command.task);
+  const records = listPayloads(commands).map(({ data }) => {
+    if (data === undefined) throw new CodecError('unwritable', 'A payload lacks its data');
+    return toBytes(data);
+  });
   const text = encodeVersioned(
     BATCH_VERSION,
     jsonWithTexts([batch.at, commands.map(packCommand)], inputs),
@@ -64,34 +70,19 @@ export function decodeBatch(bytes: Uint8Array): CommandBatch {
   const commands: Command[] = [];
   for (const packed of value[1] as readonly unknown[])
     commands.push(unpackCommand(packed, inputs.next));
-  const unusedBytes = attachRecords(commands, asBuffer(bytes), end < 0 ? bytes.length : end + 1);
-  if (inputs.hasMore || unusedBytes > 0)
+  let offset = end < 0 ? bytes.length : end + 1;
+  for (const payload of listPayloads(commands)) {
+    Object.assign(payload, {
+      data: asBuffer(bytes).subarray(offset, offset + payload.storedBytes),
+    });
+    offset += payload.storedBytes;
+  }
+  if (inputs.hasMore || offset !== bytes.length)
     throw new CodecError(
       'damaged',
-      `A batch of ${bytes.length} bytes holds more inputs than tasks: the data is damaged`,
+      `The inputs and results in a batch of ${bytes.length} bytes do not match its commands: the data is damaged`,
     );
   return { at: value[0], commands };
-}
-
-/** Gives each payload its record, as a view of `bytes`. Returns how many bytes are left. */
-function attachRecords(commands: Command[], bytes: Buffer, from: number): number {
-  let end = from;
-  for (let index = 0; index < commands.length; index++) {
-    const command = commands[index] as Command;
-    if (command.type !== 'submit') continue;
-    const { input } = command.task;
-    if (typeof input === 'string') continue;
-    const start = end + LENGTH_BYTES;
-    end = start + (start > bytes.length ? 0 : bytes.readUInt32BE(end));
-    if (end > bytes.length)
-      throw new CodecError(
-        'damaged',
-        `A payload is cut off in a batch of ${bytes.length} bytes: the data is damaged`,
-      );
-    const attached = { ...input, record: bytes.subarray(start, end) };
-    commands[index] = { ...command, task: { ...command.task, input: attached } };
-  }
-  return bytes.length - end;
 }
 
 /** The frequent commands are compact arrays that begin with these tags. The others stay objects. */

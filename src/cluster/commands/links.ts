@@ -22,11 +22,12 @@ import type { ApplyContext } from '../state/state.js';
 import { checkTaskSpace } from '../state/usage.js';
 import { withQueueDefaults } from './queue-defaults.js';
 import { isJob } from '../../model/kind.js';
+import { toTemplateInput } from '../codec/payload.js';
 
 export const toTemplate = (spec: TaskSpec): TaskTemplate => ({
   id: spec.id,
   run: spec.run,
-  ...(spec.input !== NO_INPUT && { input: spec.input }),
+  ...(spec.input !== NO_INPUT && { input: toTemplateInput(spec.input) }),
   ...nonDefaultFields(SHARED_OPTIONS, spec.options),
   ...nonDefaultFields(OWN_OPTIONS, spec.own),
 });

@@ -10,7 +10,6 @@ import {
 } from '../../model/model.js';
 import { createTask, withOptions } from '../../model/spec.js';
 import { sortedStrings } from '../codec/json.js';
-import { isLargeInput, payloadBytes, toPayload } from '../codec/payload.js';
 import { holdsTask } from '../codec/records.js';
 import type { FinishedPack, Tombstone } from '../state/finished-pack.js';
 import {
@@ -23,7 +22,7 @@ import {
 } from '../state/finished.js';
 import { hashString } from '../state/id-hash.js';
 import { getSlot } from '../state/pack-header.js';
-import { deleteInput } from '../state/payloads.js';
+import { payloadsOf } from '../state/payloads.js';
 import { getEventQueues } from '../state/event-recorder.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { EVENT_KINDS, isJob } from '../../model/kind.js';
@@ -78,6 +77,7 @@ export function markRetried(context: ApplyContext, task: Task): void {
   const slot = findSlot(state.finished, task.id, lookup, getPackCache(context));
   const { pack, offset, isDeleted } = slot as Slot;
   if (!isDeleted && isJob(task.options)) state.counts[outcome]--;
+  if (task.status.result?.payload) state.payloads.delete(task.status.result.payload.id);
   const tombstone: Tombstone = {
     state: 'retried',
     heldUntil: state.nowMs + MAX_LIST_MS,
@@ -125,10 +125,13 @@ function clearSlots(
     tombstones.set(offset, { state: 'deleted', heldUntil, task });
   }
   if (tombstones.size === 0) return;
-  // Delete payloads, except those of retried tasks and of tombstones that can still be retried.
-  for (const [offset, { task }] of pack.hasPayloads ? tombstones : [])
-    if (pack.header.states[offset] !== 'retried' && (task === null || payloadBytes(task) === 0))
-      deleteInput(cluster, pack.getTask(offset));
+  // Delete payloads, except those of retried tasks and those that a tombstone keeps.
+  for (const [offset, { task }] of pack.hasPayloads ? tombstones : []) {
+    if (pack.header.states[offset] === 'retried') continue;
+    const kept = task === null ? [] : payloadsOf(task).map(({ id }) => id);
+    for (const { id } of payloadsOf(pack.getTask(offset)))
+      if (!kept.includes(id)) cluster.payloads.delete(id);
+  }
   replaceSlots(finished, pack, tombstones);
 }
 
@@ -175,7 +178,7 @@ export class Needs {
   hasUnusedPayload(pack: FinishedPack, offset: number): boolean {
     if (pack.header.states[offset] !== 'deleted' || !pack.hasPayloads) return false;
     const task = pack.getTask(offset);
-    return payloadBytes(task) > 0 && !this.#isNeededMember(task);
+    return typeof task.input !== 'string' && !this.#isNeededMember(task);
   }
 
   #isNeededMember(task: Task): boolean {
@@ -221,8 +224,13 @@ export function digestSpec(spec: TaskSpec): TaskSpec {
     links: links && digestLinks(links, hash),
   });
   if (spec.run.type === 'workflow') return digest;
+  // The data is gone by the time of a repeat, so only what its sender declared can be compared.
+  const { input } = spec;
   return spec.run.type === 'handler'
-    ? { ...digest, input: hash }
+    ? {
+        ...digest,
+        input: typeof input === 'string' ? hash : `"${hash} ${input.type} ${input.sha256}"`,
+      }
     : { ...digest, run: { type: 'exec', argv: [hash], env: {}, cwd: null }, input: NO_INPUT };
 }
 
@@ -231,7 +239,5 @@ const digestTask = (task: Task): Task =>
 
 function hashRun({ run, input }: TaskSpec): number {
   if (run.type !== 'handler') return hashString(JSON.stringify(run));
-  return typeof input === 'string' && !isLargeInput(input)
-    ? hashString(input)
-    : toPayload(input).checksum;
+  return typeof input === 'string' ? hashString(input) : 0;
 }

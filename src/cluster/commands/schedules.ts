@@ -16,7 +16,7 @@ import {
   type ScheduleSpec,
   completeSchedule,
 } from '../../model/schedule.js';
-import { sameSpec } from './spec.js';
+import { sameInput, sameSpec } from './spec.js';
 import { submit } from './submit.js';
 import { toWallTime, toClusterTime } from '../../model/dates.js';
 import { appendOutcome } from '../state/schedules.js';
@@ -267,6 +267,7 @@ const sameSchedule = (context: ApplyContext, a: Schedule, b: ScheduleSpec): bool
   a.startWithin === b.startWithin &&
   sameJson(a.trigger, b.trigger) &&
   a.task.options.explicitMask === b.task.options.explicitMask &&
-  sameSpec(context, a.task, b.task) &&
+  sameSpec(a.task, b.task) &&
+  sameInput(context, a.task.input, b.task.input) &&
   sameJson(a.task.own.links?.scope ?? null, b.task.own.links?.scope ?? null) &&
   sameJson(a.task.own.headers, b.task.own.headers);

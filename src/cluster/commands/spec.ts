@@ -1,16 +1,16 @@
 import type { TaskId } from '../../model/ids.js';
-import { CodecError } from '../codec/bytes.js';
+import { toStoredPayload } from '../codec/payload.js';
+import type { EncodedPayload } from '../../model/payload.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
 import { createSpec, optionsOf, withOptions } from '../../model/spec.js';
 import { defaultQueue } from '../../model/queue.js';
 import { getExplicitMask } from './queue-defaults.js';
-import { validateJson, sameJson, sameStrings } from '../codec/json.js';
+import { sameJson, sameStrings } from '../codec/json.js';
 import {
   NO_INPUT,
   type StoredOptions,
   CONTAINER_OPTIONS,
   type ContainerOptions,
-  type Json,
   PROGRAM_OPTIONS,
   type ProgramOptions,
   type StoredInput,
@@ -20,8 +20,8 @@ import {
   type TaskSpecOptions,
   type TaskSpec,
 } from '../../model/model.js';
-import { parsePayload, stringifyJson } from '../../model/json-numbers.js';
-import { readInput } from '../state/payloads.js';
+import { stringifyJson } from '../../model/json-numbers.js';
+import { readPayload } from '../state/payloads.js';
 import type { ApplyContext } from '../state/state.js';
 import { type Inputs, storeOptions, type TimeParser } from '../../model/options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../model/options/run.js';
@@ -32,12 +32,17 @@ export interface SpecRequest extends Inputs<typeof REQUEST_ROWS> {
   readonly run:
     | (Inputs<typeof PROGRAM_ROWS> & { readonly type: 'exec'; readonly argv: readonly string[] })
     | (Inputs<typeof CONTAINER_ROWS> & { readonly type: 'container'; readonly image: string })
-    | { readonly type: 'handler'; readonly name: string; readonly input?: unknown };
+    | {
+        readonly type: 'handler';
+        readonly name: string;
+        readonly input?: unknown;
+        readonly payload?: EncodedPayload;
+      };
 }
 
 /**
  * Converts a validated request, and fills in its defaults. Without `parseTime`, its points in time
- * are cluster times already. Throws CodecError `unwritable` for non-JSON input.
+ * are cluster times already.
  */
 export function specFromRequest(
   request: SpecRequest,
@@ -47,7 +52,7 @@ export function specFromRequest(
   parseTime: TimeParser = Number,
 ): TaskSpec {
   const run = runFromRequest(request.run, parseTime);
-  const input = request.run.type === 'handler' ? serializeInput(request.run.input) : NO_INPUT;
+  const input = request.run.type === 'handler' ? toStoredInput(request.run) : NO_INPUT;
   const given: Partial<Mutable<StoredOptions>> = { submittedBy, tokenId, explicitMask: 0 };
   storeOptions(given, REQUEST_ROWS, request, parseTime);
   if (given.queue === defaultQueue(run)) given.queue = '';
@@ -78,31 +83,37 @@ function runFromRequest(run: SpecRequest['run'], parseTime: TimeParser): StoredR
   };
 }
 
-function serializeInput(input: unknown): string {
-  if (input === undefined) return NO_INPUT;
-  const problem = validateJson(input);
-  if (problem !== null)
-    throw new CodecError('unwritable', `An input cannot be written to the log: ${problem}`);
-  return stringifyJson(input);
+function toStoredInput({
+  input,
+  payload,
+}: {
+  input?: unknown;
+  payload?: EncodedPayload;
+}): StoredInput {
+  if (payload !== undefined) return toStoredPayload(payload);
+  return input === undefined ? NO_INPUT : stringifyJson(input);
 }
 
-/** Compares JSON by value: the order of keys does not matter. */
-function sameInput({ state, lookup }: ApplyContext, a: StoredInput, b: StoredInput): boolean {
-  const first = readInput(state, a, lookup);
-  const second = readInput(state, b, lookup);
-  return first === second || sameJson(parsePayload(first) as Json, parsePayload(second) as Json);
+/** Compares the stored bytes. Only the API can tell whether other bytes hold the same value. */
+export function sameInput(
+  { state, lookup }: ApplyContext,
+  a: StoredInput,
+  b: StoredInput,
+): boolean {
+  if (typeof a === 'string' || typeof b === 'string') return a === b;
+  const read = (payload: typeof a) => ({ ...readPayload(state, payload, lookup) });
+  return a.checksum === b.checksum && sameJson(read(a), read(b));
 }
 
-/** Whether two submits are the same task. The sender and its context do not matter. */
-export function sameSpec(context: ApplyContext, a: TaskSpec, requested: TaskSpec): boolean {
+/** Whether two submits are the same task, apart from their inputs. The sender and its context do not matter. */
+export function sameSpec(a: TaskSpec, requested: TaskSpec): boolean {
   const { submittedBy, tokenId } = a.options;
   const b = withOptions(requested, { submittedBy, tokenId, headers: a.own.headers });
   return (
     a.id === b.id &&
     sameLinks(a.own.links, b.own.links) &&
     sameFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(a), optionsOf(b)) &&
-    sameRun(a.run, b.run) &&
-    sameInput(context, a.input, b.input)
+    sameRun(a.run, b.run)
   );
 }
 

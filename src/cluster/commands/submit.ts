@@ -17,7 +17,7 @@ import {
 import { checkQueueSpace } from '../state/queues/queue-table.js';
 import { withDefaultsOf, withQueueDefaults } from './queue-defaults.js';
 import { queueOf } from '../../model/queue.js';
-import { sameSpec } from './spec.js';
+import { sameInput, sameSpec } from './spec.js';
 import { addTask, cancel, type CarriedOver } from './tasks.js';
 import { specBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
@@ -40,8 +40,15 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
     const isDeleted = slot?.isDeleted === true;
     const submitted = withOptions(existing, existing.status.original ?? {});
     const repeated = withDefaultsOf(submitted, isDeleted ? digestSpec(requested) : requested);
-    if (!sameSpec(context, submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
-      return { code: 'taskConflict', taskId: spec.id, ...(isDeleted ? { isDeleted } : null) };
+    const conflict = {
+      code: 'taskConflict',
+      taskId: spec.id,
+      ...(isDeleted && { isDeleted }),
+    } as const;
+    if (!sameSpec(submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
+      return conflict;
+    if (!sameInput(context, submitted.input, repeated.input))
+      return isDeleted ? conflict : { ...conflict, otherInputAt: existing.submitted.revision };
     return {
       code: 'existing',
       taskId: spec.id,
@@ -97,7 +104,7 @@ function sameIgnoringDates(context: ApplyContext, existing: TaskSpec, spec: Task
   return (
     context.state.clockSegments.length > 0 &&
     alike &&
-    sameSpec(context, existing, withOptions(spec, pickFields(TIME_OPTIONS, existing.own)))
+    sameSpec(existing, withOptions(spec, pickFields(TIME_OPTIONS, existing.own)))
   );
 }
 

@@ -8,7 +8,7 @@ import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
 import { addFinished, findFinished, findRemains } from '../state/finished.js';
 import { canColocate, canPlace, addUsage } from '../state/fit.js';
-import { storeInput } from '../state/payloads.js';
+import { storeInput, storeResult } from '../state/payloads.js';
 import { hashString } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
@@ -401,10 +401,11 @@ export function finishTask(
   context: ApplyContext,
   task: TaskEntry,
   finalState: 'succeeded' | 'failed' | 'cancelled',
-  result: AttemptResult | null,
+  reported: AttemptResult | null,
   reason: string,
 ): void {
   const { state } = context;
+  const result = storeResult(state, reported);
   const { run } = task.schedulingClass;
   const ranMs =
     task.status.state === 'pending'

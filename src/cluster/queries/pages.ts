@@ -9,12 +9,13 @@ import {
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { queueOf } from '../../model/queue.js';
-import { FINISHED, type InputReader, type Task, type TaskState } from '../../model/model.js';
+import { FINISHED, type Task, type TaskState } from '../../model/model.js';
 import type { ClusterState } from '../state/state.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { canSee, type Scope, inScope } from '../../model/scope.js';
 import { type KindFilter, matchesKind } from '../../model/kind.js';
 import { formatErrorChain } from '../../model/error-text.js';
+import type { Payload } from '../../model/payload.js';
 
 /** Selects the tasks of a list. A null field matches everything. */
 export interface TaskQuery {
@@ -72,13 +73,21 @@ export function matches(filter: TaskQuery, task: Task): boolean {
 }
 
 /** Does not search the environment, which may hold secrets that the caller may not read. */
-export function containsText(task: Task, text: string, readInput: InputReader): boolean {
+export function containsText(
+  task: Task,
+  text: string,
+  payloadContains: (payload: Payload) => boolean,
+): boolean {
   const { attempts, result } = task.status;
-  const { id, run } = task;
+  const { id, run, input } = task;
   const { unique, labels } = task.own;
   const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
   if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
-  if (run.type === 'handler' && (has(run.name) || has(readInput(task.input)))) return true;
+  if (
+    run.type === 'handler' &&
+    (has(run.name) || (typeof input === 'string' ? has(input) : payloadContains(input)))
+  )
+    return true;
   if (run.type === 'exec' && (has(run.argv.join(' ')) || has(run.cwd))) return true;
   if (
     run.type === 'container' &&
@@ -92,6 +101,7 @@ export function containsText(task: Task, text: string, readInput: InputReader): 
     result !== null &&
     (has(result.error) ||
       has(result.output) ||
+      (result.payload !== undefined && payloadContains(result.payload)) ||
       (result.value !== null && has(stringifyJson(result.value))))
   );
 }

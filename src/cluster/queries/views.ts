@@ -8,7 +8,7 @@ import type { TaskId } from '../../model/ids.js';
 import { type PendingReason, queueOf } from '../../model/queue.js';
 import {
   type DeviceCounts,
-  type InputReader,
+  type AttemptResult,
   type Json,
   NEW_STATUS,
   NO_DEVICES,
@@ -33,7 +33,7 @@ import {
   type WorkflowRun,
 } from '../../model/model.js';
 import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
-import { isLargeInput } from '../codec/payload.js';
+import type { EncodedPayload, PayloadReader } from '../../model/payload.js';
 import { parsePayload } from '../../model/json-numbers.js';
 import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
 import { dependencyView } from './workflows.js';
@@ -51,26 +51,23 @@ export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup):
   return state.tasks.get(id) ?? findFinished(state.finished, id, lookup);
 }
 
-/**
- * A large input is parsed only while it is read. Parsed, it can take twenty times its size, and one
- * commit can release hundreds of responses.
- */
-function runView({ run, input }: TaskSpec, readInput: InputReader): Run | WorkflowRun {
+function runView({ run, input }: TaskSpec, readPayload: PayloadReader): Run | WorkflowRun {
   if (run.type !== 'handler') return run;
   const { type, name } = run;
-  // Read at once, because the task may be purged before its view is used.
-  const inputText = readInput(input);
-  if (!isLargeInput(inputText)) return { type, name, input: parsePayload(inputText) as Json };
-  return {
-    type,
-    name,
-    get input() {
-      return parsePayload(inputText) as Json;
-    },
-  };
+  return typeof input === 'string'
+    ? { type, name, input: parsePayload(input) as Json }
+    : { type, name, input: null, payload: readPayload(input) };
 }
 
-/** A handler's run that parses its input on demand. Forwarding uses the text. */
+export const resultView = (
+  result: AttemptResult,
+  readPayload: PayloadReader,
+): AttemptResult<EncodedPayload> =>
+  result.payload === undefined
+    ? (result as AttemptResult<never>)
+    : { ...result, payload: readPayload(result.payload) };
+
+/** A handler's run that parses its short input on demand. Forwarding uses the text. */
 export class LazyHandlerRun {
   readonly type = 'handler';
   readonly name: string;
@@ -92,7 +89,7 @@ export class LazyHandlerRun {
 
 type StatusView = Omit<
   TaskStatus,
-  'finishedSeq' | 'original' | 'inheritsSeq' | 'revision' | 'attempts'
+  'finishedSeq' | 'original' | 'inheritsSeq' | 'revision' | 'attempts' | 'result'
 >;
 export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   id: string;
@@ -105,6 +102,7 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   /** Set by the API, because it depends on more than the task. */
   pendingReason: PendingReason | null;
   attempts: Attempt[];
+  result: AttemptResult<EncodedPayload> | null;
   submittedAt: ClusterTime;
   revision: number;
   submittedRevision: number;
@@ -116,18 +114,20 @@ const {
   inheritsSeq: _inheritsSeq,
   revision: _revision,
   attempts: _attempts,
+  result: _result,
   ...VIEW_FIELDS
 } = NEW_STATUS;
 
-export function taskView(task: Task, readInput: InputReader): TaskSnapshot {
+export function taskView(task: Task, readPayload: PayloadReader): TaskSnapshot {
   const view: TaskSnapshot = {
     id: task.id,
     kind: task.options.kind,
-    run: runView(task, readInput),
+    run: runView(task, readPayload),
     pendingReason: null,
     ...pickFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(task)),
     queue: queueOf(task),
     ...pickFields<StatusView>(VIEW_FIELDS, task.status),
+    result: task.status.result && resultView(task.status.result, readPayload),
     attempts: [...task.status.attempts],
     submittedAt: task.submitted.at,
     revision: revisionOf(task),
@@ -156,7 +156,7 @@ const linksView = (task: TaskSpec, causedBy: TaskId | null): LinksView => ({
 /** The task of a schedule, without id and dates. For an array, that is its template. */
 export function scheduledTaskView(
   task: TaskSpec,
-  readInput: InputReader,
+  readPayload: PayloadReader,
 ): { run: Run | WorkflowRun } & Omit<TaskSpecOptions, TimeOption> {
   const { template, array } = workflowOf(task) ?? {};
   const spec =
@@ -166,7 +166,7 @@ export function scheduledTaskView(
   return {
     ...linksView(task, null),
     ...(array && { array }),
-    run: runView(spec, readInput),
+    run: runView(spec, readPayload),
     ...omitTimeOptions(pickFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(spec))),
     queue: queueOf(spec),
   };
@@ -225,12 +225,12 @@ export interface AssignmentView extends RunOptions {
 }
 
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
-export function toAssignment(task: Task, readInput: InputReader): AssignmentView {
+export function toAssignment(task: Task, readPayload: PayloadReader): AssignmentView {
   invariant(task.run.type !== 'workflow', 'a workflow is never assigned', task.id);
   const run =
-    task.run.type === 'handler'
-      ? new LazyHandlerRun(task.run.name, readInput(task.input))
-      : task.run;
+    task.run.type === 'handler' && typeof task.input === 'string'
+      ? new LazyHandlerRun(task.run.name, task.input)
+      : (runView(task, readPayload) as Run);
   const assignment = {
     taskId: task.id,
     epoch: task.status.epoch,

@@ -1,6 +1,7 @@
 import { toWallTime } from '../../model/dates.js';
 import type { TaskId } from '../../model/ids.js';
 import {
+  type AttemptResult,
   type Dependency,
   NO_RESULT,
   type Task,
@@ -195,13 +196,14 @@ function* resultsOf(
 }
 
 function resultView(id: TaskId, task: Task | null) {
-  const { value, exitCode, output, error } =
+  const { value, payload, exitCode, output, error }: AttemptResult =
     (task?.status.finishedAt != null && task.status.result) || NO_RESULT;
   const isCaused = task !== null && getCause(task) !== null;
   return {
     id,
     state: task?.status.state ?? null,
     value: isCaused ? null : value,
+    ...(payload && { payload }),
     exitCode,
     output,
     error,

@@ -75,9 +75,11 @@ export class FinishedPack {
     return this.#bytes.subarray(0, this.#length);
   }
 
-  /** Whether the input of any of its tasks is a payload. */
+  /** False only if no input or result of its tasks is a payload. */
   get hasPayloads(): boolean {
-    return this.lines.includes(`\t${REFERENCE_MARK}`);
+    return [`\t${REFERENCE_MARK}`, `"payload":"${REFERENCE_MARK}`].some((mark) =>
+      this.lines.includes(mark),
+    );
   }
 
   add(task: Task, queue: string, heldUntil: ClusterTime): void {

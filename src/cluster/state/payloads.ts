@@ -1,6 +1,7 @@
 import { invariant } from '../../model/invariant.js';
-import type { StoredInput, TaskSpec } from '../../model/model.js';
-import { decodePayload, isLargeInput, toPayload } from '../codec/payload.js';
+import type { AttemptResult, Task, TaskSpec } from '../../model/model.js';
+import type { EncodedPayload, Payload } from '../../model/payload.js';
+import { toBytes, toEncodedPayload } from '../codec/payload.js';
 import { payloadKey, type RecordChange } from '../codec/records.js';
 import type { RecordLookup } from './finished.js';
 
@@ -11,8 +12,8 @@ interface PayloadState {
 }
 
 /**
- * The records of large inputs. Each belongs to one task, from its submit until it is purged, and
- * is written once. Memory holds a record only until it can be read on disk.
+ * The records of payloads. Each belongs to one task until that is purged, and is written
+ * once. Memory holds a record only until it can be read on disk.
  */
 export class PayloadStore {
   /** The size of the records in memory. */
@@ -57,29 +58,34 @@ export class PayloadStore {
   }
 }
 
-/** Moves a new task's large input into a record. A retried task keeps the one that it has. */
-export function storeInput(state: PayloadState, spec: TaskSpec): TaskSpec {
-  if (!isLargeInput(spec.input)) return spec;
-  const { bytes, checksum, record } = toPayload(spec.input);
-  if (record === undefined) return spec;
-  const id = ++state.payloadSeq;
-  state.payloads.add(id, record);
-  return { ...spec, input: { id, bytes, checksum } };
+/** Moves the data into a record. A payload that has one, as that of a retried task, keeps it. */
+function store(state: PayloadState, payload: Payload): Payload {
+  const { data, ...reference } = payload;
+  if (data === undefined) return payload;
+  reference.id = ++state.payloadSeq;
+  state.payloads.add(reference.id, toBytes(data));
+  return reference;
 }
 
-/** Called when a finished task is purged or deleted. */
-export function deleteInput({ payloads }: PayloadState, { input }: TaskSpec): void {
-  if (typeof input !== 'string') payloads.delete(input.id);
+export const storeInput = (state: PayloadState, spec: TaskSpec): TaskSpec =>
+  typeof spec.input === 'string' ? spec : { ...spec, input: store(state, spec.input) };
+
+export const storeResult = (state: PayloadState, result: AttemptResult | null) =>
+  result?.payload === undefined ? result : { ...result, payload: store(state, result.payload) };
+
+/** The payloads of a task's input and result. */
+export function payloadsOf({ input, status: { result } }: Task): Payload[] {
+  const payloads = typeof input === 'string' ? [] : [input];
+  return result?.payload === undefined ? payloads : [...payloads, result.payload];
 }
 
-/** The JSON text of the input of a task that is in the state, or in a submit. Throws on damage. */
-export function readInput(
+/** Reads a payload that is in the state, or has its data. Throws on damage. */
+export function readPayload(
   { payloads }: PayloadState,
-  input: StoredInput,
+  payload: Payload,
   lookup: RecordLookup,
-): string {
-  if (typeof input === 'string') return input;
-  const record = input.record ?? payloads.get(input.id, lookup);
-  invariant(record !== undefined, 'the payload of a task has a record', input.id);
-  return decodePayload(input, record);
+): EncodedPayload {
+  const data = payload.data ?? payloads.get(payload.id, lookup);
+  invariant(data !== undefined, 'the payload of a task has a record', payload.id);
+  return toEncodedPayload(payload, toBytes(data));
 }

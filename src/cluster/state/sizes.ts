@@ -18,7 +18,7 @@ import { queueOf } from '../../model/queue.js';
 import { hasDefaults, packFields } from '../codec/fields.js';
 import type { SchedulingClass } from './entries.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
-import { isLargeInput, payloadBytes } from '../codec/payload.js';
+import { payloadBytes } from '../codec/payload.js';
 import type { TaskId } from '../../model/ids.js';
 import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
 
@@ -60,7 +60,7 @@ const WORKFLOW_BYTES = 1024;
 const PROPERTY_BYTES = 160;
 const ELEMENT_BYTES = 32;
 /** What a payload takes in memory. */
-const REFERENCE_BYTES = 64;
+const REFERENCE_BYTES = 320;
 
 /** The UTF-8 length, but at least 2 bytes a character for non-ASCII text, as V8 may use UTF-16. */
 function textBytes(text: string): number {
@@ -104,7 +104,7 @@ function runBytes(run: StoredRun): number {
 export function specBytes(spec: TaskSpec): number {
   const { id, run, input, options, own } = spec;
   let bytes = TASK_BYTES + id.length + runBytes(run);
-  bytes += typeof input === 'string' && !isLargeInput(input) ? textBytes(input) : REFERENCE_BYTES;
+  bytes += typeof input === 'string' ? textBytes(input) : REFERENCE_BYTES;
   if (options.priority !== 0) bytes += PRIORITY_BYTES;
   if (hasDefaults(OWN_OPTIONS, own)) return bytes;
   bytes += OWN_OPTIONS_BYTES + valueBytes(own.labels) + valueBytes(own.headers);
@@ -133,12 +133,12 @@ export function optionsBytes(options: SharedOptions): number {
 export const classBytes = ({ key, options }: SchedulingClass): number =>
   SCHEDULING_CLASS_BYTES + 2 * textBytes(key) + valueBytes(packFields(PLACEMENT_OPTIONS, options));
 
-/** A schedule or array has its own copy of all options, and keeps its input in memory. */
+/** A schedule or array has its own copy of all options, and keeps its input in memory, in base64. */
 const templateBytes = (spec: TaskSpec): number =>
   specBytes(spec) +
   optionsBytes(spec.options) +
   textBytes(spec.own.group) +
-  (isLargeInput(spec.input) ? valueBytes(spec.input) : 0);
+  Math.ceil((4 * payloadBytes(spec)) / 3);
 
 function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
   let bytes = ENTRY_BYTES + (parent?.length ?? 0) + dependsOn.length * EDGE_BYTES;

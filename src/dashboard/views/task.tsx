@@ -15,6 +15,7 @@ import { Attempts } from './tasks/attempts.js';
 import { TaskButtons } from './tasks/buttons.js';
 import { Details } from './tasks/details.js';
 import { isWorkflow, runOf } from './tasks/facts.js';
+import { describePayload } from '../../model/payload.js';
 
 const POLL_MS = 5000;
 
@@ -126,7 +127,10 @@ function Result({ task }: PartProps) {
   const { error = null, value = null, errors = [] } = result ?? {};
   // The cluster writes the values of workflows, and of tasks that end because of another.
   const hasValue = value !== null && !isWorkflow(task) && task.causedBy === undefined;
-  const text = useMemo(() => (hasValue ? stringifyJson(value, 2) : null), [revision]);
+  const text = useMemo(
+    () => (hasValue ? stringifyJson(value, 2) : describePayload(result ?? {})),
+    [revision],
+  );
   return (
     <>
       {error !== null && (
@@ -144,7 +148,7 @@ function Input({ task }: PartProps) {
   // Formatted only once, because the input never changes and can be large.
   const text = useMemo(() => {
     if (run.type !== 'handler') return formatRun(run);
-    return run.input == null ? null : stringifyJson(run.input, 2);
+    return run.input == null ? describePayload(run) : stringifyJson(run.input, 2);
   }, []);
   if (text === null) return null;
   return <TextBlock title={run.type === 'handler' ? 'Input' : 'Command'} text={text} />;

@@ -12,6 +12,7 @@ import { stringifyJson } from '../../model/json-numbers.js';
 import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
 import { fillRun, getCombination } from '../../model/parameters.js';
 import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
+import { measureView } from '../shared/page-size.js';
 
 /** JSON without a line feed. PERF: copies input texts instead of parsing and serializing them. */
 export function serializeUpdate(update: AssignmentUpdate): string {
@@ -105,7 +106,7 @@ export function assignmentBytes({ run, headers, rateLimits, parameters }: Assign
     (headers === undefined ? 0 : measureJson(headers, MAX_JSON_DEPTH)) +
     (parameters === undefined ? 0 : measureJson(parameters, MAX_JSON_DEPTH)) +
     (rateLimits === undefined ? 0 : measureJson(rateLimits, MAX_JSON_DEPTH)) +
-    (run instanceof LazyHandlerRun ? run.inputText.length : measureJson(run, MAX_JSON_DEPTH))
+    (run instanceof LazyHandlerRun ? run.inputText.length : measureView(run))
   );
 }
 

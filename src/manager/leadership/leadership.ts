@@ -113,7 +113,7 @@ export class Leadership implements ControllerContext {
       {
         term,
         lookup: (key) => host.storage.getState(key),
-        readInput: host.readInput,
+        readPayload: host.readPayload,
         get state() {
           return host.state;
         },

@@ -2,7 +2,8 @@ import { TransientMap } from '../../cluster/state/transient-map.js';
 import { getStopCause } from '../../model/attempts.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterState, NodeEntry, RecordLookup } from '../../cluster/state/state.js';
-import type { InputReader, Task } from '../../model/model.js';
+import type { Task } from '../../model/model.js';
+import type { PayloadReader } from '../../model/payload.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { toAssignment } from '../../cluster/queries/views.js';
 import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/schemas/workers.js';
@@ -12,7 +13,7 @@ export interface WatchSource {
   readonly term: number;
   readonly state: ClusterState;
   readonly lookup: RecordLookup;
-  readonly readInput: InputReader;
+  readonly readPayload: PayloadReader;
 }
 
 /** If more starts and stops wait for a slow reader, it gets the whole set instead. */
@@ -220,7 +221,7 @@ export class Watch
   }
 
   #toAssignment(task: Task): Assignment {
-    return withContext(toAssignment(task, this.#source.readInput), task, this.#source);
+    return withContext(toAssignment(task, this.#source.readPayload), task, this.#source);
   }
 
   /** Assignments that do not fit into this update follow in the next ones. */

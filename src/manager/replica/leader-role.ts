@@ -19,7 +19,7 @@ import type { ReplicaCounters } from './replica-stats.js';
 import type { HandoverReason, LeaderChanges } from './leader-changes.js';
 import type { MachineMonitor } from './machine-monitor.js';
 import type { LeadershipHost } from '../leadership/controllers/controller.js';
-import type { InputReader } from '../../model/model.js';
+import type { PayloadReader } from '../../model/payload.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import { noLeaderError } from './errors.js';
 import type { LeadershipTransfer } from './leadership-transfer.js';
@@ -44,7 +44,7 @@ export interface LeaderRoleOptions {
   readonly proposals: Proposals;
   readonly transfer: LeadershipTransfer;
   readonly leader: () => ManagerEntry | null;
-  readonly readInput: InputReader;
+  readonly readPayload: PayloadReader;
   readonly voters: () => readonly ServerId[];
   /** Proposes commands of the leader itself, which no limit rejects. */
   readonly propose: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
@@ -94,7 +94,7 @@ export class LeaderRole {
       get state() {
         return options.machine.state;
       },
-      readInput: options.readInput,
+      readPayload: options.readPayload,
       workerDelayMs: () => options.work.delayMs('worker'),
       tickLateMs: () => this.#tickLateMs,
       proposeInternal: options.propose,

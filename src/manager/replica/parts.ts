@@ -4,7 +4,7 @@ import { DEFAULT_OPTIONS, Raft, type RaftOptions } from '../../../raft/index.js'
 import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
-import type { InputReader } from '../../model/model.js';
+import type { PayloadReader } from '../../model/payload.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { Logger } from '../../logger.js';
 import type { Random } from '../../random.js';
@@ -70,7 +70,7 @@ export interface PartsHost extends TickerHost {
   readonly isRunning: () => boolean;
   readonly leader: () => ManagerEntry | null;
   readonly readyIndex: () => number;
-  readonly readInput: InputReader;
+  readonly readPayload: PayloadReader;
   readonly step: (event: RaftEvent) => StepResult;
   readonly wake: () => void;
   readonly sendOverdueHeartbeats: () => void;
@@ -282,7 +282,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     proposals,
     transfer,
     leader: host.leader,
-    readInput: host.readInput,
+    readPayload: host.readPayload,
     voters,
     propose: host.proposeInternal,
     verifier,

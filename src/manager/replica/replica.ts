@@ -6,10 +6,10 @@ import type { InstallSnapshot } from '../../../raft/message.js';
 import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import { type Clock, sleep } from '../../clock.js';
-import { readInput } from '../../cluster/state/payloads.js';
+import { readPayload } from '../../cluster/state/payloads.js';
 import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
 import type { Command, Outcome } from '../../model/command.js';
-import type { InputReader } from '../../model/model.js';
+import type { PayloadReader } from '../../model/payload.js';
 import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
 import type { QuorateError } from '../../protocol/errors.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
@@ -86,7 +86,7 @@ export class Replica {
       isRunning: () => this.#phase === 'running',
       leader: () => this.leader,
       readyIndex: () => this.#readyIndex,
-      readInput: this.readInput,
+      readPayload: this.readPayload,
       step: (event) => this.#step(event),
       wake: () => this.#wake(),
       tick: (ticks) => this.#tick(ticks),
@@ -224,17 +224,16 @@ export class Replica {
   }
 
   /**
-   * Reads the input of a task in `state`. Throws a QuorateError if this manager cannot now.
+   * Reads a payload of a task in `state`. Throws a QuorateError if this manager cannot now.
    * Damage is fatal, so that another manager takes over and the next start repairs it.
    */
-  readonly readInput: InputReader = (input) => {
-    if (typeof input === 'string') return input;
+  readonly readPayload: PayloadReader = (payload) => {
     const { state, finished, replacing } = this.#machine;
     if (!this.#alive) throw stoppingError();
     // While a snapshot is being installed, memory and disk hold different states.
     if (replacing !== null) throw this.noLeader();
     try {
-      return readInput(state, input, finished);
+      return readPayload(state, payload, finished);
     } catch (error) {
       this.#fail(error);
       throw stoppingError();

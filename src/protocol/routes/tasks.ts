@@ -8,8 +8,7 @@ export const taskRoutes = {
     role: 'submit',
     scoped: 'filter',
     admission: 'submit',
-    summary:
-      'Submit one task, an array, or NDJSON; responds after the commit, or with `wait` after the end',
+    summary: 'Submit one task or an array; responds after the commit, or with `wait` after the end',
   },
   listTasks: {
     method: 'GET',

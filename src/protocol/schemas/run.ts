@@ -4,6 +4,35 @@ import { MAX_IMAGE_CHARS } from '../image-name.js';
 import { Id, closed } from './common.js';
 import { requestFields } from './options.js';
 
+const PayloadSchema = Type.Object(
+  {
+    type: Type.Enum(['json', 'bytes'], { description: 'json: a JSON text in UTF-8' }),
+    encoding: Type.Enum(['identity', 'br'], { description: 'br: compressed with Brotli' }),
+    length: Type.Integer({
+      minimum: 0,
+      maximum: Number.MAX_SAFE_INTEGER,
+      description: 'The number of bytes without compression',
+    }),
+    sha256: Type.String({
+      pattern: '^[A-Za-z0-9+/]{43}=$',
+      description: 'The SHA-256 of the bytes without compression, in base64',
+    }),
+    data: Type.String({ description: 'In base64' }),
+  },
+  { ...closed, description: 'Bytes, or compressed JSON, in place of an `input` or `value`' },
+);
+
+/** The fields beside an `input` or `value`. */
+export const PAYLOAD_FIELDS = {
+  payload: Type.Optional(PayloadSchema),
+  payloadError: Type.Optional(
+    Type.String({
+      maxLength: 1000,
+      description: 'Set in a response if `payload` is not what it declares. Otherwise ignored',
+    }),
+  ),
+};
+
 export const RunSchema = Type.Union([
   Type.Object(
     {
@@ -22,7 +51,12 @@ export const RunSchema = Type.Union([
     closed,
   ),
   Type.Object(
-    { type: Type.Literal('handler'), name: Id, input: Type.Optional(Type.Unknown()) },
+    {
+      type: Type.Literal('handler'),
+      name: Id,
+      input: Type.Optional(Type.Unknown()),
+      ...PAYLOAD_FIELDS,
+    },
     closed,
   ),
 ]);

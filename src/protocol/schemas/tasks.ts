@@ -4,7 +4,7 @@ import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
 import { Duration, Id, Nullable, Time, closed, FieldProblemFields } from './common.js';
-import { RunSchema } from './run.js';
+import { PAYLOAD_FIELDS, RunSchema } from './run.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
 import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
@@ -178,6 +178,7 @@ export const AttemptResultSchema = Type.Object({
   ),
   outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
   value: Type.Unknown(),
+  ...PAYLOAD_FIELDS,
   error: Nullable(Type.String({ maxLength: 65_536 })),
   errors: ErrorChainSchema,
   nonRetryable: Type.Boolean(),

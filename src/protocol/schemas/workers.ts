@@ -15,6 +15,7 @@ import { CapabilitiesSchema } from './nodes.js';
 import { AttemptResultSchema, ProgressSchema } from './tasks.js';
 import { ClusterRefSchema } from './cluster.js';
 import { DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
+import type { EncodedPayload } from '../../model/payload.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
@@ -148,7 +149,13 @@ export interface Assignment extends RunOptions {
   readonly run:
     | ExecRun
     | ContainerRun
-    | { readonly type: 'handler'; readonly name: string; readonly input: unknown };
+    | {
+        readonly type: 'handler';
+        readonly name: string;
+        /** null if there is a `payload`. */
+        readonly input: unknown;
+        readonly payload?: EncodedPayload;
+      };
   /** The limits for a program or container. Missing if the task asked for no memory or CPU. */
   readonly resources?: Resources;
   /** The rate limits of its queue and group, if any (worker/task/rate-guard.ts). */

@@ -9,6 +9,7 @@ import {
   TaskStateSchema,
 } from './tasks.js';
 import { Id, Labels, Nullable, closed } from './common.js';
+import { PAYLOAD_FIELDS } from './run.js';
 
 export const WorkflowTaskRequestSchema = Type.Object(
   {
@@ -166,6 +167,7 @@ export const DependencyResultSchema = Type.Object({
   id: Type.String(),
   state: Type.Union([TaskStateSchema, Type.Null()]),
   value: Type.Unknown(),
+  ...PAYLOAD_FIELDS,
   exitCode: Nullable(Type.Integer()),
   output: Type.String(),
   error: Nullable(Type.String()),

@@ -100,7 +100,7 @@ const isError = (value: unknown): value is Error =>
 const originals = new WeakMap<readonly SerializedError[], Error>();
 
 /** The error of a failed attempt: the thrown one if possible. */
-export function resultToError({ errors, error, exitCode, signal }: AttemptResult): Error {
+export function resultToError({ errors, error, exitCode, signal }: AttemptResult<unknown>): Error {
   if (errors.length === 0)
     return new Error(error ?? (signal === null ? `exit code ${exitCode}` : `signal ${signal}`));
   return (

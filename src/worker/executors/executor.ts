@@ -1,13 +1,15 @@
 import type { Static } from 'typebox';
 import type { RetryHints } from '../../model/attempts.js';
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
-import { type AttemptResult, NO_RESULT } from '../../model/model.js';
+import { type AttemptResult as ResultWith, NO_RESULT } from '../../model/model.js';
+import type { EncodedPayload } from '../../model/payload.js';
 import type { Assignment, ReportedResultSchema } from '../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { AttemptOutput } from './output.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 
-export type { AttemptResult };
+/** What an attempt has left: its exit code or signal, the end of its output, and its value or error. */
+export type AttemptResult = ResultWith<EncodedPayload>;
 export type ReportedResult = Static<typeof ReportedResultSchema>;
 
 /** Why an attempt must end early. superseded: its result does not count any more. */
@@ -144,9 +146,11 @@ export function withOutput(outcome: ExecutionOutcome, output: AttemptOutput): Ex
   };
 }
 
+const REPORTED_FIELDS = { ...NO_RESULT, payload: undefined as never };
+
 /** PERF: omits default values, which would be most of a report's bytes. */
 export const toReportedResult = (result: AttemptResult): ReportedResult =>
-  nonDefaultFields<AttemptResult>(NO_RESULT, result);
+  nonDefaultFields<AttemptResult>(REPORTED_FIELDS, result);
 
 /** The state of an attempt that was told to stop, even if it then succeeded. */
 export function stoppedState(reason: StopReason): ExecutionOutcome['state'] {

@@ -3,6 +3,7 @@ import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { ErrorReport } from '../../model/error-text.js';
 import type { SerializedError } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
+import { expand } from '../../payload.js';
 
 /** Replaces a secret. */
 const MASK = '***';
@@ -64,15 +65,15 @@ export class SecretMask {
 
   /** Returns the outcome to report. Its output is masked already, as a stream. */
   outcome(outcome: ExecutionOutcome): ExecutionOutcome {
-    const { result } = outcome;
-    const leaked = this.#findSecret(result.value);
+    const { payload, ...result } = outcome.result;
+    const leaked = payload ? this.#search(expand(payload)) : this.#findSecret(result.value);
     if (leaked !== null)
       return codedFailure(
         'secretInResult',
         `the result contains the secret ${leaked}, so it was not stored: remove the secret from its value`,
         { ...result, value: null, nonRetryable: true },
       );
-    return { ...outcome, result: { ...result, ...this.error(result) } };
+    return { ...outcome, result: { ...outcome.result, ...this.error(result) } };
   }
 
   error({ error, errors }: ErrorReport): ErrorReport {
@@ -96,7 +97,10 @@ export class SecretMask {
 
   /** Returns the name of a secret in this JSON value, or null. */
   #findSecret(value: unknown): string | null {
-    const text = stringifyJson(value);
+    return this.#search(stringifyJson(value));
+  }
+
+  #search(text: string | Buffer): string | null {
     for (const [form, name] of this.#forbidden) if (text.includes(form)) return name;
     return null;
   }

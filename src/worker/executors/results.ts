@@ -7,6 +7,7 @@ import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import type { ExecutorHooks, ResultReader } from './executor.js';
 import { VALUE_FILE } from './value-file.js';
+import { decodeToJson, decodeToValues } from '../../payload.js';
 
 /** The name of the file in which a program or container gets the results of its dependencies. */
 export const RESULTS_FILE = 'quorate-results.ndjson';
@@ -14,14 +15,16 @@ export const RESULTS_FILE = 'quorate-results.ndjson';
 export async function* streamResults<Value>(
   read: ResultReader | undefined,
 ): AsyncGenerator<DependencyResult<Value>, void, undefined> {
-  for await (const page of readPages(read)) yield* page as DependencyResult<Value>[];
+  for await (const page of readPages(read, decodeToValues))
+    yield* page as DependencyResult<Value>[];
 }
 
 export async function collectResults<Value>(
   read: ResultReader | undefined,
 ): Promise<DependencyResult<Value>[]> {
   const results: DependencyResult<Value>[] = [];
-  for await (const page of readPages(read)) results.push(...(page as DependencyResult<Value>[]));
+  for await (const page of readPages(read, decodeToValues))
+    results.push(...(page as DependencyResult<Value>[]));
   return results;
 }
 
@@ -40,7 +43,7 @@ export async function writeResults(
   const variables: Record<string, string> = {};
   let remaining = MAX_VARIABLE_BYTES;
   let omitted: string | undefined;
-  for await (const page of readPages(readResults)) {
+  for await (const page of readPages(readResults, decodeToJson)) {
     await promisify(appendFile)(
       descriptor,
       page.map((each) => `${stringifyJson(each)}\n`).join(''),
@@ -80,8 +83,9 @@ function toVariables(
   ]);
 }
 
-async function* readPages(read: ResultReader | undefined) {
+async function* readPages(read: ResultReader | undefined, decode: (page: unknown) => void) {
   for (let page = await read?.(null); page !== undefined; ) {
+    decode(page);
     yield page.results;
     page = page.cursor === null ? undefined : await read?.(page.cursor);
   }

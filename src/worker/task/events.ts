@@ -5,6 +5,7 @@ import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ExecutionOutcome } from '../executors/executor.js';
 import { resultToError } from '../executors/errors.js';
 import type { OnDecided } from './reports.js';
+import { decodeValue, inputOf } from '../../payload.js';
 
 interface AttemptEvent {
   /** The id of the task. */
@@ -23,7 +24,7 @@ interface AttemptEvent {
 /** The argument of the event `succeeded`. */
 export interface SucceededEvent extends AttemptEvent {
   /** What the handler returned, or null for a program or container. */
-  readonly value: Json;
+  readonly value: Json | Uint8Array;
 }
 /** The argument of the events `failed` and `retrying`. */
 export interface FailedEvent extends AttemptEvent {
@@ -79,10 +80,11 @@ export class WorkerEmitter {
     const { succeeded, failed, retrying } = this.#listeners;
     if (succeeded.size + failed.size + retrying.size === 0) return null;
     return (decision) => {
-      const { name: handler = null, input = null } = run.type === 'handler' ? run : {};
+      const [handler, input] = run.type === 'handler' ? [run.name, inputOf(run)] : [null, null];
       const common = { taskId, epoch, attempt, maxAttempts, handler, input };
       const hasFailed = state === 'failed' || state === 'timedOut';
-      if (decision === 'succeeded') this.#emit('succeeded', { ...common, value: result.value });
+      const value = result.payload ? (decodeValue(result.payload) as Json) : result.value;
+      if (decision === 'succeeded') this.#emit('succeeded', { ...common, value });
       else if (decision === 'failed' || (decision === 'pending' && hasFailed))
         this.#emit(decision === 'failed' ? 'failed' : 'retrying', {
           ...common,

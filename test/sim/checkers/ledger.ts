@@ -2,6 +2,8 @@ import { optionsOf, specOf, withOptions } from '../../../src/model/spec.js';
 import type { CommandBatch, Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
+import type { EncodedPayload } from '../../../src/model/payload.js';
+import { decodeValue } from '../../../src/payload.js';
 
 const HOUR_MS = 3_600_000;
 
@@ -667,7 +669,7 @@ const canonicalSpec = (spec: TaskSpec): string =>
     // As in a request.
     run:
       spec.run.type === 'handler'
-        ? { ...spec.run, input: JSON.parse(spec.input as string) as unknown }
+        ? { ...spec.run, input: toValue(spec.input) as unknown }
         : spec.run,
   });
 
@@ -683,3 +685,7 @@ export function canonical(value: unknown): string {
   }
   return `{${parts.join()}}`;
 }
+
+/** Only the runs of schedules come with a payload, which has its data in base64. */
+const toValue = (input: TaskSpec['input']): unknown =>
+  typeof input === 'string' ? JSON.parse(input) : decodeValue(input as EncodedPayload);

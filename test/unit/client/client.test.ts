@@ -1,13 +1,15 @@
 import t from '../../exact-tap.js';
 import { QuorateClient, QuorateError, WaitTimeoutError } from '../../../src/client/index.js';
-import { SubmitBatcher, estimateBytes, prepareTask } from '../../../src/client/submit-batcher.js';
+import { SubmitBatcher, estimateBytes, withPayload } from '../../../src/client/submit-batcher.js';
 import { Managers } from '../../../src/client/managers.js';
-import { stringifyJson } from '../../../src/model/json-numbers.js';
+import type { EncodedPayload } from '../../../src/model/payload.js';
+import { decodeValue } from '../../../src/payload.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { FakeCluster, refusal } from './fake-cluster.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';
+import { randomBytes } from 'node:crypto';
 
 const run = { type: 'exec' as const, argv: ['true'] };
 
@@ -51,12 +53,10 @@ function outcome<T>(promise: Promise<T>): {
 t.test('a large input is serialized at the call, and sent exactly', async (t) => {
   const input = { id: 2n ** 63n + 1n, tiny: Number.MIN_VALUE, text: '"5e-324 '.repeat(500) };
   const request: TaskRequest = { id: 'a', run: { type: 'handler', name: 'work', input } };
-  const expected = stringifyJson([request, request]);
-  const { task, bytes } = prepareTask(request);
+  const expected = structuredClone(input);
+  const { run } = withPayload(request) as { run: { input: unknown; payload: EncodedPayload } };
   input.text = 'changed';
-  t.equal(stringifyJson([task, task]), expected);
-  t.same(JSON.parse(JSON.stringify([task, task])), JSON.parse(expected), 'for other transports');
-  t.ok(Math.abs(bytes - expected.length / 2) < 100, `${bytes} bytes`);
+  t.same([run.input, run.payload.encoding, decodeValue(run.payload)], [null, 'br', expected]);
 });
 
 t.test(
@@ -230,7 +230,8 @@ t.test('submitMany: sends requests of at most 1000 tasks and 4 MiB, in order', a
     [1000, 1000, 500],
   );
   t.same([...cluster.tasks.keys()].slice(998, 1002), ['t998', 't999', 't1000', 't1001']);
-  const big = 'x'.repeat(1 << 20);
+  // 1 MiB in base64.
+  const big = randomBytes(3 << 18);
   await client.submitMany(
     Array.from({ length: 7 }, (_, at) => ({
       id: `big${at}`,

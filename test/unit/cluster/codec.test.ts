@@ -320,8 +320,6 @@ t.test('a value that could not be encoded again is kept out of the log', async (
   t.equal(validateJson({ a: [{ b: 1 }, null, 'x', true] }), null);
   const code = 'unwritable';
   const batch = (command: Command): CommandBatch => ({ at: 1, commands: [command] });
-  const run = { type: 'handler', name: 'x', input: deep } as const;
-  t.throws(() => encodeBatch(batch(submit('a', { run }))), { code });
   t.throws(() => encodeBatch(batch(submit('a', { priority: Number.NaN }))), { code });
   t.throws(() => encodeBatch(batch(submit('a', { resources: { slots: Infinity } }))), { code });
   const report = (result: object): Command => ({
@@ -444,7 +442,7 @@ t.test('a truncated or overlong batch or record is never decoded as a valid one'
     );
   t.throws(() => decodeBatch(Buffer.concat([bytes, Buffer.from('1\t')])), {
     code: 'damaged',
-    message: /more inputs than tasks/,
+    message: /do not match its commands/,
   });
 
   const { state, apply } = bare();

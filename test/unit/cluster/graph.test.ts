@@ -16,11 +16,20 @@ import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { WorkflowChecker } from '../../sim/checkers/workflows.js';
 import { SimRandom } from '../../sim/random.js';
 import { Cluster, handler, item, register, Replica, submit } from './helpers.js';
+import { randomBytes } from 'node:crypto';
+import type { EncodedPayload } from '../../../src/model/payload.js';
+import { encodeValue } from '../../../src/payload.js';
 
-type Links = Pick<TaskRequest, 'dependsOn' | 'array'> & { readonly input?: string };
+type Links = Pick<TaskRequest, 'dependsOn' | 'array'> & { readonly input?: Uint8Array };
 const toSpec = (id: string, { input, ...links }: Links): TaskSpec =>
   withLinks(
-    specFromRequest({ run: { ...handler, input: input ?? null }, maxAttempts: 1 }, taskId(id)),
+    specFromRequest(
+      {
+        run: { ...handler, ...(input && { payload: encodeValue(input) as EncodedPayload }) },
+        maxAttempts: 1,
+      },
+      taskId(id),
+    ),
     { run: handler, ...links },
     null,
   );
@@ -194,7 +203,7 @@ slow.test('random graphs keep their promises on every replica, whatever is purge
 
 t.test('a purge keeps the large input of a member only while that can be retried', async (t) => {
   const c = new Cluster();
-  const input = 'x'.repeat(5000);
+  const input = randomBytes(5000);
   const stored = () => [...c.restarted.records.keys()].filter((key) => key.startsWith('i/')).length;
   c.register('n');
   c.apply(
@@ -211,7 +220,7 @@ t.test('a purge keeps the large input of a member only while that can be retried
   c.wait(1e7).one({ type: 'purge', upTo: 2 }, 'ok');
   c.one(retry('w'), 'ok');
   c.wait(1e7).one({ type: 'purge', upTo: 3 }, 'ok');
-  t.match(taskView(c.task('w:bad'), c.leader.readInput).run, { input });
+  t.match(taskView(c.task('w:bad'), c.leader.readPayload).run, { payload: encodeValue(input) });
   c.place();
   c.report('w:bad', 'failed');
   c.one({ type: 'purge', upTo: c.state.finishedSeq }, 'ok');
@@ -223,9 +232,9 @@ t.test(
   'the large inputs of all elements count at the submit, and are written in steps',
   async (t) => {
     const c = new Cluster();
-    const input = 'x'.repeat(400_000);
+    const input = randomBytes(400_000);
     const array = { from: 1, to: 30 };
-    const limitBytes = array.to * (input.length + 2);
+    const limitBytes = array.to * input.length;
     c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes - 1 } }, 'ok');
     t.match(c.one(linked('a', { array, input }), 'stateFull'), { of: 'payloads' });
     t.match(c.one(workflow('w', [[':a', { array, input }]]), 'stateFull'), { of: 'payloads' });

@@ -17,11 +17,11 @@ import { checkInvariants, checkPayloads } from '../../invariants.js';
 import type {
   Capabilities,
   AttemptResult,
-  InputReader,
   NodeSpec,
   Resources,
   Task,
 } from '../../../src/model/model.js';
+import type { PayloadReader } from '../../../src/model/payload.js';
 import { StateRestorer, RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
 import type { EventLog } from '../../../src/cluster/state/event-log.js';
 import { type EventLogFilter, EventTail } from '../../../src/cluster/queries/events.js';
@@ -37,8 +37,9 @@ import {
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { withCompressedInput } from '../../../src/cluster/codec/payload.js';
-import { readInput } from '../../../src/cluster/state/payloads.js';
+import { toStoredPayload } from '../../../src/cluster/codec/payload.js';
+import { encodeValue } from '../../../src/payload.js';
+import { payloadsOf, readPayload } from '../../../src/cluster/state/payloads.js';
 
 /** A task for a handler without a name, with the default options. */
 export const BLANK_SPEC = createSpec('' as TaskId, { type: 'handler', name: '' });
@@ -54,7 +55,7 @@ export class Replica {
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
 
-  readonly readInput: InputReader = (input) => readInput(this.state, input, this.finished);
+  readonly readPayload: PayloadReader = (input) => readPayload(this.state, input, this.finished);
 
   apply(batch: CommandBatch, index: number): ApplyResult {
     const applied = this.applyUnchecked(batch, index);
@@ -118,9 +119,8 @@ export class Replica {
       text.push(`finished ${JSON.stringify(task)}`);
       tasks.push(task);
     }
-    const inputs = tasks.flatMap(({ input }) => (typeof input === 'string' ? [] : [input]));
-    for (const input of inputs.sort((a, b) => a.id - b.id))
-      text.push(`payload ${input.id} ${this.readInput(input)}`);
+    for (const payload of tasks.flatMap(payloadsOf).sort((a, b) => a.id - b.id))
+      text.push(`payload ${payload.id} ${JSON.stringify(this.readPayload(payload))}`);
     return text.join('\n');
   }
 }
@@ -272,16 +272,16 @@ export class Cluster {
 }
 
 export const handler = { type: 'handler', name: 'work', input: null } as const;
-export const submit = (id: string, request: Partial<SpecRequest> = {}): Command => ({
-  type: 'submit',
-  task: withCompressedInput(specFromRequest({ run: handler, ...request }, taskId(id))),
-});
+/** As the API does, it makes a payload of an input that is large, or bytes. */
+export function submit(id: string, request: Partial<SpecRequest> = {}): Command {
+  const task = specFromRequest({ run: handler, ...request }, taskId(id));
+  const encoded = request.run?.type === 'handler' && encodeValue(request.run.input);
+  const input = typeof encoded === 'object' ? toStoredPayload(encoded) : task.input;
+  return { type: 'submit', task: { ...task, input } };
+}
 
-/** For tasks whose inputs are all small. */
-export const readInline: InputReader = (input) => {
-  assert.ok(typeof input === 'string', 'the input is part of its task');
-  return input;
-};
+/** For tasks whose inputs and results are all small. */
+export const readInline: PayloadReader = () => assert.fail('the task has no payload');
 
 export function register(
   id: string,

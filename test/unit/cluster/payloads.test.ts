@@ -1,5 +1,5 @@
 /**
- * Large inputs. Each step runs on a leader, a follower and a replica that restarts. They must read
+ * Large inputs and results. Each step runs on a leader, a follower and a replica that restarts. They must read
  * the same inputs, and the restart checks that no record is lost or left behind.
  */
 import t from '../../exact-tap.js';
@@ -8,13 +8,24 @@ import { payloadKey } from '../../../src/cluster/codec/records.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
-import { scheduleId, taskId } from '../../../src/model/ids.js';
+import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
 import { BLANK_SPEC, Cluster, handler, submit } from './helpers.js';
+import { toStoredPayload, toTemplateInput } from '../../../src/cluster/codec/payload.js';
+import { NO_RESULT } from '../../../src/model/model.js';
+import type { EncodedPayload } from '../../../src/model/payload.js';
+import type { Command } from '../../../src/model/command.js';
+import { decodeToValues, encodeValue } from '../../../src/payload.js';
 
 const large = (seed: string, length = 5000) => ({
   run: { ...handler, input: { a: 1, text: ''.padEnd(length, `${seed}\t語\0`) } },
 });
-const runOf = (c: Cluster, id: string) => ({ ...taskView(c.task(id), c.leader.readInput).run });
+function viewOf(c: Cluster, id: string) {
+  const view = taskView(c.task(id), c.leader.readPayload);
+  decodeToValues(view);
+  return view;
+}
+const runOf = (c: Cluster, id: string) => viewOf(c, id).run;
+const toPayload = (value: unknown) => toStoredPayload(encodeValue(value) as EncodedPayload);
 const cancel = (c: Cluster, id: string) =>
   c.one({ type: 'cancel', taskId: taskId(id), reason: '' }, 'ok');
 const storedPayloads = (c: Cluster): number =>
@@ -50,11 +61,12 @@ t.test('inputs of all sizes are read back', async (t) => {
   t.equal(storedPayloads(c), 23);
 });
 
-t.test('a repeated submit is compared by value, and stores nothing', async (t) => {
+t.test('a repeated submit is compared as bytes, and stores nothing', async (t) => {
   const c = new Cluster();
   c.submit('a', large('a'));
   const { text } = large('a').run.input;
-  c.one(submit('a', { run: { ...handler, input: { text, a: 1 } } }), 'existing');
+  const reordered = submit('a', { run: { ...handler, input: { text, a: 1 } } });
+  t.match(c.one(reordered, 'taskConflict'), { otherInputAt: c.task('a').submitted.revision });
   c.one(submit('a', large('b')), 'taskConflict');
   c.one(submit('a'), 'taskConflict');
   cancel(c, 'a');
@@ -81,16 +93,19 @@ t.test('a task that takes the place of another keeps its own input', async (t) =
 t.test('each run of a schedule has its own payload, which outlives the schedule', async (t) => {
   const c = new Cluster();
   const id = scheduleId('s');
-  const inputText = JSON.stringify(large('s', 50_000).run.input);
+  const payload = toPayload(large('s', 50_000).run.input);
   const schedule = {
     id,
     trigger: { type: 'every', everyMs: 1000 },
     overlap: 'allow',
     catchUp: 'all',
-    task: { ...BLANK_SPEC, run: { type: 'handler', name: 'work' }, input: inputText },
+    task: {
+      ...BLANK_SPEC,
+      run: { type: 'handler', name: 'work' },
+      input: toTemplateInput(payload),
+    },
   } as const;
   c.one({ type: 'upsertSchedule', schedule, dueAt: c.at }, 'ok');
-  t.ok(stateBytes(c.state) > 50_000, 'the input of a schedule is in memory');
   const trigger = (run: string) => ({ type: 'triggerSchedule', id, taskId: taskId(run) }) as const;
   c.one(trigger('a'), 'scheduleRun');
   c.one(trigger('b'), 'scheduleRun');
@@ -107,7 +122,7 @@ t.test('each run of a schedule has its own payload, which outlives the schedule'
 t.test('payloads have a limit of their own, which holds back no small task', async (t) => {
   const c = new Cluster();
   c.submit('a', large('a'));
-  const limitBytes = Buffer.byteLength(JSON.stringify(large('a').run.input));
+  const limitBytes = toPayload(large('a').run.input).storedBytes + 10;
   c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes } }, 'ok');
   t.match(c.one(submit('b', large('b')), 'stateFull'), { of: 'payloads', limitBytes });
   c.submit('small');
@@ -135,10 +150,34 @@ t.test('a damaged, swapped or missing record is never taken for the input', asyn
 });
 
 t.test('a batch whose payloads are cut off or too many is rejected', async (t) => {
-  const commands = [submit('a', large('a')), submit('small'), submit('b', large('b'))];
+  const result = { ...NO_RESULT, payload: toPayload(Buffer.from('result')) };
+  const items = [{ taskId: taskId('r'), epoch: epoch(1), state: 'succeeded', result }] as const;
+  const report: Command = { type: 'report', nodeId: nodeId('n'), session: session(1), items };
+  const commands = [submit('a', large('a')), submit('small'), report, submit('b', large('b'))];
   const bytes = encodeBatch({ at: 1, commands });
   t.same(decodeBatch(bytes).commands, commands);
   for (let length = 1; length < bytes.length; length++)
     t.throws(() => decodeBatch(bytes.subarray(0, length)), { code: 'damaged' });
   t.throws(() => decodeBatch(Buffer.concat([bytes, Buffer.of(1)])), { code: 'damaged' });
+});
+
+t.test('a large result has a record until its task is retried or purged', async (t) => {
+  const c = new Cluster();
+  c.register('n');
+  c.submit('a', { maxAttempts: 2, backoff: { delay: 0 } });
+  const report = (state: 'failed' | 'succeeded', value: unknown): number => {
+    c.wait(1000).place();
+    c.report('a', state, { payload: toPayload(value) });
+    return storedPayloads(c);
+  };
+  t.equal(report('failed', large('1')), 0, 'the result of an attempt that is repeated is not kept');
+  t.equal(report('failed', large('2')), 1);
+  t.same(viewOf(c, 'a').result?.value, large('2'));
+  c.one({ type: 'retry', taskId: taskId('a') }, 'ok');
+  t.equal(storedPayloads(c), 0);
+  t.equal(report('succeeded', new Uint8Array()), 1);
+  c.leader.restart();
+  t.same(viewOf(c, 'a').result?.value, new Uint8Array());
+  c.wait(1e6).one({ type: 'purge', upTo: 2 }, 'ok');
+  t.equal(storedPayloads(c), 0);
 });

@@ -232,18 +232,16 @@ t.test(
   },
 );
 
-t.test('handler input is compared by value, whatever the order of its keys', async (t) => {
+t.test('handler input is compared as text, and a conflict says if only that differs', async (t) => {
   const c = new Cluster();
   const run = (input: unknown) => ({ run: { type: 'handler', name: 'x', input } as const });
   const input = JSON.parse('{"a":[1,{"b":null,"c":"d"}],"e":{"__proto__":1,"f":false}}');
   c.submit('a', run(input));
-  t.equal(
-    c.one(
-      submit('a', run(JSON.parse('{"e":{"f":false,"__proto__":1},"a":[1,{"c":"d","b":null}]}'))),
-      'existing',
-    ).state,
-    'pending',
-  );
+  t.equal(c.one(submit('a', run(input)), 'existing').state, 'pending');
+  t.same(c.one(submit('a', { ...run(1), priority: 1 }), 'taskConflict'), {
+    code: 'taskConflict',
+    taskId: 'a',
+  });
   for (const other of [
     '{"a":[1,{"b":null,"c":"d"}],"e":{"f":false}}',
     '{"a":[{"b":null,"c":"d"},1],"e":{"__proto__":1,"f":false}}',
@@ -253,7 +251,7 @@ t.test('handler input is compared by value, whatever the order of its keys', asy
     'null',
     '0',
   ]) {
-    c.one(submit('a', run(JSON.parse(other))), 'taskConflict');
+    t.equal(c.one(submit('a', run(JSON.parse(other))), 'taskConflict').otherInputAt, 1);
   }
 });
 

@@ -11,6 +11,7 @@ import { Cluster } from '../cluster/helpers.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 import { createMetrics, createWriteHistogram } from '../../../src/manager/metrics.js';
+import { readInline } from '../cluster/helpers.js';
 
 const DAY_MS = 86_400_000;
 const SERVERS = [1, 2, 3].map(serverId);
@@ -242,7 +243,7 @@ t.test('showing the dates of a task changes nothing in the state', async (t) => 
   const task = c.task('a');
   const before = structuredClone(task.status);
   const segments = [{ startAt: 0, downtimeMs: 0, aheadMs: 5000 }];
-  const view = taskWithDates(taskView(task, String), segments);
+  const view = taskWithDates(taskView(task, readInline), segments);
   t.equal(view.attempts[0]?.assignedAt, (before.attempts[0]?.assignedAt as number) + 5000);
   t.same(task.status, before);
 });

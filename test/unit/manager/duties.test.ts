@@ -71,7 +71,7 @@ t.test(
         clock,
         logger: { log: () => {}, child: () => ({}) as never },
         storage: leader.replica.storagePort,
-        readInput: leader.replica.readInput,
+        readPayload: leader.replica.readPayload,
         state,
         tickLateMs: () => Number.POSITIVE_INFINITY,
         workerDelayMs: () => 0,

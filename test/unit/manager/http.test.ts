@@ -262,13 +262,13 @@ t.test('a request rejected before its handler gets a problem with a precise deta
       /application\/json/,
     ],
     [
-      'lines elsewhere',
+      'lines',
       'POST',
-      '/v1/nodes',
+      '/v1/tasks',
       '{}\n',
       { 'content-type': 'application/x-ndjson' },
       'unsupportedMediaType',
-      /supported only for submits/,
+      /application\/json/,
     ],
     [
       'too large',
@@ -290,11 +290,11 @@ t.test('a request rejected before its handler gets a problem with a precise deta
       /gzip is not supported/,
     ],
     [
-      'compressed lines',
+      'Brotli',
       'POST',
       '/v1/tasks',
       'x',
-      { 'content-type': 'application/x-ndjson', 'content-encoding': 'br' },
+      { 'content-type': 'application/json', 'content-encoding': 'br' },
       'unsupportedMediaType',
       /br is not supported/,
     ],
@@ -312,7 +312,7 @@ t.test('a request rejected before its handler gets a problem with a precise deta
       'POST',
       '/v1/tasks',
       json(TASK),
-      { 'content-type': 'application/x-ndjson;charset="utf-16"' },
+      { 'content-type': 'application/json;charset="utf-16"' },
       'unsupportedMediaType',
       /utf-16 .*UTF-8/,
     ],
@@ -616,12 +616,12 @@ t.test(
 );
 
 t.test(
-  'concurrent large bodies are limited, however slowly they arrive, while small ones and NDJSON pass',
+  'concurrent large bodies are limited, however slowly they arrive, while small ones pass',
   async (t) => {
     const maxBodyBytes = 1 << 20;
     const { server, base, port, calls } = await serve(
       {},
-      { limits: { ...DEFAULT_LIMITS, maxTaskBytes: maxBodyBytes, maxBodyBytes } },
+      { limits: { ...DEFAULT_LIMITS, maxBodyBytes } },
     );
     t.teardown(() => server.close(0));
     const large = JSON.stringify({ run: { ...TASK.run, input: 'x'.repeat(20_000) } });
@@ -665,15 +665,6 @@ t.test(
       (await sendRequest(base, 'POST', '/v1/tasks', JSON.stringify(TASK))).status,
       200,
       'a small body passes',
-    );
-    t.equal(
-      (
-        await sendRequest(base, 'POST', '/v1/tasks', `${large}\n`, {
-          'content-type': 'application/x-ndjson',
-        })
-      ).status,
-      200,
-      'lines',
     );
     reply[0]?.destroy();
     await eventually('what the first held is free', false);
@@ -845,10 +836,10 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
   t.match(page.paths['/v1/tasks']?.['post'], {
     requestBody: {
       required: true,
-      content: { 'application/json': Object, 'application/x-ndjson': Object },
+      content: { 'application/json': Object },
     },
     responses: {
-      '200': { content: { 'application/json': Object, 'application/x-ndjson': Object } },
+      '200': { content: { 'application/json': Object } },
     },
   });
   t.match(page.paths['/v1/tasks/{id}/cancel']?.['post']?.requestBody, { required: false });

@@ -159,7 +159,7 @@ t.test(
     let stepMs = 0;
     const read: string[] = [];
     const source: ListSource = {
-      readInput: readInline,
+      readPayload: readInline,
       storage: Object.assign(Object.create(storage) as typeof storage, {
         getState: (key: string) => {
           read.push(key);

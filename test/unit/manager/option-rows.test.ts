@@ -106,7 +106,7 @@ async function submit(t: Test, request: object, title: string) {
   await call(sim.leader, 'submitTasks', { body });
   const view = checkView(t, await call(sim.leader, 'getTask', { params: { id } }), title);
   const task = findTask(replica.state, taskId(id), replica.finished) as Task;
-  const assignment = toAssignment(task, replica.readInput);
+  const assignment = toAssignment(task, replica.readPayload);
   return { view, assignment };
 }
 

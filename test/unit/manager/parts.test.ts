@@ -37,7 +37,7 @@ t.test(
   async (t) => {
     const state = createState();
     const watches = new Watches(
-      { term: 3, lookup: () => undefined, readInput: readInline, state },
+      { term: 3, lookup: () => undefined, readPayload: readInline, state },
       1000,
     );
     const node = { assigned: new Map() };
@@ -79,7 +79,7 @@ t.test(
   async (t) => {
     const state = createState();
     const watches = new Watches(
-      { term: 3, lookup: () => undefined, readInput: readInline, state },
+      { term: 3, lookup: () => undefined, readPayload: readInline, state },
       1000,
     );
     const node = { assigned: new Map() };
@@ -129,7 +129,7 @@ t.test(
 t.test('thousands of watches are served in batches, and each gets its line once', async (t) => {
   const state = createState();
   const watches = new Watches(
-    { term: 3, lookup: () => undefined, readInput: readInline, state },
+    { term: 3, lookup: () => undefined, readPayload: readInline, state },
     1000,
   );
   const actual: string[] = [];
@@ -157,7 +157,7 @@ t.test('thousands of watches are served in batches, and each gets its line once'
 
 t.test('a watch gets a heartbeat only after a whole interval without a line', async (t) => {
   const watches = new Watches(
-    { term: 3, lookup: () => undefined, readInput: readInline, state: createState() },
+    { term: 3, lookup: () => undefined, readPayload: readInline, state: createState() },
     1000,
   );
   const watch = watches.open('n' as never, 1 as never, 0);

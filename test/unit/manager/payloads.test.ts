@@ -5,6 +5,9 @@ import type { SubmitResult, TaskView } from '../../../src/protocol/schemas/tasks
 import { succeeded, VirtualCluster, type VirtualManager } from './helpers.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { UnaryTransport } from '../../../src/protocol/transport.js';
+import { randomBytes } from 'node:crypto';
+import type { EncodedPayload } from '../../../src/model/payload.js';
+import { decodeToValues, encodeValue } from '../../../src/payload.js';
 
 const SIZES = [10, 2046, 2047, 16_000, 300_000];
 const runOf = (n: number) =>
@@ -13,15 +16,23 @@ const TASKS = Array.from({ length: 10 }, (_, n) => ({ id: `t${n}`, run: runOf(n)
 /** The keys of payloads on the simulated disk begin with this, in the first generation. */
 const PAYLOAD_KEYS = 's\0\0\0\x01i/';
 
+function decoded(runs: readonly unknown[]): unknown[] {
+  const copy = JSON.parse(JSON.stringify(runs)) as unknown[];
+  decodeToValues(copy);
+  return copy;
+}
+/** Brotli cannot shrink it. */
+const noise = (length: number) => ({
+  ...runOf(0),
+  input: null,
+  payload: encodeValue(randomBytes(length)) as EncodedPayload,
+});
+
 async function readRuns(sim: VirtualCluster, manager: VirtualManager): Promise<unknown[]> {
   const runs: unknown[] = [];
   for (const { id } of TASKS)
-    runs.push(
-      structuredClone(
-        ((await sim.wait(sim.call(manager, 'getTask', { params: { id } }))) as TaskView).run,
-      ),
-    );
-  return runs;
+    runs.push(((await sim.wait(sim.call(manager, 'getTask', { params: { id } }))) as TaskView).run);
+  return decoded(runs);
 }
 
 t.test('a manager that lost a bit of a payload gets all inputs back, and sends them', async (t) => {
@@ -46,7 +57,7 @@ t.test('a manager that lost a bit of a payload gets all inputs back, and sends t
     ...reader.ofType('change').flatMap(({ start }) => start),
   ];
   await sim.until(() => sent().length === TASKS.length, 'all are sent');
-  t.same(JSON.parse(JSON.stringify(sent().map(({ run }) => run))), runs);
+  t.same(decoded(sent().map(({ run }) => run)), runs);
 });
 
 t.test('a manager that cannot read a payload stops, and another one serves it', async (t) => {
@@ -98,7 +109,7 @@ t.test('a slow disk holds back commands, so that unwritten payloads stay bounded
   let writeMs = 1;
   const sim = await VirtualCluster.open({ managers: 3, writeMs: () => writeMs });
   const { leader } = sim;
-  const run = { ...runOf(0), input: 'x'.repeat(1_000_000) };
+  const run = noise(1_000_000);
   const body = { id: 's', every: '1h', task: { run } };
   await sim.wait(sim.call(leader, 'upsertSchedule', { body }));
   writeMs = 300;
@@ -142,8 +153,10 @@ t.test('the limit for payloads is named, and can be changed on its own', async (
   await sim.wait(update({ maxStateBytes: 2 ** 21 }));
   t.match(await sim.wait(update({ maxPayloadStorageBytes: 2 ** 20 })), { maxStateBytes: 2 ** 21 });
   t.equal(await sim.codeOf(update({})), 'invalidRequest');
-  await sim.wait(sim.submit(leader, { run: runOf(4) }));
-  await t.rejects(sim.wait(sim.submit(leader, { run: runOf(4) })), {
+  // The limit charges stored bytes, and these shrink to almost nothing.
+  for (let n = 0; n < 3; n++) await sim.wait(sim.submit(leader, { run: runOf(4) }));
+  await sim.wait(sim.submit(leader, { run: noise(600_000) }));
+  await t.rejects(sim.wait(sim.submit(leader, { run: noise(600_000) })), {
     code: 'stateFull',
     message: /large inputs .* of the 1 MiB allowed.*--max-payload-storage/,
   });

@@ -156,7 +156,7 @@ async function runTask(
       (task.run as { readonly type: string }).type === 'handler' &&
       task.state === 'succeeded'
     )
-      printJson(task.result?.value ?? null);
+      printValue(task);
     const code = toTaskExitCode(task);
     // A program that exits with a code has printed the reason itself.
     if (
@@ -340,4 +340,11 @@ export function toTaskExitCode(task: TaskView): number {
   if (task.state === 'succeeded') return exitCode ?? EXIT.ok;
   if (signal !== null) return 128 + (constants.signals[signal as NodeJS.Signals] ?? 0);
   return exitCode === null || exitCode <= 0 ? EXIT.failed : exitCode;
+}
+
+/** Prints JSON, or writes bytes as they are. */
+function printValue({ id, result }: TaskView): void {
+  if (result?.payloadError !== undefined) throw new Error(`task ${id}: ${result.payloadError}`);
+  if (result?.payload === undefined) printJson(result?.value ?? null);
+  else process.stdout.write(Buffer.from(result.payload.data, 'base64'));
 }

@@ -6,15 +6,11 @@ import {
   parsePackKey,
   packKey,
 } from '../../../cluster/codec/records.js';
-import { payloadBytes } from '../../../cluster/codec/payload.js';
+import { payloadsOf } from '../../../cluster/state/payloads.js';
 import { findFinished, findHead, readPack } from '../../../cluster/state/finished.js';
 import type { TaskId } from '../../../model/ids.js';
-import {
-  TASKS_PER_UNFINISHED_PACK,
-  FINISHED,
-  type InputReader,
-  type Task,
-} from '../../../model/model.js';
+import { TASKS_PER_UNFINISHED_PACK, FINISHED, type Task } from '../../../model/model.js';
+import type { PayloadReader } from '../../../model/payload.js';
 import {
   containsText,
   filterHashes,
@@ -28,14 +24,13 @@ import type { ClusterTime } from '../../../model/time.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
 import type { Clock } from '../../../clock.js';
-import { MAX_JSON_DEPTH } from '../../../model/model.js';
 import type { Replica } from '../../replica/replica.js';
-import { measureJson } from '../../shared/json-size.js';
-import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
+import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
 import { invalidCursor } from './cursors.js';
 import { getFingerprint, isRootFailure } from './failures/fingerprint.js';
 import { listStoredWords } from '../../../model/error-text.js';
 import { inScope } from '../../../model/scope.js';
+import { payloadContains } from '../../../payload.js';
 
 export interface TaskPage {
   readonly tasks: TaskSnapshot[];
@@ -48,7 +43,7 @@ export interface TaskPage {
 export interface ListSource {
   readonly storage: Storage;
   readonly live: () => ClusterState;
-  readonly readInput: InputReader;
+  readonly readPayload: PayloadReader;
   readonly nowMs: () => number;
   /** Lets other work run. */
   readonly yieldLoop: () => Promise<void>;
@@ -57,7 +52,7 @@ export interface ListSource {
 export const createListSource = (replica: Replica, clock: Clock): ListSource => ({
   storage: replica.storagePort,
   live: () => replica.state,
-  readInput: replica.readInput,
+  readPayload: replica.readPayload,
   nowMs: () => clock.nowMs(),
   yieldLoop: async () => {
     await replica.work.resume('request');
@@ -83,9 +78,6 @@ const MAX_CHECKED_TASKS = 4000;
 const MAX_SEARCHED_BYTES = 8 << 20;
 /** The longest time without a pause for other work. */
 export const TIME_SLICE_MS = 5;
-
-/** The nesting levels that a task's view adds around its input or result. */
-const VIEW_LEVELS = 4;
 
 /** The scan ends when the page is full. */
 const NO_LIMIT = 0x7fff_ffff;
@@ -174,21 +166,23 @@ class Page {
     this.checked += 1;
     this.lastScannedAt = getTaskTime(task);
     const { filter, accepts, fingerprint } = this.options;
-    const { readInput } = this.#source;
+    const { readPayload } = this.#source;
     if (!matches(filter, task) || accepts?.(task) === false) return;
     if (filter.text !== null) {
-      this.#searchedBytes += payloadBytes(task);
-      if (!containsText(task, filter.text, readInput)) return;
+      this.#searchedBytes += expandedBytes(task);
+      const { text } = filter;
+      if (!containsText(task, text, (payload) => payloadContains(readPayload(payload), text)))
+        return;
     }
-    const view = taskView(task, readInput);
+    const view = taskView(task, readPayload);
     if (fingerprint !== undefined) {
       if (!isRootFailure(task)) return;
-      this.#searchedBytes += payloadBytes(task) + (task.status.result?.output.length ?? 0);
+      this.#searchedBytes += expandedBytes(task) + (task.status.result?.output.length ?? 0);
       if (getFingerprint(view) !== fingerprint) return;
     }
     this.tasks.push(view);
     this.#shown?.add(view.id);
-    this.#bytes += measureJson(view, MAX_JSON_DEPTH + VIEW_LEVELS);
+    this.#bytes += measureView(view);
   }
 
   /** Adds a task unless this page already has it in an earlier state. */
@@ -387,3 +381,6 @@ function parseListCursor(cursor: string | null, last: number): ListCursor {
     return { part: 'finished', seq, queuedSeq, finishedSeq };
   throw invalidCursor(cursor);
 }
+
+const expandedBytes = (task: Task): number =>
+  payloadsOf(task).reduce((bytes, { length, storedBytes }) => bytes + length + storedBytes, 0);

@@ -5,6 +5,11 @@ import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import { type Proposal, toError } from './rejections.js';
 import { getRestrictions } from '../../../model/permissions.js';
+import { sameJson } from '../../../cluster/codec/json.js';
+import { findTask } from '../../../cluster/queries/views.js';
+import type { Json, StoredInput, TaskSpec } from '../../../model/model.js';
+import { parsePayload } from '../../../model/json-numbers.js';
+import { decodeToJson } from '../../../payload.js';
 
 /** The name of the caller in the event log. */
 export const getActor = (caller: Caller | null | undefined): string =>
@@ -50,3 +55,31 @@ export function requireSuccess(outcome: Outcome | undefined, proposal: Proposal)
 /** The error for an outcome that the command cannot have. */
 export const unexpected = (outcome: Outcome | undefined): QuorateError =>
   new QuorateError('internal', `unexpected outcome ${JSON.stringify(outcome ?? null)}`);
+
+/**
+ * `apply` compares inputs as bytes. This compares them by value, and returns `existing` if the
+ * submit differs only in compression or in the order of keys. No checksum decides it.
+ */
+export async function resolveConflict(
+  replica: Replica,
+  { id, input }: TaskSpec,
+  conflict: Extract<Outcome, { code: 'taskConflict' }>,
+): Promise<Outcome> {
+  const revision = conflict.otherInputAt;
+  if (revision === undefined) return conflict;
+  await replica.work.resume('submit');
+  if (replica.isReplacing) await replica.read();
+  const task = findTask(replica.state, id, replica.finished);
+  return task?.submitted.revision === revision &&
+    sameJson(toValue(replica, task.input), toValue(replica, input))
+    ? { code: 'existing', taskId: id, state: task.status.state, revision }
+    : conflict;
+}
+
+/** Bytes and invalid payloads stay payloads, so they equal no JSON value. */
+function toValue(replica: Replica, input: StoredInput): Json {
+  if (typeof input === 'string') return { value: parsePayload(input) as Json };
+  const holder = { payload: { ...replica.readPayload(input) } };
+  decodeToJson(holder);
+  return holder;
+}

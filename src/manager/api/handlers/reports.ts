@@ -6,6 +6,9 @@ import { pickFields } from '../../../cluster/codec/fields.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import { MAX_JSON_DEPTH } from '../../../model/model.js';
 import { largerThan, measureJson } from '../../shared/json-size.js';
+import { toStoredPayload } from '../../../cluster/codec/payload.js';
+import { type EncodedPayload, MAX_INLINE_CHARS } from '../../../model/payload.js';
+import { encodeValue } from '../../../payload.js';
 
 /** A report is split into commands of about this size. */
 const MAX_BATCH_BYTES = 1 << 20;
@@ -50,17 +53,22 @@ export function splitReport(
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: item.progress };
     else {
       const valueBytes = measureJson(item.result?.value ?? null, MAX_JSON_DEPTH);
-      const result =
+      const result: AttemptResult =
         item.result === undefined
           ? NO_RESULT
-          : allowed(normalizeResult(item.result, valueBytes, maxValueBytes));
+          : withPayload(
+              allowed(normalizeResult(item.result, valueBytes, maxValueBytes)),
+              item.result.payload,
+              valueBytes,
+              maxValueBytes,
+            );
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, result };
       const hints = pickHints(item);
       if (hints !== null) stored = { ...stored, ...hints };
       bytes +=
         result.output.length +
         (result.error?.length ?? 0) +
-        (result.value === null ? 0 : valueBytes);
+        (result.payload?.storedBytes ?? (result.value === null ? 0 : valueBytes));
       if (result.errors.length > 0) bytes += measureJson(result.errors, MAX_JSON_DEPTH);
     }
     if (batch.items.length > 0 && batch.bytes + bytes > MAX_BATCH_BYTES) {
@@ -78,20 +86,38 @@ function normalizeResult(
   valueBytes: number,
   maxValueBytes: number,
 ): AttemptResult {
-  let result = pickFields<AttemptResult>(NO_RESULT, reported as Partial<AttemptResult>);
+  let result = pickFields<AttemptResult>(NO_RESULT, reported as Partial<typeof NO_RESULT>);
   if (result.errors.length > 0 && measureJson(result.errors, MAX_JSON_DEPTH) > MAX_ERRORS_BYTES)
     result = {
       ...result,
       errors: result.errors.map(({ frames: _, members: _m, ...rest }) => rest),
     };
   if (valueBytes >= 0 && !largerThan(result.value, valueBytes, maxValueBytes)) return result;
-  const reason =
+  return dropValue(
+    result,
     valueBytes < 0
       ? `nests deeper than ${MAX_JSON_DEPTH} levels or holds a number too large for JSON`
-      : `is larger than ${maxValueBytes} bytes`;
-  return {
-    ...result,
-    value: null,
-    error: result.error ?? `the value of this result was dropped: it ${reason}`,
-  };
+      : `is larger than ${maxValueBytes} bytes`,
+  );
 }
+
+/** Adds the reported payload, or makes one of a large value that came as plain JSON. */
+function withPayload(
+  result: AttemptResult,
+  reported: EncodedPayload | undefined,
+  valueBytes: number,
+  maxValueBytes: number,
+): AttemptResult {
+  const encoded = reported ?? (valueBytes > MAX_INLINE_CHARS && encodeValue(result.value));
+  if (typeof encoded !== 'object') return result;
+  const payload = toStoredPayload(encoded);
+  return Math.max(payload.length, payload.storedBytes) > maxValueBytes
+    ? dropValue(result, `is larger than ${maxValueBytes} bytes`)
+    : { ...result, value: null, payload };
+}
+
+const dropValue = (result: AttemptResult, reason: string): AttemptResult => ({
+  ...result,
+  value: null,
+  error: result.error ?? `the value of this result was dropped: it ${reason}`,
+});

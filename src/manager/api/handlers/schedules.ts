@@ -43,6 +43,7 @@ import { SCHEDULE_ROWS } from '../../../model/options/schedule.js';
 import { TASK_ROWS } from '../../../model/options/task.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { findDenial } from '../../../model/permissions.js';
+import { toTemplateInput } from '../../../cluster/codec/payload.js';
 
 /** How many due times are shown for a single schedule. */
 const UPCOMING_COUNT = 5;
@@ -247,7 +248,8 @@ async function toScheduledTask(
     const request = withScheduleOptions(body, task);
     const bytes = validateTask(deps, request, task.array ? runId : (id as TaskId), caller);
     if (typeof bytes !== 'number') throw nestError(['task'], fromProblem(bytes));
-    return { task: toTaskSpec(deps.replica, request, '' as TaskId, caller), bytes };
+    const spec = toTaskSpec(deps.replica, request, '' as TaskId, caller);
+    return { task: { ...spec, input: toTemplateInput(spec.input) }, bytes };
   }
   if (task !== undefined || workflow === undefined)
     throw invalidField(['task'], 'give either a task or a workflow');
@@ -298,7 +300,7 @@ function withScheduleOptions<Request extends RunOptions>(
 }
 
 function toView(
-  { state: { clockSegments }, readInput }: Replica,
+  { state: { clockSegments }, readPayload }: Replica,
   schedule: Schedule,
   next: number,
   caller: Caller | null | undefined,
@@ -332,7 +334,7 @@ function toView(
     createdAt: toWallTime(clockSegments, createdAt),
     revision,
     ...(members && { workflow: { tasks: members.map((member) => member.id.slice(1)) } }),
-    task: redactFor(caller, scheduledTaskView(task, readInput)) as ScheduleView['task'],
+    task: redactFor(caller, scheduledTaskView(task, readPayload)) as ScheduleView['task'],
   };
 }
 

@@ -1,12 +1,13 @@
 import type { CommandOf, Outcome, Rejection as CommandRejection } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
-import { withCompressedInput } from '../../../cluster/codec/payload.js';
+import { toStoredPayload } from '../../../cluster/codec/payload.js';
+import { encodeText } from '../../../payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
 import { FINISHED, NO_RESULT, type ParameterValues, type TaskSpec } from '../../../model/model.js';
-import { findTask } from '../../../cluster/queries/views.js';
+import { findTask, resultView } from '../../../cluster/queries/views.js';
 import { canSee } from '../../../model/scope.js';
-import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
+import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
 import type { CallContext } from '../api.js';
 import {
   type ErrorCode,
@@ -34,7 +35,7 @@ import {
   withLinks,
 } from './workflows/links.js';
 import { validateReferences } from './workflows/parameters.js';
-import { requireSuccess } from './outcomes.js';
+import { requireSuccess, resolveConflict } from './outcomes.js';
 import { type Proposal, describeRejection, STATE_FULL_RETRY_MS } from './rejections.js';
 import { toClusterTime } from '../../../model/dates.js';
 
@@ -78,8 +79,9 @@ export async function submitSpec(
   bytes: number,
 ): Promise<SubmitResult> {
   const weight = task.own.links === null ? bytes : bytes + getLinksWeight(task);
-  const command = toCommand(task);
-  const [outcome] = await replica.propose([command], weight + COMMAND_OVERHEAD);
+  const command: Submit = { type: 'submit', task };
+  let [outcome] = await replica.propose([command], weight + COMMAND_OVERHEAD);
+  if (outcome?.code === 'taskConflict') outcome = await resolveConflict(replica, task, outcome);
   const proposal = { replica, command, caller: null };
   const result = toResult(requireSuccess(outcome, proposal), proposal);
   if (task.own.links !== null) await untilExpanded(replica, task.id);
@@ -123,7 +125,7 @@ export async function submitMany(
       await deps.replica.work.resume('submit');
     }
     indexes.push(index);
-    commands.push(toCommand(task));
+    commands.push({ type: 'submit', task });
     bytes += weight + COMMAND_OVERHEAD;
     // A placeholder that holds the id until the outcome is known.
     results[index] = pending(id);
@@ -134,14 +136,14 @@ export async function submitMany(
   for (const batch of batches) {
     try {
       const outcomes = await batch.outcomes;
-      batch.indexes.forEach((position, index) => {
+      for (let index = 0; index < batch.indexes.length; index++) {
         const command = batch.commands[index] as Submit;
-        results[position] = toResult(outcomes[index] as Outcome, {
-          replica: deps.replica,
-          command,
-          caller,
-        });
-      });
+        let outcome = outcomes[index] as Outcome;
+        if (outcome.code === 'taskConflict')
+          outcome = await resolveConflict(deps.replica, command.task, outcome);
+        const proposal = { replica: deps.replica, command, caller };
+        results[batch.indexes[index] as number] = toResult(outcome, proposal);
+      }
       committed += 1;
     } catch (error) {
       failure = error;
@@ -201,8 +203,11 @@ export async function awaitResults(
     if (task === null || !canSee(caller?.queues, task)) continue;
     submitted.state = task.status.state;
     if (!FINISHED.has(task.status.state)) continue;
-    submitted.result = (task.status.result ?? NO_RESULT) as NonNullable<SubmitResult['result']>;
-    bytes += measureJson(submitted.result, Number.POSITIVE_INFINITY);
+    submitted.result = resultView(
+      task.status.result ?? NO_RESULT,
+      replica.readPayload,
+    ) as NonNullable<SubmitResult['result']>;
+    bytes += measureView(submitted.result);
   }
 }
 
@@ -220,16 +225,14 @@ export const toTaskSpec = (
   id: TaskId,
   caller: Caller | null,
 ): TaskSpec => {
-  const spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
+  let spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
     time === 0 ? 0 : toClusterTime(state.clockSegments, timeMs(time)),
   );
+  // A caller that sends plain JSON leaves the compression to this manager.
+  const encoded = typeof spec.input === 'string' && encodeText(spec.input);
+  if (typeof encoded === 'object') spec = { ...spec, input: toStoredPayload(encoded) };
   return hasLinks(request) ? withLinks(spec, request, caller) : spec;
 };
-
-const toCommand = (spec: TaskSpec): Submit => ({
-  type: 'submit',
-  task: withCompressedInput(spec),
-});
 
 const resolveId = (deps: SubmitDeps, request: TaskRequest): TaskId =>
   request.id === undefined ? deps.ids.next() : taskId(request.id);
@@ -250,7 +253,10 @@ export function validateTask(
     const reason = formatTooEarly(early, state.version);
     return rejectTask(id, { path: [], reason }, 'upgradeUnfinished');
   }
-  const size = measureJson(request, MAX_JSON_DEPTH + REQUEST_LEVELS);
+  const { run } = request;
+  const payload = run.type === 'handler' ? run.payload : undefined;
+  const rest = payload === undefined ? request : { ...request, run: { ...run, payload: null } };
+  const size = measureJson(rest, MAX_JSON_DEPTH + REQUEST_LEVELS);
   if (size === TOO_DEEP) {
     const reason = `it nests deeper than ${MAX_JSON_DEPTH} levels: flatten it`;
     return rejectTask(id, { path: ['run', 'input'], reason });
@@ -259,7 +265,9 @@ export function validateTask(
     const reason = 'it has a number that is too large for JSON (like 1e999): send it as a string';
     return rejectTask(id, { path: ['run', 'input'], reason });
   }
-  if (largerThan(request, size, deps.maxTaskBytes))
+  const storedBytes = payload === undefined ? 0 : Buffer.byteLength(payload.data, 'base64');
+  // The declared length bounds what every reader expands.
+  if (largerThan(rest, size, deps.maxTaskBytes - Math.max(storedBytes, payload?.length ?? 0)))
     return {
       code: 'bodyTooLarge',
       detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes (--max-task-bytes of the managers): put the data elsewhere, and its address into the task`,
@@ -270,8 +278,8 @@ export function validateTask(
     (request.run.type === 'handler' ? null : validateReferences(request, workflow?.parameters)) ??
     validateConstraints(request.constraints) ??
     (hasLinks(request) ? validateLinks(request, id, workflow?.maxDependencies) : null) ??
-    validateOrderedSteps(countOrderedSteps(deps.replica, request, size), 'array');
-  return invalid === null ? size : rejectTask(id, invalid);
+    validateOrderedSteps(countOrderedSteps(deps.replica, request, size + storedBytes), 'array');
+  return invalid === null ? size + storedBytes : rejectTask(id, invalid);
 }
 
 const rejectTask = (
@@ -286,8 +294,11 @@ const rejectTask = (
 
 /** Checks what the schema cannot. Such a task would fail only on a worker. */
 function validateRun({ run, secrets = [] }: TaskRequest): FieldProblem | null {
-  if (run.type === 'handler') return null;
   const invalid = (path: FieldPath, reason: string) => ({ path: ['run', ...path], reason });
+  if (run.type === 'handler')
+    return run.payload !== undefined && run.input != null
+      ? invalid(['payload'], 'input is given too: remove one of them')
+      : null;
   const withNul = findNul(run);
   if (withNul !== null)
     return invalid(withNul, 'it contains a NUL character, which cannot be passed to a program');

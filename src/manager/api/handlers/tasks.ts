@@ -57,7 +57,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     return view;
   };
   const getView = (caller: Caller | null | undefined, id: string): TaskView =>
-    toView(caller, taskView(requireTask(replica, id, caller), replica.readInput));
+    toView(caller, taskView(requireTask(replica, id, caller), replica.readPayload));
   return implement({
     submitTasks: async ({ query, body }, context) => {
       const { caller = null } = context;
@@ -113,7 +113,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         task.status.progress !== null &&
         task.status.revision > progressAfter;
       if (waitMs === 0 || progressed || FINISHED.has(task.status.state))
-        return toView(context.caller, taskView(task, replica.readInput));
+        return toView(context.caller, taskView(task, replica.readPayload));
       const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
       if (waiters.full)
         throw new QuorateError(

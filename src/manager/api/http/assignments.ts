@@ -5,7 +5,7 @@ import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
 import { serializeUpdate } from '../../leadership/assignment-update.js';
 import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
-import type { Replies } from './replies.js';
+import { decodeForCaller, type Replies } from './replies.js';
 
 /** The streams of assignments to workers, as NDJSON. */
 export class AssignmentStreams {
@@ -61,6 +61,7 @@ export class AssignmentStreams {
       this.#stops.add(stop);
       for await (const line of stream) {
         if (ended) break;
+        decodeForCaller(request, line);
         if (!raw.write(`${serializeUpdate(line)}\n`) && !(await drained(raw))) break;
       }
       if (!raw.writableEnded) raw.end();

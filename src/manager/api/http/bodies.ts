@@ -3,7 +3,6 @@ import { isUtf8 } from 'node:buffer';
 import type { IncomingHttpHeaders, ServerResponse } from 'node:http';
 import { QuorateError } from '../../../protocol/errors.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
-import { getRouteName } from './replies.js';
 import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
 import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from './parse-budget.js';
 import { parseDocument } from '../../../model/json-numbers.js';
@@ -93,35 +92,11 @@ function parseText(whole: string, where: string): unknown {
   }
 }
 
-/** An NDJSON body, which is read as a stream. */
-export class NdjsonBody {
-  readonly payload: AsyncIterable<Uint8Array>;
-  readonly budget: ParseBudget;
-  constructor(payload: AsyncIterable<Uint8Array>, budget: ParseBudget) {
-    this.payload = payload;
-    this.budget = budget;
-  }
-}
-
-/** Accepts JSON bodies, and NDJSON for submits. */
 export function registerBodies(app: FastifyInstance): void {
   const budget = new ParseBudget(getOldSpaceBytes() / 4);
   app.removeAllContentTypeParsers();
   app.addContentTypeParser('application/json', { parseAs: 'buffer' }, (request, body, done) => {
     done(unsupportedBody(request.headers), new JsonBody(body as Buffer, budget));
-  });
-  app.addContentTypeParser('application/x-ndjson', (request, payload, done) => {
-    const unsupported = unsupportedBody(request.headers);
-    if (unsupported !== null) done(unsupported, undefined);
-    else if (getRouteName(request) === 'submitTasks') done(null, new NdjsonBody(payload, budget));
-    else
-      done(
-        new QuorateError(
-          'unsupportedMediaType',
-          'application/x-ndjson is supported only for submits',
-        ),
-        undefined,
-      );
   });
 }
 

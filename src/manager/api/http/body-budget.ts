@@ -12,12 +12,10 @@ const RETRY_MS = 500;
 export function limitBodies(app: FastifyInstance, maxBodyBytes: number): void {
   let left = MAX_FULL_SIZE_BODIES * maxBodyBytes;
   app.addHook('preParsing', (request, reply, payload, done) => {
-    const { 'content-length': length, 'content-type': type } = request.headers;
+    const length = request.headers['content-length'];
     const chunked = request.headers['transfer-encoding'] !== undefined;
     if (!chunked && (length === undefined || length.length <= MAX_UNCOUNTED_DIGITS))
       return done(null, payload);
-    // NDJSON is a stream with back-pressure.
-    if (type?.startsWith('application/x-ndjson') === true) return done(null, payload);
     let held = 0;
     const hold = (bytes: number): QuorateError | null => {
       if (bytes > left)

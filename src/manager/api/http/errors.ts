@@ -29,13 +29,10 @@ export function toProblem(error: unknown, maxBodyBytes: number): Problem | null 
   if (known === 'bodyTooLarge')
     return problem(
       known,
-      `the body is larger than ${maxBodyBytes} bytes: send fewer tasks at once, or NDJSON, or raise --max-body-bytes`,
+      `the body is larger than ${maxBodyBytes} bytes: send fewer tasks at once, or raise --max-body-bytes`,
     );
   if (known === 'unsupportedMediaType')
-    return problem(
-      known,
-      'send content-type: application/json (or application/x-ndjson where tasks are submitted)',
-    );
+    return problem(known, 'send content-type: application/json');
   if (typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500)
     return problem('invalidRequest', String(message));
   return null;

@@ -11,14 +11,8 @@ export interface RawInput {
   readonly body?: unknown;
 }
 
-/**
- * Returns the input for the handler, and may change `raw`. Throws `invalidRequest`. A streamed body
- * is left out: its lines are validated as they arrive.
- */
-export type InputParser<Name extends RouteName> = (
-  raw: RawInput,
-  isBodyStreamed?: boolean,
-) => RequestInput<Name>;
+/** Returns the input for the handler, and may change `raw`. Throws `invalidRequest`. */
+export type InputParser<Name extends RouteName> = (raw: RawInput) => RequestInput<Name>;
 
 /** Routes without a body also accept `{}`. */
 const EMPTY = Type.Union([Type.Null(), Type.Object({}, { additionalProperties: false })]);
@@ -52,9 +46,9 @@ function compileInputParser(name: RouteName): InputParser<RouteName> {
   const parseParams = compilePart(contract.params, 'path');
   const parseBody = compilePart(contract.body ?? EMPTY, 'body');
   const parseQuery = compilePart(contract.query, 'query');
-  return (raw, isBodyStreamed = false) => {
+  return (raw) => {
     const params = parseParams(raw.params);
-    const body = isBodyStreamed ? null : parseBody(raw.body);
+    const body = parseBody(raw.body);
     const query = parseQuery(raw.query);
     return { params, query, body: contract.body === null ? null : body } as RequestInput<RouteName>;
   };

@@ -7,6 +7,7 @@ const MEMBER_BYTES = 16;
 const TEXT_COPIES = 3;
 /** No JSON takes more heap per byte. */
 const MAX_EXPANSION = 40;
+const SHORT_STRING_BYTES = 64;
 const RETRY_MS = 250;
 /** Shorter texts, such as cancels and heartbeats, are never rejected for lack of heap. */
 export const MIN_COUNTED_BYTES = 512;
@@ -25,10 +26,8 @@ export function scanJson(json: Uint8Array, start = 0, minBytes = json.length) {
   let index = start;
   for (; index < length; index++) {
     const byte = json[index];
-    if (byte === 0x22) {
-      for (index++; index < length && json[index] !== 0x22; index++)
-        if (json[index] === 0x5c) index++;
-    } else if (byte === 0x2c || byte === 0x3a) {
+    if (byte === 0x22) index = findStringEnd(json, index);
+    else if (byte === 0x2c || byte === 0x3a) {
       if (depth === 1 && byte === 0x2c && index >= cutFrom) break;
       structureBytes += MEMBER_BYTES;
     } else if (byte === 0x5b || byte === 0x7b) {
@@ -42,13 +41,28 @@ export function scanJson(json: Uint8Array, start = 0, minBytes = json.length) {
   return { end, depth: maxDepth, heapBytes: textBytes + structureBytes };
 }
 
-export const parsedBytes = (json: Uint8Array): number => scanJson(json).heapBytes;
+/** The offset of the quote that ends the string at `start`, or the length if there is none. */
+function findStringEnd(json: Uint8Array, start: number): number {
+  for (let index = start + 1, skipAt = index + SHORT_STRING_BYTES; index < json.length; index++) {
+    if (json[index] === 0x22) return index;
+    if (json[index] === 0x5c) index++;
+    else if (index >= skipAt) {
+      // PERF: a native search skips the data of a payload. It stops before any backslashes.
+      const quote = json.indexOf(0x22, index);
+      if (quote < 0) break;
+      for (index = quote - 1; json[index] === 0x5c; ) index--;
+      skipAt = quote + SHORT_STRING_BYTES;
+    }
+  }
+  return json.length;
+}
+
+const parsedBytes = (json: Uint8Array): number => scanJson(json).heapBytes;
 
 /** Limits the heap that the parsed bodies of all requests take together. */
 export class ParseBudget {
   readonly #maxBytes: number;
   #usedBytes = 0;
-  readonly #waiters: (() => void)[] = [];
 
   constructor(maxBytes: number) {
     this.#maxBytes = maxBytes;
@@ -78,24 +92,7 @@ export class ParseBudget {
     return bytes;
   }
 
-  /** Streams parse only while half of the budget is free, so that other requests still fit. */
-  get admitsStreams(): boolean {
-    return this.#usedBytes < this.#maxBytes / 2;
-  }
-
-  /** Resolves at the next release that admits streams. An earlier waiter may take the space. */
-  waitForSpace(): Promise<void> {
-    return new Promise((resolve) => this.#waiters.push(resolve));
-  }
-
-  /** Counts heap that an admitted stream has taken. The caller must release it. */
-  charge(bytes: number): void {
-    this.#usedBytes += bytes;
-  }
-
   release(bytes: number): void {
     this.#usedBytes -= bytes;
-    if (this.#waiters.length > 0 && this.admitsStreams)
-      for (const wake of this.#waiters.splice(0)) wake();
   }
 }

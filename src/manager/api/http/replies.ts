@@ -2,11 +2,12 @@ import type { FastifyReply, FastifyRequest } from 'fastify';
 import type { Clock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import { type Problem, problem } from '../../../protocol/errors.js';
-import { routes } from '../../../protocol/routes.js';
+import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.js';
 import { createHistogram } from '../../../metrics/page.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import { toProblem, sendProblem } from './errors.js';
 import { serializeResponse } from './result-text.js';
+import { decodeToJson } from '../../../payload.js';
 
 const REQUEST_BOUNDS_S = [0.005, 0.02, 0.1, 0.5, 2, 10];
 const JSON_TYPE = 'application/json; charset=utf-8';
@@ -21,6 +22,11 @@ export interface ResponseCounts {
 /** The name of a request's route, or `other` if it is not in the table. */
 export const getRouteName = (request: FastifyRequest): string =>
   (request.routeOptions?.config as { name?: string } | undefined)?.name ?? 'other';
+
+/** Replaces the payloads of a response by JSON, unless the caller decodes them itself. */
+export function decodeForCaller(request: FastifyRequest, response: unknown): void {
+  if (request.headers[PAYLOADS_HEADER] !== '1') decodeToJson(response);
+}
 
 /** Sends and counts all responses. Unexpected errors are also logged. */
 export class Replies {
@@ -63,6 +69,7 @@ export class Replies {
       .then((value) => {
         // A long poll whose credentials became invalid has its response already.
         if (reply.sent) return;
+        decodeForCaller(request, value);
         this.count(name, 200);
         reply.code(200).header('content-type', JSON_TYPE).send(serializeResponse(name, value));
         this.#observeDuration(name, startedAt);

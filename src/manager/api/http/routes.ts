@@ -1,35 +1,24 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
 import type { Clock } from '../../../clock.js';
-import { problem, fieldError } from '../../../protocol/errors.js';
 import { type RequestInput, contracts } from '../../../protocol/http.js';
 import { FORWARDED_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
 import type { Route } from '../../../protocol/routes/route.js';
-import {
-  type SubmitResult,
-  type TaskRequest,
-  TaskRequestSchema,
-} from '../../../protocol/schemas/tasks.js';
-import type { WorkQueue } from '../../shared/work-queue.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import type { AssignmentStreams } from './assignments.js';
-import { NdjsonBody } from './bodies.js';
 import type { EventStreams } from './events.js';
-import { getCaller, reauthorize } from './admission.js';
+import { getCaller } from './admission.js';
 import { drained, RequestContext } from './context.js';
 import { getInputParser } from './input.js';
-import { submitLines } from './ndjson.js';
 import type { Replies } from './replies.js';
-import { compileValidator, queryCoercion } from './validate.js';
+import { queryCoercion } from './validate.js';
 
 export interface RoutesOptions {
   readonly handlers: ApiHandlers;
-  readonly work: WorkQueue;
   readonly replies: Replies;
   readonly assignments: AssignmentStreams;
   readonly events: EventStreams;
   /** The open calls that must be aborted when the server closes. */
   readonly inFlight: Set<RequestContext>;
-  readonly maxTaskBytes: number;
   readonly clock: Clock;
 }
 
@@ -55,17 +44,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         );
         const { params, query, body } = request;
         coerceQuery(query as { [name: string]: unknown });
-        const input = parseInput({ params, query, body }, body instanceof NdjsonBody);
-        if (body instanceof NdjsonBody) {
-          if ('wait' in input.query)
-            return replies.fail(
-              fieldError(['wait'], 'only a JSON body can wait, not NDJSON', 'query'),
-              request,
-              reply,
-            );
-          void submitStream(request, reply, body, context, options);
-          return;
-        }
+        const input = parseInput({ params, query, body });
         if (name === 'watchAssignments')
           void assignments.serve(
             request,
@@ -87,55 +66,6 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         else replies.send(name, clock.nowMs(), handle(input, context), request, reply);
       },
     });
-  }
-}
-
-/** Submits tasks from NDJSON. Each result line is sent as soon as it is known. */
-async function submitStream(
-  request: FastifyRequest,
-  reply: FastifyReply,
-  body: NdjsonBody,
-  context: RequestContext,
-  { handlers, replies, maxTaskBytes, clock, work }: RoutesOptions,
-): Promise<void> {
-  context.track();
-  const results = submitLines(inSlices(body.payload, work), {
-    maxLineBytes: maxTaskBytes,
-    budget: body.budget,
-    validate: validTask,
-    clock,
-    submit: async (tasks: TaskRequest[]) => {
-      await reauthorize(request);
-      return (
-        (await handlers.submitTasks({ params: {}, query: {}, body: tasks }, context)) as {
-          results: SubmitResult[];
-        }
-      ).results;
-    },
-    explain: (error) =>
-      replies.toProblem(error) ?? problem('internal', 'something unexpected happened'),
-  });
-  try {
-    // The first batch decides the status: without a leader that is 503, not a stream of errors.
-    let chunk = await results.next();
-    reply.hijack();
-    reply.raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
-    replies.count('submitTasks', 200);
-    for (; chunk.done !== true; chunk = await results.next()) {
-      if (!reply.raw.write(chunk.value) && !(await drained(reply.raw))) return;
-    }
-    reply.raw.end();
-  } catch (error) {
-    if (reply.raw.headersSent) reply.raw.destroy();
-    else replies.fail(error, request, reply);
-  }
-}
-
-/** A stream is slowed down instead of shed: each chunk waits for its turn. */
-async function* inSlices(chunks: AsyncIterable<Uint8Array>, work: WorkQueue) {
-  for await (const chunk of chunks) {
-    await work.yield('submit');
-    yield chunk;
   }
 }
 
@@ -164,5 +94,3 @@ async function sendBytes(
     raw.destroy();
   }
 }
-
-const validTask = compileValidator(TaskRequestSchema);

@@ -39,9 +39,9 @@ export interface HttpOptions extends OperationsOptions {
   /** Missing or null for plain HTTP. */
   readonly tls?: ServerTls | null;
   readonly hostCheck: HostCheck;
-  readonly limits: Pick<Limits, 'maxBodyBytes' | 'maxTaskBytes' | 'maxConnections' | 'maxWorkers'>;
   /** A port, or the path of a Unix socket that no other process uses. */
   readonly listen: Endpoint | string;
+  readonly limits: Pick<Limits, 'maxBodyBytes' | 'maxConnections' | 'maxWorkers'>;
   readonly logger: Logger;
   readonly clock: Clock;
   readonly version: string;
@@ -94,7 +94,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const app = fastify({
     logger: false,
     bodyLimit: limits.maxBodyBytes,
-    // Limits for slow clients: 10 s for the headers, 5 minutes for a request (also with NDJSON), 90
+    // Limits for slow clients: 10 s for the headers, 5 minutes for a request, 90
     // s without a byte (long polls end after 60). requireHostHeader is off, because the host check
     // below rejects such requests with a problem document.
     ...(tls === null ? { http } : { https: { ...http, ...tlsOptions(tls) } as object }),
@@ -150,8 +150,6 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     assignments,
     events,
     inFlight,
-    work: options.work,
-    maxTaskBytes: limits.maxTaskBytes,
     clock,
   });
   registerOperations(app, options, count);

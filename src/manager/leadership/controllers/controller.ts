@@ -4,7 +4,7 @@ import type { Clock } from '../../../clock.js';
 import type { VersionReport } from '../../../cluster/commands/versions.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
 import type { Command, Outcome } from '../../../model/command.js';
-import type { InputReader } from '../../../model/model.js';
+import type { PayloadReader } from '../../../model/payload.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import type { Versions } from '../../../model/versions.js';
@@ -91,7 +91,7 @@ export interface LeadershipHost {
   readonly logger: Logger;
   readonly storage: Storage;
   readonly state: ClusterState;
-  readonly readInput: InputReader;
+  readonly readPayload: PayloadReader;
   /** How long the oldest unhandled call of a worker has waited. */
   workerDelayMs(): number;
   /** How much later than planned the last tick was. */

@@ -13,6 +13,7 @@ import {
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import {
   type ExecutionOutcome,
+  codedFailure,
   createOutcome,
   type Executor,
   type ExecutorHooks,
@@ -33,13 +34,14 @@ import { checkHandlers } from './describe.js';
 import { applyMiddleware, getMiddleware } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { describeThrown, errorToOutcome, schemaErrors } from '../errors.js';
-import { parsePayload, stringifyJson, toBigInt } from '../../../model/json-numbers.js';
+import { parsePayload, toBigInt } from '../../../model/json-numbers.js';
 import { collectResults, streamResults } from '../results.js';
 import { formatErrorChain } from '../../../model/error-text.js';
+import { decodeValue, encodeValue, nestsDeeper } from '../../../payload.js';
 
 /**
  * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
- * that checks the input first. It returns a JSON value or a promise of one. `undefined` counts as
+ * that checks the input first. It returns a JSON value or a Uint8Array, or a promise of one. `undefined` counts as
  * null.
  */
 export function defineHandlers<Schemas, H>(
@@ -111,14 +113,14 @@ export function createHandlerExecutor(options: {
           ),
         );
       }
-      return new HandlerAttempt(
-        assignment,
-        handler,
-        assignment.run.input,
-        hooks,
-        resources,
-        options,
-      );
+      let { input } = assignment.run;
+      try {
+        if (assignment.run.payload !== undefined) input = decodeValue(assignment.run.payload);
+      } catch (error) {
+        const message = `the input cannot be read: ${(error as Error).message}`;
+        return finishedAttempt(codedFailure('invalidPayload', message, { nonRetryable: true }));
+      }
+      return new HandlerAttempt(assignment, handler, input, hooks, resources, options);
     },
   };
 }
@@ -373,35 +375,27 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
   if (typeof value === 'boolean') return createOutcome('succeeded', { value });
   if (typeof value === 'number' && Number.isFinite(value))
     return createOutcome('succeeded', { value });
-  let text: string | undefined;
+  let encoded: ReturnType<typeof encodeValue>;
   try {
-    text = stringifyJson(value);
+    encoded = encodeValue(value);
   } catch (error) {
     return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);
   }
-  if (text === undefined)
+  if (encoded === undefined)
     return invalidResult(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
-  const bytes = text.length > MAX_VALUE_BYTES ? text.length : Buffer.byteLength(text);
-  if (bytes > MAX_VALUE_BYTES)
-    return invalidResult(
-      `the handler's result is ${bytes} bytes of JSON; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
-    );
+  if (typeof encoded !== 'string')
+    return encoded.length <= MAX_VALUE_BYTES
+      ? createOutcome('succeeded', { payload: encoded }, encoded.data.length)
+      : invalidResult(
+          `the handler's result is ${encoded.length} bytes${encoded.type === 'json' ? ' of JSON' : ''}; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
+        );
   // A copy, because the handler can still change its object.
-  const copy = parsePayload(text, toBigInt) as Json;
+  const copy = parsePayload(encoded, toBigInt) as Json;
   if (nestsDeeper(copy, MAX_JSON_DEPTH))
     return invalidResult(
       `the handler's result nests deeper than ${MAX_JSON_DEPTH} levels: flatten it, or return it as a string`,
     );
-  return createOutcome('succeeded', { value: copy }, bytes);
-}
-
-/** `value` must be parsed JSON. */
-function nestsDeeper(value: unknown, levels: number): boolean {
-  if (typeof value !== 'object' || value === null) return false;
-  if (levels === 0) return true;
-  for (const part of Array.isArray(value) ? value : Object.values(value))
-    if (nestsDeeper(part, levels - 1)) return true;
-  return false;
+  return createOutcome('succeeded', { value: copy }, encoded.length);
 }
 
 const isThenable = (value: unknown): value is PromiseLike<unknown> =>

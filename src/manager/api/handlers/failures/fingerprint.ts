@@ -11,6 +11,7 @@ import {
 import { getCause } from '../../../../model/workflow.js';
 import { findStatus, normalizeMessage } from './message.js';
 import { diagnose, type Frame, getLastLines, findUserFrame } from './program-output.js';
+import { inputOf } from '../../../../payload.js';
 
 export type FailedTask = Pick<
   TaskSnapshot,
@@ -90,7 +91,7 @@ function toLink({ name, message: whole, code, status }: SerializedError): Link {
   return { name, message, code, status: status ?? findStatus(message) };
 }
 
-function withProgramOutput(failure: Failure, result: AttemptResult): Failure {
+function withProgramOutput(failure: Failure, result: AttemptResult<unknown>): Failure {
   const { exitCode, signal, errors } = result;
   const output = getLastLines(result.output).slice(-MAX_OUTPUT_LINES).join('\n');
   // The worker's own codes, such as outOfMemory, say more than the output.
@@ -171,7 +172,8 @@ const MAX_VISITED_VALUES = 100;
  */
 function getValues({ id, run, labels, group, nodeId }: FailedTask): string[] {
   if (run.type === 'workflow') return [];
-  const data = run.type === 'handler' ? run.input : run.type === 'exec' ? run.argv : run.command;
+  const input = run.type === 'handler' && run.payload?.type !== 'bytes' ? inputOf(run) : null;
+  const data = run.type === 'handler' ? input : run.type === 'exec' ? run.argv : run.command;
   const found: unknown[] = [id, group, nodeId, data, labels];
   // Breadth first: the loop also visits what it appends.
   for (const value of found)

@@ -35,6 +35,7 @@ import { type ParsedService, parseService, toDefinition } from './definition.js'
 import { diff } from './diff.js';
 import { describeRejection } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
+import { decodeToJson } from '../../../../payload.js';
 
 type Change = ApplyResult['changes'][number];
 
@@ -152,7 +153,12 @@ async function planSchedule(
   const { replica } = options;
   const { schedule } = await parseSchedule(options, body, caller);
   const toFields = ({ trigger, overlap, catchUp, startWithin, task }: ScheduleSpec) => {
-    const { submittedBy: _, tokenId: _token, ...view } = scheduledTaskView(task, replica.readInput);
+    const {
+      submittedBy: _,
+      tokenId: _token,
+      ...view
+    } = scheduledTaskView(task, replica.readPayload);
+    decodeToJson(view);
     const workflow = workflowOf(task)?.digest;
     return { trigger, overlap, catchUp, startWithin, task: view, workflow };
   };

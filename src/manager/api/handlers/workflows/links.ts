@@ -28,6 +28,7 @@ import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { sortedKeys } from '../../../../model/options/types.js';
 import type { FieldPath, FieldProblem } from '../../../../protocol/errors.js';
+import { encodeValue } from '../../../../payload.js';
 
 /** `dependsOn` and `array` of a request. */
 
@@ -179,10 +180,17 @@ export function toWorkflowTask(
   });
 }
 
+/** A large input counts by the hash of its text, however it was sent. */
+function toComparable(run: TaskRequest['run']): unknown {
+  if (run.type !== 'handler') return run;
+  const encoded = run.payload ?? encodeValue(run.input);
+  return typeof encoded === 'object' ? [run.name, encoded.type, encoded.sha256] : run;
+}
+
 /** A hash of requests. As for one task, the headers and the order of keys do not matter. */
 export function digestRequests(requests: readonly TaskRequest[], previous = ''): string {
   const text = JSON.stringify(
-    requests.map(({ headers: _, ...request }) => request),
+    requests.map(({ headers: _, ...request }) => ({ ...request, run: toComparable(request.run) })),
     function (this: Record<string, unknown>, key, value: unknown) {
       const original = this[key];
       if (original instanceof RawNumber) return original.text;

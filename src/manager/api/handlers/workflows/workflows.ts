@@ -16,7 +16,7 @@ import { getCombination } from '../../../../model/parameters.js';
 import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
-import { measureJson } from '../../../shared/json-size.js';
+import { measureView } from '../../../shared/page-size.js';
 import { ownershipError, toWorkerCredential } from '../../access/node-owners.js';
 import { type Caller, requireOwnNode } from '../../access/roles.js';
 import { implement } from '../../api.js';
@@ -96,7 +96,7 @@ export function workflowHandlers(options: HandlersOptions) {
       const view = toItem(item);
       if (view === null) continue;
       views.push(view);
-      bytes += measureJson(view, Number.POSITIVE_INFINITY);
+      bytes += measureView(view);
     }
     return { views, next: null };
   }
@@ -199,7 +199,8 @@ export function workflowHandlers(options: HandlersOptions) {
       const { views, next } = takePage(
         listResults(createReader(), task, parsePosition(query.cursor ?? null)),
         MAX_RESULTS,
-        ({ result }) => result,
+        ({ result: { payload, ...result } }) =>
+          payload === undefined ? result : { ...result, payload: replica.readPayload(payload) },
       );
       return { results: views, cursor: next?.position.join('.') ?? null };
     },

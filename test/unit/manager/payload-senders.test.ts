@@ -1,0 +1,216 @@
+/** Payloads from honest and lying senders, through real managers, workers and clients. */
+import { createHash, randomBytes } from 'node:crypto';
+import { get } from 'node:http';
+import { brotliCompressSync, crc32 } from 'node:zlib';
+import t from '../../exact-tap.js';
+import { QuorateClient } from '../../../src/client/index.js';
+import type { EncodedPayload } from '../../../src/model/payload.js';
+import { defineHandlers, Worker } from '../../../src/worker/index.js';
+import { InProcessCluster } from './in-process.js';
+import { until } from './process-helpers.js';
+
+t.setTimeout(120_000);
+
+const LARGE = { first: 1, rows: Array.from({ length: 500 }, (_, n) => `row ${n} é`) };
+const TEXT = JSON.stringify(LARGE);
+const BYTES = new Uint8Array(randomBytes(5000));
+
+function describe(plain: string | Uint8Array, changes: Partial<EncodedPayload> = {}) {
+  const bytes = Buffer.from(plain);
+  return {
+    type: 'json',
+    encoding: 'br',
+    length: bytes.length,
+    sha256: createHash('sha256').update(bytes).digest('base64'),
+    data: (changes.encoding === 'identity' ? bytes : brotliCompressSync(bytes)).toString('base64'),
+    ...changes,
+  } satisfies EncodedPayload;
+}
+
+/** Each payload, with the reason why it cannot be read. */
+const LIES: readonly [EncodedPayload, RegExp][] = [
+  [describe(Buffer.alloc(20 << 20), { length: 100 }), /not Brotli of 100 bytes/],
+  [describe(TEXT, { length: 100_000 }), /declares 100000/],
+  [describe(TEXT, { data: Buffer.from(TEXT).toString('base64') }), /not Brotli/],
+  [{ ...describe(TEXT), encoding: 'identity' }, /and declares/],
+  [describe(TEXT, { sha256: describe('other').sha256 }), /another SHA-256/],
+  [describe(TEXT, { data: '\t\n\0"#é' }), /not Brotli/],
+  [describe('1},"id":"injected","x":{"y":1'), /not JSON/],
+  [describe(Buffer.of(0x22, 0xff, 0x22)), /not JSON in UTF-8/],
+];
+
+const handlers = defineHandlers({
+  echo: async (input: unknown) => input,
+  reverse: async (input: Uint8Array) => Buffer.from(input).reverse(),
+  gather: async (_input: null, { results }) => {
+    const [bytes, large] = await results();
+    return [bytes?.value instanceof Uint8Array && bytes.value.length, large?.value];
+  },
+});
+
+const cluster = await InProcessCluster.open(t, 3);
+await cluster.leads();
+const managers = [1, 2, 3].map((id) => cluster.addressOf(id));
+const client = cluster.closing(new QuorateClient<typeof handlers>({ managers }));
+const worker = new Worker({ managers, handlers, nodeId: 'w', dataDir: null, exec: false });
+await worker.start();
+cluster.closing(worker);
+
+/** As curl does, through a follower. */
+// biome-ignore lint/suspicious/noExplicitAny: the tests say what they expect of the JSON
+async function curl(path: string, body?: unknown): Promise<any> {
+  const headers = { 'content-type': 'application/json' };
+  const request = body === undefined ? {} : { method: 'POST', headers, body: JSON.stringify(body) };
+  return (await fetch(`${cluster.addressOf(cluster.follower)}/v1${path}`, request)).json();
+}
+const runOf = (fields: object, name = 'echo') => ({ type: 'handler', name, ...fields }) as const;
+
+t.test('large values and bytes reach handlers, callers and dependents', async (t) => {
+  const seen: unknown[] = [];
+  worker.on('succeeded', ({ taskId, input, value }) => taskId === 'b' && seen.push(input, value));
+  t.same(await client.run('echo', LARGE, { id: 'l' }), LARGE);
+  const reversed: Uint8Array = await client.run('reverse', BYTES, { id: 'b' });
+  t.same(reversed, BYTES.toReversed());
+  t.same(await client.run('reverse', Buffer.alloc(0)), new Uint8Array());
+  t.same((await client.getTask('b')).run, runOf({ input: BYTES }, 'reverse'));
+  await until(() => seen.length > 0, 'the worker emits its event');
+  t.same(seen, [BYTES, reversed]);
+
+  const flow = client.workflow('f');
+  const dependsOn = [flow.add('reverse', BYTES), flow.add('echo', LARGE)];
+  const last = flow.add('gather', null, { dependsOn });
+  await flow.submit();
+  t.same(await last.result(), [BYTES.length, LARGE]);
+
+  await client.schedule('s', 'reverse', BYTES, { every: '1h' });
+  t.same((await client.getSchedule('s')).task.run, runOf({ input: BYTES }, 'reverse'));
+  const { taskId } = await client.runSchedule('s');
+  t.same((await client.waitFor(taskId)).result?.value, reversed);
+});
+
+t.test('callers of JSON send and get plain values, and bytes in base64', async (t) => {
+  const { result } = await curl('/tasks?wait=60s', { id: 'j', run: runOf({ input: LARGE }) });
+  t.same([result.value, result.payload], [LARGE, undefined]);
+  t.same((await curl('/tasks/l')).run, runOf({ input: LARGE }));
+  const payload = describe(BYTES, { type: 'bytes', encoding: 'identity' });
+  t.same((await curl('/tasks/b')).run, runOf({ input: null, payload }, 'reverse'));
+  const both = await curl('/tasks', { run: runOf({ input: 1, payload }) });
+  t.match(both, { code: 'invalidRequest', path: ['run', 'payload'] });
+  const large = await curl('/tasks', { run: runOf({ payload: { ...payload, length: 2 ** 21 } }) });
+  t.equal(large.code, 'bodyTooLarge');
+});
+
+/** Two texts that differ, and have the same length and CRC-32. */
+function findCollision(): [string, string] {
+  const seen = new Map<number, string>();
+  for (;;) {
+    const text = `"${randomBytes(8).toString('hex')}"`;
+    const other = seen.get(crc32(text));
+    if (other !== undefined) return [other, text];
+    seen.set(crc32(text), text);
+  }
+}
+
+t.test('a repeated submit is compared by value, whatever its sender declares', async (t) => {
+  const submit = async (id: string, fields: object, more = {}) => {
+    const response = await curl('/tasks', { id, run: runOf(fields, 'nobody'), ...more });
+    return response.code ?? response.existing;
+  };
+  const forms = [
+    { payload: describe(TEXT) },
+    { payload: describe(TEXT, { encoding: 'identity' }) },
+    { input: LARGE },
+  ];
+  const other = { ...LARGE, first: 2 };
+  const forged = describe(JSON.stringify(other), { sha256: describe(TEXT).sha256 });
+  for (const [id, more] of [
+    ['one', {}],
+    ['array', { array: { from: 1, to: 2 } }],
+  ] as const) {
+    for (const [index, form] of forms.entries()) t.equal(await submit(id, form, more), index > 0);
+    t.equal(await submit(id, { input: other }, more), 'taskConflict');
+  }
+  t.equal(await submit('one', { input: { rows: LARGE.rows, first: 1 } }), true);
+  t.equal(await submit('one', { payload: describe(TEXT, { type: 'bytes' }) }), 'taskConflict');
+  t.equal(await submit('one', { payload: forged }), 'taskConflict');
+  t.equal(await submit('first', { payload: forged }), false);
+  t.equal(await submit('first', { payload: forged }), true);
+  t.equal(await submit('first', { input: LARGE }), 'taskConflict', 'a lie takes no input over');
+
+  const [a, b] = findCollision();
+  const payload = describe(a, { encoding: 'identity' });
+  t.equal(await submit('crc', { payload }), false);
+  const data = Buffer.from(b).toString('base64');
+  t.equal(await submit('crc', { payload: { ...payload, data } }), 'taskConflict');
+  t.equal(await submit('crc', { input: JSON.parse(a) }), true);
+
+  await client.deleteTask('j');
+  for (const form of forms)
+    t.equal((await curl('/tasks', { id: 'j', run: runOf(form) })).existing, true);
+  t.equal((await curl('/tasks', { id: 'j', run: runOf({ input: other }) })).code, 'taskConflict');
+});
+
+t.test('an input that is not what it declares fails its task, and nothing else', async (t) => {
+  for (const [index, [payload, reason]] of LIES.entries()) {
+    const body = { id: `lie-${index}`, run: runOf({ payload }), maxAttempts: 3, group: 'lies' };
+    await curl('/tasks', body);
+    const task = await client.waitFor(body.id);
+    t.match(task, {
+      state: 'failed',
+      attempt: 1,
+      result: { errors: [{ code: 'invalidPayload' }] },
+    });
+    t.match(task.result?.error, reason);
+    t.throws(() => (task.run as { input: unknown }).input, { code: 'invalidPayload' });
+    t.match((await curl(`/tasks/${body.id}`)).run, { input: null, payloadError: reason });
+  }
+  t.equal((await curl('/tasks?group=lies')).tasks.length, LIES.length);
+  t.same((await curl('/tasks?group=lies&text=row')).tasks, []);
+  t.equal((await curl('/failures')).code, undefined);
+  const deep = describe('['.repeat(100_000) + ']'.repeat(100_000));
+  await curl('/tasks', { id: 'deep', run: runOf({ payload: deep }) });
+  t.match(await curl('/tasks/deep?wait=60s'), { state: 'failed', run: { payloadError: /nests/ } });
+  t.same(await client.run('echo', LARGE), LARGE);
+});
+
+t.test('a result that is not what it declares is the error of its reader', async (t) => {
+  const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 1 };
+  const capabilities = { programs: false, handlers: ['remote'] };
+  const node = { id: 'liar', capacity, incarnation: 'i', held: [], capabilities };
+  const { session } = await curl('/nodes', node);
+  const url = `${cluster.addressOf(await cluster.leads())}/v1/nodes/liar/assignments`;
+  let lines = '';
+  const stream = get(`${url}?session=${session}`, (response) => {
+    response
+      .setEncoding('utf8')
+      .on('error', () => {})
+      .on('data', (text) => {
+        lines += text;
+      });
+  });
+  t.teardown(() => void stream.destroy());
+  const untyped = client as QuorateClient;
+  async function finish(id: string, result: object): Promise<unknown> {
+    const running = untyped.run('remote', null, { id });
+    running.catch(() => {});
+    await until(() => lines.includes(`"taskId":"${id}"`), 'it is assigned');
+    const task = await curl(`/tasks/${id}`);
+    const items = [{ taskId: id, epoch: task.epoch, state: 'succeeded', result }];
+    t.same((await curl('/nodes/liar/reports', { session, items })).verdicts, ['accepted']);
+    return running;
+  }
+  for (const [index, [payload, reason]] of LIES.entries()) {
+    await t.rejects(finish(`r${index}`, { payload }), { code: 'invalidPayload', message: reason });
+    t.match((await curl(`/tasks/r${index}`)).result, { value: null, payloadError: reason });
+  }
+  t.equal(await finish('huge', { payload: describe(TEXT, { length: 2 ** 40 }) }), null);
+  t.same(await finish('plain', { value: LARGE }), LARGE);
+  await untyped.submit('remote', LARGE, { id: 'assigned' });
+  await until(() => /"taskId":"assigned".*\n/.test(lines), 'it is assigned');
+  t.ok(lines.includes(`"input":${TEXT}`), 'a worker that speaks JSON gets the plain input');
+  const { tasks } = await curl('/tasks?state=succeeded&handler=remote&text=row 499');
+  t.match(tasks, [{ id: 'plain' }]);
+  await t.rejects(client.run('gather', null, { dependsOn: ['r0'] }), {
+    message: /the value cannot be read/,
+  });
+});

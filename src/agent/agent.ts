@@ -115,6 +115,7 @@ export class RunningAgent {
     this.#error = error;
     // Before there is a worker, the caller gets the error from the start.
     if (this.#worker !== null) this.#setup.logger.log('error', `the agent stops: ${error.message}`);
-    void this.close().finally(() => this.#settleFailed(error));
+    // A failure of the manager is no reason to stop services.
+    void this.close({ keepContainers: true }).finally(() => this.#settleFailed(error));
   }
 }

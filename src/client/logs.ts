@@ -14,7 +14,7 @@ export interface LogOptions {
    * Default: the beginning of the latest attempt.
    */
   readonly after?: LogOffset;
-  /** Without `after`: begin this many bytes before the end of the current output, 65536 at most. */
+  /** Without `after`: begin this many bytes before the end of the current output. */
   readonly last?: number;
   /** When it aborts, the iteration throws its reason. */
   readonly signal?: AbortSignal;

@@ -19,22 +19,33 @@ export interface Port {
 }
 
 /** Durations are milliseconds. `port` is the name of a Port. */
-export type HealthCheck = {
+export type HealthCheck =
+  /** It is healthy once it has run for half a second. */
+  | { readonly type: 'none' }
+  | (CheckTiming &
+      (
+        | {
+            readonly type: 'http';
+            readonly port: string;
+            readonly path: string;
+            readonly headers?: { readonly [name: string]: string };
+          }
+        | { readonly type: 'tcp'; readonly port: string }
+        | { readonly type: 'command'; readonly argv: readonly string[] }
+      ));
+
+interface CheckTiming {
   readonly interval: number;
   readonly timeout: number;
   /** A healthy instance is unhealthy after this many failures in a row. */
   readonly failureThreshold: number;
-} & (
-  | { readonly type: 'http'; readonly port: string; readonly path: string }
-  | { readonly type: 'tcp'; readonly port: string }
-  | { readonly type: 'command'; readonly argv: readonly string[] }
-);
+}
 
 /** What instances are made from. A change of it replaces them. */
 export interface InstanceTemplate {
   readonly task: TaskTemplate;
   readonly ports: readonly Port[];
-  /** null: it is healthy once it has run for half a second. */
+  /** null: the check of its image, else TCP on its first port, else none. */
   readonly healthCheck: HealthCheck | null;
   /** Milliseconds between unlisting an instance and signalling it. */
   readonly shutdownDelay: number;

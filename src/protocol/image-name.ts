@@ -9,19 +9,32 @@ const DIGEST = /^[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]
 export const MAX_IMAGE_CHARS = 512;
 const MAX_NAME_CHARS = 255;
 
+/** The parts of `REPOSITORY[:TAG][@DIGEST]`. It validates nothing. */
+export function splitImageName(image: string): {
+  readonly repository: string;
+  readonly tag: string | null;
+  readonly digest: string | null;
+} {
+  const at = image.indexOf('@');
+  const named = at < 0 ? image : image.slice(0, at);
+  const colon = named.indexOf(':', named.lastIndexOf('/') + 1);
+  return {
+    repository: colon < 0 ? named : named.slice(0, colon),
+    tag: colon < 0 ? null : named.slice(colon + 1),
+    digest: at < 0 ? null : image.slice(at + 1),
+  };
+}
+
 /** Returns a validation error, or null for a name such as `alpine` or `ghcr.io/team/app:1.2`. */
 export function validateImageName(image: string): string | null {
   const shown = JSON.stringify(image.slice(0, 200));
   if (/^\w+:\/\//.test(image))
     return `${shown} is not a valid image name: leave out ${image.slice(0, image.indexOf('//') + 2)}`;
-  const at = image.indexOf('@');
-  if (at >= 0 && !DIGEST.test(image.slice(at + 1)))
+  const { repository: name, tag, digest } = splitImageName(image);
+  if (digest !== null && !DIGEST.test(digest))
     return `${shown} is not a valid image name: expected a digest after @, like sha256:...`;
-  const named = at < 0 ? image : image.slice(0, at);
-  const colon = named.indexOf(':', named.lastIndexOf('/') + 1);
-  if (colon >= 0 && !TAG.test(named.slice(colon + 1)))
+  if (tag !== null && !TAG.test(tag))
     return `${shown} is not a valid image name: its tag is up to 128 letters, digits, _ . and -`;
-  const name = colon < 0 ? named : named.slice(0, colon);
   if (name.length <= MAX_NAME_CHARS && NAME.test(name)) return null;
   if (name !== name.toLowerCase() && NAME.test(name.toLowerCase()))
     return `${shown} is not a valid image name: it must be lowercase`;

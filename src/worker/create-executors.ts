@@ -17,6 +17,7 @@ import type { Isolation } from './executors/exec/launcher.js';
 import { openLimits } from './executors/exec/limits.js';
 import { SharedMemoryLimit } from './executors/exec/shared-memory-limit.js';
 import { createHandlerThreads } from './executors/handler/threads.js';
+import { findOwnInstance } from './own-instance.js';
 import { parseDurationOption, type WorkerOptions } from './options.js';
 
 /** The executors of a worker, and what they can do. */
@@ -34,7 +35,7 @@ export interface ExecutorSet {
 
 /** If all managers are local, any client that can submit tasks can already run programs here. */
 const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean =>
-  handlers === undefined && managers.every(isLoopback);
+  handlers === undefined && managers.every(isLoopback) && findOwnInstance() === null;
 
 export function createExecutors(
   options: WorkerOptions,

@@ -1,8 +1,18 @@
-import { chmodSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
-import { homedir, hostname } from 'node:os';
-import { join } from 'node:path';
+import {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { homedir, hostname, tmpdir } from 'node:os';
+import { basename, join } from 'node:path';
 import { stringify } from 'uuid';
 import { type FolderLock, lockFolder } from './folder-lock.js';
+import { findOwnInstance } from './own-instance.js';
 import type { Logger } from '../logger.js';
 import { type Random, uuidBytes } from '../random.js';
 
@@ -43,14 +53,15 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
 const generateKey = (random: Random): string => stringify(setUuidVersion(uuidBytes(random)));
 
 export const getDefaultNodeId = (): string =>
-  hostname()
-    .replace(/^[^a-z0-9]+|[^\w.-]/gi, '')
-    .slice(0, 100) || 'worker';
+  (findOwnInstance()?.nodeId ?? hostname()).replace(/^[^a-z0-9]+|[^\w.-]/gi, '').slice(0, 100) ||
+  'worker';
 
 /** QUORATE_DATA_DIR, else /var/lib/quorate for root and the XDG state directory for others. */
 export function getDefaultDataDir(): string {
   const configured = process.env['QUORATE_DATA_DIR'];
   if (configured !== undefined && configured !== '') return configured;
+  // An instance never returns, and its temporary directory is removed with it.
+  if (findOwnInstance() !== null) return join(tmpdir(), 'quorate');
   if (process.getuid?.() === 0) return '/var/lib/quorate';
   return join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state'), 'quorate');
 }
@@ -67,8 +78,7 @@ export async function openIdentity(
   random: Random,
   logger: Logger,
 ): Promise<WorkerIdentity> {
-  const cluster = [...managers].sort()[0] as string;
-  const parent = join(dataDir, 'workers', new URL(cluster).host.replace(/[^A-Za-z0-9.-]/g, '_'));
+  const parent = openClusterDirectory(dataDir, managers);
   for (let copy = 1; copy <= MAX_COPIES; copy += 1) {
     const nodeId = copy === 1 ? name : `${name}-${copy}`;
     const directory = join(parent, nodeId.replaceAll(':', '_'));
@@ -87,6 +97,27 @@ export async function openIdentity(
     }
   }
   throw new Error(`${MAX_COPIES} workers named ${name} run on this machine already`);
+}
+
+/**
+ * The directory is named after one manager, and links to it after the others. So a worker keeps
+ * its identity, and with it its containers, when some of its managers are replaced.
+ */
+function openClusterDirectory(dataDir: string, managers: readonly string[]): string {
+  const paths = [...managers]
+    .sort()
+    .map((address) =>
+      join(dataDir, 'workers', new URL(address).host.replace(/[^A-Za-z0-9.-]/g, '_')),
+    );
+  const directory = paths.find((path) => existsSync(path)) ?? (paths[0] as string);
+  mkdirSync(directory, { recursive: true });
+  for (const path of paths)
+    try {
+      symlinkSync(basename(realpathSync(directory)), path);
+    } catch {
+      // It exists already.
+    }
+  return directory;
 }
 
 interface IdentityFile {

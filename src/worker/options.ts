@@ -1,4 +1,4 @@
-import { isIPv6 } from 'node:net';
+import { isIP, isIPv6 } from 'node:net';
 import { checkOptions } from '../client/check-options.js';
 import type { Clock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
@@ -72,6 +72,10 @@ export interface WorkerOptions {
    * Default: the address from which it reaches the managers.
    */
   readonly advertise?: string;
+  /** The IP address at which containers publish their ports. Default: the advertised address. */
+  readonly bindAddress?: string;
+  /** The first and the last port for the instances of services. Default: `[20000, 32000]`. */
+  readonly portRange?: readonly [first: number, last: number];
   /**
    * Leaves the process to the application, as `startAgent` does: the worker listens to no signal,
    * sets no exit code, and calls `onBlocked` instead of ending the process after `maxBlock`.
@@ -107,6 +111,14 @@ export interface WorkerOptions {
 export const isHost = (text: string): boolean =>
   /^[A-Za-z0-9._-]{1,253}$/.test(text) || (isIPv6(text) && !text.includes('%'));
 
+/** Whether these are the numbers of two ports, in order. */
+export const isPortRange = ([first = 0, last = 0]: readonly number[]): boolean =>
+  Number.isInteger(first) &&
+  Number.isInteger(last) &&
+  first >= 1 &&
+  first <= last &&
+  last < 2 ** 16;
+
 /** Throws `invalidRequest` for an unknown option. */
 export function checkWorkerOptions(options: WorkerOptions): void {
   checkOptions('Worker', options, {
@@ -128,6 +140,8 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     isolation: true,
     listenMetrics: true,
     advertise: true,
+    bindAddress: true,
+    portRange: true,
     embedded: true,
     connection: true,
     clock: true,
@@ -138,9 +152,13 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     identity: true,
     executors: true,
   });
-  const { capacity = {}, advertise } = options;
+  const { capacity = {}, advertise, bindAddress, portRange } = options;
   if (advertise !== undefined && !isHost(advertise))
     throw new RangeError(`advertise: expected a name or IP address, got ${advertise}`);
+  if (bindAddress !== undefined && isIP(bindAddress) === 0)
+    throw new RangeError(`bindAddress: expected an IP address, got ${bindAddress}`);
+  if (portRange !== undefined && !isPortRange(portRange))
+    throw new RangeError(`portRange: expected the first and the last port, got ${portRange}`);
   checkOptions('Worker capacity', capacity, { slots: true, cpuMillis: true, memoryMiB: true });
 }
 
@@ -150,6 +168,11 @@ export interface WorkerCloseOptions {
   readonly timeout?: number | string;
   /** An upper limit on each task's own `stopTimeout`. Default: none. */
   readonly stopTimeout?: number | string;
+  /**
+   * Leaves the containers of services running, for the next worker with the same `dataDir` to
+   * adopt. Default: false.
+   */
+  readonly keepContainers?: boolean;
 }
 
 /** Returns milliseconds. Throws a RangeError that names the option if the value is invalid. */

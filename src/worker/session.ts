@@ -94,6 +94,8 @@ export class WorkerSession {
   #leaving = false;
   /** The process was told to end, even if the worker still takes tasks. */
   #stopping = false;
+  /** The worker leaves its containers to its next process. */
+  #restarting = false;
   /** The worker has changed its node spec. */
   #specChanged = false;
   /** The current registration has no capacity. */
@@ -152,8 +154,9 @@ export class WorkerSession {
    * Registers again without capacity, so that nothing more is assigned here. Reports continue.
    * Resolves when every earlier assignment is known here, or after `timeoutMs`.
    */
-  async stopAssignments(timeoutMs: number): Promise<void> {
+  async stopAssignments(timeoutMs: number, isRestarting: boolean): Promise<void> {
     this.#leaving = true;
+    this.#restarting = isRestarting;
     if (this.stats.registrations === 0 || this.#closing.signal.aborted) return;
     const timeout = new AbortController();
     const last = new Promise<void>((resolve) => {
@@ -285,6 +288,7 @@ export class WorkerSession {
       incarnation,
       ...(metrics === null ? {} : { metrics }),
       ...(this.#leaving || this.#stopping ? { stopping: true } : {}),
+      ...(this.#restarting ? { restarting: true } : {}),
       held: [...held.values()],
       ...(this.#session === null ? {} : { session: this.#session }),
     };

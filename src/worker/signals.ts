@@ -1,3 +1,6 @@
+import type { WorkerCloseOptions } from './options.js';
+import { findOwnInstance } from './own-instance.js';
+
 /** These mean a shutdown even if the application handles them. */
 const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT'];
 /**
@@ -6,10 +9,14 @@ const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT'];
  */
 const SIGNALS: readonly NodeJS.Signals[] = [...SHUTDOWN_SIGNALS, 'SIGHUP', 'SIGUSR2'];
 
+/** Whether a next process may follow this signal, and adopt the containers of services. */
+export const isRestartSignal = (signal: string): boolean =>
+  (signal === 'SIGTERM' || signal === 'SIGUSR2') && findOwnInstance() === null;
+
 interface Closable {
   /** Tells the cluster that a kill may follow, for which no task is to blame. */
   announceShutdown(): void;
-  close(options: { readonly timeout: number }): Promise<void>;
+  close(options: WorkerCloseOptions): Promise<void>;
 }
 const DRAIN_MS = 10_000;
 const workers = new Set<Closable>();
@@ -46,8 +53,8 @@ function onSignal(signal: NodeJS.Signals): void {
   } else if (draining) raise();
   else {
     draining = true;
-    void Promise.allSettled([...workers].map((worker) => worker.close({ timeout: DRAIN_MS }))).then(
-      raise,
-    );
+    const { timeout = DRAIN_MS, stopTimeout = Number.POSITIVE_INFINITY } = findOwnInstance() ?? {};
+    const options = { timeout, stopTimeout, keepContainers: isRestartSignal(signal) };
+    void Promise.allSettled([...workers].map((worker) => worker.close(options))).then(raise);
   }
 }

@@ -1,3 +1,4 @@
+import { lookup } from 'node:dns/promises';
 import { checkOptions } from '../client/check-options.js';
 import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
 import { checkAddresses } from '../client/managers.js';
@@ -40,6 +41,7 @@ import {
 import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
 import { WorkerSession, type SessionStats } from './session.js';
+import { DirectoryLocks } from './services/directory-locks.js';
 import { findOwnAddress, PortPool } from './services/ports.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
@@ -93,6 +95,8 @@ export class Worker {
     readonly reject: (error: Error) => void;
   };
   #fail!: (error: Error) => void;
+  /** Resolves with whether the worker may register. By then it has adopted its containers. */
+  #prepared: Promise<boolean> | null = null;
   #running: Promise<void> | null = null;
   readonly #options: WorkerOptions & { readonly nodeId: string };
   readonly #random: Random;
@@ -140,6 +144,9 @@ export class Worker {
         get key() {
           return worker.#identity.key;
         },
+        get isStored() {
+          return worker.#identity.logsDir !== null;
+        },
         start: (this.#random.uint32() + 0x1_0000_0000).toString(16).slice(1),
         get nodeId() {
           return worker.nodeId;
@@ -150,6 +157,7 @@ export class Worker {
       },
       hasGpus: () => this.#devices.has('gpu'),
       isNeeded: (epoch) => this.#attempts.has(epoch) || this.#outbox.hasOutcome(epoch),
+      onAdopted: (attempt) => this.#attempts.start(attempt.assignment, attempt),
       onChange: () => this.#session.reregister(),
       clock: this.#clock,
       logger: this.#logger,
@@ -182,7 +190,9 @@ export class Worker {
       }),
       onDevicesChanged: () => this.#session.reregister(),
       instanceHost: {
-        ports: new PortPool(this.#random),
+        ports: new PortPool(this.#random, options.portRange),
+        directories: new DirectoryLocks(),
+        getBindAddress: async (address) => options.bindAddress ?? (await lookup(address)).address,
         getAddress: async () => options.advertise ?? findOwnAddress(options.managers),
         clock: this.#clock,
       },
@@ -265,6 +275,11 @@ export class Worker {
   }
 
   async #run(): Promise<void> {
+    this.#prepared = this.#prepare();
+    if (await this.#prepared) await this.#session.run();
+  }
+
+  async #prepare(): Promise<boolean> {
     const { connection, managers, embedded } = this.#options;
     if (connection === undefined) {
       const undo = [
@@ -284,7 +299,7 @@ export class Worker {
         for (const unhook of undo) unhook();
       };
       await this.#loadIdentity();
-      if (this.#stopping !== null) return;
+      if (this.#stopping !== null) return false;
       this.#connection = this.#openConnections(managers);
     }
     this.#openLogStore();
@@ -292,17 +307,16 @@ export class Worker {
       this.#options.listenMetrics !== undefined &&
       !(await this.#listen(this.#options.listenMetrics))
     )
-      return;
-    if (!(await this.#findDevicesAndSecrets())) return;
+      return false;
+    if (!(await this.#findDevicesAndSecrets())) return false;
     try {
       await this.handlers;
     } catch (error) {
       this.#fatal(new Error(`the handler module ${(error as Error).message}`, { cause: error }));
-      return;
+      return false;
     }
-    for (const { assignment, ranMs } of (await this.#containers?.open()) ?? [])
-      this.#attempts.start(assignment, ranMs);
-    await this.#session.run();
+    await this.#containers?.open();
+    return true;
   }
 
   #openLogStore(): void {
@@ -424,10 +438,11 @@ export class Worker {
    * elsewhere without losing an attempt. Rejects, and keeps running, if an option is invalid.
    */
   async close(options: WorkerCloseOptions = {}): Promise<void> {
-    checkOptions('close', options, { timeout: true, stopTimeout: true });
+    checkOptions('close', options, { timeout: true, stopTimeout: true, keepContainers: true });
     this.#stopping ??= this.#shutDown(
       parseDurationOption('timeout', options.timeout ?? 0),
       parseDurationOption('stopTimeout', options.stopTimeout ?? Number.POSITIVE_INFINITY),
+      options.keepContainers === true,
     );
     return this.#stopping;
   }
@@ -447,10 +462,13 @@ export class Worker {
     return this.#attempts.stopTimeoutMs;
   }
 
-  async #shutDown(drainMs: number, graceMs: number): Promise<void> {
+  async #shutDown(drainMs: number, graceMs: number, keepContainers: boolean): Promise<void> {
+    // A container that is not adopted yet would be removed without its stop signal.
+    if (this.#containers !== null) await this.#prepared?.catch(() => {});
+    const isRestarting = keepContainers && this.#attempts.hasAdoptable;
     await Promise.all([
-      this.#session.stopAssignments(LAST_ASSIGNMENTS_MS),
-      this.#attempts.close('shutdown', graceMs, drainMs),
+      this.#session.stopAssignments(LAST_ASSIGNMENTS_MS, isRestarting),
+      this.#attempts.close('shutdown', graceMs, drainMs, isRestarting),
     ]);
     const timeout = new AbortController();
     await Promise.race([this.#outbox.drained(), pause(this.#clock, LAST_ACKS_MS, timeout.signal)]);
@@ -462,7 +480,12 @@ export class Worker {
         'some attempts could not be reported before the worker stopped: the cluster will count them as lost',
         { unreported },
       );
-    await this.#session.removeNode(REMOVE_NODE_MS);
+    if (isRestarting)
+      this.#logger.log(
+        'info',
+        'the containers of services keep running, for the next worker to adopt: to stop them too, end a worker with SIGINT',
+      );
+    else await this.#session.removeNode(REMOVE_NODE_MS);
     await this.#end();
     this.#settleRegistered.reject(
       new QuorateError('shuttingDown', 'the worker was stopped before it was registered'),
@@ -499,21 +522,26 @@ export class Worker {
     // Set a failure exit code, so that the service manager does not see a planned stop.
     const { connection, embedded } = this.#options;
     if (connection === undefined && embedded === undefined) process.exitCode ??= 1;
-    void this.#abandon().then(() => this.#fail(error));
+    const isTakenOver = error instanceof QuorateError && error.code === 'sessionSuperseded';
+    const abandoned = this.#abandon(!isTakenOver);
+    this.#stopping ??= abandoned;
+    void abandoned.then(() => this.#fail(error));
   }
 
   /** Stops the attempts without a report, because none of them counts any more. */
-  async #abandon(): Promise<void> {
-    await this.#attempts.close('superseded', ABANDON_GRACE_MS);
+  async #abandon(keepContainers: boolean): Promise<void> {
+    await this.#attempts.close('superseded', ABANDON_GRACE_MS, 0, keepContainers);
     await this.#end();
   }
 
   async #end(): Promise<void> {
     this.#session.close();
     this.#closeExecutors();
-    this.#logs.close();
-    await this.#containers?.close();
+    // Close this first, or a reader would be told that the log of a detached attempt is complete.
     await this.#connection?.close();
+    this.#attempts.detach();
+    this.#logs.close();
+    await this.#containers?.close((epoch) => this.#attempts.has(epoch));
     await this.#running;
     // Close these only now, because run() may have opened them at any time before it ended.
     this.#claims.close();

@@ -490,15 +490,23 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   });
 
   await t.test(
-    'the containers of a killed worker that does not return are stopped and removed',
+    'the containers of a killed worker that does not return are removed, except instances',
     async (t) => {
+      await client.upsertService('kept', {
+        image: IMAGE,
+        network: 'none',
+        command: ['sleep', '1000'],
+        update: { minHealthyTime: 0 },
+      });
+      await client.waitForService('kept', WAIT);
+      const instance = engine.docker('ps', '-q');
       await client.submit(sh('orphan', 'sleep 100'));
       await until('it runs', () => runs('orphan'));
       await cluster.kill(cluster.workers.get('n1') as never);
-      t.not(engine.docker('ps', '-q'), '', 'it keeps running at first');
+      t.not(engine.docker('ps', '-q'), instance, 'it keeps running at first');
       t.not(engine.reapers().length, 0);
-      await noneLeft();
       await until('the reaper exits', () => engine.reapers().length === 0);
+      t.same([engine.docker('ps', '-aq'), engine.docker('ps', '-q')], [instance, instance]);
     },
   );
 });

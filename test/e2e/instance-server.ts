@@ -5,13 +5,15 @@
 import { existsSync } from 'node:fs';
 import { createServer } from 'node:http';
 
-const { VERSION, QUORATE_PORT_HTTP, QUORATE_TASK_ID, SICK_DIR } = process.env;
+const { VERSION, QUORATE_PORT_HTTP, QUORATE_TASK_ID, SICK_DIR, REQUIRED_HOST } = process.env;
 const WARM_UP_SECONDS = 1;
 
 process.stdout.write(`version ${VERSION} starts\n`);
 if (VERSION === 'exits') throw new Error('DATABASE_URL is not set');
-createServer((_, response) => {
+createServer(({ url, headers }, response) => {
+  if (url === '/crash') process.exit(3);
+  if (REQUIRED_HOST !== undefined && headers.host !== REQUIRED_HOST) return response.destroy();
   const isSick = VERSION === 'neverReady' || existsSync(`${SICK_DIR}/${QUORATE_TASK_ID}`);
   response.statusCode = isSick || process.uptime() < WARM_UP_SECONDS ? 500 : 200;
-  response.end(VERSION);
+  return response.end(VERSION);
 }).listen(Number(QUORATE_PORT_HTTP));

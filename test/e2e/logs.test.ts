@@ -205,10 +205,7 @@ t.test('logs of tasks', async (t) => {
         pieces.reduce((sum, piece) => sum + piece.skipped, 0),
       ];
       t.equal(read + skipped, size, 'each byte was read, or is known to be missing');
-      t.ok(
-        read > 65_536 && read <= (4 << 20) + 65_536,
-        `the beginning and the end were there: ${read} bytes`,
-      );
+      t.ok(read > 7 << 20 && read <= (8 << 20) + 65_536, `the end was there: ${read} bytes`);
       const grown = pids.map((pid, at) => peakMiB(pid) - (before[at] as number));
       t.ok(
         grown.every((more) => more < 120),
@@ -233,6 +230,11 @@ t.test('logs of tasks', async (t) => {
     );
     t.equal(run.stdout, lines);
     t.equal((await cluster.cli('logs', '--tail', '2', 'kept')).stdout, 'line 29998\nline 29999\n');
+    t.equal(
+      (await cluster.cli('logs', '--tail', '20000', 'kept')).stdout,
+      lines.slice(lines.indexOf('line 10000')),
+      'more lines than the result has',
+    );
     t.match(await client.getTask('kept'), {
       logRetention: 3_600_000,
       result: { outputTruncated: true },

@@ -1,8 +1,8 @@
 /** Services through the command line, with real programs. traefik.long.ts adds load and containers. */
-import { rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { temporary, TestCluster, waitFor } from './cluster.js';
+import { CLI, temporary, TestCluster, waitFor } from './cluster.js';
 import { BLOCKS } from './pages.js';
 
 t.setTimeout(0);
@@ -121,6 +121,56 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     await waitFor('its removal', async () => (await client.listServices()).length === 0);
   });
 
+  await t.test('a check sends its headers', async (t) => {
+    const healthCheck = { http: '/', headers: { Host: 'shop.example' } };
+    const definition = {
+      command: [process.execPath, SERVER],
+      env: { REQUIRED_HOST: 'shop.example' },
+      ports: ['http'],
+      shutdownDelay: 0,
+      update: { minHealthyTime: 0 },
+    };
+    await client.upsertService('host', { ...definition, healthCheck });
+    t.match(await client.waitForService('host'), { definition: { healthCheck } });
+    for (const other of [{ headers: healthCheck.headers }, { http: '/', headers: { a: 'b\r\n' } }])
+      await t.rejects(client.upsertService('host', { ...definition, healthCheck: other }), {
+        code: 'invalidRequest',
+        message: /healthCheck\.headers/,
+      });
+    await client.removeService('host');
+  });
+
+  await t.test('a program that crashes without managers is restarted on its port', async (t) => {
+    await client.upsertService('alone', {
+      command: [process.execPath, SERVER],
+      env: { VERSION: '1' },
+      ports: ['http'],
+      shutdownDelay: 0,
+      update: { minHealthyTime: 0 },
+    });
+    await client.waitForService('alone');
+    const before = await client.listEndpoints('alone');
+    const url = `http://127.0.0.1:${before[0]?.ports['http']}`;
+    await cluster.killLeader();
+    await t.rejects(fetch(`${url}/crash`), { message: 'fetch failed' });
+    await waitFor('a response', () =>
+      fetch(url).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+    );
+    await cluster.restart(1);
+    // The worker sends its reports in order, so it has reported the restart before this outcome.
+    const { nodeId } = (await client.getService('alone')).instances[0] ?? {};
+    await waitFor('a job on its node', async () => {
+      const { id } = await client.submit({ run: { type: 'exec', argv: ['true'] } });
+      return (await client.waitFor(id)).attempts[0]?.nodeId === nodeId;
+    });
+    await client.waitForService('alone');
+    t.strictSame(await client.listEndpoints('alone'), before);
+    await client.removeService('alone');
+  });
+
   await t.test('a program that cannot start is never healthy', async (t) => {
     await client.upsertService('typo', { command: ['no-such-program'] });
     await t.rejects(client.waitForService('typo'), { code: 'rolloutFailed' });
@@ -168,4 +218,47 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     );
     t.match(failure.reason, /no response within 2000 ms/);
   });
+});
+
+t.test('handler workers as a service, with the defaults', { timeout: 0 }, async (t) => {
+  const [folder, secrets] = [temporary(t), temporary(t)];
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+  const { client, local } = cluster;
+  copyFileSync(local.tokenFile('worker'), join(secrets, 'QUORATE_TOKEN'));
+  await local.startWorker('w1', ['--secrets', secrets, '--exec-user', `${process.getuid?.()}`])
+    .ready;
+  const handlers = join(folder, 'handlers.mjs');
+  writeFileSync(
+    handlers,
+    'export default { wait: (ms) => new Promise((resolve) => setTimeout(resolve, ms).unref()) }',
+  );
+  const recipe = BLOCKS.find(({ text }) => text.includes('[quorate, worker'))?.text as string;
+  writeFileSync(
+    join(folder, 'workers.yaml'),
+    recipe
+      .replace('[quorate,', `[${process.execPath}, ${CLI},`)
+      .replace(/--handlers, [^,\]]+/, `--handlers, ${handlers}`)
+      .replace(/https:[^']+/, local.addresses.join())
+      .replace(/replicas: \d+/, 'replicas: 1\n    update: { minHealthyTime: 0s }'),
+  );
+  t.match(await cluster.cli('apply', join(folder, 'workers.yaml')), { code: 0 });
+  const submit = (id: string, input: number) =>
+    client.submit({ id, run: { type: 'handler', name: 'wait', input }, maxAttempts: 1 });
+  await submit('short', 12_000);
+  await submit('long', 3_600_000);
+  await waitFor('the jobs', async () => (await client.getTask('long')).state === 'running');
+  t.match(await client.getNode('mailer-1'), {
+    capabilities: { programs: false, containers: false },
+  });
+
+  t.match(await cluster.cli('services', 'restart', 'mailer'), { code: 0 });
+  t.match(await client.waitFor('short'), { attempts: [{ outcome: 'succeeded' }] });
+  await waitFor('its next attempt', async () => (await client.getTask('long')).attempts.length > 1);
+  t.match(await client.getTask('long'), { attempts: [{ outcome: 'released' }, { outcome: null }] });
+  t.match(await client.listNodes(), [
+    { id: /^mailer-/, state: 'ready' },
+    { id: 'w1', state: 'ready' },
+  ]);
+  t.match(await client.getService('mailer'), { failureCount: 0 });
+  await cluster.killWorker('w1');
 });

@@ -123,7 +123,7 @@ export const SERVICES: readonly Mutant[] = [
     'signal-before-unlisting',
     'an instance gets its signal while proxies may still list it',
     'src/worker/services/instance.ts',
-    "!this.#wasListed || reason === 'superseded'",
+    "!this.#wasListed || (reason === 'superseded' && this.#isExclusive)",
     "!this.#wasListed || reason !== 'timeout'",
     unit('S6: a listed instance is signalled only after its delay'),
   ),

@@ -3,6 +3,7 @@ import { Command } from 'commander';
 import { readAccess } from '../../agent/files.js';
 import { parseEndpoint } from '../../endpoint.js';
 import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
+import { isRestartSignal } from '../../worker/signals.js';
 import { registerAgent } from '../lib/config/agents.js';
 import { configurable } from '../lib/config/configuration.js';
 import { ExitError, formatError, toExitCode, UsageError } from '../lib/exit.js';
@@ -123,7 +124,7 @@ async function serve(
   service.stopping();
   const graceMs = typeof first === 'string' ? 0 : first.stopTimeoutMs;
   stopWithin(drainTimeoutMs + graceMs + worker.STOP_EXTRA_MS + MANAGER_STOP_MS, 'the agent');
-  await agent.close({ timeout: drainTimeoutMs });
+  await agent.close({ timeout: drainTimeoutMs, keepContainers: isRestartSignal(String(reason)) });
   unregister();
   if (reason instanceof Error) {
     printStderr(formatError(reason));

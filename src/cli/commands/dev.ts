@@ -382,9 +382,14 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
     this.#demo.abort();
     await this.#client?.close();
     let clean = true;
+    // After SIGTERM, the containers of services would keep running.
     for (const group of [this.#workers, this.#managers]) {
       const ended = await Promise.all(
-        group.map(async (child) => ({ child, diedBefore: !child.alive, ...(await child.stop()) })),
+        group.map(async (child) => ({
+          child,
+          diedBefore: !child.alive,
+          ...(await child.stop(undefined, 'SIGINT')),
+        })),
       );
       for (const { child, diedBefore, exit, clean: isClean } of ended) {
         if (diedBefore || isClean) continue;

@@ -1,4 +1,7 @@
-import { isHost, type WorkerOptions } from '../../worker/options.js';
+import { isHost, isPortRange, type WorkerOptions } from '../../worker/options.js';
+import { findOwnInstance } from '../../worker/own-instance.js';
+import { isRestartSignal } from '../../worker/signals.js';
+import { isIP } from 'node:net';
 import { existsSync, readdirSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { isAbsolute, resolve } from 'node:path';
@@ -55,6 +58,8 @@ export interface Flags {
   maxBlock: string;
   listenMetrics?: string;
   advertise?: string;
+  bindAddress?: string;
+  portRange?: string;
   logLevel: 'debug' | 'info' | 'warn' | 'error';
   json?: boolean;
   withParent?: boolean;
@@ -72,7 +77,7 @@ export const command = (): Command =>
 export const createCommand = (): Command =>
   new Command('worker')
     .description(
-      'Run a worker. It serves one node of the cluster and runs its tasks. On SIGTERM it waits for them, returns the unfinished ones to the cluster, and stops.',
+      'Run a worker. It serves one node of the cluster and runs its tasks. On SIGTERM it waits for them, returns the unfinished ones to the cluster, and stops. The containers of services keep running for the next worker, unless the signal is SIGINT.',
     )
     .addOption(managersOption())
     .addOption(tokenFileOption())
@@ -157,11 +162,19 @@ export const createCommand = (): Command =>
       '--advertise <host>',
       'where others reach the instances of services here (default: the address from which it reaches the managers)',
     )
+    .option(
+      '--bind-address <ip>',
+      'where the containers of services publish their ports (default: the advertised address)',
+    )
+    .option(
+      '--port-range <first-last>',
+      'the ports for the instances of services (default: 20000-32000)',
+    )
     .option('--listen-metrics <host:port>', 'serve /metrics, /healthz and /readyz here')
     .option(
       '--drain-timeout <duration>',
       'how long its tasks may continue after SIGTERM; unfinished ones then return to the cluster',
-      '10s',
+      `${(findOwnInstance()?.timeout ?? 10_000) / 1000}s`,
     )
     .addOption(
       new Option('--log-level <level>', 'the lowest level that is logged on stderr')
@@ -194,7 +207,7 @@ function checkExecUser(user: string): string {
 
 /** Checks the flags without starting anything. Throws UsageError. */
 function parseWorkerFlags(flags: Flags) {
-  const node = parseId(flags.node ?? hostname(), '--node');
+  const node = parseId(flags.node ?? findOwnInstance()?.nodeId ?? hostname(), '--node');
   const credentials = readCredentials(flags.tokenFile);
   const managers = parseManagerAddresses(flags.managers, '--managers', (address) => {
     const url = baseUrlFor(credentials)(address);
@@ -251,6 +264,8 @@ export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
         ? {}
         : { listenMetrics: parseEndpointFlag(flags.listenMetrics, '--listen-metrics') }),
       ...(flags.advertise === undefined ? {} : { advertise: parseHost(flags.advertise) }),
+      ...(flags.bindAddress === undefined ? {} : { bindAddress: parseIp(flags.bindAddress) }),
+      ...(flags.portRange === undefined ? {} : { portRange: parsePortRange(flags.portRange) }),
       ...(flags.dataDir === undefined ? {} : { dataDir: flags.dataDir }),
       ...(flags.maxLogSize === undefined
         ? {}
@@ -271,7 +286,9 @@ function parseAllowFlags(
   flags: Omit<Flags, 'managers'>,
   local: boolean,
 ): { readonly exec: boolean; readonly containers: false | ContainerPolicy } {
-  const { allow, allowMount, allowUser, allowNetwork } = flags;
+  // A worker that is an instance itself would take other instances along when it is replaced.
+  const { allow = findOwnInstance() === null ? undefined : ['handlers'] } = flags;
+  const { allowMount, allowUser, allowNetwork } = flags;
   const unknown = allow?.find((what) => !KINDS.includes(what));
   if (unknown !== undefined)
     throw new UsageError(
@@ -414,12 +431,30 @@ async function serve(
   stopWithin(drainTimeoutMs + worker.stopTimeoutMs + STOP_EXTRA_MS, `worker ${node}`);
   if (reason instanceof Error) printStderr(formatError(reason));
   started.catch(() => {});
-  await worker.close({ timeout: drainTimeoutMs });
+  await worker.close({
+    timeout: drainTimeoutMs,
+    stopTimeout: findOwnInstance()?.stopTimeout ?? Number.POSITIVE_INFINITY,
+    keepContainers: isRestartSignal(String(reason)),
+  });
   if (reason instanceof Error) throw new ExitError(EXIT.failed);
   announce(
     flags.json === true,
     { event: 'stopped', node, reason },
     `worker ${node} stopped (${reason})`,
+  );
+}
+
+function parseIp(text: string): string {
+  if (isIP(text) !== 0) return text;
+  throw new UsageError(`--bind-address ${text}: expected an IP address, such as 0.0.0.0 for all`);
+}
+
+function parsePortRange(text: string): [number, number] {
+  const [, first, last] = /^(\d+)-(\d+)$/.exec(text) ?? [];
+  const range: [number, number] = [Number(first), Number(last)];
+  if (isPortRange(range)) return range;
+  throw new UsageError(
+    `--port-range ${text}: expected the first and the last port, such as 20000-32000`,
   );
 }
 

@@ -109,7 +109,11 @@ export function addFlags(command: Command, flags: readonly Flag[], isPatch = fal
       usual && ` (default: ${usual})`,
     ];
     const value =
-      row.syntax !== 'boolean' ? ` <${placeholderOf(flag)}>` : isPatch ? ' [boolean]' : '';
+      row.syntax !== 'boolean' || (row.default === true && !isPatch)
+        ? ` <${placeholderOf(flag)}>`
+        : isPatch
+          ? ' [boolean]'
+          : '';
     const option = new Option(name + value, help.filter(Boolean).join(''));
     if (isRepeated) option.argParser(collect);
     if (row.syntax === 'choice')

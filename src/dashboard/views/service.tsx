@@ -148,7 +148,7 @@ function Details({ service }: Pick<Props, 'service'>) {
           'Health check':
             healthCheck &&
             (healthCheck.http === undefined
-              ? (healthCheck.command?.join(' ') ?? 'TCP')
+              ? (healthCheck.command?.join(' ') ?? (healthCheck.disable ? 'None' : 'TCP'))
               : `GET ${healthCheck.http}`),
           'Spread by': spreadBy,
           Route: route && toRule(route),

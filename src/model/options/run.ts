@@ -137,6 +137,11 @@ export const CONTAINER_ROWS = {
     default: '30m',
     description: 'How long the pull may take, or 0 for no limit',
   }),
+  init: option(boolean, {
+    default: true,
+    description:
+      "Runs the command under the engine's init, which forwards signals. false makes it process 1",
+  }),
   shmSizeMiB: option(size(1, 2 ** 30), {
     default: null,
     description: "The size of the container's /dev/shm",

@@ -2,11 +2,14 @@
 import { having, option } from './option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './run.js';
 import { TASK_ROWS } from './task.js';
-import { duration, integer, object } from './types.js';
+import { adjust, duration, integer, map, object, sortedKeys, text } from './types.js';
 
 export const MAX_REPLICAS = 10_000;
 const INSTANCES = integer(0, MAX_REPLICAS);
 const CHECK_DURATION = duration({ min: '100ms', max: '1h' });
+/** A token, and printable ASCII (RFC 9110, section 5). */
+const HEADER_PATTERN = "^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$";
+const HEADER_VALUE = text({ pattern: '^[\\x20-\\x7e]*$', maxLength: 4096 });
 
 export const UPDATE_ROWS = {
   maxSurge: option(INSTANCES, {
@@ -44,13 +47,18 @@ export const CHECK_ROWS = {
     default: 3,
     description: 'How many failures in a row make an instance unhealthy',
   }),
+  headers: option(adjust(map(HEADER_PATTERN, HEADER_VALUE, 32), sortedKeys), {
+    default: {},
+    description: 'The headers of an http check, such as Host',
+  }),
 };
 
 export const SERVICE_ROWS = {
   update: option(object(UPDATE_ROWS), { default: {}, description: 'How instances are replaced' }),
   healthCheck: option(object(CHECK_ROWS), {
     default: {},
-    description: 'One of http, tcp and command. Default: tcp if there is a port, else none',
+    description:
+      "One of http, tcp, command and disable. Default: the image's HEALTHCHECK, else tcp if there is a port",
   }),
   // Traefik polls every 5 s by default, and applies a change within 2 s.
   shutdownDelay: option(duration({ max: '1h' }), {
@@ -61,6 +69,10 @@ export const SERVICE_ROWS = {
 };
 
 /** The options of a task, of a program and of either kind of run that a service accepts. */
-export const INSTANCE_ROWS = having(TASK_ROWS, 'service');
+export const INSTANCE_ROWS = {
+  ...having(TASK_ROWS, 'service'),
+  // A server needs time for its requests, and a worker for its tasks. Kubernetes has the same.
+  stopTimeout: { ...TASK_ROWS.stopTimeout, default: 30_000 },
+};
 export const INSTANCE_PROGRAM_ROWS = having(PROGRAM_ROWS, 'service');
 export const INSTANCE_RUN_ROWS = { ...INSTANCE_PROGRAM_ROWS, ...CONTAINER_ROWS };

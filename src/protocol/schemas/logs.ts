@@ -7,9 +7,6 @@ const { output, outputSegments, outputBase64 } = AttemptResultSchema.properties;
 /** The output in the format of a result: see NO_RESULT in model/model.ts. */
 const outputFields = { output, outputSegments, outputBase64 };
 
-/** How much of the output stays with a result. */
-export const MAX_OUTPUT_TAIL_BYTES = 65_536;
-
 /** A log position: `from` bytes into the attempt with this epoch, or the first one after it. */
 const LogOffsetSchema = Type.Object({ epoch: Offset, from: Offset }, closed);
 /** A position in the output of a task: `from` bytes into the attempt with this `epoch`. */
@@ -63,7 +60,7 @@ export const LogQuerySchema = Type.Object(
     ),
     from: Type.Optional(
       Type.Integer({
-        minimum: -MAX_OUTPUT_TAIL_BYTES,
+        minimum: -Number.MAX_SAFE_INTEGER,
         maximum: Number.MAX_SAFE_INTEGER,
         description:
           'How many bytes of its output to skip. A negative number counts from the current end. Default: 0',

@@ -81,6 +81,7 @@ export const ServiceDefinitionSchema = Optional(
         }),
         tcp: Type.Literal(true, { description: 'The port must accept a connection' }),
         command: Words('Must end with exit code 0. Runs in the container, if there is one'),
+        disable: Type.Literal(true, { description: "No check, not even the image's" }),
         port: Type.String({ pattern: PORT_NAME_PATTERN, description: 'Default: the first port' }),
         ...requestFields(CHECK_ROWS),
       },

@@ -3,6 +3,7 @@ import type { RetryHints } from '../../model/attempts.js';
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
 import { type AttemptResult as ResultWith, NO_RESULT } from '../../model/model.js';
 import type { EncodedPayload } from '../../model/payload.js';
+import type { HealthCheck } from '../../model/service.js';
 import type { Assignment, ReportedResultSchema } from '../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { AttemptOutput } from './output.js';
@@ -36,6 +37,18 @@ export interface RunningAttempt {
    * ended, and the promise resolves when that part is gone. Called at most once, after `done`.
    */
   leftover?(): Promise<void> | null;
+  /** Whether it can outlive this process, so that the next one adopts it. */
+  readonly isAdoptable?: boolean;
+  /** Stops watching an adoptable attempt, and leaves it running. `done` may never settle. */
+  detach?(): void;
+}
+
+/** An attempt whose container an earlier process of this worker has started. */
+export interface AdoptedAttempt {
+  readonly assignment: Assignment;
+  readonly ranMs: number;
+  /** Those that the container was created with. */
+  readonly resources: AttemptResources;
 }
 
 /** Reads the page of results at `cursor`, or with null the first. Rejects if the attempt is stopped. */
@@ -47,10 +60,21 @@ export type CommandRunner = (
   signal: AbortSignal,
 ) => Promise<{ readonly error: string | null; readonly output: string }>;
 
+/** The container of an instance. */
+export interface StartedContainer {
+  readonly exec: CommandRunner;
+  /** null if the image has no digest from its repository. */
+  readonly imageDigest: string | null;
+  /** The image's own check, or null. Failures within `startPeriod` (milliseconds) do not count. */
+  readonly healthCheck: (HealthCheck & { readonly startPeriod: number }) | null;
+}
+
 /** How an executor reports to the worker while an attempt runs. */
 export interface ExecutorHooks {
   /** Called once when a container runs, or when a program is launched, which may still fail. */
-  onStarted?(runInContainer?: CommandRunner): void;
+  onStarted?(container?: StartedContainer): void;
+  /** Called while an instance cannot start, because another writes to one of its mounts. */
+  onWaiting?(reason: string): void;
   /** Reports the progress: `fraction` from 0 to 1, and a short message. Each may be null. */
   progress(fraction: number | null, message: string | null): void;
   /** Receives what the attempt writes. */

@@ -135,12 +135,13 @@ export class OutputRing {
 
 type OutputFields = EncodedOutput & Pick<AttemptResult, 'outputOffset' | 'outputTruncated'>;
 
-/** Stores the first `total` bytes of an attempt's output, beyond what fits in memory. */
+/** Stores the output of an attempt, beyond what fits in memory. It may drop the oldest bytes. */
 export interface OutputStore {
+  /** The position after the last byte. */
   readonly total: number;
-  /** Copies the chunk. Once the store is full, it drops all further chunks. Never throws. */
+  /** Copies the chunk. Never throws. */
   append(stream: OutputStream, chunk: Uint8Array): void;
-  /** Reads at most `PAGE_BYTES` from this position. Rejects if they have been removed. */
+  /** Reads at most `PAGE_BYTES` from this position, or from the next one that it has. */
   read(from: number): Promise<OutputChunk>;
   end(): void;
 }
@@ -286,11 +287,8 @@ export class AttemptOutput {
     const ring = this.#ring;
     const store = this.#store;
     if (from < ring.begin && store !== null && from < store.total) {
-      try {
-        return await store.read(from);
-      } catch {
-        // The stored log was removed meanwhile.
-      }
+      const chunk = await store.read(from).catch(() => null);
+      if (chunk !== null && chunk.from < ring.begin && chunk.bytes.length > 0) return chunk;
     }
     return from < ring.begin
       ? ring.output()

@@ -8,12 +8,22 @@ export interface AttemptLease {
   onRenewed: () => void;
 }
 
-/** A port of an instance. It listens on `port`, and others reach it at `host` and `hostPort`. */
+/** A port of an instance. It listens on `port`, and others reach it at `hostPort`. */
 export interface PortBinding {
   readonly name: string;
   readonly port: number;
-  readonly host: string;
   readonly hostPort: number;
+  /** The IP address at which a container engine publishes it, or null if none does. */
+  readonly bindAddress: string | null;
+}
+
+/** What an instance of a service has beyond any other attempt. */
+export interface InstanceResources {
+  readonly service: string;
+  readonly stopTimeout: number;
+  /** Where others reach it. */
+  readonly address: string;
+  readonly ports: readonly PortBinding[];
 }
 
 /** The devices and secrets that an attempt has while it runs. */
@@ -25,7 +35,7 @@ export interface AttemptResources {
   /** Only for an exclusive attempt. */
   readonly lease?: AttemptLease;
   /** Only for an instance of a service. */
-  readonly ports?: readonly PortBinding[];
+  readonly instance?: InstanceResources;
   /** Set if this program is the health check of an attempt, and runs beside it. */
   readonly isCheck?: true;
 }
@@ -38,13 +48,18 @@ const toUpperName = (name: string): string => name.toUpperCase().replaceAll('-',
 
 /** Secrets under their names, devices as `QUORATE_DEVICE_GPU=0,1`, and GPUs also for CUDA. */
 export function toEnvironment(
-  { devices, secrets, ports = [] }: AttemptResources,
+  { devices, secrets, instance }: AttemptResources,
   inherited: NodeJS.ProcessEnv = {},
 ): Record<string, string> {
   const variables: Record<string, string> = { ...secrets };
   for (const [kind, ids] of Object.entries(devices))
     variables[deviceVariable(kind)] = ids.join(',');
-  for (const { name, port } of ports) variables[`QUORATE_PORT_${toUpperName(name)}`] = String(port);
+  if (instance !== undefined) {
+    variables['QUORATE_SERVICE'] = instance.service;
+    variables['QUORATE_STOP_TIMEOUT_MS'] = String(instance.stopTimeout);
+    for (const { name, port } of instance.ports)
+      variables[`QUORATE_PORT_${toUpperName(name)}`] = String(port);
+  }
   if (devices['gpu'] !== undefined)
     Object.assign(variables, toGpuVariables(devices['gpu'], inherited));
   return variables;

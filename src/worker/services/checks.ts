@@ -10,13 +10,13 @@ const MAX_BODY_BYTES = 64 << 10;
 /** As in Kubernetes, a status from 200 to 399 is healthy. */
 export function checkHttp(
   { host, port }: Endpoint,
-  path: string,
+  { path, headers }: { readonly path: string; readonly headers?: Record<string, string> },
   signal: AbortSignal,
 ): Promise<string | null> {
   return new Promise((resolve) => {
     let problem: string | null = `GET ${path}: the connection ended without a response`;
     let hasResponse = false;
-    const request = get({ host, port, path, signal, agent: false }, (response) => {
+    const request = get({ host, port, path, headers, signal, agent: false }, (response) => {
       const { statusCode = 0 } = response;
       hasResponse = true;
       problem = statusCode >= 200 && statusCode < 400 ? null : `GET ${path}: status ${statusCode}`;

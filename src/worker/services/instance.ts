@@ -1,6 +1,6 @@
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
-import type { HealthCheck, InstanceOptions, InstanceStatus } from '../../model/service.js';
+import type { InstanceOptions, InstanceStatus } from '../../model/service.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import {
   type CommandRunner,
@@ -11,47 +11,66 @@ import {
   failure,
   formatStopReason,
   type RunningAttempt,
+  type StartedContainer,
   type StopReason,
   stoppedState,
 } from '../executors/executor.js';
 import { AttemptOutput } from '../executors/output.js';
 import type { AttemptResources, PortBinding } from '../resources/attempt-resources.js';
-import { checkHttp, checkTcp } from './checks.js';
+import type { Writer } from '../resources/directories.js';
+import { type DirectoryLocks, toWriter } from './directory-locks.js';
+import { watchHealth } from './health.js';
 import type { PortPool } from './ports.js';
 
 /** What all instances of a worker share. */
 export interface InstanceHost {
   readonly ports: PortPool;
+  readonly directories: DirectoryLocks;
   /** Where others reach this machine. */
   getAddress(): Promise<string>;
+  /** The IP address at which containers publish their ports, so that `address` reaches them. */
+  getBindAddress(address: string): Promise<string>;
   readonly clock: Clock;
 }
 
 export interface InstanceLaunch {
-  /** A container keeps its assignment in a label, and so its `hostPorts` over a restart. */
-  readonly assignment: Assignment & { readonly hostPorts?: InstanceStatus['ports'] };
+  readonly assignment: Assignment;
   readonly options: InstanceOptions;
   readonly executor: Executor;
   readonly hooks: ExecutorHooks;
+  /** Has `instance` only if the instance is adopted from an earlier process of the worker. */
   readonly resources: AttemptResources;
-  /** Called when the health has changed. */
-  report(status: InstanceStatus): void;
+  /** How long it has run under that process. */
+  readonly ranMs: number;
+  /** Called when the health has changed. `onAccepted` is called if the cluster stores this status. */
+  report(status: InstanceStatus, onAccepted?: () => void): void;
 }
 
-/** A starting instance is checked at least this often, so that a rollout does not wait for it. */
-const STARTING_INTERVAL_MS = 500;
+/** The wait before a restart in place doubles, and starts again after a run of STABLE_MS. */
+const MIN_BACKOFF_MS = 1000;
+const MAX_BACKOFF_MS = 60_000;
+const STABLE_MS = 120_000;
 
-/** The attempt of a service's instance: it has ports and health checks, and a delay before its end. */
+/**
+ * The attempt of a service's instance. It has ports and health checks, and a delay before its end.
+ * If it exits while the managers are away, it is restarted in place.
+ */
 export class InstanceAttempt implements RunningAttempt {
   readonly done: Promise<ExecutionOutcome>;
   readonly #launch: InstanceLaunch;
   readonly #host: InstanceHost;
-  /** Ends the checks. */
-  readonly #checking = new AbortController();
+  readonly #writer: Writer;
   readonly #ports: Record<string, number> = {};
   #address = '';
   #run: RunningAttempt | null = null;
-  #health: InstanceStatus['health'] = 'starting';
+  #leftover: Promise<void> | null = null;
+  /** Ends what goes on beside the run: the wait for its mounts, its checks, or its backoff. */
+  #activity = new AbortController();
+  /** null before the first report of this process. */
+  #health: InstanceStatus['health'] | null = null;
+  #imageDigest: string | null;
+  #restarts = 0;
+  #hasStarted: boolean;
   #wasListed: boolean;
   #stopReason: StopReason | null = null;
   #graceMs = Number.POSITIVE_INFINITY;
@@ -61,20 +80,36 @@ export class InstanceAttempt implements RunningAttempt {
   constructor(launch: InstanceLaunch, host: InstanceHost) {
     this.#launch = launch;
     this.#host = host;
-    this.#wasListed = launch.assignment.hostPorts !== undefined;
+    this.#writer = toWriter(launch.assignment);
+    this.#imageDigest = launch.options.imageDigest;
+    this.#hasStarted = this.#wasListed = launch.resources.instance !== undefined;
     this.done = this.#runToEnd()
       .catch((error: Error) => failure(`the instance could not be started: ${error.message}`))
       .finally(() => {
-        this.#checking.abort();
+        this.#activity.abort();
         this.#delay?.cancel();
         for (const port of Object.values(this.#ports)) host.ports.release(port);
+        const unlock = (): void => host.directories.release(this.#writer);
+        if (this.#leftover === null) unlock();
+        else void this.#leftover.then(unlock);
       });
+  }
+
+  get isAdoptable(): boolean {
+    return this.#hasStarted && this.#run?.isAdoptable === true;
+  }
+
+  detach(): void {
+    this.#activity.abort();
+    this.#delay?.cancel();
+    this.#stopReason ??= 'shutdown';
+    this.#run?.detach?.();
   }
 
   /** Signals it at once. */
   stop(reason: StopReason, graceMs: number): void {
     this.#stopReason ??= reason;
-    this.#checking.abort();
+    this.#activity.abort();
     this.#run?.stop(this.#stopReason, graceMs);
   }
 
@@ -82,7 +117,7 @@ export class InstanceAttempt implements RunningAttempt {
    * Unlists the instance from discovery, and stops it after `shutdownDelay` (at most `maxDelayMs`).
    */
   unlistAndStop(reason: StopReason, graceMs: number, maxDelayMs: number): void {
-    if (!this.#wasListed || reason === 'superseded') {
+    if (!this.#wasListed || (reason === 'superseded' && this.#isExclusive)) {
       this.stop(reason, graceMs);
       return;
     }
@@ -90,7 +125,7 @@ export class InstanceAttempt implements RunningAttempt {
     // A cancelled instance needs no report, because the cluster has already unlisted it.
     if (this.#stopReason === null && reason !== 'cancelled') this.#setHealth('stopping', null);
     this.#stopReason ??= reason;
-    this.#checking.abort();
+    this.#activity.abort();
     this.#graceMs = Math.min(this.#graceMs, graceMs);
     const delayMs = Math.min(this.#launch.options.shutdownDelay, maxDelayMs);
     if (clock.nowMs() + delayMs >= this.#signalAt) return;
@@ -100,111 +135,148 @@ export class InstanceAttempt implements RunningAttempt {
   }
 
   leftover(): Promise<void> | null {
-    return this.#run?.leftover?.() ?? null;
+    return this.#leftover;
+  }
+
+  get #isExclusive(): boolean {
+    return this.#launch.assignment.leaseDuration !== undefined;
+  }
+
+  get #isPublished(): boolean {
+    const { run } = this.#launch.assignment;
+    return run.type === 'container' && run.network !== 'host';
   }
 
   async #runToEnd(): Promise<ExecutionOutcome> {
-    const { assignment, options, executor, hooks } = this.#launch;
-    const { run, hostPorts } = assignment;
-    const pool = this.#host.ports;
-    this.#address = await this.#host.getAddress();
-    const isPublished = run.type === 'container' && run.network !== 'host';
-    const ports: PortBinding[] = [];
-    for (const { name, containerPort } of options.ports) {
-      const kept = hostPorts?.[name];
-      const hostPort = kept === undefined ? await pool.take() : pool.keep(kept);
-      this.#ports[name] = hostPort;
-      const port = isPublished ? (containerPort ?? hostPort) : hostPort;
-      ports.push({ name, host: this.#address, hostPort, port });
-    }
-    // A container from an earlier process (`hostPorts` is set) is already running, so even a
-    // stopped attempt must go on to its executor, which alone can stop it.
-    if (this.#stopReason !== null && hostPorts === undefined)
+    const { clock } = this.#host;
+    // An adopted container reaches its executor before any stop can, because only that can stop it.
+    const resources = this.#keepResources() ?? (await this.#takeResources());
+    if (this.#stopReason !== null)
       return createOutcome(stoppedState(this.#stopReason), {
         error: `${formatStopReason(this.#stopReason, 0)} before it was started`,
       });
-    const resources = { ...this.#launch.resources, ports };
-    const started = { ...assignment, hostPorts: this.#ports };
-    const runProgram: CommandRunner = (argv, signal) =>
-      this.#runProgram({ ...run, argv } as Assignment['run'], resources, signal);
-    const onStarted = (runCommand = runProgram): void =>
-      void this.#watchHealth(runCommand, isPublished);
-    this.#run = executor.start(started, { ...hooks, onStarted }, resources);
-    if (this.#stopReason !== null) this.#run.stop(this.#stopReason, assignment.stopTimeout);
-    return this.#run.done;
+    for (let backoffMs = MIN_BACKOFF_MS; ; backoffMs = Math.min(2 * backoffMs, MAX_BACKOFF_MS)) {
+      const startedAt = clock.nowMs();
+      this.#run = this.#start(resources);
+      const outcome = await this.#run.done;
+      this.#activity.abort();
+      this.#leftover = this.#run.leftover?.() ?? null;
+      if (clock.nowMs() - startedAt >= STABLE_MS) backoffMs = MIN_BACKOFF_MS;
+      const reason = outcome.result.error ?? 'it ended with exit code 0';
+      if (!(await this.#shouldRestart(reason, backoffMs))) return outcome;
+      this.#restarts++;
+      const notice = `\n[quorate: no manager responds, so it is restarted in place: ${reason}]\n`;
+      this.#launch.hooks.output.write('stderr', Buffer.from(notice));
+    }
+  }
+
+  /** Returns null unless the instance is adopted. */
+  #keepResources(): AttemptResources | null {
+    const { resources } = this.#launch;
+    if (resources.instance === undefined) return null;
+    this.#address = resources.instance.address;
+    for (const { name, hostPort } of resources.instance.ports)
+      this.#ports[name] = this.#host.ports.keep(hostPort);
+    this.#host.directories.keep(this.#writer);
+    return resources;
+  }
+
+  async #takeResources(): Promise<AttemptResources> {
+    const { assignment, options, resources } = this.#launch;
+    const host = this.#host;
+    const address = await host.getAddress();
+    this.#address = address;
+    const ports: PortBinding[] = [];
+    for (const { name, containerPort } of options.ports) {
+      const bindAddress = this.#isPublished ? await host.getBindAddress(address) : null;
+      const hostPort = await host.ports.take();
+      this.#ports[name] = hostPort;
+      ports.push({ name, bindAddress, hostPort, port: containerPort ?? hostPort });
+    }
+    await host.directories.acquire(this.#writer, this.#activity.signal, (reason) =>
+      this.#setHealth('waiting', reason),
+    );
+    const { stopTimeout } = assignment;
+    return { ...resources, instance: { service: options.service, stopTimeout, address, ports } };
+  }
+
+  #start(resources: AttemptResources): RunningAttempt {
+    const { assignment, options, executor, hooks } = this.#launch;
+    const isAdopted = this.#hasStarted && this.#restarts === 0;
+    this.#activity = new AbortController();
+    const { signal } = this.#activity;
+    const onStarted = (container?: StartedContainer): void => {
+      this.#hasStarted = true;
+      this.#imageDigest ??= container?.imageDigest ?? null;
+      if (signal.aborted) return;
+      // An adopted instance stays as it is listed until its checks have a verdict.
+      if (!isAdopted) this.#setHealth('starting', null);
+      void watchHealth({
+        options,
+        imageCheck: container?.healthCheck ?? null,
+        ranMs: isAdopted ? this.#launch.ranMs : 0,
+        isPublished: this.#isPublished,
+        clock: this.#host.clock,
+        signal,
+        runCommand: container?.exec ?? ((...rest) => this.#runProgram(resources, ...rest)),
+        getEndpoint: (port) => ({ host: this.#address, port: this.#ports[port] as number }),
+        report: (health, message) => this.#setHealth(health, message),
+      });
+    };
+    const onWaiting = (reason: string): void => {
+      if (!this.#hasStarted) this.#setHealth('waiting', reason);
+    };
+    const pinned = { ...assignment, instance: { ...options, imageDigest: this.#imageDigest } };
+    return executor.start(pinned, { ...hooks, onStarted, onWaiting }, resources);
+  }
+
+  /**
+   * Reports an exit. If the cluster stores that within the backoff, the managers are there and will
+   * replace the instance. The outcome is held back until then: once sent, it could arrive late, and
+   * end an instance that serves again.
+   */
+  async #shouldRestart(reason: string, backoffMs: number): Promise<boolean> {
+    if (!this.#hasStarted || this.#isExclusive) return false;
+    if (this.#stopReason !== null || this.#leftover !== null) return false;
+    const backoff = new AbortController();
+    this.#activity = backoff;
+    this.#health = 'restarting';
+    this.#report(reason, () => backoff.abort());
+    await pause(this.#host.clock, backoffMs, backoff.signal);
+    return !backoff.signal.aborted;
   }
 
   /** Runs a check as the instance's user, with its environment and limits. */
   async #runProgram(
-    run: Assignment['run'],
     { lease: _, ...resources }: AttemptResources,
+    argv: readonly string[],
     signal: AbortSignal,
   ): ReturnType<CommandRunner> {
-    const assignment = { ...this.#launch.assignment, run };
+    const { assignment: own, executor } = this.#launch;
+    const assignment = { ...own, run: { ...own.run, argv } as Assignment['run'] };
     const hooks = { progress() {}, output: new AttemptOutput(assignment, null) };
-    const check = this.#launch.executor.start(assignment, hooks, { ...resources, isCheck: true });
+    const check = executor.start(assignment, hooks, { ...resources, isCheck: true });
     signal.addEventListener('abort', () => check.stop('timeout', 0));
     const { state, result } = await check.done;
     return { error: state === 'succeeded' ? null : (result.error ?? state), output: result.output };
   }
 
-  async #watchHealth(runCommand: CommandRunner, isPublished: boolean): Promise<void> {
-    const { healthCheck: check, healthyDeadline } = this.#launch.options;
-    const { clock } = this.#host;
-    const { signal } = this.#checking;
-    if (check === null) {
-      // Without a health check, wait briefly: a program that cannot start will have ended by then.
-      await pause(clock, STARTING_INTERVAL_MS, signal);
-      if (!signal.aborted) this.#setHealth('healthy', null);
-      return;
-    }
-    const deadline = clock.nowMs() + healthyDeadline;
-    let failures = 0;
-    while (!signal.aborted) {
-      const problem = await this.#checkInTime(check, runCommand, isPublished);
-      if (signal.aborted) return;
-      failures = problem === null ? 0 : failures + 1;
-      if (problem === null) this.#setHealth('healthy', null);
-      else if (this.#health !== 'starting') {
-        if (failures >= check.failureThreshold) this.#setHealth('unhealthy', problem);
-      } else if (clock.nowMs() >= deadline)
-        this.#setHealth('unhealthy', `not healthy within ${healthyDeadline / 1000} s: ${problem}`);
-      const limitMs = this.#health === 'starting' ? STARTING_INTERVAL_MS : check.interval;
-      await pause(clock, Math.min(check.interval, limitMs), signal);
-    }
-  }
-
-  async #checkInTime(
-    check: HealthCheck,
-    runCommand: CommandRunner,
-    isPublished: boolean,
-  ): Promise<string | null> {
-    const { clock } = this.#host;
-    const ending = new AbortController();
-    const { signal } = ending;
-    const send = async (): Promise<string | null> => {
-      if (check.type === 'command') {
-        const { error, output } = await runCommand(check.argv, signal);
-        return error && [`${check.argv[0]}: ${error}`, output.trim()].filter(Boolean).join(': ');
-      }
-      const target = { host: this.#address, port: this.#ports[check.port] as number };
-      return check.type === 'http'
-        ? checkHttp(target, check.path, signal)
-        : checkTcp(target, isPublished, clock, signal);
-    };
-    const abort = (): void => ending.abort();
-    const timer = clock.after(check.timeout, abort);
-    this.#checking.signal.addEventListener('abort', abort);
-    const problem = await send().catch((error: Error) => error.message);
-    timer.cancel();
-    this.#checking.signal.removeEventListener('abort', abort);
-    return problem !== null && signal.aborted ? `no response within ${check.timeout} ms` : problem;
-  }
-
   #setHealth(health: InstanceStatus['health'], message: string | null): void {
-    if (health === this.#health || this.#address === '') return;
+    if (health === this.#health) return;
     this.#health = health;
     this.#wasListed ||= health === 'healthy';
-    this.#launch.report({ health, message, host: this.#address, ports: this.#ports });
+    this.#report(message);
+  }
+
+  #report(message: string | null, onAccepted?: () => void): void {
+    const status = {
+      health: this.#health as InstanceStatus['health'],
+      message,
+      host: this.#address,
+      ports: this.#ports,
+      restarts: this.#restarts,
+      ...(this.#imageDigest !== null && { imageDigest: this.#imageDigest }),
+    };
+    this.#launch.report(status, onAccepted);
   }
 }

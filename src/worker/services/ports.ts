@@ -5,31 +5,34 @@ import { createServer } from 'node:net';
 import type { Random } from '../../random.js';
 
 /** Nomad's range. It lies below the ports that Linux gives to outgoing connections. */
-const FIRST_PORT = 20_000;
-const PORT_COUNT = 12_001;
+const DEFAULT_RANGE = [20_000, 32_000] as const;
 
 /** Hands out free ports in turn, so that a proxy with an old list does not reach a new instance. */
 export class PortPool {
   readonly #inUse = new Set<number>();
   readonly #random: Random;
+  readonly #range: readonly [number, number];
   #next: number | null = null;
 
-  constructor(random: Random) {
+  constructor(random: Random, range: readonly [number, number] = DEFAULT_RANGE) {
     this.#random = random;
+    this.#range = range;
   }
 
   /** Rejects if no port of the range is free. */
   async take(): Promise<number> {
     // Several workers on one machine begin at different ports.
     this.#next ??= this.#random.uint32();
-    for (let tried = 0; tried < PORT_COUNT; tried++) {
-      const port = FIRST_PORT + (this.#next++ % PORT_COUNT);
+    const [first, last] = this.#range;
+    const count = last - first + 1;
+    for (let tried = 0; tried < count; tried++) {
+      const port = first + (this.#next++ % count);
       if (this.#inUse.has(port)) continue;
       this.#inUse.add(port);
       if (await canListen(port)) return port;
       this.#inUse.delete(port);
     }
-    throw new Error(`no port from ${FIRST_PORT} to ${FIRST_PORT + PORT_COUNT - 1} is free`);
+    throw new Error(`no port from ${first} to ${last} is free: widen the worker's --port-range`);
   }
 
   /** For a container that an earlier process of the worker has started. */

@@ -7,6 +7,7 @@ import type { Logger } from '../../logger.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
 import type { Assignment, StopRequest } from '../../protocol/schemas/workers.js';
 import {
+  type AdoptedAttempt,
   type ExecutionOutcome,
   createOutcome,
   type Executor,
@@ -51,6 +52,8 @@ interface Attempt {
   /** null while it waits for its lease, for devices, or for an older attempt of the same task. */
   run: RunningAttempt | null;
   resources: AttemptResources;
+  /** An earlier process of the worker has started it, and has given it its resources. */
+  readonly isAdopted: boolean;
   /** Set for an exclusive attempt, once it no longer waits for an older one. */
   lease: Lease | null;
   /** It was told to stop only because its lease is running out. */
@@ -108,6 +111,9 @@ const LEASE_EXPIRED = 'its lease could not be renewed: the worker did not reach 
 const toStopReason = (cause: StopReason | 'drain'): StopReason =>
   cause === 'drain' ? 'shutdown' : cause;
 
+const isAdoptable = ({ run, reason }: Attempt): boolean =>
+  reason === null && run?.isAdoptable === true;
+
 /** Starts and stops this node's attempts, and queues their outcomes. No epoch starts twice. */
 export class Attempts {
   readonly stats: AttemptStats = {
@@ -149,6 +155,8 @@ export class Attempts {
   readonly #idleWaiters: (() => void)[] = [];
   #maxGraceMs = Number.POSITIVE_INFINITY;
   #closed = false;
+  /** Whether close() leaves adoptable attempts running. */
+  #keepsAdoptable = false;
 
   constructor(options: AttemptsOptions) {
     this.leases = new Leases(options.clock);
@@ -197,8 +205,12 @@ export class Attempts {
     return held;
   }
 
-  /** `ranMs` is how long an earlier process of this worker has run it already. */
-  start(assignment: Assignment, ranMs = 0): void {
+  /** Whether some attempt could outlive this process. */
+  get hasAdoptable(): boolean {
+    return [...this.#byEpoch.values()].some(isAdoptable);
+  }
+
+  start(assignment: Assignment, adopted: AdoptedAttempt | null = null): void {
     if (this.#byEpoch.has(assignment.epoch)) return;
     if (this.#closed) {
       this.#report(
@@ -208,7 +220,7 @@ export class Attempts {
       return;
     }
     const { rateLimits } = assignment;
-    if (rateLimits && ranMs === 0 && !this.#rateGuard.admit(rateLimits, this.#clock.nowMs())) {
+    if (rateLimits && adopted === null && !this.#rateGuard.admit(rateLimits, this.#clock.nowMs())) {
       const error = 'it reached its worker late, and would have exceeded the rate limit';
       this.#report(assignment, createOutcome('released', { error }));
       return;
@@ -216,12 +228,13 @@ export class Attempts {
     const attempt: Attempt = {
       assignment,
       run: null,
-      resources: NO_ATTEMPT_RESOURCES,
+      resources: adopted?.resources ?? NO_ATTEMPT_RESOURCES,
+      isAdopted: adopted !== null,
       lease: null,
       isLeaseLost: false,
       mask: null,
       reason: null,
-      startedAt: -ranMs,
+      startedAt: -(adopted?.ranMs ?? 0),
       timeout: null,
       next: null,
       abandoned: false,
@@ -283,18 +296,36 @@ export class Attempts {
     this.#outbox.end({ taskId, epoch, state, result: toReportedResult(result) }, bytes);
   }
 
-  /** Starts no more attempts, waits up to `drainMs`, then stops the rest within `graceMs`. */
-  async close(reason: 'shutdown' | 'superseded', graceMs: number, drainMs = 0): Promise<void> {
+  /**
+   * Starts no more attempts, waits up to `drainMs`, then stops the rest within `graceMs`. With
+   * `keepsAdoptable`, those that the next process can adopt keep running: call detach() last.
+   */
+  async close(
+    reason: 'shutdown' | 'superseded',
+    graceMs: number,
+    drainMs = 0,
+    keepsAdoptable = false,
+  ): Promise<void> {
     this.#closed = true;
+    this.#keepsAdoptable = keepsAdoptable;
     for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
-    if (drainMs > 0 && this.#byEpoch.size > 0) {
+    if (drainMs > 0 && !this.#isIdle) {
       const timeout = new AbortController();
       await Promise.race([this.#idle(), pause(this.#clock, drainMs, timeout.signal)]);
       timeout.abort();
     }
     this.#maxGraceMs = graceMs;
-    for (const epoch of [...this.#byEpoch.keys()]) this.stop(epoch, reason);
+    for (const [epoch, attempt] of [...this.#byEpoch])
+      if (!this.#isKept(attempt)) this.stop(epoch, reason);
     await this.#idle();
+  }
+
+  /** Stops watching the attempts that close() has left running. */
+  detach(): void {
+    for (const { run, assignment } of this.#byEpoch.values()) {
+      run?.detach?.();
+      this.#logs.end(assignment, false);
+    }
   }
 
   /** `owner` caused the exit, and gets this state and error. The other attempts are released. */
@@ -303,7 +334,9 @@ export class Attempts {
     state: 'failed' | 'timedOut',
     error: ErrorReport,
   ): void {
-    for (const { assignment, mask, reason, lease } of this.#byEpoch.values()) {
+    for (const attempt of this.#byEpoch.values()) {
+      if (isAdoptable(attempt)) continue;
+      const { assignment, mask, reason, lease } = attempt;
       const { taskId, epoch, timeout } = assignment;
       const output = this.#logs.end(assignment, false)?.result();
       if (reason === 'superseded') continue;
@@ -330,8 +363,18 @@ export class Attempts {
     }
   }
 
+  #isKept(attempt: Attempt): boolean {
+    return this.#keepsAdoptable && isAdoptable(attempt);
+  }
+
+  /** Whether close() has nothing to wait for. */
+  get #isIdle(): boolean {
+    for (const attempt of this.#byEpoch.values()) if (!this.#isKept(attempt)) return false;
+    return true;
+  }
+
   #idle(): Promise<void> {
-    if (this.#byEpoch.size === 0) return Promise.resolve();
+    if (this.#isIdle) return Promise.resolve();
     return new Promise((resolve) => {
       this.#idleWaiters.push(resolve);
     });
@@ -375,7 +418,8 @@ export class Attempts {
 
   #launchWithDevices(attempt: Attempt): void {
     // PERF: most tasks need no devices.
-    if (attempt.assignment.devices === undefined) {
+    if (attempt.assignment.devices === undefined || attempt.isAdopted) {
+      if (attempt.isAdopted) this.#devices.mark(attempt.resources.devices, 'taken');
       this.#launch(attempt);
       return;
     }
@@ -480,7 +524,7 @@ export class Attempts {
       else
         attempt.run =
           secretsFailure === null
-            ? this.#execute(attempt, executor, hooks)
+            ? this.#execute(attempt, executor, hooks, ranMs)
             : finishedAttempt(secretsFailure);
     } catch (error) {
       // Executors must not throw. If one does, only this attempt fails, not the worker.
@@ -498,16 +542,21 @@ export class Attempts {
     );
   }
 
-  #execute(attempt: Attempt, executor: Executor, hooks: ExecutorHooks): RunningAttempt {
+  #execute(
+    attempt: Attempt,
+    executor: Executor,
+    hooks: ExecutorHooks,
+    ranMs: number,
+  ): RunningAttempt {
     const { assignment, resources, mask } = attempt;
     const { taskId, epoch, instance: options } = assignment;
     if (options === undefined) return executor.start(assignment, hooks, resources);
-    const report = ({ message, ...status }: InstanceStatus): void => {
+    const report = ({ message, ...status }: InstanceStatus, onAccepted?: () => void): void => {
       const masked = message && (mask?.text(message) ?? message).slice(0, MAX_HEALTH_CHARS);
       if (attempt.reason !== 'superseded')
-        this.#outbox.health(taskId, epoch, { ...status, message: masked });
+        this.#outbox.health(taskId, epoch, { ...status, message: masked }, onAccepted);
     };
-    const launch = { assignment, options, executor, hooks, resources, report };
+    const launch = { assignment, options, executor, hooks, resources, ranMs, report };
     return new InstanceAttempt(launch, this.#instanceHost);
   }
 
@@ -515,7 +564,7 @@ export class Attempts {
   #readSecrets(attempt: Attempt): ExecutionOutcome | null {
     const { secrets } = attempt.assignment;
     if (secrets === undefined || secrets.length === 0) return null;
-    const source = this.#secrets();
+    const source = attempt.isAdopted ? { read: () => attempt.resources.secrets } : this.#secrets();
     if (source === null)
       return codedFailure(
         'secretMissing',
@@ -609,7 +658,7 @@ export class Attempts {
   }
 
   #wakeIfIdle(): void {
-    if (this.#byEpoch.size === 0 && this.#idleWaiters.length > 0)
+    if (this.#idleWaiters.length > 0 && this.#isIdle)
       for (const resolve of this.#idleWaiters.splice(0)) resolve();
   }
 }

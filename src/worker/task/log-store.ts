@@ -1,17 +1,17 @@
-import { mkdirSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs';
+import { mkdirSync, readdirSync, statfsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { OutputStoreFactory, ReopenedStore } from '../executors/output.js';
-import { dataPath, StoredLog, segmentsPath } from './stored-log.js';
+import { StoredLog } from './stored-log.js';
 
 interface Entry {
-  readonly path: string;
+  readonly epoch: number;
+  readonly log: StoredLog;
   readonly taskId: string;
   readonly retentionMs: number;
-  bytes: number;
   /** null while the attempt runs. */
   finishedAt: MonotonicTime | null;
 }
@@ -22,22 +22,25 @@ const MIN_RETENTION_MS = 60_000;
 const UNSUCCESSFUL_RETENTION_MS = 86_400_000;
 const MAX_UNSUCCESSFUL_LOGS = 1000;
 const SWEEP_MS = 60_000;
-/** The largest share of the space for one log that its task did not ask to keep. */
-const MAX_TEMPORARY_SHARE = 0.5;
+/** The logs that tasks asked to keep give way to the others only beyond this share of the space. */
+const RETAINED_SHARE = 0.75;
+/** A running log with an equal share of the space has about this many parts. */
+const PARTS_PER_LOG = 16;
 /** The default limit is the smaller of these two. */
 const DEFAULT_MAX_BYTES = 1 << 30;
 const DEFAULT_DISK_SHARE = 0.1;
-/** EPOCH-RETENTION_MS-TASK_ID.log */
-const NAME = /^(\d+)-(\d+)-(.+)\.log$/;
+/** EPOCH-RETENTION_MS-TASK_ID.log, and for a later part EPOCH-RETENTION_MS-TASK_ID@POSITION.log */
+const NAME = /^(\d+)-(\d+)-([^@]+)(?:@(\d+))?\.log$/;
 
 /** Whether the task asked to keep the log. */
 const isRetained = ({ retentionMs }: Entry): boolean => retentionMs > MIN_RETENTION_MS;
+const sumBytes = (entries: readonly Entry[]): number =>
+  entries.reduce((sum, { log }) => sum + log.bytes, 0);
 
 /**
  * The logs on this worker's disk. A log is kept for as long as its task asked. By default that is a
- * minute, or a day if its attempt did not succeed. When the space is used up, the oldest logs
- * of finished attempts are deleted. Logs that a task asked to keep are deleted last, and only for
- * another such log. A log that gets no more space keeps its beginning.
+ * minute, or a day if its attempt did not succeed. When the space is used up, the largest
+ * running log loses its oldest part, or else the oldest finished log does.
  */
 export class LogStore implements OutputStoreFactory {
   readonly #directory: string;
@@ -48,6 +51,7 @@ export class LogStore implements OutputStoreFactory {
   readonly #entries = new Map<number, Entry>();
   /** The epochs of the logs that are kept for a day, oldest first. */
   readonly #unsuccessful = new Set<number>();
+  readonly #running = new Set<Entry>();
   /** The size of all logs. */
   bytes = 0;
   #timer: Timer;
@@ -68,79 +72,64 @@ export class LogStore implements OutputStoreFactory {
     mkdirSync(this.#directory, { recursive: true, mode: 0o700 });
     this.#maxBytes = options.maxBytes ?? getDefaultMaxBytes(this.#directory);
     const found = readdirSync(this.#directory).flatMap((file) => {
-      const [, epoch, retentionMs, taskId] = NAME.exec(file) ?? [];
+      const [, epoch, retentionMs, taskId, from = 0] = NAME.exec(file) ?? [];
       return taskId === undefined
         ? []
-        : [{ epoch: Number(epoch), retentionMs: Number(retentionMs), taskId }];
+        : [
+            {
+              file,
+              epoch: Number(epoch),
+              retentionMs: Number(retentionMs),
+              taskId,
+              from: Number(from),
+            },
+          ];
     });
-    for (const { epoch, retentionMs, taskId } of found.sort((a, b) => a.epoch - b.epoch)) {
-      const path = this.#buildPath(epoch, retentionMs, taskId);
-      const { size, mtimeMs } = statSync(dataPath(path));
-      const ageMs = Math.max(0, this.clock.wallMs() - (mtimeMs as WallTime));
-      this.#entries.set(epoch, {
-        path,
-        taskId,
-        retentionMs,
-        bytes: size,
-        finishedAt: this.clock.nowMs() - ageMs,
-      });
+    found.sort((a, b) => a.epoch - b.epoch || a.from - b.from);
+    for (const { file, epoch, retentionMs, taskId, from } of found) {
+      const { size, mtimeMs } = statSync(join(this.#directory, file));
+      const entry = this.#entries.get(epoch) ?? this.#add(epoch, retentionMs, taskId);
+      entry.log.addPart({ from, length: size, bytes: size });
+      entry.finishedAt =
+        this.clock.nowMs() - Math.max(0, this.clock.wallMs() - (mtimeMs as WallTime));
       this.bytes += size;
       // Keep the log as unsuccessful, because its attempt may have been lost with the earlier
       // process.
-      if (retentionMs <= MIN_RETENTION_MS) this.#markUnsuccessful(epoch);
+      if (!isRetained(entry)) this.#markUnsuccessful(epoch);
     }
     this.#timer = this.clock.after(0, () => this.#sweep());
   }
 
   open({ taskId, epoch, logRetention }: Assignment): StoredLog {
-    const retentionMs = Math.max(logRetention, MIN_RETENTION_MS);
-    const entry: Entry = {
-      path: this.#buildPath(epoch, retentionMs, taskId),
-      taskId,
-      retentionMs,
-      bytes: 0,
-      finishedAt: null,
-    };
     this.#remove(epoch);
-    this.#entries.set(epoch, entry);
-    return this.#createLog(epoch, entry);
+    const entry = this.#add(epoch, Math.max(logRetention, MIN_RETENTION_MS), taskId);
+    this.#running.add(entry);
+    return entry.log;
   }
 
   reopen({ taskId, epoch }: Assignment): ReopenedStore | null {
     const entry = this.#entries.get(epoch);
-    if (entry?.taskId !== taskId) return null;
-    try {
-      const store = this.#createLog(epoch, entry);
-      const writtenAt = store.resume();
-      entry.finishedAt = null;
-      this.#unsuccessful.delete(epoch);
-      return { store, writtenAt };
-    } catch {
-      return null;
-    }
+    if (entry?.taskId !== taskId || entry.finishedAt === null) return null;
+    const writtenAt = this.clock.wallMs() - (this.clock.nowMs() - entry.finishedAt);
+    entry.finishedAt = null;
+    this.#running.add(entry);
+    this.#unsuccessful.delete(epoch);
+    return { store: entry.log, writtenAt };
   }
 
-  #createLog(epoch: number, entry: Entry): StoredLog {
-    const { taskId } = entry;
-    const log = (text: string, extra: object = {}): void =>
-      this.#logger.log('warn', text, { taskId, epoch, ...extra });
-    return new StoredLog(
-      entry.path,
-      (bytes) => {
-        const retained = isRetained(entry);
-        const isTooLong = !retained && entry.bytes + bytes > this.#maxBytes * MAX_TEMPORARY_SHARE;
-        if (isTooLong || !(this.#fits(bytes) || this.#evict(bytes, retained))) {
-          log(
-            `the log of a task is cut off: the logs on this worker have reached their limit of ${this.#maxBytes} bytes`,
-          );
-          return false;
-        }
-        entry.bytes += bytes;
-        this.bytes += bytes;
-        return true;
+  #add(epoch: number, retentionMs: number, taskId: string): Entry {
+    const store = this;
+    const log = new StoredLog(join(this.#directory, `${epoch}-${retentionMs}-${taskId}`), {
+      get maxPartBytes() {
+        return store.#maxBytes / PARTS_PER_LOG / Math.max(1, store.#running.size);
       },
-      (error) => log('the log of a task cannot be written', { error: error.message }),
-    );
+      reserve: (bytes) => this.#reserve(bytes),
+      onError: (action, { message: error }) =>
+        this.#logger.log('warn', `the log of a task cannot be ${action}`, { taskId, epoch, error }),
+    });
+    const entry = { epoch, log, taskId, retentionMs, finishedAt: null };
+    this.#entries.set(epoch, entry);
+    return entry;
   }
 
   /** inResult and truncated: the attempt succeeded, and its result has all of the log, or its end. */
@@ -148,6 +137,7 @@ export class LogStore implements OutputStoreFactory {
     const entry = this.#entries.get(epoch);
     if (entry === undefined) return;
     entry.finishedAt = this.clock.nowMs();
+    this.#running.delete(entry);
     if (isRetained(entry)) return;
     if (how === 'inResult') this.#remove(epoch);
     if (how === 'unsuccessful') this.#markUnsuccessful(epoch);
@@ -158,31 +148,40 @@ export class LogStore implements OutputStoreFactory {
     if (this.#unsuccessful.size > MAX_UNSUCCESSFUL_LOGS) this.#remove(oldest);
   }
 
-  /** Returns the path of the log for readStored(), or null if there is none. */
-  find(taskId: string, epoch: number): string | null {
+  find(taskId: string, epoch: number): StoredLog | null {
     const entry = this.#entries.get(epoch);
-    return entry?.taskId === taskId ? entry.path : null;
+    return entry?.taskId === taskId ? entry.log : null;
   }
 
   close(): void {
     this.#timer.cancel();
   }
 
-  #buildPath(epoch: number, retentionMs: number, taskId: string): string {
-    return join(this.#directory, `${epoch}-${retentionMs}-${taskId}`);
+  #reserve(bytes: number): boolean {
+    if (bytes > this.#maxBytes) return false;
+    while (!this.#fits(bytes)) this.#freeSome();
+    this.bytes += bytes;
+    return true;
   }
 
-  #evict(bytes: number, retained: boolean): boolean {
-    const older = [...this.#entries].filter(([, { finishedAt }]) => finishedAt !== null);
-    const candidates = [
-      ...older.filter(([, entry]) => !isRetained(entry)),
-      ...(retained ? older.filter(([, entry]) => isRetained(entry)) : []),
-    ];
-    for (const [epoch] of candidates) {
-      if (this.#fits(bytes)) break;
-      this.#remove(epoch);
-    }
-    return this.#fits(bytes);
+  /** Takes space from the largest user. The finished logs count as one user. Some log has bytes. */
+  #freeSome(): void {
+    const all = [...this.#entries.values()].filter(({ log }) => log.bytes > 0);
+    const retained = all.filter(isRetained);
+    const candidates =
+      retained.length === all.length || sumBytes(retained) > this.#maxBytes * RETAINED_SHARE
+        ? retained
+        : all.filter((entry) => !isRetained(entry));
+    const finished = candidates.filter(({ finishedAt }) => finishedAt !== null);
+    const [largest] = candidates
+      .filter(({ finishedAt }) => finishedAt === null)
+      .sort((a, b) => b.log.bytes - a.log.bytes);
+    const { epoch, log, finishedAt } =
+      largest !== undefined && largest.log.bytes > sumBytes(finished)
+        ? largest
+        : (finished[0] as Entry);
+    this.bytes -= log.dropOldest();
+    if (log.bytes === 0 && finishedAt !== null) this.#remove(epoch);
   }
 
   #fits(bytes: number): boolean {
@@ -204,16 +203,9 @@ export class LogStore implements OutputStoreFactory {
     if (entry === undefined) return;
     this.#entries.delete(epoch);
     this.#unsuccessful.delete(epoch);
-    this.bytes -= entry.bytes;
-    // The data file last: if the process crashes in between, the next one finds the log by it.
-    try {
-      for (const path of [segmentsPath(entry.path), dataPath(entry.path)])
-        rmSync(path, { force: true });
-    } catch (error) {
-      this.#logger.log('warn', 'the log of a task cannot be deleted', {
-        error: (error as Error).message,
-      });
-    }
+    this.#running.delete(entry);
+    this.bytes -= entry.log.bytes;
+    entry.log.remove();
   }
 }
 

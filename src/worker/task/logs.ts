@@ -5,7 +5,6 @@ import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { toLogResponse, AttemptOutput } from '../executors/output.js';
 import { LogStore } from './log-store.js';
-import { readStored } from './stored-log.js';
 
 /**
  * The memory for the output of finished attempts. It is kept for late readers, because the cluster
@@ -89,10 +88,10 @@ export class TaskLogs {
   async read({ taskId, epoch, from, waitMs }: LogRequest): Promise<LogResponse> {
     const output = this.#running.get(epoch) ?? this.#finished.get(epoch);
     if (output !== undefined) return output.read(from, waitMs, this.#clock);
-    const path = this.#logStore?.find(taskId, epoch) ?? null;
-    if (path === null) return null;
-    return readStored(path, from).then(
-      (chunk) => toLogResponse(chunk, (to) => to >= chunk.size),
+    const log = this.#logStore?.find(taskId, epoch) ?? null;
+    if (log === null) return null;
+    return log.read(from).then(
+      (chunk) => toLogResponse(chunk, (to) => to >= log.total),
       () => null,
     );
   }

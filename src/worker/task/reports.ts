@@ -64,12 +64,13 @@ export class Outbox {
     this.onItem(progress === null);
   }
 
-  /** Reports the health of a service's instance. */
-  health(taskId: string, epoch: number, instance: InstanceStatus): void {
+  /** Reports the health of a service's instance. `onAccepted` is dropped if a newer item replaces it. */
+  health(taskId: string, epoch: number, instance: InstanceStatus, onAccepted?: () => void): void {
     if (this.#outcomes.has(epoch)) return;
     this.#pending.set(epoch, {
       item: { taskId, epoch, state: 'running', progress: null, instance },
       bytes: RUNNING_BYTES + JSON.stringify(instance).length,
+      onDecided: onAccepted ?? null,
     });
     this.onItem(true);
   }

@@ -1,90 +1,142 @@
-import { closeSync, openSync, statSync, writeSync } from 'node:fs';
+import { closeSync, openSync, rmSync, writeSync } from 'node:fs';
 import { type FileHandle, open } from 'node:fs/promises';
-import type { WallTime } from '../../model/time.js';
 import type { OutputStream } from '../executors/exec/launcher.js';
 import { type OutputChunk, type OutputStore, PAGE_BYTES } from '../executors/output.js';
 
 /** The most switches between the streams in one chunk that is read. */
 const MAX_SWITCHES = 4096;
 const POSITION_BYTES = 8;
-/** Marks truncation for people who read the file. API readers see the gap in the positions. */
-const CUT_NOTICE = Buffer.from('\n[quorate: output is missing here: no space for this log]\n');
 
 /** The output as it was written, so that people can read the file. */
-export const dataPath = (path: string): string => `${path}.log`;
+const dataPath = (path: string): string => `${path}.log`;
 /** The offsets (8 bytes, big-endian) at which the output switches streams, starting from stdout. */
-export const segmentsPath = (path: string): string => `${path}.segments`;
+const segmentsPath = (path: string): string => `${path}.segments`;
 
-/** One attempt's log in two files. Writes are synchronous, so a slow disk cannot fill memory. */
+/** A stretch of a log, in two files. */
+export interface LogPart {
+  /** The position of its first byte in the whole output. */
+  readonly from: number;
+  length: number;
+  /** The disk space of both files. */
+  bytes: number;
+}
+
+/** What a log needs from its store. */
+export interface LogSpace {
+  /** A new part is begun once the last one is this long. */
+  readonly maxPartBytes: number;
+  /** Makes room for that many bytes, perhaps by dropping parts of this log, or returns false. */
+  reserve(bytes: number): boolean;
+  onError(action: 'written' | 'deleted', error: Error): void;
+}
+
+/**
+ * One attempt's log. It is stored in parts, so that the oldest can be dropped. Writes are
+ * synchronous, so a slow disk cannot fill memory.
+ */
 export class StoredLog implements OutputStore {
   total = 0;
+  /** The disk space of all parts. */
+  bytes = 0;
   readonly #path: string;
-  readonly #mayGrow: (bytes: number) => boolean;
-  readonly #onError: (error: Error) => void;
+  readonly #space: LogSpace;
+  /** Oldest first. */
+  readonly #parts: LogPart[] = [];
+  /** The files of the last part. If null, the next write begins a new part. */
   #files: { readonly data: number; readonly segments: number } | null = null;
   #stream: OutputStream = 'stdout';
-  #full = false;
+  #hasFailed = false;
 
-  /** `mayGrow` reserves space, or returns false. `onError` is called once if a write fails. */
-  constructor(path: string, mayGrow: (bytes: number) => boolean, onError: (error: Error) => void) {
+  constructor(path: string, space: LogSpace) {
     this.#path = path;
-    this.#mayGrow = mayGrow;
-    this.#onError = onError;
+    this.#space = space;
   }
 
-  /** Continues existing files, and returns the time of their last write. Throws without them. */
-  resume(): WallTime {
-    const { size, mtimeMs } = statSync(dataPath(this.#path));
-    const switches = statSync(segmentsPath(this.#path)).size / POSITION_BYTES;
-    this.total = size;
-    this.#stream = size === 0 || switches % 2 === 0 ? 'stdout' : 'stderr';
-    return mtimeMs;
+  /** Adds a part whose files exist, after the parts before it. */
+  addPart(part: LogPart): void {
+    this.#parts.push(part);
+    this.total = part.from + part.length;
+    this.bytes += part.bytes;
   }
 
   append(stream: OutputStream, chunk: Uint8Array): void {
-    if (chunk.length === 0 || this.#full) return;
-    if (this.#mayGrow(chunk.length + POSITION_BYTES)) {
-      this.#write(stream, chunk);
-      if (!this.#full) this.total += chunk.length;
-      return;
-    }
-    this.#full = true;
-    if (this.total > 0) this.#write('stderr', CUT_NOTICE);
+    if (chunk.length === 0 || this.#hasFailed) return;
+    if (this.#space.reserve(chunk.length + POSITION_BYTES)) this.#write(stream, chunk);
+    else this.end();
+    this.total += chunk.length;
   }
 
   #write(stream: OutputStream, chunk: Uint8Array): void {
+    if ((this.#parts.at(-1)?.length ?? 0) >= this.#space.maxPartBytes) this.end();
+    if (this.#files === null) {
+      this.#parts.push({ from: this.total, length: 0, bytes: 0 });
+      this.#stream = 'stdout';
+    }
+    const part = this.#parts.at(-1) as LogPart;
+    part.bytes += chunk.length + POSITION_BYTES;
+    this.bytes += chunk.length + POSITION_BYTES;
     try {
+      // Only the user of the worker may read the output of programs.
       this.#files ??= {
-        data: this.#open(dataPath(this.#path)),
-        segments: this.#open(segmentsPath(this.#path)),
+        data: openSync(dataPath(this.#pathOf(part)), 'w', 0o600),
+        segments: openSync(segmentsPath(this.#pathOf(part)), 'w', 0o600),
       };
       if (stream !== this.#stream) {
         const position = Buffer.alloc(POSITION_BYTES);
-        position.writeBigUInt64BE(BigInt(this.total));
+        position.writeBigUInt64BE(BigInt(part.length));
         writeAll(this.#files.segments, position);
         this.#stream = stream;
       }
       writeAll(this.#files.data, chunk);
+      part.length += chunk.length;
     } catch (error) {
-      this.#full = true;
-      this.#onError(error as Error);
+      this.#hasFailed = true;
+      this.#space.onError('written', error as Error);
     }
   }
 
-  read(from: number): Promise<OutputChunk> {
-    return readStored(this.#path, from, this.total);
+  /** Deletes the oldest part, and returns its disk space; or 0 if there is none. */
+  dropOldest(): number {
+    const part = this.#parts.shift();
+    if (part === undefined) return 0;
+    if (this.#parts.length === 0) this.end();
+    this.bytes -= part.bytes;
+    // The data file last: if the process crashes in between, the next one finds the part by it.
+    try {
+      for (const toPath of [segmentsPath, dataPath])
+        rmSync(toPath(this.#pathOf(part)), { force: true });
+    } catch (error) {
+      this.#space.onError('deleted', error as Error);
+    }
+    return part.bytes;
+  }
+
+  remove(): void {
+    while (this.#parts.length > 0) this.dropOldest();
+  }
+
+  async read(position: number): Promise<OutputChunk> {
+    const from = position < 0 ? Math.max(0, this.total + position) : position;
+    const part = this.#parts.find((each) => from < each.from + each.length);
+    if (part === undefined) return { from: this.total, bytes: Buffer.alloc(0), segments: [] };
+    try {
+      const chunk = await readPart(this.#pathOf(part), Math.max(0, from - part.from), part.length);
+      return { ...chunk, from: part.from + chunk.from };
+    } catch (error) {
+      if (this.#parts.includes(part)) throw error;
+      // The part was dropped meanwhile.
+      return this.read(from);
+    }
   }
 
   end(): void {
     const files = this.#files;
     this.#files = null;
-    this.#full = true;
     if (files !== null) for (const file of [files.data, files.segments]) closeSync(file);
   }
 
-  /** Only the user of the worker may read the output of programs. */
-  #open(path: string): number {
-    return openSync(path, this.total === 0 ? 'w' : 'a', 0o600);
+  #pathOf({ from }: LogPart): string {
+    return from === 0 ? this.#path : `${this.#path}@${from}`;
   }
 }
 
@@ -92,30 +144,20 @@ function writeAll(file: number, bytes: Uint8Array): void {
   for (let offset = 0; offset < bytes.length; ) offset += writeSync(file, bytes, offset);
 }
 
-/**
- * Reads at most PAGE_BYTES from this position, which counts from the end if it is negative. Works
- * while the log grows, and for logs of earlier processes. `size` is the length of the whole log.
- */
-export async function readStored(
-  path: string,
-  from: number,
-  maxSize = Number.POSITIVE_INFINITY,
-): Promise<OutputChunk & { readonly size: number }> {
+/** Reads at most PAGE_BYTES of a part of this `length`. Positions count from its beginning. */
+async function readPart(path: string, begin: number, length: number): Promise<OutputChunk> {
   const data = await open(dataPath(path));
   try {
     const segments = await open(segmentsPath(path));
     try {
-      const size = Math.min(maxSize, (await data.stat()).size);
-      const begin = from < 0 ? Math.max(0, size + from) : Math.min(from, size);
       const switches = await readSwitches(segments, begin);
       const cut = switches.next[MAX_SWITCHES - 1] ?? Number.POSITIVE_INFINITY;
-      const bytes = Buffer.alloc(Math.min(size, begin + PAGE_BYTES, cut) - begin);
+      const bytes = Buffer.alloc(Math.min(length, begin + PAGE_BYTES, cut) - begin);
       const { bytesRead } = await data.read(bytes, 0, bytes.length, begin);
       return {
         from: begin,
         bytes: bytes.subarray(0, bytesRead),
         segments: toSegments(begin, begin + bytesRead, switches),
-        size,
       };
     } finally {
       await segments.close();

@@ -27,7 +27,10 @@ import { REQUEST_ROWS } from '../../../src/model/options/task.js';
 import { duration, list, map, object } from '../../../src/model/options/types.js';
 import { QueueOptionsSchema, QueueViewSchema } from '../../../src/protocol/schemas/queues.js';
 import { ScheduleBodySchema } from '../../../src/protocol/schemas/schedules.js';
-import { ServiceDefinitionSchema } from '../../../src/protocol/schemas/services.js';
+import {
+  type ServiceDefinition,
+  ServiceDefinitionSchema,
+} from '../../../src/protocol/schemas/services.js';
 import { TaskRequestSchema, TaskViewSchema } from '../../../src/protocol/schemas/tasks.js';
 import { VirtualCluster } from './helpers.js';
 
@@ -40,7 +43,10 @@ const MOUNT = { source: '/a', target: '/b' };
 
 /** A row gets the first of these that it accepts, and that is not its default. */
 const SAMPLES: { readonly [Name in Exclude<Syntax, 'choice'>]: readonly Sample[] } = {
-  boolean: [[null, true]],
+  boolean: [
+    [null, true],
+    ['false', false],
+  ],
   constraint: [['zone', [CONSTRAINT], [{ ...CONSTRAINT, values: [] }]]],
   cpu: [['1.5', 1500]],
   device: [['gpu=2', { gpu: 2 }]],
@@ -204,7 +210,9 @@ for (const flag of listFlags(QUEUE_ROWS))
 t.test('the options of a service', async (t) => {
   for (const flag of listFlags(SERVICE_ROWS)) {
     const { input, shown } = sampleOf(flag);
-    const definition = { command: ['true'], ports: ['http'], ...nest(flag.path, input) };
+    const given: ServiceDefinition = nest(flag.path, input);
+    const healthCheck = { http: '/', ...given.healthCheck };
+    const definition = { command: ['true'], ports: ['http'], ...given, healthCheck };
     t.ok(matches(ServiceDefinitionSchema, definition), flag.name);
     const stored = toDefinition(parseService(replica, 'web', definition, null));
     t.same(valueAt(stored, flag.path), shown, flag.name);

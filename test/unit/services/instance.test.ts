@@ -2,21 +2,31 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import t from '../../exact-tap.js';
-import type { InstanceOptions } from '../../../src/model/service.js';
+import type { Mount } from '../../../src/model/model.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { DirectoryLocks } from '../../../src/worker/services/directory-locks.js';
+import { freePort } from '../manager/process-helpers.js';
+import type { InstanceOptions, InstanceStatus } from '../../../src/model/service.js';
 import { systemRandom } from '../../../src/random.js';
 import {
   createOutcome,
   type ExecutionOutcome,
   type Executor,
+  failure,
 } from '../../../src/worker/executors/executor.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.js';
 import { checkHttp } from '../../../src/worker/services/checks.js';
-import { InstanceAttempt } from '../../../src/worker/services/instance.js';
+import {
+  InstanceAttempt,
+  type InstanceHost,
+  type InstanceLaunch,
+} from '../../../src/worker/services/instance.js';
 import { PortPool } from '../../../src/worker/services/ports.js';
 import { ManualClock } from '../../manual-clock.js';
 import { assignment } from '../worker/helpers.js';
 
+const DIGEST = `sha256:${'a'.repeat(64)}`;
 const OPTIONS: InstanceOptions = {
   service: 'api',
   version: 1,
@@ -27,66 +37,222 @@ const OPTIONS: InstanceOptions = {
   shutdownDelay: 10_000,
 };
 
-async function start() {
+/** The instances of one worker. `seen` has their reports and signals. */
+function createWorker() {
   const clock = new ManualClock();
-  const seen: string[] = [];
-  const executor: Executor = {
-    start(_, hooks) {
-      let end: (outcome: ExecutionOutcome) => void;
-      const done = new Promise<ExecutionOutcome>((resolve) => {
-        end = resolve;
-      });
-      hooks.onStarted?.();
-      return {
-        done,
-        stop() {
-          seen.push('signal');
-          end(createOutcome('cancelled', {}));
-        },
-      };
-    },
+  const host: InstanceHost = {
+    clock,
+    ports: new PortPool(systemRandom),
+    directories: new DirectoryLocks(),
+    getAddress: async () => '127.0.0.1',
+    getBindAddress: async (address) => address,
   };
-  const attempt = new InstanceAttempt(
-    {
-      assignment: assignment(1),
-      options: OPTIONS,
-      executor,
-      hooks: { progress() {}, output: new AttemptOutput(assignment(1), null) },
-      resources: NO_ATTEMPT_RESOURCES,
-      report: ({ health }) => void seen.push(health),
-    },
-    { clock, ports: new PortPool(systemRandom), getAddress: async () => '127.0.0.1' },
-  );
   const elapse = (ms: number): Promise<void> => clock.advance(ms);
-  await elapse(0);
-  return { attempt, seen, elapse };
+  const start = async (changes: Partial<Assignment> = {}, launch: Partial<InstanceLaunch> = {}) => {
+    const own = { ...assignment(1), instance: OPTIONS, ...changes };
+    const instance = {
+      seen: [] as string[],
+      last: null as InstanceStatus | null,
+      /** The assignments of its runs. */
+      runs: [] as Assignment[],
+      isPassing: true,
+      exit: (_: ExecutionOutcome): void => {},
+      accept: (): void => {},
+      leftover: null as Promise<void> | null,
+    };
+    const executor: Executor = {
+      start(started, hooks) {
+        instance.runs.push(started);
+        const done = new Promise<ExecutionOutcome>((resolve) => {
+          instance.exit = resolve;
+        });
+        hooks.onStarted?.({
+          exec: async () => ({ error: instance.isPassing ? null : 'failed', output: '' }),
+          imageDigest: DIGEST,
+          healthCheck: null,
+        });
+        return {
+          done,
+          leftover: () => instance.leftover,
+          stop() {
+            instance.seen.push('signal');
+            instance.exit(createOutcome('cancelled', {}));
+          },
+        };
+      },
+    };
+    const attempt = new InstanceAttempt(
+      {
+        assignment: own,
+        options: own.instance,
+        executor,
+        hooks: { progress() {}, output: new AttemptOutput(own, null) },
+        resources: NO_ATTEMPT_RESOURCES,
+        ranMs: 0,
+        report(status, onAccepted = () => {}) {
+          instance.seen.push(status.health);
+          instance.last = status;
+          instance.accept = onAccepted;
+        },
+        ...launch,
+      },
+      host,
+    );
+    await elapse(0);
+    return Object.assign(instance, { attempt });
+  };
+  return { start, elapse };
 }
 
-t.test('S6: a listed instance is signalled only after its delay', async (t) => {
-  const { attempt, seen, elapse } = await start();
-  await elapse(500);
-  attempt.unlistAndStop('shutdown', 1000, 60_000);
-  await elapse(9999);
-  t.same(seen, ['healthy', 'stopping']);
-  await elapse(1);
-  t.same(seen, ['healthy', 'stopping', 'signal']);
-});
+for (const reason of ['shutdown', 'superseded'] as const)
+  t.test(`S6: a listed instance is signalled only after its delay (${reason})`, async (t) => {
+    const { start, elapse } = createWorker();
+    const { attempt, seen } = await start();
+    await elapse(500);
+    attempt.unlistAndStop(reason, 1000, 60_000);
+    await elapse(9999);
+    t.same(seen, ['starting', 'healthy', 'stopping']);
+    await elapse(1);
+    t.same(seen, ['starting', 'healthy', 'stopping', 'signal']);
+  });
 
 t.test('a deadline shortens the delay, and a second stop does not extend it', async (t) => {
-  const { attempt, seen, elapse } = await start();
+  const { start, elapse } = createWorker();
+  const { attempt, seen } = await start();
   await elapse(500);
   attempt.unlistAndStop('cancelled', 1000, 3000);
   await elapse(2000);
   attempt.unlistAndStop('cancelled', 1000, 60_000);
   await elapse(1000);
-  t.same(seen, ['healthy', 'signal']);
+  t.same(seen, ['starting', 'healthy', 'signal']);
 });
 
 t.test('an instance that was never listed is signalled at once', async (t) => {
-  const { attempt, seen, elapse } = await start();
+  const { start, elapse } = createWorker();
+  const { attempt, seen } = await start();
   attempt.unlistAndStop('cancelled', 1000, 60_000);
   await elapse(500);
-  t.same(seen, ['signal']);
+  t.same(seen, ['starting', 'signal']);
+});
+
+t.test('without managers an instance is restarted in place, with backoff', async (t) => {
+  const { start, elapse } = createWorker();
+  const instance = await start();
+  for (const [ranMs, backoffMs] of [
+    [500, 1000],
+    [500, 2000],
+    [500, 4000],
+    [120_000, 1000],
+  ] as const) {
+    const { length } = instance.runs;
+    await elapse(ranMs);
+    instance.exit(failure('exit code 3'));
+    await elapse(backoffMs - 1);
+    t.match(instance.last, { health: 'restarting', message: 'exit code 3' });
+    await elapse(1);
+    t.match(instance.last, { health: 'starting', restarts: length });
+  }
+  t.equal(instance.runs.at(-1)?.instance?.imageDigest, DIGEST, 'it keeps its image');
+  instance.exit(failure('the last'));
+  await elapse(0);
+  instance.accept();
+  t.equal((await instance.attempt.done).result.error, 'the last', 'the managers take over');
+  await elapse(60_000);
+  t.equal(instance.runs.length, 5);
+});
+
+t.test('an instance that is exclusive, or was told to stop, is not restarted', async (t) => {
+  const { start, elapse } = createWorker();
+  const instances = [await start({ leaseDuration: 10_000 }), await start(), await start()];
+  await elapse(500);
+  instances[1]?.attempt.unlistAndStop('cancelled', 1000, 60_000);
+  for (const { exit } of instances) exit(failure('exit code 3'));
+  await elapse(500);
+  instances[2]?.attempt.unlistAndStop('cancelled', 1000, 60_000);
+  await elapse(60_000);
+  for (const { attempt, runs } of instances)
+    t.same([(await attempt.done).result.error, runs.length], ['exit code 3', 1]);
+});
+
+t.test('an adopted instance reports only the verdicts of its checks', async (t) => {
+  const timing = { interval: 1000, timeout: 1000, failureThreshold: 3 };
+  const instance = {
+    ...OPTIONS,
+    healthCheck: { ...timing, type: 'command', argv: ['x'] },
+  } as const;
+  const ports = [{ name: 'http', port: 80, hostPort: 20_001, bindAddress: '10.0.0.1' }];
+  const resources = {
+    ...NO_ATTEMPT_RESOURCES,
+    instance: { service: 'api', stopTimeout: 0, address: '10.0.0.1', ports },
+  };
+  const { start, elapse } = createWorker();
+  const adopted = await start({ instance }, { resources, ranMs: 3_600_000 });
+  t.match(adopted.last, { health: 'healthy', host: '10.0.0.1', ports: { http: 20_001 } });
+  adopted.isPassing = false;
+  await elapse(3000);
+  adopted.isPassing = true;
+  await elapse(1000);
+  t.same(adopted.seen, ['healthy', 'unhealthy', 'healthy']);
+});
+
+const mounting = (source: string, more: Partial<Mount> = {}): Partial<Assignment> => ({
+  run: {
+    type: 'container',
+    image: 'db',
+    mounts: [{ source, target: '/d', readOnly: false, ...more }],
+  },
+});
+
+t.test('one instance at a time writes to a directory', async (t) => {
+  const shared = { shared: true };
+  for (const [first, second, waits] of [
+    [mounting('/srv/db'), mounting('/srv/db/'), true],
+    [mounting('/srv/db'), mounting('/srv/db/wal'), true],
+    [mounting('/srv/db'), mounting('/srv/other/../.'), true],
+    [mounting('/srv/db'), mounting('/srv/db', shared), true],
+    [mounting('/srv/db', shared), mounting('/srv/db'), true],
+    [mounting('/srv/db', shared), mounting('/srv/db', shared), false],
+    [mounting('/srv/db'), mounting('/srv/db', { readOnly: true }), false],
+    [mounting('/srv/db'), mounting('/srv/db2'), false],
+  ] as const) {
+    const { start } = createWorker();
+    await start(first);
+    t.same((await start(second)).seen, [waits ? 'waiting' : 'starting'], JSON.stringify(second));
+  }
+});
+
+t.test('a directory stays locked between restarts, and while a container survives', async (t) => {
+  const { start, elapse } = createWorker();
+  const first = await start({ ...mounting('/srv/db'), taskId: 'db:1' });
+  const [stopped, second, third] = [
+    await start(mounting('/srv')),
+    await start(mounting('/srv')),
+    await start(mounting('/srv')),
+  ];
+  t.equal(second.last?.message, 'it waits for db:1, which writes to /srv/db');
+  stopped.attempt.unlistAndStop('cancelled', 1000, 60_000);
+  t.equal((await stopped.attempt.done).result.error, 'cancelled before it was started');
+  const countRuns = (): number[] => [first, stopped, second, third].map(({ runs }) => runs.length);
+  first.exit(failure('exit code 3'));
+  await elapse(1000);
+  t.same(countRuns(), [2, 0, 0, 0]);
+  let end = (): void => {};
+  first.leftover = new Promise((resolve) => {
+    end = resolve;
+  });
+  first.attempt.stop('superseded', 0);
+  await elapse(60_000);
+  t.same(countRuns(), [2, 0, 0, 0]);
+  end();
+  await elapse(0);
+  t.same(countRuns(), [2, 0, 1, 0]);
+});
+
+t.test('ports come from the range', async (t) => {
+  const port = await freePort();
+  const pool = new PortPool(systemRandom, [port, port]);
+  t.equal(await pool.take(), port);
+  await t.rejects(pool.take(), { message: /--port-range/ });
 });
 
 t.test('S6: a port that was released is not the next one', async (t) => {
@@ -115,5 +281,5 @@ for (const [name, response, expected] of [
     t.teardown(() => void server.close());
     const { port } = server.address() as AddressInfo;
     const { signal } = new AbortController();
-    t.equal(await checkHttp({ host: '127.0.0.1', port }, '/', signal), expected);
+    t.equal(await checkHttp({ host: '127.0.0.1', port }, { path: '/' }, signal), expected);
   });

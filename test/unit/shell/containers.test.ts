@@ -209,13 +209,14 @@ t.test('a worker logs once that the container engine does not respond', async (t
     policy: ALLOW_ALL,
     limits: { maxMemoryMiB: 1024, maxProcesses: 100 },
     hasGpus: () => false,
-    worker: { key: 'k', start: '1', nodeId: 'n', cluster: null },
+    worker: { key: 'k', isStored: true, start: '1', nodeId: 'n', cluster: null },
     isNeeded: () => false,
+    onAdopted: () => t.fail('there is no container'),
     onChange: () => t.fail('the engine never answered, so nothing may change'),
     clock,
     logger,
   });
-  t.same(await executor.open(), []);
+  await executor.open();
   t.equal(executor.available, false);
   t.same(lines, [
     `info the container engine at ${socket} does not respond: no containers are started here until it does`,

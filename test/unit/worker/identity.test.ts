@@ -37,6 +37,11 @@ t.test(
     const renamed = await open();
     t.match(renamed, { nodeId: 'w-abc', key: first.key }, 'an assigned name is kept');
     await renamed.release();
+    for (const managers of [['http://b:1', 'http://0:1'], ['http://0:1']]) {
+      const moved = await open('w', managers);
+      t.equal(moved.key, first.key, 'its managers are replaced one at a time');
+      await moved.release();
+    }
   },
 );
 

@@ -1,5 +1,6 @@
 /** The output of attempts: in memory, on disk, and when it is read. */
-import { readdirSync } from 'node:fs';
+import { readdirSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { splitByStream } from '../../../src/client/output.js';
 import type { LogResponse } from '../../../src/protocol/schemas/logs.js';
@@ -158,51 +159,58 @@ t.test(
   },
 );
 
-t.test('logs on disk have a size limit, and the oldest are deleted first', async (t) => {
+t.test('logs on disk have a size limit, keep their end, and share the space', async (t) => {
   const clock = new ManualClock();
-  const logs = new TaskLogs(clock, silentLogger);
   const directory = folder(t);
-  logs.storeIn(directory, 1_000_000);
-  t.teardown(() => logs.close());
-  const write = (epoch: number, bytes: number, logRetention = 0): void => {
-    const output = logs.begin({ ...assignment(epoch, 'task-1'), logRetention });
-    for (let at = 0; at < bytes; at += 50_000)
-      output.write('stdout', Buffer.alloc(50_000, String(epoch)));
+  const open = (): TaskLogs => {
+    const logs = new TaskLogs(clock, silentLogger);
+    logs.storeIn(directory, 2_000_000);
+    t.teardown(() => logs.close());
+    return logs;
+  };
+  const logs = open();
+  const outputs = new Map<number, AttemptOutput>();
+  /** Each line has 1000 bytes, and begins with its number. */
+  const toLine = (number: number): string => `${`${number}`.padEnd(999)}\n`;
+  const write = (epoch: number, lines: number, logRetention = 0): void => {
+    const output = outputs.get(epoch) ?? logs.begin({ ...assignment(epoch), logRetention });
+    outputs.set(epoch, output);
+    for (let left = lines; left > 0; left--)
+      output.write('stdout', Buffer.from(toLine(output.total / 1000)));
+  };
+  /** How many lines can be read, to the nearest 100. They must be the last ones. */
+  const count = async (epoch: number, from = logs): Promise<number> => {
+    const { out, gone } = await readAll((at) =>
+      from.read({ taskId: `t${epoch}`, epoch, from: at, waitMs: 0 }),
+    );
+    const lines = (outputs.get(epoch) as AttemptOutput).total / 1000 - gone / 1000;
+    t.ok(out === Array.from({ length: lines }, (_, at) => toLine(gone / 1000 + at)).join(''));
+    const used = readdirSync(directory).map((name) => statSync(join(directory, name)).size);
+    t.ok(used.reduce((sum, size) => sum + size) <= 2_000_000);
+    return Math.round(lines / 100) * 100;
   };
   const epochs = (): string[] =>
     [...new Set(readdirSync(directory).map((name) => name.split('-')[0] as string))].sort();
-  write(1, 400_000, HOUR);
-  logs.end(assignment(1, 'task-1'));
-  write(2, 400_000);
-  write(3, 400_000);
-  t.same(epochs(), ['1', '2', '3'], 'a log with logRetention is not evicted for one without');
-  t.same(
-    await readAll((from) => logs.read({ taskId: 'task-1', epoch: 3, from, waitMs: 0 })),
-    {
-      out: '3'.repeat(150_000 + OUTPUT_BYTES),
-      err: '',
-      gone: 400_000 - 150_000 - OUTPUT_BYTES,
-      finished: false,
-    },
-    'a log that does not fit keeps its beginning and its end',
-  );
-  logs.end(assignment(2, 'task-1'));
-  write(4, 400_000, HOUR);
-  t.same(epochs(), ['1', '3', '4'], 'logs without logRetention are deleted first');
-  write(5, 400_000, HOUR);
-  t.same(epochs(), ['3', '4', '5'], 'then the oldest');
-  for (const epoch of [3, 4, 5]) logs.end(assignment(epoch, 'task-1'));
+
+  write(1, 200);
+  logs.end(assignment(1), false);
+  write(2, 5000);
+  t.same([await count(1), await count(2)], [200, 1800], 'a long log spares a short one');
+  write(3, 5000);
+  t.same([await count(2), await count(3)], [900, 900], 'a later log gets its share');
+  write(4, 1200, HOUR);
+  logs.end(assignment(4));
+  write(3, 5000);
+  t.equal(await count(4), 1200, 'a log with logRetention does not give way to one without');
+  t.equal(await count(3, open()), await count(3), 'the next process finds all parts');
+  for (const epoch of [2, 3]) logs.end(assignment(epoch));
+  write(5, 1000, HOUR);
+  t.same([await count(4), await count(5)], [800, 800], 'unless such logs have three quarters');
+  logs.end(assignment(5));
   await clock.advance(130_000);
   t.same(epochs(), ['4', '5'], 'a log without logRetention is deleted a minute after it ends');
-  await clock.advance(HOUR);
+  await clock.advance(25 * HOUR);
   t.same(epochs(), []);
-  write(6, 600_000);
-  t.match(
-    await readAll((from) => logs.read({ taskId: 'task-1', epoch: 6, from, waitMs: 0 })),
-    { gone: 600_000 - 450_000 - OUTPUT_BYTES },
-    'one log takes at most half of the limit',
-  );
-  logs.end(assignment(6, 'task-1'));
 });
 
 t.test('output that the cluster may not have survives the worker, within limits', async (t) => {
@@ -220,17 +228,15 @@ t.test('output that the cluster may not have survives the worker, within limits'
     output.write('stdout', Buffer.from('begun'));
     return output;
   };
-  const [failed, running, succeeded, cut] = [1, 2, 3, 4];
+  const [failed, running, succeeded] = [1, 2, 3];
   for (const epoch of [failed, running, succeeded]) begin(epoch);
   logs.end(assignment(failed), false);
-  begin(cut).write('stdout', Buffer.alloc(70_000));
   await clock.advance(HOUR);
   logs.end(assignment(succeeded), true);
   const later = open();
   const read = async (epoch: number) =>
     (await later.read({ taskId: `t${epoch}`, epoch, from: 0, waitMs: 0 }))?.output;
   t.same(await Promise.all([failed, running, succeeded].map(read)), ['begun', 'begun', undefined]);
-  t.match(await read(cut), /^begun\n\[quorate: output is missing here/);
   later.close();
   for (let epoch = 5; epoch < 1010; epoch++) begin(epoch);
   for (let epoch = 2; epoch < 1010; epoch++) logs.end(assignment(epoch), false);

@@ -98,9 +98,10 @@ async function printWorkflow(
   if (purged > 0) printStderr(`${id}: the output of ${pluralize(purged, 'purged task')} is gone`);
 }
 
-/** A manager returns at most this much of the end of a log, so it cannot have more lines either. */
-const MAX_TAIL_BYTES = 65_536;
-export const MAX_LINES = MAX_TAIL_BYTES;
+export const MAX_LINES = 1_000_000;
+/** The first and the largest amount of output in which `tail` looks for its lines. */
+const MIN_TAIL_BYTES = 64 << 10;
+const MAX_TAIL_BYTES = 256 << 20;
 const NEWLINE = 0x0a;
 
 /** Returns the last lines of the current output, and with `follow` everything after them. */
@@ -110,13 +111,20 @@ export async function* tail(
   lines: number,
   follow: boolean,
 ): AsyncGenerator<LogChunk> {
-  const chunks: LogChunk[] = [];
-  for await (const chunk of client.logs(task, { last: MAX_TAIL_BYTES })) chunks.push(chunk);
-  const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
-  // A newline at the end belongs to the last line.
-  let cut = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
-  for (let left = lines; left > 0 && cut > 0; left--) cut = bytes.lastIndexOf(NEWLINE, cut - 1);
-  let skip = lines === 0 ? bytes.length : cut + 1;
+  let chunks: LogChunk[] = [];
+  let skip = 0;
+  for (let last = MIN_TAIL_BYTES; last <= MAX_TAIL_BYTES; last *= 8) {
+    chunks = [];
+    for await (const chunk of client.logs(task, { last })) chunks.push(chunk);
+    const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
+    // A newline at the end belongs to the last line.
+    let cut = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
+    for (let left = lines; left > 0 && cut >= 0; left--)
+      cut = cut === 0 ? -1 : bytes.lastIndexOf(NEWLINE, cut - 1);
+    skip = lines === 0 ? bytes.length : cut + 1;
+    // Less than was asked for, except for a part of a character, is all that there is.
+    if (skip > 0 || bytes.length < last - 3) break;
+  }
   for (const chunk of chunks) {
     yield { ...chunk, bytes: chunk.bytes.subarray(skip) };
     skip = Math.max(0, skip - chunk.bytes.length);

@@ -1,3 +1,4 @@
+import { devNull } from 'node:os';
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { collect } from '../command.js';
 import { UsageError } from '../exit.js';
@@ -101,7 +102,8 @@ export async function loadConfiguration<Flags>(
   { file: named, environment = process.env, origins = new Map() }: Sources,
 ): Promise<ResolvedConfig<Flags>> {
   const settings = listSettings(command);
-  const path = named ?? defaultFile(command);
+  // The machine's file is not meant for a process that runs as the instance of a service.
+  const path = named ?? ('QUORATE_SERVICE' in environment ? devNull : defaultFile(command));
   const entries = await readSettings(
     path,
     settings.map(({ key }) => key),

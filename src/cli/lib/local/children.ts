@@ -112,9 +112,12 @@ export class Child {
     await this.exited;
   }
 
-  /** Sends SIGTERM, and SIGKILL after `graceMs`. `clean` means that the exit code was 0. */
-  async stop(graceMs = 20_000): Promise<{ readonly exit: ChildExit; readonly clean: boolean }> {
-    this.signal('SIGTERM');
+  /** Sends `signal`, and SIGKILL after `graceMs`. `clean` means that the exit code was 0. */
+  async stop(
+    graceMs = 20_000,
+    signal: NodeJS.Signals = 'SIGTERM',
+  ): Promise<{ readonly exit: ChildExit; readonly clean: boolean }> {
+    this.signal(signal);
     const timer = systemClock.after(graceMs, () => this.signal('SIGKILL'));
     const exit = await this.exited;
     timer.cancel();

@@ -290,13 +290,14 @@ export class LocalCluster {
       .join('');
   }
 
-  /** Stops one process with SIGTERM. */
+  /** Stops one process, by default with SIGTERM. */
   async stopOne(
     child: Child,
     graceMs?: number,
+    signal?: NodeJS.Signals,
   ): Promise<{ readonly exit: ChildExit; readonly clean: boolean }> {
     this.#stopped.add(child);
-    return child.stop(graceMs);
+    return child.stop(graceMs, signal);
   }
 
   /** Resolves when the child has ended by itself. */
@@ -313,7 +314,8 @@ export class LocalCluster {
     for (const group of [this.#all.filter((child) => !managers.has(child)), [...managers]]) {
       await Promise.all(
         group.map(async (child) => {
-          const { exit, clean } = await this.stopOne(child);
+          // After SIGTERM, the containers of services would keep running.
+          const { exit, clean } = await this.stopOne(child, undefined, 'SIGINT');
           if (!clean && !this.#killed.has(child)) unclean.push({ name: child.name, exit });
         }),
       );

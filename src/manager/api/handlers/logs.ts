@@ -150,14 +150,17 @@ async function readChunk(
   options: HandlersOptions,
   task: Task,
   attempt: Attempt,
-  from: number,
+  position: number,
   waitMs: number,
   context: CallContext,
 ): Promise<Chunk> {
   const { outcome, nodeId, startedAt } = attempt;
   const result = findResult(task, attempt);
-  if (result !== null && (from < 0 || from >= result.outputOffset))
-    return readStoredTail(result, from, null);
+  const from =
+    result !== null && position < 0
+      ? Math.max(0, result.outputOffset + decodeOutput(result).length + position)
+      : position;
+  if (result !== null && from >= result.outputOffset) return readStoredTail(result, from, null);
   const start = Math.max(0, from);
   const empty = { written: NO_OUTPUT, from: start, to: start, missing: null };
   // The worker may not know the attempt yet.
@@ -211,8 +214,7 @@ function readStoredTail(
   from: number,
   missing: string | null,
 ): Chunk {
-  const { length } = decodeOutput({ output, outputSegments, outputBase64 });
-  const skipped = Math.max(0, from < 0 ? length + from : from - outputOffset);
+  const skipped = Math.max(0, from - outputOffset);
   return {
     written: skipOutput({ output, outputSegments, outputBase64 }, skipped),
     from: outputOffset + skipped,

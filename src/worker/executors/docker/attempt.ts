@@ -5,6 +5,8 @@ import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { PortBinding } from '../../resources/attempt-resources.js';
+import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
+import { jitter, systemRandom } from '../../../random.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import {
   type ExecutionOutcome,
@@ -26,6 +28,8 @@ import {
   DockerUnavailableError,
 } from './client.js';
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
+import { findDigest, findHealthCheck, pinImage } from './image.js';
+import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
 import { ImagePullError, pullImage } from './pull.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
 import { toWorkflowVariables, writeResults } from '../results.js';
@@ -39,9 +43,10 @@ export interface AttemptContext {
   readonly clock: Clock;
   readonly logger: Logger;
   /** The labels by which the worker finds its containers after a restart. */
-  labels(assignment: Assignment): { readonly [label: string]: string };
+  readonly labels: { readonly [label: string]: string };
   /** Deterministic, so that the engine rejects a second container for the same attempt. */
-  containerName(epoch: number): string;
+  readonly containerName: string;
+  readonly isAdoptable: boolean;
   nodeId(): string;
   /** Environment variables that the task can override. */
   readonly defaults: { readonly [name: string]: string };
@@ -65,6 +70,8 @@ const ENGINE_WAIT_MS = 2000;
 const KILL_WAIT_MS = 10_000;
 /** How long the rest of the output may stall after the end of a container. */
 const OUTPUT_WAIT_MS = 10_000;
+/** How often an instance looks whether another container still writes to its mounts. */
+const WRITER_POLL_MS = 1000;
 
 /** Runs one attempt in a container. After any interruption it resumes from the engine's state. */
 export class ContainerAttempt implements RunningAttempt {
@@ -74,7 +81,8 @@ export class ContainerAttempt implements RunningAttempt {
   readonly #context: AttemptContext;
   readonly #hooks: ExecutorHooks;
   readonly #output: ContainerOutput;
-  readonly #pulling = new AbortController();
+  /** Ends a pull, or the wait for another writer. */
+  readonly #preparing = new AbortController();
   #resolve!: (outcome: ExecutionOutcome) => void;
   /** The id of the container, or null while there is none. */
   #id: string | null;
@@ -84,6 +92,7 @@ export class ContainerAttempt implements RunningAttempt {
   #survivorId: string | null = null;
   #resultVariables: Record<string, string> = {};
   #pulled = false;
+  #logConfig: object = LOG_CONFIG;
   #isGuarded = false;
   #hasStarted = false;
   #exited = false;
@@ -106,7 +115,7 @@ export class ContainerAttempt implements RunningAttempt {
     context: AttemptContext,
   ) {
     this.#assignment = assignment;
-    this.#run = run;
+    this.#run = pinImage(run, assignment.instance?.imageDigest);
     this.#id = existingId;
     this.#hooks = hooks;
     this.#context = context;
@@ -122,11 +131,22 @@ export class ContainerAttempt implements RunningAttempt {
     });
   }
 
+  get isAdoptable(): boolean {
+    return this.#context.isAdoptable;
+  }
+
+  detach(): void {
+    this.#finished = true;
+    this.#preparing.abort();
+    this.#timer?.cancel();
+    this.#output.close();
+  }
+
   stop(reason: StopReason, graceMs: number): void {
     // A container that has ended by itself keeps its outcome.
     if (this.#finished || this.#exited) return;
     this.#stopReason ??= reason;
-    this.#pulling.abort();
+    this.#preparing.abort();
     const killAt = this.#context.clock.nowMs() + graceMs;
     if (killAt >= this.#killAt) return;
     this.#killAt = killAt;
@@ -241,8 +261,8 @@ export class ContainerAttempt implements RunningAttempt {
       await docker.start(id);
     }
     if (state !== 'exited' && !this.#hasStarted) {
+      await this.#reportStart(id);
       this.#hasStarted = true;
-      this.#hooks.onStarted?.((argv, signal) => docker.exec(id, argv, signal));
     }
     if (this.#stopReason !== null) void this.#requestStop();
     await docker.wait(id);
@@ -267,6 +287,23 @@ export class ContainerAttempt implements RunningAttempt {
     }
   }
 
+  async #reportStart(id: string): Promise<void> {
+    const { docker } = this.#context;
+    const { onStarted } = this.#hooks;
+    if (onStarted === undefined) return;
+    const { Image } = await docker.inspect(id);
+    const image = await docker.inspectImage(Image).catch((error: unknown) => {
+      // An image can be deleted by force while its container runs.
+      if (error instanceof DockerApiError) return {};
+      throw error;
+    });
+    onStarted({
+      exec: (argv, signal) => docker.exec(id, argv, signal),
+      imageDigest: findDigest(this.#run.image, image),
+      healthCheck: findHealthCheck(image),
+    });
+  }
+
   /** Starts the watchdog once, if there is one. Returns why that failed, or null. */
   async #guard(id: string): Promise<string | null> {
     const { watchdog, docker } = this.#context;
@@ -286,36 +323,54 @@ export class ContainerAttempt implements RunningAttempt {
 
   /** Returns the id of the container, or null if the attempt was stopped meanwhile. */
   async #create(): Promise<string | null> {
-    const { docker, policy, containerName } = this.#context;
-    const run = await applyPolicy(this.#run, policy);
-    if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
-    let logConfig: object = LOG_CONFIG;
-    for (;;) {
-      if (this.#stopReason !== null) return null;
-      try {
-        return await docker.create(
-          containerName(this.#assignment.epoch),
-          this.#buildCreateRequest(run, logConfig),
-        );
-      } catch (error) {
-        if (!(error instanceof DockerApiError)) throw error;
-        // An earlier call created the container, and its response was lost.
-        if (error.status === 409)
-          return this.#findCreated(containerName(this.#assignment.epoch), error);
-        if (logConfig === LOG_CONFIG && /log driver/i.test(error.message)) {
-          logConfig = FALLBACK_LOG_CONFIG;
-          continue;
-        }
-        if (error.status !== 404 || run.pull === 'never' || this.#pulled) throw error;
-        await this.#pull(run.image);
+    const { docker, policy, clock } = this.#context;
+    const { signal } = this.#preparing;
+    while (!signal.aborted) {
+      const run = await applyPolicy(this.#run, policy);
+      if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
+      const writes = await identifyMounts(getWritableMounts({ ...this.#assignment, run }));
+      let conflict = await findOtherWriter(docker, this.#assignment, writes);
+      if (conflict === null && !signal.aborted) {
+        const id = await this.#tryCreate(run, writes);
+        if (id === null) continue;
+        // Two workers may have looked at the same time. Now at least one sees the other's container.
+        conflict = await findOtherWriter(docker, this.#assignment, writes);
+        if (conflict === null) return id;
+        await docker.remove(id);
       }
+      if (conflict !== null) this.#hooks.onWaiting?.(conflict);
+      await pause(clock, jitter(systemRandom, WRITER_POLL_MS), signal);
+    }
+    return null;
+  }
+
+  /** Returns the id of the container, or null if it has removed an obstacle for the next try. */
+  async #tryCreate(run: ContainerRun, writes: readonly WriteAccess[]): Promise<string | null> {
+    const { docker, containerName } = this.#context;
+    try {
+      return await docker.create(containerName, this.#buildCreateRequest(run, writes));
+    } catch (error) {
+      if (!(error instanceof DockerApiError)) throw error;
+      if (error.status === 409) return this.#findCreated(error);
+      if (this.#logConfig === LOG_CONFIG && /log driver/i.test(error.message))
+        this.#logConfig = FALLBACK_LOG_CONFIG;
+      else if (error.status !== 404 || run.pull === 'never' || this.#pulled) throw error;
+      else await this.#pull(run.image);
+      return null;
     }
   }
 
-  async #findCreated(name: string, error: Error): Promise<string> {
-    const { Id, Config } = await this.#context.docker.inspect(name);
+  /**
+   * The name is taken. Either an earlier call created the container and its response was lost, or
+   * the instance is restarted in place, and its last container must go.
+   */
+  async #findCreated(error: Error): Promise<string | null> {
+    const { docker, containerName } = this.#context;
+    const { Id, Config, State } = await docker.inspect(containerName);
     if (Config.Labels['quorate.task'] !== this.#assignment.taskId) throw error;
-    return Id;
+    if (State.Status === 'created') return Id;
+    await docker.remove(Id);
+    return null;
   }
 
   async #pull(image: string): Promise<void> {
@@ -323,14 +378,14 @@ export class ContainerAttempt implements RunningAttempt {
       docker: this.#context.docker,
       clock: this.#context.clock,
       timeoutMs: this.#run.pullTimeout ?? CONTAINER_OPTIONS.pullTimeout,
-      signal: this.#pulling.signal,
+      signal: this.#preparing.signal,
       progress: (fraction, message) => this.#hooks.progress(fraction, message),
     });
     this.#pulled = true;
   }
 
-  #buildCreateRequest(run: ContainerRun, logConfig: object): object {
-    const { taskId, epoch, attempt, resources } = this.#assignment;
+  #buildCreateRequest(run: ContainerRun, writes: readonly WriteAccess[]): object {
+    const { taskId, epoch, attempt, resources, instance } = this.#assignment;
     const own = {
       ...this.#context.variables,
       ...toTraceVariables(this.#assignment),
@@ -345,10 +400,10 @@ export class ContainerAttempt implements RunningAttempt {
     const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
     const memory =
       Math.max(memoryMiB || this.#context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
-    const published = run.network === 'host' ? [] : this.#context.ports;
     const bindings: Record<string, object[]> = {};
-    for (const { port, host, hostPort } of published) {
-      const binding = { HostIp: /^127\.|^::1$/.test(host) ? host : '', HostPort: String(hostPort) };
+    for (const { port, bindAddress, hostPort } of this.#context.ports) {
+      if (bindAddress === null) continue;
+      const binding = { HostIp: bindAddress, HostPort: String(hostPort) };
       bindings[`${port}/tcp`] = [...(bindings[`${port}/tcp`] ?? []), binding];
     }
     return {
@@ -365,10 +420,15 @@ export class ContainerAttempt implements RunningAttempt {
       WorkingDir: run.cwd ?? '',
       User: run.user ?? '',
       ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
-      Labels: this.#context.labels(this.#assignment),
+      // The worker checks an instance itself.
+      ...(instance && { Healthcheck: { Test: ['NONE'] } }),
+      Labels: {
+        ...this.#context.labels,
+        ...(writes.length > 0 && { [WRITES_LABEL]: JSON.stringify(writes) }),
+      },
       HostConfig: {
         // Without an init, the program is process 1, and signals without a handler do not end it.
-        Init: true,
+        Init: run.init ?? CONTAINER_OPTIONS.init,
         // The limit for memory and swap together. By default the container could use the same
         // amount of swap in addition.
         Memory: memory,
@@ -390,7 +450,7 @@ export class ContainerAttempt implements RunningAttempt {
         ...(run.network == null ? {} : { NetworkMode: run.network }),
         PortBindings: bindings,
         SecurityOpt: ['no-new-privileges'],
-        LogConfig: logConfig,
+        LogConfig: this.#logConfig,
       },
     };
   }
@@ -473,6 +533,11 @@ export class ContainerAttempt implements RunningAttempt {
       return codedFailure(
         'networkMissing',
         `the container engine of this node has no such network: ${message}`,
+      );
+    if (/cannot assign requested address/i.test(message))
+      return codedFailure(
+        'containerNotStarted',
+        `the advertised address is not one of this machine: start its worker with --bind-address (${message})`,
       );
     const exitCode =
       status === 400 || /executable|exec format|permission denied/i.test(message)

@@ -54,7 +54,31 @@ export interface ContainerSummary {
 interface ContainerDetails {
   readonly Id: string;
   readonly State: ContainerState;
-  readonly Config: { readonly Labels: ContainerSummary['Labels']; readonly StopSignal?: string };
+  /** The id of its image. */
+  readonly Image: string;
+  readonly Config: {
+    readonly Labels: ContainerSummary['Labels'];
+    /** Each is NAME=VALUE. */
+    readonly Env: readonly string[];
+    readonly StopSignal?: string;
+  };
+  readonly HostConfig: { readonly Init?: boolean };
+}
+
+export interface ImageDetails {
+  /** Each is REPOSITORY@DIGEST. */
+  readonly RepoDigests?: readonly string[] | null;
+  readonly Config?: {
+    readonly Shell?: readonly string[];
+    /** Durations are nanoseconds. 0 stands for the default. */
+    readonly Healthcheck?: {
+      readonly Test?: readonly string[];
+      readonly Interval?: number;
+      readonly Timeout?: number;
+      readonly StartPeriod?: number;
+      readonly Retries?: number;
+    };
+  };
 }
 
 export interface LogRange {
@@ -81,14 +105,20 @@ const MAX_LINE_BYTES = 16 << 20;
 /** A client for Docker or Podman. Methods reject with DockerApiError or DockerUnavailableError. */
 export class DockerClient {
   readonly socket: string;
+  readonly #agent = new Agent();
   #docker: Docker | null = null;
 
   constructor(socket: string) {
     this.socket = socket;
   }
 
+  /** Ends all requests, also those that wait for a container. */
+  close(): void {
+    this.#agent.destroy();
+  }
+
   /** Lists the containers with this label, in any state. */
-  list(label: string, timeoutMs: number): Promise<ContainerSummary[]> {
+  list(label: string, timeoutMs = TIMEOUT_MS): Promise<ContainerSummary[]> {
     return this.#request(
       (docker, abortSignal) =>
         docker.listContainers({ all: true, filters: { label: [label] }, abortSignal }),
@@ -138,6 +168,10 @@ export class DockerClient {
     ) as Promise<ContainerDetails>;
   }
 
+  inspectImage(id: string): Promise<ImageDetails> {
+    return this.#request((docker) => docker.getImage(id).inspect()) as Promise<ImageDetails>;
+  }
+
   async rename(id: string, name: string): Promise<void> {
     await this.#request((docker, abortSignal) =>
       docker.getContainer(id).rename({ name, abortSignal }),
@@ -162,8 +196,9 @@ export class DockerClient {
 
   /** Whether stop() cannot interrupt the program: it ignores its stop signal, or has exited. */
   async ignoresStop(id: string): Promise<boolean> {
-    const { State, Config } = await this.inspect(id);
+    const { State, Config, HostConfig } = await this.inspect(id);
     if (State.Status === 'exited') return true;
+    if (HostConfig.Init !== true) return false;
     const bit = 1n << BigInt((signalNumber(Config.StopSignal || 'SIGTERM') ?? 9) - 1);
     const { Processes }: { readonly Processes: readonly string[][] } = await this.#request(
       (docker, abortSignal) =>
@@ -286,7 +321,7 @@ export class DockerClient {
     const aborter = new AbortController();
     let timer: Timer | undefined;
     try {
-      this.#docker ??= await connect(this.socket);
+      this.#docker ??= await connect(this.socket, this.#agent);
       const response = send(this.#docker, aborter.signal);
       return await new Promise((resolve, reject) => {
         response.then(resolve, reject);
@@ -315,7 +350,7 @@ export class DockerClient {
 }
 
 /** Loads dockerode, which is large, only if there is a socket that this user may use. */
-async function connect(socketPath: string): Promise<Docker> {
+async function connect(socketPath: string, agent: Agent): Promise<Docker> {
   accessSync(socketPath, constants.W_OK);
   const { default: Dockerode } = await import('dockerode');
   // Each option overrides a default from the DOCKER_* variables or the application's global agent.
@@ -324,7 +359,7 @@ async function connect(socketPath: string): Promise<Docker> {
     host: '',
     protocol: 'http',
     timeout: 0,
-    agent: new Agent(),
+    agent,
   } as Docker.DockerOptions);
 }
 

@@ -1,12 +1,20 @@
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
+import type { ContainerRun } from '../../../model/model.js';
+import { isAdoptable } from '../../../model/service.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
-import { type Executor, type ExecutorHooks, failure, type RunningAttempt } from '../executor.js';
+import {
+  type AdoptedAttempt,
+  type Executor,
+  type ExecutorHooks,
+  failure,
+  type RunningAttempt,
+} from '../executor.js';
 import { Watchdog } from '../watchdog.js';
 import { type AttemptContext, ContainerAttempt } from './attempt.js';
-import { DockerClient, type ContainerSummary } from './client.js';
+import { DockerClient, DockerUnavailableError, type ContainerSummary } from './client.js';
 import {
   type AttemptResources,
   NO_ATTEMPT_RESOURCES,
@@ -24,37 +32,38 @@ export interface ContainerExecutorOptions {
   readonly hasGpus: () => boolean;
   /**
    * `key` stays the same over restarts of the worker, and `start` is new each time (hexadecimal).
-   * `cluster` is null before the first registration.
+   * `cluster` is null before the first registration. Unless the key `isStored`, no later process
+   * can adopt a container.
    */
   readonly worker: {
     readonly key: string;
+    readonly isStored: boolean;
     readonly start: string;
     readonly nodeId: string;
     readonly cluster: ClusterRef | null;
   };
   /** Whether the attempt is still running, or its outcome is unacknowledged. */
   readonly isNeeded: (epoch: number) => boolean;
+  /** Called for each container of an earlier process. The callee must resume it with start(). */
+  readonly onAdopted: (attempt: AdoptedAttempt) => void;
   /** Called when `available` changes. */
   readonly onChange: () => void;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
-/** An attempt whose container an earlier process of this worker has started. */
-export interface RecoveredAttempt {
-  readonly assignment: Assignment;
-  readonly ranMs: number;
-}
-
 const WORKER = 'quorate.worker';
 const EPOCH = 'quorate.epoch';
 const ASSIGNMENT = 'quorate.assignment';
+const RESOURCES = 'quorate.resources';
 
 /** How often the worker lists its containers. */
 const SWEEP_MS = 10_000;
 /** The same while the engine does not respond, or an ended container waits for its removal. */
 const SWEEP_SOON_MS = 1000;
 const LIST_TIMEOUT_MS = 5000;
+/** Longer, because the cluster gives up what is not adopted before the worker registers. */
+const FIRST_LIST_TIMEOUT_MS = 20_000;
 const LAST_SWEEP_MS = 10_000;
 
 /**
@@ -65,9 +74,9 @@ const LAST_SWEEP_MS = 10_000;
 export class ContainerExecutor implements Executor {
   readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
-  readonly #context: Omit<AttemptContext, 'defaults' | 'variables' | 'ports' | 'watchdog'>;
   /** Containers of an earlier process of this worker, by epoch. */
   readonly #recoveredIds = new Map<number, string>();
+  #hasAdopted = false;
   /** null until the first container is started. */
   #reaper: ContainerReaper | null = null;
   /** null until it was asked for the first time. */
@@ -81,32 +90,7 @@ export class ContainerExecutor implements Executor {
 
   constructor(options: ContainerExecutorOptions) {
     this.#options = options;
-    const { policy, clock, logger, worker } = options;
     this.#docker = new DockerClient(options.socket);
-    this.#context = {
-      docker: this.#docker,
-      policy,
-      limits: options.limits,
-      clock,
-      logger,
-      nodeId: () => worker.nodeId,
-      labels: (assignment) => ({
-        [WORKER]: worker.key,
-        'quorate.cluster': worker.cluster?.id ?? '',
-        'quorate.node': worker.nodeId,
-        'quorate.task': assignment.taskId,
-        [EPOCH]: String(assignment.epoch),
-        [ASSIGNMENT]: JSON.stringify({
-          ...assignment,
-          run: {
-            type: 'container',
-            image: assignment.run.type === 'container' ? assignment.run.image : '',
-          },
-        }),
-      }),
-      containerName: (epoch) => this.#containerName(epoch),
-      waitForEngine: () => this.#waitForEngine(),
-    };
   }
 
   /** Whether the engine responds. */
@@ -114,29 +98,9 @@ export class ContainerExecutor implements Executor {
     return this.#engineAvailable === true;
   }
 
-  /** Finds an earlier process's containers. The caller must resume their attempts with start(). */
-  async open(): Promise<RecoveredAttempt[]> {
-    const recovered: RecoveredAttempt[] = [];
-    await this.#sweep((listed) => {
-      const attempt = this.#recover(listed);
-      if (attempt !== null) recovered.push(attempt);
-      return attempt !== null;
-    });
-    if (recovered.length > 0)
-      this.#reaper ??= new ContainerReaper(
-        this.#options.socket,
-        this.#options.worker.start,
-        this.#options.logger,
-      );
-    // Rename the containers to this process, so that the reaper of the earlier process does not
-    // remove them.
-    await Promise.all(
-      [...this.#recoveredIds].map(([epoch, id]) =>
-        this.#docker.rename(id, this.#containerName(epoch)).catch(() => {}),
-      ),
-    );
-    // If a task has two attempts, the newer one must be started last.
-    return recovered.sort((a, b) => a.assignment.epoch - b.assignment.epoch);
+  /** Adopts the containers of an earlier process: now, or else as soon as the engine responds. */
+  open(): Promise<void> {
+    return this.#sweep(this.#options.isNeeded);
   }
 
   start(
@@ -150,11 +114,9 @@ export class ContainerExecutor implements Executor {
         stop() {},
         done: Promise.resolve(failure(`container executor: cannot run a task of type ${run.type}`)),
       };
-    this.#reaper ??= new ContainerReaper(
-      this.#options.socket,
-      this.#options.worker.start,
-      this.#options.logger,
-    );
+    const { socket, policy, limits, worker, clock, logger } = this.#options;
+    if (!this.#outlivesWorker(assignment))
+      this.#reaper ??= new ContainerReaper(socket, worker.start, logger);
     const existingId = this.#recoveredIds.get(epoch) ?? null;
     this.#recoveredIds.delete(epoch);
     const inherited = Object.fromEntries(
@@ -162,31 +124,71 @@ export class ContainerExecutor implements Executor {
     ) as Record<string, string>;
     const { lease } = resources;
     const attempt = new ContainerAttempt(assignment, run, existingId, hooks, {
-      ...this.#context,
+      docker: this.#docker,
+      policy,
+      limits,
+      clock,
+      logger,
+      nodeId: () => worker.nodeId,
+      labels: this.#createLabels(assignment, run, resources),
+      containerName: this.#containerName(assignment),
+      isAdoptable: this.#outlivesWorker(assignment),
+      waitForEngine: () => this.#waitForEngine(),
       defaults: { ...inherited, ...(this.#options.hasGpus() ? toGpuVariables([], inherited) : {}) },
       variables: toEnvironment(resources, inherited),
-      ports: resources.ports ?? [],
-      watchdog: lease === undefined ? null : new Watchdog(assignment, lease, this.#options.clock),
+      ports: resources.instance?.ports ?? [],
+      watchdog: lease === undefined ? null : new Watchdog(assignment, lease, clock),
     });
     void attempt.done.then(() => this.#sweepWithin(SWEEP_SOON_MS));
     return attempt;
   }
 
-  /** Removes the containers that are left. All attempts must have finished. */
-  async close(): Promise<void> {
+  /** Removes the containers that are left, except those of detached attempts. */
+  async close(isDetached: (epoch: number) => boolean): Promise<void> {
     this.#closed = true;
     this.#timer?.cancel();
     await this.#sweeping;
-    if (!this.#engineAvailable) return;
+    if (!this.#engineAvailable) return this.#docker.close();
     const timeout = new Promise<void>((resolve) => {
       this.#timer = this.#options.clock.after(LAST_SWEEP_MS, resolve);
     });
-    await Promise.race([this.#sweep(() => false).then(() => this.#reaper?.close()), timeout]);
+    await Promise.race([this.#sweep(isDetached).then(() => this.#reaper?.close()), timeout]);
     this.#timer?.cancel();
+    this.#docker.close();
   }
 
-  #containerName(epoch: number): string {
-    return `quorate-${epoch}.${this.#options.worker.start}`;
+  #outlivesWorker({ instance, run, leaseDuration }: Assignment): boolean {
+    const isExclusive = leaseDuration !== undefined;
+    return instance !== undefined && isAdoptable(run, isExclusive) && this.#options.worker.isStored;
+  }
+
+  /** The reaper removes the containers whose name ends with this start of the worker. */
+  #containerName(assignment: Assignment): string {
+    const { key, start } = this.#options.worker;
+    const owner = this.#outlivesWorker(assignment) ? `${key.slice(0, 8)}.instance` : start;
+    return `quorate-${assignment.epoch}.${owner}`;
+  }
+
+  /** They have no variables or secrets, because monitoring tools export labels. */
+  #createLabels(
+    assignment: Assignment,
+    { env: _, ...run }: ContainerRun,
+    { devices, instance }: AttemptResources,
+  ): Record<string, string> {
+    const { key, cluster, nodeId } = this.#options.worker;
+    return {
+      [WORKER]: key,
+      'quorate.cluster': cluster?.id ?? '',
+      'quorate.node': nodeId,
+      'quorate.task': assignment.taskId,
+      [EPOCH]: String(assignment.epoch),
+      [ASSIGNMENT]: JSON.stringify({
+        ...assignment,
+        // Only an instance may be started again from this.
+        run: instance === undefined ? { type: run.type, image: run.image } : run,
+      }),
+      [RESOURCES]: JSON.stringify({ devices, instance }),
+    };
   }
 
   #waitForEngine(): Promise<void> {
@@ -205,20 +207,21 @@ export class ContainerExecutor implements Executor {
     this.#timer?.cancel();
     this.#timer = clock.after(ms, () => {
       this.#nextSweepAt = Number.POSITIVE_INFINITY;
-      this.#sweeping = this.#sweeping.then(() =>
-        this.#sweep(({ Labels }) => isNeeded(Number(Labels[EPOCH]))),
-      );
+      this.#sweeping = this.#sweeping.then(() => this.#sweep(isNeeded));
     });
   }
 
   /** Removes the containers of this worker for which `shouldKeep` is false. Never rejects. */
-  async #sweep(shouldKeep: (listed: ContainerSummary) => boolean): Promise<void> {
+  async #sweep(shouldKeep: (epoch: number) => boolean): Promise<void> {
     const { worker, logger, onChange } = this.#options;
     let listed: ContainerSummary[] = [];
     let isAvailable = true;
     try {
-      listed = await this.#docker.list(`${WORKER}=${worker.key}`, LIST_TIMEOUT_MS);
+      const timeoutMs = this.#engineAvailable === null ? FIRST_LIST_TIMEOUT_MS : LIST_TIMEOUT_MS;
+      listed = await this.#docker.list(`${WORKER}=${worker.key}`, timeoutMs);
+      if (!this.#hasAdopted) await this.#adopt(listed);
     } catch (error) {
+      listed = [];
       isAvailable = false;
       // Most machines have no engine, so its absence at the start is not a warning.
       if (this.#engineAvailable !== false)
@@ -228,7 +231,7 @@ export class ContainerExecutor implements Executor {
           { error: (error as Error).message },
         );
     }
-    const retained = listed.filter(shouldKeep);
+    const retained = listed.filter(({ Labels }) => shouldKeep(Number(Labels[EPOCH])));
     const unwanted = listed.filter((item) => !retained.includes(item));
     const removed = await Promise.allSettled(unwanted.map(({ Id }) => this.#docker.remove(Id)));
     for (const item of removed)
@@ -244,19 +247,41 @@ export class ContainerExecutor implements Executor {
     this.#sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
   }
 
-  #recover({ Id, State, Created, Labels }: ContainerSummary): RecoveredAttempt | null {
-    // A late call of the earlier process could still start this container, so it is removed.
+  async #adopt(listed: readonly ContainerSummary[]): Promise<void> {
+    const found = await Promise.all(listed.map((container) => this.#recover(container)));
+    this.#hasAdopted = true;
+    // If a task has two attempts, the newer one must be started last.
+    for (const attempt of found
+      .filter((each) => each !== null)
+      .sort((a, b) => a.assignment.epoch - b.assignment.epoch))
+      this.#options.onAdopted(attempt);
+  }
+
+  /** Returns null for a container that must be removed. Rejects if the engine does not respond. */
+  async #recover({ Id, State, Created, Labels }: ContainerSummary): Promise<AdoptedAttempt | null> {
+    // A late call of the earlier process could still start this container.
     if (State === 'created') return null;
     try {
       const assignment = JSON.parse(Labels[ASSIGNMENT] ?? '') as Assignment;
-      // This process does not know which devices the container uses. They are free when it is
-      // removed.
-      if (assignment.devices !== undefined) return null;
+      const resources = JSON.parse(Labels[RESOURCES] ?? '') as AttemptResources;
       // Its watchdog belongs to the earlier process, and will kill it.
       if (assignment.leaseDuration !== undefined) return null;
+      // With this name, the reaper of the earlier process does not remove it.
+      await this.#docker.rename(Id, this.#containerName(assignment)).catch(() => {});
+      const { Env } = (await this.#docker.inspect(Id)).Config;
+      const env = Object.fromEntries(Env.map((each) => each.split(/=(.*)/s, 2)));
+      // These values must be masked in its output, even if the files have changed since.
+      const secrets = Object.fromEntries(
+        (assignment.secrets ?? []).map((name) => [name, env[name]]),
+      );
       this.#recoveredIds.set(assignment.epoch, Id);
-      return { assignment, ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000) };
-    } catch {
+      return {
+        assignment: { ...assignment, run: { ...(assignment.run as ContainerRun), env } },
+        ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000),
+        resources: { ...resources, secrets },
+      };
+    } catch (error) {
+      if (error instanceof DockerUnavailableError) throw error;
       return null;
     }
   }

@@ -184,18 +184,22 @@ function requirePort(ports: readonly Port[], name: string | undefined, section: 
 
 function parseHealthCheck(
   { healthCheck }: ServiceDefinition,
-  timing = SERVICE_ROWS.healthCheck.default,
+  { headers, ...timing } = SERVICE_ROWS.healthCheck.default,
   ports: readonly Port[],
 ): HealthCheck | null {
-  if (healthCheck === undefined && ports.length === 0) return null;
-  const { http, tcp, command, port } = healthCheck ?? {};
-  if ([http, tcp, command].filter((kind) => kind !== undefined).length > 1)
-    throw fieldError(['healthCheck'], 'give only one of http, tcp and command');
+  if (healthCheck === undefined) return null;
+  const { http, tcp, command, disable, port } = healthCheck;
+  if ([http, tcp, command, disable].filter((kind) => kind !== undefined).length > 1)
+    throw fieldError(['healthCheck'], 'give only one of http, tcp, command and disable');
+  const hasHeaders = Object.keys(headers).length > 0;
+  if (hasHeaders && http === undefined)
+    throw fieldError(['healthCheck', 'headers'], 'only an http check sends them: remove them');
+  if (disable) return { type: 'none' };
   if (command === undefined) {
     const target = { ...timing, port: requirePort(ports, port, 'healthCheck') };
     return http === undefined
       ? { ...target, type: 'tcp' }
-      : { ...target, type: 'http', path: http };
+      : { ...target, type: 'http', path: http, ...(hasHeaders && { headers }) };
   }
   if (port !== undefined)
     throw fieldError(['healthCheck', 'port'], 'a command has no port: remove it');
@@ -241,6 +245,7 @@ function parseTask(
       `${JSON.stringify(memory)} is not a size: write 256MiB or 2G`,
     );
   const request: TaskRequest = {
+    stopTimeout: INSTANCE_ROWS.stopTimeout.default,
     ...pick(definition, TASK_FIELDS),
     run: parseRun(definition),
     resources: { cpuMillis: Math.round(cpu * 1000), memoryMiB, slots },
@@ -267,6 +272,17 @@ function parseTask(
   };
 }
 
+function toCheckDefinition(check: HealthCheck): ServiceDefinition['healthCheck'] {
+  if (check.type === 'none') return { disable: true };
+  const options = pick(check, Object.keys(CHECK_ROWS));
+  if (check.type === 'command') return { command: check.argv, ...options };
+  return {
+    ...(check.type === 'http' ? { http: check.path } : { tcp: true }),
+    port: check.port,
+    ...options,
+  };
+}
+
 /** The definition that gives this service, with its defaults spelled out. */
 export function toDefinition({ settings, template }: ParsedService): ServiceDefinition {
   const { queue, replicas, spreadBy, update, route } = settings;
@@ -282,19 +298,13 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
       slots: resources.slots,
     },
     ports: ports.length > 0 ? ports.map((port) => (port.containerPort ? port : port.name)) : null,
-    healthCheck: healthCheck && {
-      ...(healthCheck.type === 'command'
-        ? { command: healthCheck.argv }
-        : healthCheck.type === 'http'
-          ? { http: healthCheck.path, port: healthCheck.port }
-          : { tcp: true, port: healthCheck.port }),
-      ...pick(healthCheck, Object.keys(CHECK_ROWS)),
-    },
+    healthCheck: healthCheck && toCheckDefinition(healthCheck),
     spreadBy,
     update,
     shutdownDelay,
     route,
     queue,
+    stopTimeout: TASK_OPTIONS.stopTimeout,
     ...pick(task, TASK_FIELDS),
   };
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value != null));

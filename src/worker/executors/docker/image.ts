@@ -1,0 +1,38 @@
+import type { ContainerRun } from '../../../model/model.js';
+import { splitImageName } from '../../../protocol/image-name.js';
+import type { StartedContainer } from '../executor.js';
+import type { ImageDetails } from './client.js';
+
+/** A run of exactly this image, wherever its tag points now. */
+export function pinImage(run: ContainerRun, digest: string | null | undefined): ContainerRun {
+  if (digest == null) return run;
+  const image = `${splitImageName(run.image).repository}@${digest}`;
+  // What a digest names never changes, so the registry is not needed if the engine has it.
+  return { ...run, image, pull: run.pull === 'never' ? 'never' : 'missing' };
+}
+
+/** Docker leaves out what is the default in a name. Podman does not. */
+const toShortName = (name: string): string =>
+  splitImageName(name).repository.replace(/^((index\.)?docker\.io\/)?(library\/)?/, '');
+
+/** The digest under which the repository of `name` has this image, or null if it was not pulled. */
+export function findDigest(name: string, { RepoDigests }: ImageDetails): string | null {
+  const pulled = RepoDigests?.find((each) => toShortName(each) === toShortName(name));
+  const digest = splitImageName(name).digest ?? splitImageName(pulled ?? '').digest;
+  return digest !== null && /^sha256:[0-9a-f]{64}$/.test(digest) ? digest : null;
+}
+
+/** The image's HEALTHCHECK, with the defaults of the Dockerfile reference; or null. */
+export function findHealthCheck({ Config }: ImageDetails): StartedContainer['healthCheck'] {
+  const { Test, Interval, Timeout, Retries, StartPeriod = 0 } = Config?.Healthcheck ?? {};
+  const [form, ...words] = Test ?? [];
+  if (form !== 'CMD' && form !== 'CMD-SHELL') return null;
+  return {
+    type: 'command',
+    argv: form === 'CMD' ? words : [...(Config?.Shell ?? ['/bin/sh', '-c']), ...words],
+    interval: Interval ? Interval / 1e6 : 30_000,
+    timeout: Timeout ? Timeout / 1e6 : 30_000,
+    failureThreshold: Retries || 3,
+    startPeriod: StartPeriod / 1e6,
+  };
+}

@@ -1,0 +1,39 @@
+import { realpath, stat } from 'node:fs/promises';
+import type { Mount } from '../../../model/model.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import { findConflict, withParents, type WriteAccess } from '../../resources/directories.js';
+import type { DockerClient } from './client.js';
+
+/** The label with the WriteAccess list of an instance, which every worker on the engine reads. */
+export const WRITES_LABEL = 'quorate.writes';
+/** In any other state a container runs, or may still be started. */
+const ENDED = ['exited', 'stopped', 'dead'];
+
+/** Identifies directories by device and inode, which are the same through any link or mount. */
+export const identifyMounts = (mounts: readonly Mount[]): Promise<WriteAccess[]> =>
+  Promise.all(
+    mounts.map(async ({ source, shared = false }) => {
+      const paths = withParents(await realpath(source));
+      const stats = await Promise.all(paths.map((path) => stat(path, { bigint: true })));
+      return { path: source, isShared: shared, ids: stats.map(({ dev, ino }) => `${dev}:${ino}`) };
+    }),
+  );
+
+/** Says for which container, of any worker, this attempt must wait; or returns null. */
+export async function findOtherWriter(
+  docker: DockerClient,
+  { taskId, epoch }: Assignment,
+  writes: readonly WriteAccess[],
+): Promise<string | null> {
+  if (writes.length === 0) return null;
+  const others = (await docker.list(WRITES_LABEL))
+    .filter(({ State }) => !ENDED.includes(State))
+    .filter(
+      ({ Labels }) => Labels['quorate.task'] !== taskId || Labels['quorate.epoch'] !== `${epoch}`,
+    )
+    .map(({ Id, Labels }) => ({
+      name: `${Labels['quorate.task']} (container ${Id.slice(0, 12)})`,
+      writes: JSON.parse(Labels[WRITES_LABEL] as string) as WriteAccess[],
+    }));
+  return findConflict(writes, others);
+}

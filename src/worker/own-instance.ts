@@ -1,0 +1,19 @@
+/** How a worker behaves by default if it runs as the instance of a service (docs/services.md). */
+export interface OwnInstance {
+  readonly nodeId: string;
+  /** The options of close() with which the worker has left before the instance is killed. */
+  readonly timeout: number;
+  readonly stopTimeout: number;
+}
+
+/** The end of the instance's stop timeout: half for stopping tasks, half for reporting them. */
+const RESERVE_MS = 10_000;
+
+/** Returns null unless this process is part of an instance. */
+export function findOwnInstance(): OwnInstance | null {
+  const { QUORATE_TASK_ID: id, QUORATE_STOP_TIMEOUT_MS: text } = process.env;
+  const limitMs = Number(text);
+  if (id === undefined || !(limitMs >= 0)) return null;
+  const reserveMs = Math.min(RESERVE_MS, Math.floor(limitMs / 2));
+  return { nodeId: id.replace(':', '-'), timeout: limitMs - reserveMs, stopTimeout: reserveMs / 2 };
+}

@@ -1,0 +1,51 @@
+import { dirname } from 'node:path';
+import type { Mount } from '../../model/model.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+
+/** A directory or file of this machine to which an instance writes. */
+export interface WriteAccess {
+  readonly path: string;
+  readonly isShared: boolean;
+  /** What identifies it, and then each directory above it. */
+  readonly ids: readonly string[];
+}
+
+/** An instance, and where it writes. */
+export interface Writer {
+  readonly name: string;
+  readonly writes: readonly WriteAccess[];
+}
+
+/** The mounts to which the rule of one writer applies. Jobs are exempt. */
+export const getWritableMounts = ({
+  instance,
+  run,
+}: Pick<Assignment, 'instance' | 'run'>): Mount[] =>
+  instance !== undefined && run.type === 'container'
+    ? (run.mounts ?? []).filter(({ readOnly }) => !readOnly)
+    : [];
+
+/** A normalized absolute path, and each directory above it. */
+export const withParents = (path: string): string[] =>
+  path === dirname(path) ? [path] : [path, ...withParents(dirname(path))];
+
+const contains = (outer: WriteAccess, inner: WriteAccess): boolean =>
+  inner.ids.includes(outer.ids[0] as string);
+
+/**
+ * Says for which of `others` an instance must wait, or returns null. Two instances may write to
+ * the same directory, or one below the other's, only if both have declared it shared.
+ */
+export function findConflict(
+  writes: readonly WriteAccess[],
+  others: Iterable<Writer>,
+): string | null {
+  for (const other of others)
+    for (const theirs of other.writes) {
+      const isInConflict = (own: WriteAccess): boolean =>
+        !(own.isShared && theirs.isShared) && (contains(own, theirs) || contains(theirs, own));
+      if (writes.some(isInConflict))
+        return `it waits for ${other.name}, which writes to ${theirs.path}`;
+    }
+  return null;
+}

@@ -1,0 +1,97 @@
+import { pause } from '../../client/retry.js';
+import type { Clock } from '../../clock.js';
+import type { Endpoint } from '../../endpoint.js';
+import { SERVICE_ROWS } from '../../model/options/service.js';
+import type { HealthCheck, InstanceOptions } from '../../model/service.js';
+import type { CommandRunner, StartedContainer } from '../executors/executor.js';
+import { checkHttp, checkTcp } from './checks.js';
+
+/** One run of an instance, as its checks see it. */
+export interface CheckTarget {
+  readonly options: InstanceOptions;
+  readonly imageCheck: StartedContainer['healthCheck'];
+  /** How long it has run under an earlier process of the worker. */
+  readonly ranMs: number;
+  /** Whether a container engine publishes its ports. */
+  readonly isPublished: boolean;
+  readonly clock: Clock;
+  /** Ends the checks. */
+  readonly signal: AbortSignal;
+  readonly runCommand: CommandRunner;
+  getEndpoint(port: string): Endpoint;
+  /** Called with each verdict, also if it has not changed. */
+  report(health: 'starting' | 'healthy' | 'unhealthy', message: string | null): void;
+}
+
+/** A starting instance is checked at least this often, so that a rollout does not wait for it. */
+const STARTING_INTERVAL_MS = 500;
+
+/** The service's own check, else its image's, else TCP on its first port. */
+function chooseCheck({ options, imageCheck }: CheckTarget): HealthCheck & { startPeriod?: number } {
+  const port = options.ports[0]?.name;
+  const timing = SERVICE_ROWS.healthCheck.default;
+  const fallback: HealthCheck =
+    port === undefined ? { type: 'none' } : { ...timing, type: 'tcp', port };
+  return options.healthCheck ?? imageCheck ?? fallback;
+}
+
+/** Checks an instance until `signal` is aborted. It never stops the instance. */
+export async function watchHealth(target: CheckTarget): Promise<void> {
+  const { options, ranMs, clock, signal, report } = target;
+  const check = chooseCheck(target);
+  if (check.type === 'none') {
+    // Without a health check, wait briefly: a program that cannot start will have ended by then.
+    await pause(clock, STARTING_INTERVAL_MS, signal);
+    if (!signal.aborted) report('healthy', null);
+    return;
+  }
+  const limitMs = Math.max(options.healthyDeadline, check.startPeriod ?? 0);
+  const deadline = clock.nowMs() - ranMs + limitMs;
+  let isStarting = ranMs < limitMs;
+  let failures = 0;
+  while (!signal.aborted) {
+    const problem = await checkInTime(check, target);
+    if (signal.aborted) return;
+    failures = problem === null ? 0 : failures + 1;
+    if (problem === null) {
+      isStarting = false;
+      report('healthy', null);
+    } else if (isStarting && clock.nowMs() >= deadline) {
+      isStarting = false;
+      report('unhealthy', `not healthy within ${limitMs / 1000} s: ${problem}`);
+    } else if (failures >= check.failureThreshold)
+      // `starting` unlists an adopted instance, which may have been healthy before.
+      report(isStarting ? 'starting' : 'unhealthy', problem);
+    await pause(
+      clock,
+      Math.min(check.interval, isStarting ? STARTING_INTERVAL_MS : Infinity),
+      signal,
+    );
+  }
+}
+
+async function checkInTime(
+  check: Exclude<HealthCheck, { readonly type: 'none' }>,
+  target: CheckTarget,
+): Promise<string | null> {
+  const { clock } = target;
+  const ending = new AbortController();
+  const { signal } = ending;
+  const send = async (): Promise<string | null> => {
+    if (check.type === 'command') {
+      const { error, output } = await target.runCommand(check.argv, signal);
+      return error && [`${check.argv[0]}: ${error}`, output.trim()].filter(Boolean).join(': ');
+    }
+    const endpoint = target.getEndpoint(check.port);
+    return check.type === 'http'
+      ? checkHttp(endpoint, check, signal)
+      : checkTcp(endpoint, target.isPublished, clock, signal);
+  };
+  const abort = (): void => ending.abort();
+  const timer = clock.after(check.timeout, abort);
+  target.signal.addEventListener('abort', abort);
+  const problem = await send().catch((error: Error) => error.message);
+  timer.cancel();
+  target.signal.removeEventListener('abort', abort);
+  return problem !== null && signal.aborted ? `no response within ${check.timeout} ms` : problem;
+}

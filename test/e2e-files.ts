@@ -23,6 +23,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/failures',
   'e2e/handler-faults',
   'e2e/identities',
+  'e2e/instances',
   'e2e/leader-kills',
   'e2e/logs',
   'e2e/lost-responses',

@@ -1,14 +1,19 @@
-/** A real Traefik, configured as in docs/services.md, in front of six instances under load. */
+/**
+ * A real Traefik, configured as in docs/services.md, sends load to a service of programs and one of
+ * containers. There are three managers, and each node has its own network and engine.
+ */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { appendFileSync, existsSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs';
+import { devNull } from 'node:os';
 import { dirname, join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import { freePort } from '../../src/cli/lib/local/children.js';
 import { sleep, systemClock } from '../../src/clock.js';
-import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
+import type { ServiceDefinition, ServiceEndpoint } from '../../src/protocol/schemas/services.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
-import { temporary, TestCluster, waitFor } from './cluster.js';
+import { NetworkNode } from '../engine/network-node.js';
+import { CLI, temporary, TestCluster, waitFor } from './cluster.js';
 import { BLOCKS } from './pages.js';
 
 t.setTimeout(0);
@@ -45,137 +50,244 @@ const ask = (url: string): Promise<string> =>
     (error: Error) => error.message,
   );
 
-/** Returns a function that ends the load, and resolves with the counts of the responses. */
-function startLoad(t: Test, url: string): () => Promise<Record<string, number>> {
-  const counts: Record<string, number> = {};
-  let isRunning = true;
-  const callers = Array.from({ length: 4 }, async () => {
-    while (isRunning) {
-      const response = await ask(url);
-      counts[response] = (counts[response] ?? 0) + 1;
-      await sleep(systemClock, 20);
-    }
-  });
-  const stop = async (): Promise<Record<string, number>> => {
-    isRunning = false;
-    await Promise.all(callers);
-    return counts;
-  };
-  t.teardown(async () => void (await stop()));
-  return stop;
-}
-
-async function checkRollouts(t: Test, run: ServiceDefinition, workerArgs: string[]): Promise<void> {
-  const cluster = await TestCluster.start(t, { workers: ['w1', 'w2', 'w3'], workerArgs });
-  const { client } = cluster;
-  const url = await startTraefik(t, cluster);
-  const deploy = async (version: string, changes: ServiceDefinition = {}) => {
-    await client.upsertService('api', {
-      replicas: 6,
-      ports: ['http'],
-      healthCheck: { http: '/healthz', timeout: '10s' },
-      update: { maxSurge: 3, minHealthyTime: '2s', maxFailures: 0 },
-      route: { rule: 'PathPrefix(`/`)' },
-      env: { VERSION: version },
-      ...run,
-      ...changes,
-    });
-    return client.waitForService('api', { timeout: '3m' });
-  };
-  await deploy('1');
-  await waitFor('the route', async () => (await ask(url)) === '200 1');
-  const stopLoad = startLoad(t, url);
-
-  const update = deploy('2');
-  await waitFor('the first instance to stop', async () =>
-    (await client.getService('api')).instances.some(({ state }) => state === 'stopping'),
-  );
-  await cluster.killLeader();
-  t.match(await update, { version: 2, counts: { updated: 6, total: 6 }, failureCount: 0 });
-
-  await t.rejects(deploy('neverReady', { update: { healthyDeadline: '3s', maxFailures: 0 } }), {
-    code: 'rolloutFailed',
-    message: /rolled back to version 2.*status 500|ECONN|hang up/,
-  });
-  await deploy('2');
-
-  t.match(await cluster.cli('nodes', 'drain', 'w1'), { code: 0 });
-  await waitFor('the drain', async () => {
-    const { instances } = await client.getService('api');
-    return instances.length === 6 && instances.every(({ nodeId }) => nodeId !== 'w1');
-  });
-  const counts = await stopLoad();
-  t.comment(JSON.stringify(counts));
-  t.strictSame(Object.keys(counts).sort(), ['200 1', '200 2'], 'S2, S6: no request fails');
-
-  await client.removeService('api');
-  await waitFor('S3: the route to go', async () => (await ask(url)).startsWith('404'));
-}
-
-async function checkContainers(t: Test): Promise<void> {
-  const engine = await PrivateEngine.start({ hasBridge: true });
-  t.teardown(() => engine.close());
-  // The image has no Node.js.
-  const mounts = [...new Set(['/usr', '/lib', '/lib64', dirname(process.execPath)])]
-    .filter((path) => existsSync(path))
-    .map((path) => ({ source: path, target: path, readOnly: true }));
-  const run: ServiceDefinition = {
+// The image has no Node.js.
+const MOUNTS = [...new Set(['/usr', '/lib', '/lib64', dirname(process.execPath)])]
+  .filter((path) => existsSync(path))
+  .map((path) => ({ source: path, target: path, readOnly: true }));
+const RUNS: Record<string, ServiceDefinition> = {
+  programs: { command: [process.execPath, SERVER] },
+  containers: {
     image: IMAGE,
     command: [process.execPath, '/server.mjs'],
-    mounts: [...mounts, { source: SERVER, target: '/server.mjs', readOnly: true }],
-  };
-  const workerArgs = ['--allow', 'container', '--docker-host', engine.socket];
-  for (const { source } of run.mounts ?? []) workerArgs.push('--allow-mount', source);
+    mounts: [...MOUNTS, { source: SERVER, target: '/server.mjs', readOnly: true }],
+  },
+};
+const IDS = Object.keys(RUNS);
+const both = <Result>(call: (id: string) => Promise<Result>): Promise<Result[]> =>
+  Promise.all(IDS.map((id) => call(id)));
 
-  await t.test('updates and a drain', { timeout: 0 }, (t) => checkRollouts(t, run, workerArgs));
-
-  await t.test('checks, a fixed port, and a restarted worker', { timeout: 0 }, async (t) => {
-    const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'], workerArgs });
-    const { client } = cluster;
-    const update = { minHealthyTime: 0, healthyDeadline: '2s', maxFailures: 0 };
-    const idle = { image: IMAGE, command: ['sleep', '1000'], update, shutdownDelay: 0 };
-    await client.apply({
-      services: {
-        deaf: { ...idle, ports: ['http'] },
-        failing: { ...idle, healthCheck: { command: ['ls', '/missing'] } },
-        passing: { ...idle, healthCheck: { command: ['ls', '/tmp'], timeout: '20s' } },
-        fixed: {
-          ...run,
-          env: { VERSION: '1' },
-          ports: [{ name: 'http', containerPort: 80 }],
-          update: { minHealthyTime: '1s' },
-          shutdownDelay: 0,
-        },
-      },
+/** Starts a cluster, both services and the load. */
+async function startShop(t: Test, nodeCount: number, replicas: number) {
+  const [cluster, nodes] = await Promise.all([
+    TestCluster.start(t, { workers: [] }),
+    Promise.all(
+      Array.from({ length: nodeCount }, async () => {
+        const node = await NetworkNode.start();
+        t.teardown(() => node.kill());
+        return node;
+      }),
+    ),
+  ]);
+  const { client, local } = cluster;
+  const workerArgs = [
+    ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
+    ...['--config', devNull, '--data-dir', temporary(t), '--log-level', 'error'],
+    ...['--exec-user', 'root', '--port-range', '9000-9099', '--slots', '20'],
+  ];
+  const [url] = await Promise.all([
+    startTraefik(t, cluster),
+    ...nodes.map((node) => node.startWorker(workerArgs)),
+  ]);
+  const deploy = async (id: string, version: string, changes: ServiceDefinition = {}) => {
+    await client.upsertService(id, {
+      replicas,
+      ports: ['http'],
+      healthCheck: { http: '/healthz', timeout: '10s' },
+      update: { maxSurge: 2, minHealthyTime: '2s', maxFailures: 0 },
+      route: { pathPrefix: `/${id}` },
+      env: { VERSION: version },
+      ...RUNS[id],
+      ...changes,
     });
-    await t.rejects(client.waitForService('deaf'), { message: /not healthy within 2 s/ });
-    await t.rejects(client.waitForService('failing'), { message: /not healthy within 2 s/ });
-    for (const id of ['deaf', 'failing']) await client.removeService(id);
-    for (const id of ['passing', 'fixed']) await client.waitForService(id);
-    const before = await client.listEndpoints('fixed');
-    await cluster.killWorker('w1');
-    await cluster.local.startWorker('w1').ready;
-    t.strictSame(await client.listEndpoints('fixed'), before);
-    const address = `http://127.0.0.1:${before[0]?.ports['http']}`;
-    await waitFor('a response', async () => (await ask(address)) === '200 1');
-    await client.restartService('fixed');
-    t.match(await client.waitForService('fixed'), { failureCount: 0 });
+    return client.waitForService(id, { timeout: '3m' });
+  };
+  await both((id) => deploy(id, '1'));
+  await both((id) => waitFor('the route', async () => (await ask(`${url}/${id}`)) === '200 1'));
+
+  let counts: Record<string, number> = {};
+  let isRunning = true;
+  const callers = [...IDS, ...IDS].map(async (id) => {
+    while (isRunning) {
+      const response = `${id} ${await ask(`${url}/${id}`)}`;
+      counts[response] = (counts[response] ?? 0) + 1;
+      await sleep(systemClock, 40);
+    }
   });
+  const stopLoad = async (): Promise<void> => {
+    isRunning = false;
+    await Promise.all(callers);
+  };
+  t.teardown(stopLoad);
+  /** Every request since the last call must have been answered by one of these versions. */
+  const expectOnly = (versions: readonly string[], event: string): void => {
+    const expected = IDS.flatMap((id) => versions.map((version) => `${id} 200 ${version}`));
+    t.strictSame(Object.keys(counts).sort(), expected.sort(), `no request fails: ${event}`);
+    t.comment(`at ${process.uptime().toFixed()} s: ${JSON.stringify(counts)}`);
+    counts = {};
+  };
+  /** The ids of a service's instances, once it has `count` and all are healthy. */
+  const settle = (id: string, count = replicas): Promise<string[]> =>
+    waitFor(`${count} healthy instances of ${id}`, async () => {
+      const { instances } = await client.getService(id);
+      const isSettled = instances.every(({ state }) => state === 'healthy');
+      return isSettled && instances.length === count && instances.map((each) => each.id).sort();
+    });
+  return { cluster, client, nodes, workerArgs, url, deploy, settle, expectOnly, stopLoad };
+}
+type Shop = Awaited<ReturnType<typeof startShop>>;
+
+async function checkRollouts(t: Test): Promise<void> {
+  const shop = await startShop(t, 2, 4);
+  const { cluster, client, nodes, url, deploy, settle, expectOnly } = shop;
+
+  const updates = both((id) => deploy(id, '2'));
+  await waitFor('the first instance to stop', async () =>
+    (await client.getService('programs')).instances.some(({ state }) => state === 'stopping'),
+  );
+  const { serverId } = await cluster.killLeader();
+  for (const service of await updates)
+    t.match(service, { version: 2, counts: { updated: 4, total: 4 }, failureCount: 0 });
+  expectOnly(['1', '2'], 'an update, during which the leader dies');
+
+  const before = await both(settle);
+  await both(async (id) => {
+    const update = { healthyDeadline: '3s', maxFailures: 0 };
+    await t.rejects(deploy(id, 'neverReady', { update }), {
+      code: 'rolloutFailed',
+      message: /rolled back to version 2.*status 500|ECONN|hang up/,
+    });
+    await settle(id);
+    const huge = {
+      resources: { memory: '256GiB' },
+      update: { maxSurge: 0, progressDeadline: '3s' },
+    };
+    await t.rejects(deploy(id, '3', huge), { code: 'rolloutFailed', message: /memory/ });
+    await deploy(id, '2');
+  });
+  t.strictSame(await both(settle), before);
+  expectOnly(['2'], 'an update that is never healthy, and one that fits nowhere');
+
+  // The longer this lasts, the longer Traefik pauses between its polls.
+  await cluster.killLeader();
+  await sleep(systemClock, 10_000);
+  await cluster.restart(serverId);
+  await both((id) => client.scaleService(id, 2));
+  await Promise.all([both((id) => settle(id, 2)), checkContainers(t, shop)]);
+  expectOnly(['2'], 'a scale-down just after an outage of the managers');
+
+  const { name } = nodes[0] as NetworkNode;
+  t.match(await cluster.cli('nodes', 'drain', name), { code: 0 });
+  await both((id) =>
+    waitFor('the drain', async () => {
+      const { instances } = await client.getService(id);
+      return instances.length === 2 && instances.every(({ nodeId }) => nodeId !== name);
+    }),
+  );
+  await shop.stopLoad();
+  expectOnly(['2'], 'a drain');
+
+  await client.removeService('programs');
+  await waitFor('the route to go', async () => (await ask(`${url}/programs`)).startsWith('404'));
+}
+
+/** Checks of containers, and where their ports are open. */
+async function checkContainers(t: Test, { client, nodes }: Shop): Promise<void> {
+  const update = { minHealthyTime: 0, healthyDeadline: '2s', maxFailures: 0 };
+  const idle = { image: IMAGE, command: ['sleep', '1000'], update, shutdownDelay: 0 };
+  await client.apply({
+    services: {
+      deaf: { ...idle, ports: ['http'] },
+      failing: { ...idle, healthCheck: { command: ['ls', '/missing'] } },
+      fixed: {
+        ...RUNS['containers'],
+        env: { VERSION: '1' },
+        ports: [{ name: 'http', containerPort: 80 }],
+        update: { minHealthyTime: '1s' },
+        shutdownDelay: 0,
+      },
+    },
+  });
+  for (const id of ['deaf', 'failing']) {
+    await t.rejects(client.waitForService(id), { message: /not healthy within 2 s/ });
+    await client.removeService(id);
+  }
+  await client.waitForService('fixed');
+  const { nodeId, host, ports } = (await client.listEndpoints('fixed'))[0] as ServiceEndpoint;
+  const node = nodes.find(({ name }) => name === nodeId) as NetworkNode;
+  t.match(`${host}:${ports['http']}`, new RegExp(`^${node.address}:90\\d\\d$`));
+  await waitFor(
+    'a response',
+    async () => (await ask(`http://${host}:${ports['http']}`)) === '200 1',
+  );
+  t.equal(await ask(`http://${node.controlAddress}:${ports['http']}`), 'fetch failed');
+  await client.removeService('fixed');
+}
+
+async function checkOutages(t: Test): Promise<void> {
+  const { client, nodes, workerArgs, settle, expectOnly, stopLoad } = await startShop(t, 3, 3);
+  const untilState = (state: string, some = nodes) =>
+    waitFor(`nodes to be ${state}`, async () => {
+      const views = await Promise.all(some.map(({ name }) => client.getNode(name)));
+      return views.every((view) => view.state === state);
+    });
+  /** Resolves when both services are complete without this node. */
+  const untilReplaced = ({ name }: NetworkNode) =>
+    both((id) =>
+      waitFor(`${id} to be replaced`, async () => {
+        const endpoints = await client.listEndpoints(id);
+        return endpoints.filter(({ nodeId }) => nodeId !== name).length === 3;
+      }),
+    );
+  const [first, second] = nodes as [NetworkNode, NetworkNode];
+
+  first.setCutOff(true);
+  await untilReplaced(first);
+  first.setCutOff(false);
+  await untilState('ready');
+  await both(settle);
+  expectOnly(['1'], 'a cut between one node and the managers');
+
+  for (const node of nodes) node.setCutOff(true);
+  await untilState('lost');
+  // Traefik must see what discovery lists now.
+  await sleep(systemClock, 4000);
+  t.equal((await client.listEndpoints('containers')).length, 3);
+  for (const node of nodes) node.setCutOff(false);
+  await untilState('ready');
+  await both(settle);
+  expectOnly(['1'], 'a cut between all nodes and the managers');
+
+  const listContainers = (): string[] => nodes.map(({ engine }) => engine.docker('ps', '-q'));
+  await waitFor('three containers', () => listContainers().join(' ').match(/\w+/g)?.length === 3);
+  const containers = listContainers();
+  for (const node of nodes) {
+    t.equal(await node.stopWorker('SIGTERM'), 0);
+    await node.startWorker(workerArgs);
+  }
+  await both(settle);
+  t.strictSame(listContainers(), containers);
+  await stopLoad();
+  expectOnly(['1'], 'a restart of every worker in turn');
+
+  const diedAt = systemClock.nowMs();
+  await second.kill();
+  await untilReplaced(second);
+  const seconds = ((systemClock.nowMs() - diedAt) / 1000).toFixed(1);
+  t.pass(`the instances of a dead node were replaced after ${seconds} s`);
 }
 
 const hasOwnNetwork = (): boolean =>
   readlinkSync('/proc/self/ns/net') !== readlinkSync(`/proc/${process.ppid}/ns/net`);
 
-// The engine adds a bridge to the network, so this file runs again in a namespace.
+// The nodes add links to the network, so this file runs again in a namespace.
 if (NO_ENGINE === false && !hasOwnNetwork()) {
   const command = ['sh', '-c', 'ip link set lo up; exec "$@"', 'sh', process.execPath];
   const child = spawn('unshare', ['--net', ...command, import.meta.filename], { stdio: 'inherit' });
   process.exitCode = (await once(child, 'exit'))[0] ?? 1;
 } else {
-  // The tests mostly wait for the shutdown delay.
+  // The tests mostly wait for leases and shutdown delays.
   t.jobs = 2;
-  t.test('programs', { skip: NO_TRAEFIK, timeout: 0 }, (t) =>
-    checkRollouts(t, { command: [process.execPath, SERVER] }, ['--allow', 'exec']),
-  );
-  t.test('containers', { skip: NO_TRAEFIK || NO_ENGINE, timeout: 0 }, checkContainers);
+  const options = { skip: NO_TRAEFIK || NO_ENGINE, timeout: 0 };
+  t.test('rollouts, an outage of the managers, and a drain', options, checkRollouts);
+  t.test('cuts, restarts of workers, and a dead node', options, checkOutages);
 }

@@ -62,13 +62,7 @@ export class PrivateEngine {
 
   private constructor(hasBridge: boolean) {
     this.#hasBridge = hasBridge;
-    const apart = [
-      ...(hasBridge ? [] : ['--net']),
-      '--pid',
-      '--fork',
-      '--kill-child',
-      '--mount-proc',
-    ];
+    const apart = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc'];
     this.#home = spawn(
       'unshare',
       [...apart, 'docker-init', '--', 'sh', '-c', 'ip link set lo up; echo up; exec cat'],
@@ -80,7 +74,7 @@ export class PrivateEngine {
 
   /**
    * Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. With
-   * `hasBridge` it changes the network of this process, which must have a namespace of its own.
+   * `hasBridge` its containers have a network, and publish their ports in its namespace.
    */
   static async start({ hasBridge = false } = {}): Promise<PrivateEngine> {
     const engine = new PrivateEngine(hasBridge);
@@ -195,6 +189,11 @@ export class PrivateEngine {
     const detach = 'exit if fork; close STDOUT; close STDERR; sleep';
     await this.#inside(['perl', '-MIO::Socket::INET', '-e', `${listen}; ${detach}`]);
     return address;
+  }
+
+  /** A process in its network namespace. */
+  get pid(): number {
+    return this.#home.pid as number;
   }
 
   /** The environment that points programs at this engine. */

@@ -122,7 +122,7 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'traefik',
-    what: 'services behind a real Traefik, as programs and as containers',
+    what: 'programs and containers behind a real Traefik lose no request in updates, cuts and restarts',
     args: [...TEST, TRAEFIK_TEST],
   },
   {

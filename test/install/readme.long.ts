@@ -29,6 +29,15 @@ function toPattern(shown: string): RegExp {
   return new RegExp(`^${parts.join('[^]*').replace(/ +/g, ' +')}$`);
 }
 
+/** The elements of an array run in parallel, so their lines come in any order. */
+const sortShards = (output: string): string =>
+  output.replace(/(?:^\w+:\d+ \| .*\n)+/gm, (lines) =>
+    lines
+      .split(/(?<=\n)/)
+      .sort()
+      .join(''),
+  );
+
 t.test('the examples of README.md print what it shows', async (t) => {
   const prefix = temporary(t);
   const terminal = new Terminal(t, {
@@ -64,7 +73,7 @@ t.test('the examples of README.md print what it shows', async (t) => {
   for (const { heading, language, text } of README) {
     if (!EXAMPLES.includes(heading)) continue;
     if (language === 'text') {
-      t.match(output, toPattern(text), heading);
+      t.match(sortShards(output), toPattern(text), heading);
       compared.push(heading);
     } else if (language === 'sh')
       for (const command of toCommands(text)) output = await terminal.run(command, project);

@@ -1,20 +1,23 @@
 /**
- * Real inputs on three managers, with and without TLS, against BullMQ: tasks a second by the size
- * of their input, bytes written to disk, `client.run`, and submit to start on new managers. Windows
- * are interleaved and start on an idle machine. `node dist/bench/payloads.js [--rounds 5] [--warm
- * 1] [--seconds 2] [--only TEXT] [--no-tls] [--profile FOLDER]`
+ * Real inputs on three managers and on one, with and without TLS, against BullMQ: tasks a second by
+ * the size of their input, `client.run`, the leader's CPU (beside that of the build in `--base`),
+ * bytes written to disk, and submit to start on new managers. Windows are interleaved and start on
+ * an idle machine. `node dist/bench/payloads.js [--rounds 5] [--warm 1] [--seconds 2] [--only
+ * TEXT,TEXT] [--managers 3,1] [--no-tls] [--base CLONE] [--profile FOLDER]`
  */
 import { readFileSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { cpuMs } from './support/cpu-time.js';
 import type { Pickup } from './support/latency.js';
 import type { Completed, PayloadWindow } from './support/payload.js';
 import { peer, peersInstalled } from './support/peers.js';
 import { Remote } from './support/processes.js';
-import { QuorateProcesses } from './support/quorate.js';
 import { startRedis } from './support/redis.js';
 import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
-import type { BenchCluster } from './support/sides.js';
+import { script } from './support/sides.js';
+import { packageRoot } from '../test/package-root.js';
 import { atRest } from './support/stolen.js';
 
 const { values } = parseArgs({
@@ -23,6 +26,8 @@ const { values } = parseArgs({
     warm: { type: 'string', default: '1' },
     seconds: { type: 'string', default: '2' },
     only: { type: 'string', default: '' },
+    managers: { type: 'string', default: '3,1' },
+    base: { type: 'string' },
     'no-tls': { type: 'boolean', default: false },
     profile: { type: 'string' },
   },
@@ -30,9 +35,16 @@ const { values } = parseArgs({
 const rounds = Number(values.rounds);
 const warm = Number(values.warm);
 const seconds = Number(values.seconds);
+const sizes = values.managers.split(',').map(Number);
+const isWanted = (row: string): boolean =>
+  values.only.split(',').some((text) => row.includes(text));
 
 const KIB = 1024;
+/** A manager writes its state at the latest after this time. */
+const STATE_WRITE_MS = 1500;
 const PICKUP = "submit to start in the managers' first minute, ms";
+/** The only window that the other build runs. */
+const BASE_ROW = 'tasks/s, 128 KiB';
 /** Small tasks come first: V8 compiles after a number of calls, which large ones take long to reach. */
 const WINDOWS: Record<string, Omit<PayloadWindow, 'seconds' | 'tag'>> = {
   'run/s, 64 callers': { type: 'run', inputBytes: 128, callers: 64 },
@@ -44,8 +56,8 @@ const WINDOWS: Record<string, Omit<PayloadWindow, 'seconds' | 'tag'>> = {
 
 interface System {
   readonly name: string;
-  /** The managers; none for BullMQ. */
-  readonly pids: readonly number[];
+  /** The process of the leader; null for BullMQ. */
+  findLeader(): Promise<number | null>;
   /** Starts a process with workers and callers. */
   load<Reply>(kind: 'payload' | 'latency'): {
     ask(window: object): Promise<Reply>;
@@ -54,27 +66,46 @@ interface System {
   stop(): Promise<void>;
 }
 
-const toSystem = (name: string, cluster: BenchCluster): System => ({
-  name,
-  pids: [1, 2, 3].map((id) => cluster.pid(id)),
-  load<Reply>(kind: string) {
-    const file = kind === 'payload' ? 'payload-load.js' : 'latency-load.js';
-    const script = `${import.meta.dirname}/support/${file}`;
-    const remote = new Remote<object, Reply>(process.execPath, [script]);
-    return {
-      ask: (window) => remote.ask({ ...window, managers: cluster.addresses, token: cluster.token }),
-      end: () => remote.end(),
-    };
-  },
-  stop: () => cluster.stop(),
-});
+const nameOf = (managers: number, variant: '' | 'TLS' | 'base' = ''): string =>
+  `${variant || 'Quorate'} with ${managers}`;
+
+/** Each build starts its own managers and load, because their flags and protocols may differ. */
+async function startQuorate(managers: number, variant: '' | 'TLS' | 'base'): Promise<System> {
+  const root = variant === 'base' ? resolve(values.base as string) : packageRoot();
+  const build: typeof import('./support/quorate.js') = await import(script(root, 'quorate.js'));
+  const isProfiled = values.profile !== undefined && variant === '';
+  const nodeFlags = isProfiled ? ['--cpu-prof', `--cpu-prof-dir=${values.profile}`] : [];
+  const cluster = await build.QuorateProcesses.start({
+    managers,
+    nodeFlags,
+    tls: variant === 'TLS',
+  });
+  return {
+    name: nameOf(managers, variant),
+    findLeader: async () => cluster.pid((await cluster.leader()).id),
+    load<Reply>(kind: string) {
+      const args = [...nodeFlags, script(root, `${kind}-load.js`)];
+      const remote = new Remote<object, Reply>(process.execPath, args);
+      return {
+        ask: (window) =>
+          remote.ask({ ...window, managers: cluster.addresses, token: cluster.token }),
+        end: () => remote.end(),
+      };
+    },
+    stop: () => cluster.stop(),
+  };
+}
+
+const isBase = ({ name }: System): boolean => name.startsWith('base');
 
 async function startSystems(): Promise<System[]> {
-  const nodeFlags =
-    values.profile === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${values.profile}`];
-  const systems = [toSystem('Quorate', await QuorateProcesses.start({ managers: 3, nodeFlags }))];
-  if (!values['no-tls'])
-    systems.push(toSystem('TLS', await QuorateProcesses.start({ managers: 3, tls: true })));
+  const systems: System[] = [];
+  for (const managers of sizes) {
+    systems.push(await startQuorate(managers, ''));
+    if (!values['no-tls']) systems.push(await startQuorate(managers, 'TLS'));
+    if (values.base !== undefined && isWanted(BASE_ROW))
+      systems.push(await startQuorate(managers, 'base'));
+  }
   const redis = peersInstalled() ? await startRedis() : null;
   if (redis === null) {
     process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
@@ -89,7 +120,7 @@ async function startSystems(): Promise<System[]> {
       end: () => remote.end(),
     };
   };
-  return [...systems, { name: 'BullMQ', pids: [], load, stop: redis.stop }];
+  return [...systems, { name: 'BullMQ', findLeader: async () => null, load, stop: redis.stop }];
 }
 
 /** By row and system. */
@@ -125,59 +156,66 @@ async function measurePickup(systems: readonly System[]): Promise<void> {
 async function measureRates(systems: readonly System[]): Promise<void> {
   const loads = systems.map((system) => system.load<Completed>('payload'));
   for (const [row, window] of Object.entries(WINDOWS)) {
-    if (!row.includes(values.only)) continue;
-    // Over all rounds, because states and tables are written after the window that caused them.
-    const before = systems.map(({ pids }) => ({
-      writtenBytes: pids.map(getWrittenBytes),
-      cpuMs: pids.map(cpuMs),
-    }));
-    const tasks = systems.map(() => 0);
+    if (!isWanted(row)) continue;
+    const size = window.type === 'run' ? row.replace('/s', '') : `${window.inputBytes / KIB} KiB`;
     for (const { round, system, index } of interleave(systems, 1 - warm)) {
+      if (isBase(system) && row !== BASE_ROW) continue;
       progress(`${row}, round ${round}/${rounds}: ${system.name}`);
       const tag = `${window.type}-${window.inputBytes}-${window.callers}-${round}`;
+      const pid = await system.findLeader();
+      const before = pid === null ? null : { pid, cpuMs: cpuMs(pid), bytes: getWrittenBytes(pid) };
       const completed = (await loads[index]?.ask({ ...window, seconds, tag })) as Completed;
-      tasks[index] = (tasks[index] ?? 0) + completed.tasks;
-      if (round > 0) record(row, system, completed.tasks / completed.seconds);
-      await atRest();
+      // The state and the tables that a window causes are written after it.
+      await Promise.all([atRest(), sleep(before === null ? 0 : STATE_WRITE_MS)]);
+      if (round <= 0) continue;
+      if (!isBase(system)) record(row, system, completed.tasks / completed.seconds);
+      if (before === null) continue;
+      const usedMs = cpuMs(before.pid) - before.cpuMs;
+      record(`the leader's CPU µs per task, ${size}`, system, (1000 * usedMs) / completed.tasks);
+      if (window.type === 'run') continue;
+      const written = (getWrittenBytes(before.pid) - before.bytes) / completed.tasks;
+      record(`disk bytes per input byte, ${size}`, system, written / window.inputBytes);
     }
-    if (window.type === 'run') continue;
-    const size = `${window.inputBytes / KIB} KiB`;
-    for (const [index, system] of systems.entries())
-      for (const [at, pid] of system.pids.entries()) {
-        const count = tasks[index] as number;
-        const written = getWrittenBytes(pid) - (before[index]?.writtenBytes[at] as number);
-        const usedMs = cpuMs(pid) - (before[index]?.cpuMs[at] as number);
-        record(`disk bytes per input byte, ${size}`, system, written / count / window.inputBytes);
-        record(`a manager's CPU µs per task, ${size}`, system, (1000 * usedMs) / count);
-      }
   }
   await Promise.all(loads.map((load) => load.end()));
 }
 
 const systems = await startSystems();
 try {
-  if (PICKUP.includes(values.only)) await measurePickup(systems);
+  if (isWanted(PICKUP)) await measurePickup(systems.filter((system) => !isBase(system)));
   await measureRates(systems);
 } finally {
   progress('');
   await Promise.all(systems.map((system) => system.stop()));
 }
 
-const COLUMNS = ['Quorate', 'TLS', 'BullMQ', 'Quorate / BullMQ', 'TLS / BullMQ'];
-const results = Object.entries(samples).map(([row, { Quorate = [], TLS, BullMQ }]) => ({
-  row,
-  cells: [
-    series(Quorate),
-    TLS && series(TLS),
-    BullMQ && series(BullMQ),
-    BullMQ && ratios(Quorate, BullMQ),
-    TLS && BullMQ && ratios(TLS, BullMQ),
-  ],
-}));
-printTable(
-  `Median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s; for disk and CPU, of the three managers`,
-  ['', ...COLUMNS],
-  results.map(({ row, cells }) => [row, ...cells.map((cell) => (cell ? spread(cell) : ''))]),
-);
-if (values.only === '')
-  writeResult('payloads', { rounds, warm, seconds, columns: COLUMNS, results });
+/** Rates are compared with BullMQ's, and the leader's costs with those of the other build. */
+const COLUMNS = ['Quorate', 'TLS', 'BullMQ or base', 'Quorate / that', 'TLS / that'];
+const tabulate = (managers: number) =>
+  Object.entries(samples).map(([row, bySystem]) => {
+    const [plain = [], tls] = [bySystem[nameOf(managers)], bySystem[nameOf(managers, 'TLS')]];
+    const other = bySystem['BullMQ'] ?? bySystem[nameOf(managers, 'base')];
+    return {
+      row,
+      cells: [
+        series(plain),
+        tls && series(tls),
+        other && series(other),
+        other && ratios(plain, other),
+        tls && other && ratios(tls, other),
+      ],
+    };
+  });
+for (const managers of sizes)
+  printTable(
+    `Managers: ${managers}. Median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s, beside BullMQ; CPU and disk beside the base`,
+    ['', ...COLUMNS],
+    tabulate(managers).map(({ row, cells }) => [
+      row,
+      ...cells.map((cell) => (cell ? spread(cell) : '')),
+    ]),
+  );
+if (values.only === '' && values.managers === '3,1') {
+  const [results, oneManager] = sizes.map(tabulate);
+  writeResult('payloads', { rounds, warm, seconds, columns: COLUMNS, results, oneManager });
+}

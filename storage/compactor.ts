@@ -5,6 +5,7 @@ import { END_KEY, HEAD_KEY, LOG } from './keys.js';
 export interface Compactable {
   readonly status: string;
   compactRange(first: Uint8Array, last: Uint8Array): Promise<void>;
+  del(key: Uint8Array): Promise<void>;
   getProperty(name: string): string;
 }
 
@@ -20,6 +21,8 @@ const TABLES_PER_STEP = 8;
 const LEVEL_1_BYTES = 10 << 20;
 const LEVELS = 7;
 const POLL_MS = 50;
+/** No record has this key. Each write buffer spans it, because every batch writes the head. */
+const UNUSED_KEY = Buffer.concat([HEAD_KEY, Uint8Array.of(0)]);
 
 /**
  * Returns the space of deleted records to the file system, which LevelDB otherwise does only after
@@ -76,8 +79,11 @@ export class Compactor {
         first = last;
       }
     }
-    // An empty compaction: only a compaction deletes the old files that an iterator kept open.
-    await this.#compact(END_KEY, END_KEY);
+    // A write buffer becomes a table with its values and their deletions. If that lands in the last
+    // level, LevelDB rewrites it only when a newer table overlaps it. This last compaction also
+    // deletes the old files that an iterator kept open.
+    if (this.#isOpen) await this.#database.del(UNUSED_KEY);
+    await this.#compact(UNUSED_KEY, UNUSED_KEY);
   }
 
   async #compact(first: Uint8Array, last: Uint8Array): Promise<void> {

@@ -38,12 +38,14 @@ export async function runWindow(
   call: (id: string, input: object) => Promise<unknown>,
   drain: (tasks: number) => Promise<unknown>,
 ): Promise<Completed> {
+  // Made beforehand, because making an input costs as much as sending it.
+  const inputs = Array.from({ length: 64 }, () => createInput(inputBytes));
   const startedAt = performance.now();
   let tasks = 0;
   await Promise.all(
     Array.from({ length: callers }, async () => {
       while (performance.now() < startedAt + seconds * 1000)
-        await call(`${tag}-${tasks++}`, createInput(inputBytes));
+        await call(`${tag}-${tasks++}`, inputs[tasks % inputs.length] as object);
     }),
   );
   await drain(tasks);

@@ -214,6 +214,7 @@ export class Draw {
       ...one(
         { state: 'succeeded' },
         { state: 'succeeded', result: { value: one(1, 2, 3, LARGE_TEXT) } },
+        { state: one('succeeded', 'failed'), result: { value: LARGE_TEXT } },
         { state: 'failed', result: { error: 'broken', nonRetryable: this.flag() } },
         { state: 'failed', ...one({ rejected: true }, { lease: one('expired', 'held') }, {}) },
         { state: one('timedOut', 'cancelled', 'released') },

@@ -10,6 +10,7 @@ import {
   type ExecutionOutcome,
   MAX_VALUE_BYTES,
 } from './executor.js';
+import { encodeText } from '../../payload.js';
 
 export const VALUE_FILE = 'quorate-value.json';
 
@@ -68,11 +69,14 @@ export function succeedWith(file: ValueFile, fields: Partial<AttemptResult>): Ex
   if (!isStorable(value, MAX_JSON_DEPTH))
     return invalid(`nests deeper than ${MAX_JSON_DEPTH} levels, or has a number like 1e999`);
   // It can grow, because 1e20 is written with all its digits.
-  const bytes = Buffer.byteLength(stringifyJson(value));
+  const text = stringifyJson(value);
+  const bytes = Buffer.byteLength(text);
   const problem = checkValueFile(true, bytes);
-  return problem === null
+  if (problem !== null) return invalid(problem);
+  const payload = encodeText(text);
+  return typeof payload === 'string'
     ? createOutcome('succeeded', { ...fields, value }, bytes)
-    : invalid(problem);
+    : createOutcome('succeeded', { ...fields, payload }, payload.data.length);
 }
 
 function isStorable(value: unknown, levels: number): boolean {

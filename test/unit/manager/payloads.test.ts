@@ -60,6 +60,32 @@ t.test('a manager that lost a bit of a payload gets all inputs back, and sends t
   t.same(decoded(sent().map(({ run }) => run)), runs);
 });
 
+t.test('the record of a result survives a crash, and is repaired after bit rot', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3, limits: { logRetentionBytes: 1 } });
+  const { leader } = sim;
+  const { session } = await sim.wait(sim.register(leader, 'n'));
+  const payloads = [randomBytes(20_000), new Uint8Array()].map((bytes) => encodeValue(bytes));
+  for (const [n, payload] of payloads.entries()) {
+    await sim.wait(sim.submit(leader, { id: `t${n}` }));
+    await sim.until(() => leader.replica.state.counts.assigned === 1, 'it is assigned');
+    const item = { taskId: `t${n}`, epoch: n + 1, state: 'succeeded', result: { payload } };
+    await sim.wait(sim.report(leader, 'n', session, [item as never]));
+  }
+  const follower = sim.followers[0] as VirtualManager;
+  for (const hasRot of [false, true]) {
+    sim.crash(follower);
+    if (hasRot) follower.disk.flipBit(PAYLOAD_KEYS);
+    await sim.wait(sim.boot(follower));
+    await sim.until(() => follower.replica.repair === null, 'it is repaired');
+    await sim.elapse(3000);
+    for (const [n, payload] of payloads.entries()) {
+      const input = { params: { id: `t${n}` }, query: { consistency: 'stale' } };
+      t.same((await sim.wait(sim.call(follower, 'getTask', input))).result?.payload, payload);
+    }
+  }
+  t.equal(follower.replica.stats.snapshots.installed, 1);
+});
+
 t.test('a manager that cannot read a payload stops, and another one serves it', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const { leader } = sim;

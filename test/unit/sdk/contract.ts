@@ -39,6 +39,17 @@ export async function sdkContract(
   const serve = (handlers: Handlers) => startWorker({ handlers });
   await serve({ echo: (input) => input });
 
+  await t.test('bytes and large values are inputs and results', async (t) => {
+    const large = { rows: Array.from({ length: 1000 }, (_, row) => `row ${row}`) };
+    for (const input of [Uint8Array.of(0, 255, 9, 10), new Uint8Array(5000), large])
+      t.same(await client.run('echo', input), input);
+    await serve({ collect: async (_, { results }) => (await results())[0]?.value });
+    await client.run('echo', Buffer.from('a'), { id: 'bytes' });
+    t.same(await client.run('collect', null, { dependsOn: ['bytes'] }), Uint8Array.of(97));
+    const array = { inputs: [Uint8Array.of(1)] };
+    await t.rejects(client.submit('echo', undefined, { array }), { message: /is not JSON/ });
+  });
+
   await t.test('the context is a plain object', async (t) => {
     await serve({
       spread(_, context) {

@@ -7,11 +7,13 @@ import {
   readFileSync,
   renameSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { spawn, spawnSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { crc32 } from 'node:zlib';
 import { Level } from 'level';
@@ -571,3 +573,29 @@ t.test(
     await storage.close();
   },
 );
+
+t.test('a compaction frees values that were deleted within one write buffer', async (t) => {
+  const directory = join(folder(t), 'd');
+  const keys = Array.from({ length: 8 }, (_, n) => `i/${n}`);
+  for (const count of [8, 1]) {
+    const storage = await open(`${directory}${count}`);
+    const written = keys.slice(0, count).map((key) => ({ key, value: randomBytes(1 << 20) }));
+    await storage.write(
+      batch({
+        hardState: hard(1, 0, 2),
+        entries: [entry(1, 1), entry(2, 1)],
+        applied: meta(1, 1),
+        state: written,
+      }),
+    );
+    await storage.write(
+      batch({ applied: meta(2, 1), state: written.map(({ key }) => ({ key, value: null })) }),
+    );
+    await storage.compactor.run();
+    const bytes = readdirSync(`${directory}${count}`, { recursive: true, encoding: 'utf8' })
+      .filter((name) => /\.(ldb|log)$/.test(name))
+      .reduce((sum, name) => sum + statSync(join(`${directory}${count}`, name)).size, 0);
+    t.ok(bytes < 100_000, `${bytes} bytes are left of ${count} MiB`);
+    await storage.close();
+  }
+});

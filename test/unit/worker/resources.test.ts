@@ -20,6 +20,8 @@ import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
 import { handler, started } from './helpers.js';
 import { createOutcome } from '../../../src/worker/executors/executor.js';
+import type { EncodedPayload } from '../../../src/model/payload.js';
+import { encodeValue } from '../../../src/payload.js';
 
 const GPUS = { gpu: ['0', '1', '2', '3'] };
 
@@ -413,3 +415,17 @@ t.test(
     t.equal(mask.text('the first line'.padStart(1024)).trim(), '***', 'a message cut within one');
   },
 );
+
+t.test('a secret is found in a result that is compressed, or bytes', async (t) => {
+  const mask = new SecretMask({ KEY: 'hunter2-hunter2' });
+  const report = (value: unknown) =>
+    mask.outcome(createOutcome('succeeded', { payload: encodeValue(value) as EncodedPayload }));
+  for (const value of [`${'x'.repeat(5000)}hunter2-hunter2`, Buffer.from('\0hunter2-hunter2')]) {
+    const { state, result } = report(value);
+    t.same(
+      [state, result.errors[0]?.code, result.payload],
+      ['failed', 'secretInResult', undefined],
+    );
+  }
+  t.same(report(Uint8Array.of(1)).result.payload, encodeValue(Uint8Array.of(1)));
+});

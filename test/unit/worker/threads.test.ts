@@ -9,6 +9,8 @@ import { Worker } from '../../../src/worker/worker.js';
 import { assignment, handler } from './helpers.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { formatErrorChain } from '../../../src/model/error-text.js';
+import type { EncodedPayload } from '../../../src/model/payload.js';
+import { decodeValue, encodeValue } from '../../../src/payload.js';
 
 const MODULE = new URL('./thread-handlers.js', import.meta.url);
 
@@ -34,6 +36,19 @@ function open(t: Test, threads: number, module = MODULE) {
     run: (name: string): Promise<ExecutionOutcome> => start(name).done,
   };
 }
+
+t.test('a thread decodes its input, and encodes its result', async (t) => {
+  const { start } = open(t, 1);
+  const input = 'large '.repeat(1000);
+  const payload = encodeValue(input) as EncodedPayload;
+  const run = (payload: EncodedPayload) =>
+    start('tell', { run: { type: 'handler', name: 'tell', input: null, payload } }).done;
+  t.match(decodeValue((await run(payload)).result.payload as EncodedPayload), { input });
+  t.match(await run({ ...payload, length: 1 }), {
+    state: 'failed',
+    result: { nonRetryable: true, error: /^invalidPayload: / },
+  });
+});
 
 t.test('a handler gets the same input and context in a thread as in the main thread', async (t) => {
   const { executor, run, progress } = open(t, 2);

@@ -72,7 +72,7 @@ export function validateLinks(
   const size = countElements(array);
   if (size < 1 && from !== undefined)
     return invalid(['array', 'to'], `${to} is less than array.from (${from})`);
-  if (inputs !== undefined && run?.type === 'handler' && run.input !== undefined)
+  if (inputs !== undefined && run?.type === 'handler' && (run.input !== undefined || run.payload))
     return invalid(['run', 'input'], 'array.inputs gives each element its input: remove this one');
   const unfit = run?.type === 'handler' ? -1 : (inputs?.findIndex(isUnfitVariable) ?? -1);
   if (unfit >= 0)

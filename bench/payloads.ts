@@ -84,7 +84,8 @@ async function startQuorate(managers: number, variant: '' | 'TLS' | 'base'): Pro
     name: nameOf(managers, variant),
     findLeader: async () => cluster.pid((await cluster.leader()).id),
     load<Reply>(kind: string) {
-      const args = [...nodeFlags, script(root, `${kind}-load.js`)];
+      const file = kind === 'payload' ? 'payload-load.js' : 'latency-load.js';
+      const args = [...nodeFlags, script(root, file)];
       const remote = new Remote<object, Reply>(process.execPath, args);
       return {
         ask: (window) =>

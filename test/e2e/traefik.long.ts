@@ -138,7 +138,7 @@ type Shop = Awaited<ReturnType<typeof startShop>>;
 
 async function checkRollouts(t: Test): Promise<void> {
   const shop = await startShop(t, 2, 4);
-  const { cluster, client, nodes, url, deploy, settle, expectOnly } = shop;
+  const { cluster, client, nodes, deploy, settle, expectOnly } = shop;
 
   const updates = both((id) => deploy(id, '2'));
   await waitFor('the first instance to stop', async () =>
@@ -172,26 +172,19 @@ async function checkRollouts(t: Test): Promise<void> {
   await sleep(systemClock, 10_000);
   await cluster.restart(serverId);
   await both((id) => client.scaleService(id, 2));
-  await Promise.all([both((id) => settle(id, 2)), checkContainers(t, shop)]);
-  expectOnly(['2'], 'a scale-down just after an outage of the managers');
-
   const { name } = nodes[0] as NetworkNode;
   t.match(await cluster.cli('nodes', 'drain', name), { code: 0 });
-  await both((id) =>
-    waitFor('the drain', async () => {
-      const { instances } = await client.getService(id);
-      return instances.length === 2 && instances.every(({ nodeId }) => nodeId !== name);
-    }),
-  );
+  await checkContainers(t, shop);
+  await both(async (id) => {
+    await settle(id, 2);
+    t.notOk((await client.listEndpoints(id)).some(({ nodeId }) => nodeId === name));
+  });
   await shop.stopLoad();
-  expectOnly(['2'], 'a drain');
-
-  await client.removeService('programs');
-  await waitFor('the route to go', async () => (await ask(`${url}/programs`)).startsWith('404'));
+  expectOnly(['2'], 'a scale-down and a drain just after an outage of the managers');
 }
 
 /** Checks of containers, and where their ports are open. */
-async function checkContainers(t: Test, { client, nodes }: Shop): Promise<void> {
+async function checkContainers(t: Test, { client, nodes, url }: Shop): Promise<void> {
   const update = { minHealthyTime: 0, healthyDeadline: '2s', maxFailures: 0 };
   const idle = { image: IMAGE, command: ['sleep', '1000'], update, shutdownDelay: 0 };
   await client.apply({
@@ -202,6 +195,7 @@ async function checkContainers(t: Test, { client, nodes }: Shop): Promise<void> 
         ...RUNS['containers'],
         env: { VERSION: '1' },
         ports: [{ name: 'http', containerPort: 80 }],
+        route: { pathPrefix: '/fixed' },
         update: { minHealthyTime: '1s' },
         shutdownDelay: 0,
       },
@@ -215,12 +209,10 @@ async function checkContainers(t: Test, { client, nodes }: Shop): Promise<void> 
   const { nodeId, host, ports } = (await client.listEndpoints('fixed'))[0] as ServiceEndpoint;
   const node = nodes.find(({ name }) => name === nodeId) as NetworkNode;
   t.match(`${host}:${ports['http']}`, new RegExp(`^${node.address}:90\\d\\d$`));
-  await waitFor(
-    'a response',
-    async () => (await ask(`http://${host}:${ports['http']}`)) === '200 1',
-  );
+  await waitFor('a response', async () => (await ask(`${url}/fixed`)) === '200 1');
   t.equal(await ask(`http://${node.controlAddress}:${ports['http']}`), 'fetch failed');
   await client.removeService('fixed');
+  await waitFor('the route to go', async () => (await ask(`${url}/fixed`)).startsWith('404'));
 }
 
 async function checkOutages(t: Test): Promise<void> {
@@ -238,8 +230,12 @@ async function checkOutages(t: Test): Promise<void> {
         return endpoints.filter(({ nodeId }) => nodeId !== name).length === 3;
       }),
     );
-  const [first, second] = nodes as [NetworkNode, NetworkNode];
+  const findBusyNode = async (): Promise<NetworkNode> => {
+    const [endpoint] = await client.listEndpoints('containers');
+    return nodes.find(({ name }) => name === endpoint?.nodeId) as NetworkNode;
+  };
 
+  const first = await findBusyNode();
   first.setCutOff(true);
   await untilReplaced(first);
   first.setCutOff(false);
@@ -269,6 +265,7 @@ async function checkOutages(t: Test): Promise<void> {
   await stopLoad();
   expectOnly(['1'], 'a restart of every worker in turn');
 
+  const second = await findBusyNode();
   const diedAt = systemClock.nowMs();
   await second.kill();
   await untilReplaced(second);
@@ -287,7 +284,7 @@ if (NO_ENGINE === false && !hasOwnNetwork()) {
 } else {
   // The tests mostly wait for leases and shutdown delays.
   t.jobs = 2;
-  const options = { skip: NO_TRAEFIK || NO_ENGINE, timeout: 0 };
-  t.test('rollouts, an outage of the managers, and a drain', options, checkRollouts);
-  t.test('cuts, restarts of workers, and a dead node', options, checkOutages);
+  const skip = NO_TRAEFIK || NO_ENGINE;
+  t.test('rollouts, an outage of the managers, and a drain', { skip, timeout: 0 }, checkRollouts);
+  t.test('cuts, restarts of workers, and a dead node', { skip, timeout: 0 }, checkOutages);
 }

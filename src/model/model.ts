@@ -462,7 +462,7 @@ export interface FailureStreak {
   firstEpoch: Epoch;
   readonly firstFailedAt: ClusterTime;
   lastFailedAt: ClusterTime;
-  /** How many different tasks failed. */
+  /** How many different tasks failed. 0 marks work that goes well here while other work fails. */
   tasks: number;
   /** How many of those tasks then succeeded elsewhere, minus those that failed elsewhere too. */
   confirmed: number;
@@ -472,8 +472,13 @@ export interface FailureStreak {
   roundEpoch: number;
   /** 0 unless the node is degraded for this work. */
   degradedAt: ClusterTime;
-  /** Which tasks may probe the node next. spare: only those that can afford a failure. */
-  probe: 'none' | 'spare' | 'any';
+  /** The time between probes. 0 until the streak trips the node's circuit breaker. */
+  delayMs: number;
+  /** The cluster's epoch when it tripped. */
+  tripEpoch: number;
+  /** The longest of `getProbeWaits` that has passed since `lastProbeAt`, or 0. */
+  waitedMs: number;
+  /** When the last probe began or failed. */
   lastProbeAt: ClusterTime;
 }
 

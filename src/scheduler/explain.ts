@@ -1,4 +1,5 @@
 import { canEverFit } from '../cluster/state/fit.js';
+import { findTripped, isDegraded } from '../cluster/state/health.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
 import { attemptLimit, getStopCause, type StopCause } from '../model/attempts.js';
 import { summarizeError } from '../model/error-text.js';
@@ -75,7 +76,8 @@ export function explain(
       context.canSee,
     );
     if (obstacle !== null) reasons.push(obstacle);
-    if (excludesNode(state, task, node)) reasons.push(AVOIDED);
+    if (excludesNode(state, task, node))
+      reasons.push(findTripped(node, task).some(isDegraded) ? DEGRADED : AVOIDED);
     const other = reservations.find(({ nodeId, taskId }) => nodeId === node.id && taskId !== id);
     if (other !== undefined)
       reasons.push({ code: 'nodeReserved', detail: `it is reserved for ${formatHolder(other)}` });
@@ -156,6 +158,11 @@ const NOT_CONNECTED: Reason = {
     'its worker is not connected: it comes back, or the node is lost when its lease has run out',
 };
 
+const DEGRADED: Reason = {
+  code: 'nodeDegraded',
+  detail:
+    'the node is degraded: it fails such tasks while others complete them, and gets only probes',
+};
 const AVOIDED: Reason = {
   code: 'nodeAvoided',
   detail: 'this node keeps failing, or one like it rejected the task, which waits for a better one',

@@ -71,11 +71,6 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     task.options.secrets
       .filter((name) => !node.secrets.includes(name))
       .map((name) => ({ code: 'secretMissing', detail: `its worker has no secret ${name}` })),
-  nodeDegraded: () => ({
-    code: 'nodeDegraded',
-    detail:
-      'the node is degraded: it fails such tasks while others complete them, and gets only probes',
-  }),
   handlerBusy: () => ({
     code: 'handlerBusy',
     detail: 'the handler has reached its concurrency on this worker',

@@ -1,17 +1,10 @@
-import {
-  avoidsNode,
-  excludesNode,
-  findSuspects,
-  isProbe,
-  shouldWithhold,
-} from '../cluster/queries/avoid.js';
+import { avoidsNode, excludesNode, isProbe } from '../cluster/queries/avoid.js';
 import type {
   NodeEntry,
   QueueEntry,
   Requirements,
   SchedulingClass,
 } from '../cluster/state/entries.js';
-import { isDegraded } from '../cluster/state/health.js';
 import { findQueueHold } from '../cluster/state/queues/holds.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
@@ -19,6 +12,7 @@ import type { Task, TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import { ClassFeed } from './class-feed.js';
 import { type Bucket, type ClassIndex, parkedAt } from './class-index.js';
+import type { InFlight } from './in-flight.js';
 import type { WaitingTask } from './new-tasks.js';
 import type { IndexedNode } from './node-group.js';
 import type { NodeIndex, NodeQuery } from './node-index.js';
@@ -35,6 +29,7 @@ export interface Placement {
 /** What outlives a pass. */
 export interface PassContext {
   readonly state: ClusterState;
+  readonly inFlight: InFlight;
   readonly nodes: NodeIndex;
   readonly classes: ClassIndex;
   readonly reservations: Reservations;
@@ -70,6 +65,8 @@ export class Pass {
   readonly #skipped = new Map<Requirements, number>();
   /** The reservations for which one start under the queue's limits has been set aside. */
   readonly #kept = new Set<Reservation>();
+  /** The nodes on which this pass has placed a probe. */
+  readonly #probed = new Set<NodeEntry>();
   #reserving = 0;
   /** A reservation has ended that may have kept earlier tasks of this pass from starting. */
   #isOutdated = false;
@@ -157,14 +154,18 @@ export class Pass {
     const ofClass = this.#queryOf(requirements, schedulingClass);
     let query = ofClass;
     let found: IndexedNode | null = null;
+    const accepts = (node: NodeEntry): boolean =>
+      !excludesNode(state, task, node) && !(isProbe(state, task, node) && this.#isProbed(node));
     if (hasAttempts(task)) {
-      const accepts = (node: NodeEntry): boolean => !excludesNode(state, task, node);
       const prefers = (node: NodeEntry): boolean => accepts(node) && !avoidsNode(task, node);
       const parked = parkedTasks.get(task) ?? 0;
       const since = parked < this.#context.exclusionsChangedAt ? 0 : parked;
       query = { ...ofClass, since: Math.max(ofClass.since, since), accepts };
       found = this.#findNode(task, { ...query, accepts: prefers });
-    } else found = this.#findBesideSuspects(task, query);
+    } else if (state.health.suspects.size > 0) {
+      query = { ...ofClass, accepts };
+      found = this.#findSuspect(task, query);
+    }
     found ??= this.#findNode(task, query);
     if (found !== null) {
       this.#place(next, found);
@@ -174,6 +175,11 @@ export class Pass {
     if (!this.#waiting.has(requirements) && !this.#reserve(task, query)) return;
     this.#waiting.add(requirements);
     if (query !== ofClass && nodes.findBest(ofClass) !== null) {
+      // The first attempts behind this one would exclude the same nodes.
+      if (!hasAttempts(task)) {
+        this.#order.skipClass();
+        return;
+      }
       if (!parkedTasks.has(task)) this.#feed.parked++;
       parkedTasks.set(task, nodes.clock);
       const skipped = (this.#skipped.get(requirements) ?? 0) + 1;
@@ -196,22 +202,24 @@ export class Pass {
     }
   }
 
-  /**
-   * Finds a node for a first attempt while some nodes are suspects: a degraded node that is due for
-   * a probe, or else one that `shouldWithhold` does not rule out. Returns null if there is none.
-   */
-  #findBesideSuspects(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
+  /** A node that is due for a probe goes first, or it might never recover in a quiet cluster. */
+  #findSuspect(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
     const { state, nodes } = this.#context;
-    const suspects = findSuspects(state, spec);
-    if (suspects === undefined) return null;
-    // A failed probe costs nothing, unless the task may start only once.
-    for (const [node, streak] of spec.options.maxAttempts > 1 ? suspects : []) {
+    for (const [node] of state.health.findSuspects(spec)) {
       const indexed = nodes.get(node);
-      if (isDegraded(streak) && indexed?.isReserved === false && nodes.fits(indexed, query))
+      if (indexed?.isReserved === false && isProbe(state, spec, node) && nodes.fits(indexed, query))
         return indexed;
     }
-    const accepts = (node: NodeEntry): boolean => !shouldWithhold(suspects.get(node), spec);
-    return this.#findNode(spec, { ...query, accepts });
+    return null;
+  }
+
+  /** Whether the node's probe is used up by an assignment that is not applied yet. */
+  #isProbed(node: NodeEntry): boolean {
+    const { state, inFlight } = this.#context;
+    return (
+      this.#probed.has(node) ||
+      [...inFlight.assignedTo(node)].some((task) => isProbe(state, task, node))
+    );
   }
 
   #findNode(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
@@ -226,7 +234,7 @@ export class Pass {
     const { node } = indexed;
     this.#pairs.push({ taskId: task.id, nodeId: node.id });
     this.#order.take();
-    if (isProbe(this.#context.state, task, node)) indexed.isClosed = true;
+    if (isProbe(this.#context.state, task, node)) this.#probed.add(node);
     nodes.allocate(indexed, requirements);
     if (schedulingClass === null)
       nodes.packing.recordDemand(this.#queryOf(requirements, null).scope, requirements, 1);

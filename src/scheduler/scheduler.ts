@@ -132,7 +132,9 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.hasMore = true;
     for (const node of this.#quarantined) this.#changedNodes.add(node);
     // Placing before everything is read would ignore priorities.
-    if (!this.#readNodes(nowMs, opened) || !this.#readClasses()) return [];
+    if (!this.#readNodes(nowMs, opened)) return [];
+    this.#reviewExclusions(nowMs, opened);
+    if (!this.#readClasses()) return [];
     const pairs = this.#planQuarantined(maxPairs, nowMs, opened);
     reservations.beginPass(nowMs, opened);
     this.hasMore = !classes.wakeOpened(this.budget);
@@ -187,12 +189,18 @@ export class Scheduler implements PlacementObserver, PassContext {
     return true;
   }
 
+  /** Tasks avoid a node only while a better one exists, so a change of any node may open it. */
+  #reviewExclusions(nowMs: ClusterTime, opened: Opening[]): void {
+    if (this.#exclusionsVersion === this.nodes.version) return;
+    for (const suspects of this.state.health.suspects.values())
+      for (const [node, { waitedMs }] of suspects) if (waitedMs === 0) this.reopen(node);
+    this.#readNodes(nowMs, opened);
+    this.#exclusionsVersion = this.nodes.version;
+    this.exclusionsChangedAt = ++this.nodes.clock;
+    for (const each of this.excluding) this.#changedClasses.add(each);
+  }
+
   #readClasses(): boolean {
-    if (this.#exclusionsVersion !== this.nodes.version) {
-      this.#exclusionsVersion = this.nodes.version;
-      this.exclusionsChangedAt = ++this.nodes.clock;
-      for (const each of this.excluding) this.#changedClasses.add(each);
-    }
     let added = 0;
     for (const schedulingClass of this.#changedClasses) {
       if (added >= this.budget) return false;

@@ -1,86 +1,103 @@
+import { isJob } from '../../model/kind.js';
 import type { FailureStreak } from '../../model/model.js';
-import { attemptLimit } from '../../model/attempts.js';
-import { findSuspects, hasHealthyNode, isFailure, isProbe } from '../queries/avoid.js';
+import { failsOnMostNodes, hasOtherNode, isFailure, isProbe } from '../queries/avoid.js';
 import {
+  ALL_WORK,
   describeWork,
   findStreak,
+  findStreaks,
+  findTripped,
+  getProbeWaits,
   isDegraded,
   isSuspect,
-  MIN_CONFIRMED,
-  QUIET_MS,
+  MAX_PROBE_DELAY_MS,
   STREAK_TTL_MS,
   streakDueAt,
 } from '../state/health.js';
-import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
 import { STREAK_BYTES } from '../state/sizes.js';
+import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
 import { checkNodeSpace } from '../state/usage.js';
-import { isJob } from '../../model/kind.js';
 
 /*
- * Detects nodes that fail work which other nodes complete (docs/decisions/attempts.md). There are two
- * kinds of evidence. A *confirmation* is a task that failed here and then succeeded elsewhere; a
- * broken task gives none, because it fails everywhere. A *round* is a success elsewhere followed by
- * a new failure here; an outage gives none, as nothing succeeds during it and nothing fails after
- * it.
+ * The circuit breaker of a node (docs/decisions/attempts.md). Failures in a row trip it, for one kind
+ * of work or for all. The node then takes such tasks only as probes, at a delay that each failed
+ * probe doubles. Two kinds of evidence also mark it as degraded. A *confirmation* is a task that
+ * failed here and then succeeded elsewhere; a broken task gives none. A *round* is a success
+ * elsewhere followed by a new failure here; an outage gives none.
  */
 
+const TRIP_TASKS = 3;
+const MIN_DELAY_MS = 200;
+/** The longest delay while most nodes fail, so that the end of an outage is noticed. */
+const SHARED_DELAY_MS = 2000;
+/** The longest delay once the node's failures are under one in CHEAP_STARTS of all starts. */
+const CHEAP_DELAY_MS = 60_000;
+const CHEAP_STARTS = 40;
+/** Work goes well on a node if an attempt outlasts a failed one that began this much later. */
+const OUTLASTS_MS = 1000;
+const MIN_CONFIRMED = 3;
 /** Confirmations are capped, so that old evidence cannot outweigh new evidence for long. */
 const MAX_CONFIRMED = 6;
 const MIN_ROUNDS = 2;
 /** The rounds needed without enough confirmations, as for tasks that are never retried. */
-const MIN_UNCONFIRMED_ROUNDS = 12;
+const MIN_UNCONFIRMED_ROUNDS = 4;
 const MAX_STREAKS_PER_NODE = 64;
 
 /** Called before a successful attempt ends. */
 export function recordSuccess(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  const { state } = context;
   // PERF: a healthy cluster has no failure streaks, so it returns here.
-  if (context.state.health.streaks === 0) return;
-  const own = findStreak(node, task);
-  if (own !== undefined && task.status.epoch > own.firstEpoch) endStreaks(context, node, own);
+  if (state.health.streaks === 0 || !isJob(task.options)) return;
+  const ended = findStreaks(node, task).filter(
+    ({ tasks, firstEpoch }) => tasks > 0 && task.status.epoch > firstEpoch,
+  );
+  // An outage is over, so the other nodes need not prove that one by one.
+  if (ended.some(isSuspect) && failsOnMostNodes(state, task))
+    for (const { work } of ended)
+      for (const [other, streak] of state.health.suspects.get(work) ?? [])
+        if (other !== node && !isDegraded(streak)) endStreaks(context, other, streak);
+  const failsOtherWork = isSuspect(findStreak(node, ALL_WORK));
+  endStreaks(context, node, ...ended);
+  if (failsOtherWork) exempt(context, task, node);
   for (const [other, streak] of findRelatedStreaks(context, task, node)) {
     const confirms = hasFailedIn(streak, task, other);
     if (!confirms && streak.roundEpoch > 0) continue;
     if (confirms) streak.confirmed = Math.min(MAX_CONFIRMED, streak.confirmed + 1);
-    if (confirms && streak.confirmed === MIN_CONFIRMED) notifyScheduler(context, other);
-    streak.roundEpoch ||= context.state.epoch;
+    streak.roundEpoch ||= state.epoch;
     save(context, other);
   }
 }
 
 /** Called before a failed attempt ends. Returns whether the node is to blame, not the task. */
 export function recordFailure(context: ApplyContext, task: TaskEntry, node: NodeEntry): boolean {
-  if (!isJob(task.options)) return false;
-  const { nowMs } = context.state;
-  if (!isSuspect(findStreak(node, task))) weakenEvidence(context, task, node);
-  const streak = ensureStreak(context, task, node);
-  if (streak === null) return false;
-  const wasSuspect = isSuspect(streak);
-  if (task.status.epoch < streak.firstEpoch) streak.firstEpoch = task.status.epoch;
-  if (!hasFailedIn(streak, task, node)) streak.tasks++;
-  streak.lastFailedAt = nowMs;
-  if (streak.probe === 'any') streak.probe = 'spare';
-  if (!wasSuspect) streak.lastProbeAt = nowMs;
-  if (!wasSuspect && isSuspect(streak)) notifyScheduler(context, node);
-  if (streak.roundEpoch > 0 && task.status.epoch > streak.roundEpoch) {
-    streak.roundEpoch = 0;
-    streak.rounds++;
-    if (!isDegraded(streak) && isProven(context, streak, task, node)) {
-      streak.degradedAt = nowMs;
-      closeProbe(context, node, streak);
-      context.state.recorder.recordNode(node);
-    }
+  const { state } = context;
+  // A task that no other node could run says nothing about this one.
+  if (!isJob(task.options) || !hasOtherNode(state, task, node)) return false;
+  if (findTripped(node, task).length === 0) weakenEvidence(context, task, node);
+  const work = describeWork(task);
+  const isOver = (streak: FailureStreak): boolean =>
+    (streak.tasks === 0 && streak.work === work) ||
+    state.nowMs - streak.lastFailedAt >= STREAK_TTL_MS;
+  endStreaks(context, node, ...node.streaks.filter(isOver));
+  for (const each of [work, ALL_WORK]) {
+    const streak = findStreak(node, each) ?? addStreak(context, task, node, each, 1);
+    if (streak !== null) extendStreak(context, task, node, streak);
   }
-  save(context, node);
-  return (
-    isDegraded(streak) ||
-    (streak.confirmed >= MIN_CONFIRMED && task.status.attempt >= attemptLimit(task))
-  );
+  if (isSuspect(findStreak(node, ALL_WORK)))
+    for (const other of node.assigned.values())
+      if (assignedAt(other) + OUTLASTS_MS <= assignedAt(task) && other.status.stuckAt === 0)
+        exempt(context, other, node);
+  return findTripped(node, task).some(isDegraded);
 }
 
 /** Called before a task is assigned. Uses up the node's probe if the task needs it. */
 export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  const streak = findStreak(node, task);
-  if (streak !== undefined && isProbe(context.state, task, node)) closeProbe(context, node, streak);
+  if (!isProbe(context.state, task, node)) return;
+  for (const streak of findTripped(node, task)) {
+    // The last probe is still running, so the node may be working again.
+    const isPromising = streak.lastFailedAt < streak.lastProbeAt;
+    awaitProbe(context, node, streak, isPromising ? streak.delayMs >> 2 : streak.delayMs);
+  }
 }
 
 /** Allows the probes that are due, and ends expired streaks. */
@@ -88,9 +105,9 @@ export function advanceStreaks(context: ApplyContext, node: NodeEntry): void {
   const { nowMs } = context.state;
   for (const streak of node.streaks) {
     if (streakDueAt(streak) > nowMs) continue;
-    const quietMs = nowMs - streak.lastFailedAt;
-    streak.probe = quietMs >= QUIET_MS ? 'any' : 'spare';
-    if (quietMs >= STREAK_TTL_MS) endStreaks(context, node, streak);
+    const passed = getProbeWaits(streak).filter((ms) => streak.lastProbeAt + ms <= nowMs);
+    streak.waitedMs = Math.max(0, ...passed);
+    if (nowMs - streak.lastFailedAt >= STREAK_TTL_MS) endStreaks(context, node, streak);
     notifyScheduler(context, node);
     save(context, node);
   }
@@ -102,47 +119,82 @@ export function endStreaks(
   ...ended: FailureStreak[]
 ): void {
   if (ended.length === 0) return;
+  if (node.streaks.some(isSuspect)) rankAgain(context, node);
   save(
     context,
     node,
     node.streaks.filter((streak) => !ended.includes(streak)),
   );
-  if (ended.some(isSuspect)) notifyScheduler(context, node);
   if (ended.some(isDegraded)) context.state.recorder.recordNode(node);
 }
 
-function isProven(
-  { state }: ApplyContext,
-  streak: FailureStreak,
+function extendStreak(
+  context: ApplyContext,
   task: TaskEntry,
   node: NodeEntry,
-): boolean {
+  streak: FailureStreak,
+): void {
+  const { state } = context;
+  const { epoch } = task.status;
+  if (epoch !== streak.firstEpoch && !hasFailedIn(streak, task, node)) streak.tasks++;
+  if (epoch < streak.firstEpoch) streak.firstEpoch = epoch;
+  streak.lastFailedAt = state.nowMs;
+  if (streak.roundEpoch > 0 && epoch > streak.roundEpoch) {
+    streak.roundEpoch = 0;
+    streak.rounds++;
+  }
+  if (!isSuspect(streak)) {
+    if (shouldTrip(streak, node)) {
+      streak.tripEpoch = state.epoch;
+      awaitProbe(context, node, streak, MIN_DELAY_MS);
+      rankAgain(context, node);
+    }
+  } else if (epoch > streak.tripEpoch && isProbe(state, task, node)) {
+    if (!isDegraded(streak) && isProven(streak, task, node)) {
+      streak.degradedAt = state.nowMs;
+      rankAgain(context, node);
+      state.recorder.recordNode(node);
+    }
+    const isShared = !isDegraded(streak) && failsOnMostNodes(state, task);
+    const isCheap = state.epoch - streak.firstEpoch >= CHEAP_STARTS * streak.tasks;
+    const maxDelayMs = isShared ? SHARED_DELAY_MS : isCheap ? CHEAP_DELAY_MS : MAX_PROBE_DELAY_MS;
+    awaitProbe(context, node, streak, Math.min(2 * streak.delayMs, maxDelayMs));
+  }
+  save(context, node);
+}
+
+/** One kind of work alone never trips the breaker for all. */
+const shouldTrip = ({ tasks, work, firstFailedAt }: FailureStreak, node: NodeEntry): boolean =>
+  tasks >= TRIP_TASKS &&
+  (work !== ALL_WORK ||
+    node.streaks.filter(
+      (each) => each.work !== ALL_WORK && each.tasks > 0 && each.lastFailedAt >= firstFailedAt,
+    ).length > 1);
+
+function isProven(streak: FailureStreak, task: TaskEntry, node: NodeEntry): boolean {
   const hasEvidence =
-    streak.confirmed >= MIN_CONFIRMED
-      ? streak.rounds >= MIN_ROUNDS
-      : // Tasks that cannot run just anywhere may be unlike those that the other nodes complete.
-        streak.rounds >= MIN_UNCONFIRMED_ROUNDS &&
-        task.options.constraints.length === 0 &&
-        hasHealthyNode(state, task);
+    streak.rounds >= (streak.confirmed >= MIN_CONFIRMED ? MIN_ROUNDS : MIN_UNCONFIRMED_ROUNDS);
   // Failures are often faster than successes, so an older attempt that is still running may yet
   // succeed and end the streak.
   const maySucceed = (each: TaskEntry): boolean =>
     each.status.epoch > streak.firstEpoch &&
     each.status.epoch < task.status.epoch &&
     each.status.stuckAt === 0 &&
-    describeWork(each) === streak.work;
-  return hasEvidence && isSuspect(streak) && ![...node.assigned.values()].some(maySucceed);
+    findStreaks(node, each).includes(streak);
+  return hasEvidence && ![...node.assigned.values()].some(maySucceed);
 }
 
-/**
- * A task failed on a healthy node, which weakens the evidence against nodes that fail such work.
- */
+/** A task failed on a healthy node, which weakens the evidence against nodes that fail such work. */
 function weakenEvidence(context: ApplyContext, task: TaskEntry, healthy: NodeEntry): void {
   for (const [node, streak] of findRelatedStreaks(context, task, healthy)) {
     if (streak.confirmed > 0 && hasFailedIn(streak, task, node)) streak.confirmed--;
     streak.rounds = Math.min(streak.rounds, streak.confirmed);
-    if (streak.confirmed === 0 && isDegraded(streak)) endStreaks(context, node, streak);
-    else save(context, node);
+    if (streak.confirmed === 0 && isDegraded(streak)) {
+      streak.degradedAt = 0;
+      rankAgain(context, node);
+      context.state.recorder.recordNode(node);
+    }
+    save(context, node);
   }
 }
 
@@ -152,16 +204,15 @@ function findRelatedStreaks(
   task: TaskEntry,
   reporter: NodeEntry,
 ): [NodeEntry, FailureStreak][] {
-  const suspects = findSuspects(state, task);
-  if (suspects === undefined && task.status.attempts.length === 1) return [];
-  const related = new Map(suspects);
+  const related = state.health.findSuspects(task);
   for (const { nodeId } of task.status.attempts) {
     const node = state.nodes.get(nodeId);
-    const streak = node && findStreak(node, task);
-    if (node !== undefined && streak !== undefined) related.set(node, streak);
+    if (node === undefined || node === reporter) continue;
+    for (const streak of findStreaks(node, task))
+      if (streak.tasks > 0 && !related.some(([, known]) => known === streak))
+        related.push([node, streak]);
   }
-  related.delete(reporter);
-  return [...related].sort(([a], [b]) => (a.id < b.id ? -1 : 1));
+  return related.filter(([node]) => node !== reporter).sort(([a], [b]) => a.session - b.session);
 }
 
 const hasFailedIn = ({ firstEpoch }: FailureStreak, task: TaskEntry, node: NodeEntry): boolean =>
@@ -169,42 +220,56 @@ const hasFailedIn = ({ firstEpoch }: FailureStreak, task: TaskEntry, node: NodeE
     (each) => each.nodeId === node.id && each.epoch >= firstEpoch && isFailure(each),
   );
 
-/** Returns null if there is no space for a new streak. */
-function ensureStreak(
+const assignedAt = ({ status }: TaskEntry): number => status.attempts.at(-1)?.assignedAt ?? 0;
+
+/** Exempts the task's work from the node's breaker for all work, until such a task fails there. */
+function exempt(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  if (!isJob(task.options) || findStreak(node, describeWork(task)) !== undefined) return;
+  if (addStreak(context, task, node, describeWork(task), 0) !== null) rankAgain(context, node);
+}
+
+/** Returns null if there is no space for it. */
+function addStreak(
   context: ApplyContext,
   task: TaskEntry,
   node: NodeEntry,
+  work: string,
+  tasks: 0 | 1,
 ): FailureStreak | null {
   const { state } = context;
-  const { nowMs } = state;
-  endStreaks(
-    context,
-    node,
-    ...node.streaks.filter(({ lastFailedAt }) => nowMs - lastFailedAt >= STREAK_TTL_MS),
-  );
-  const existing = findStreak(node, task);
-  if (existing !== undefined) return existing;
-  if (node.streaks.length >= MAX_STREAKS_PER_NODE || checkNodeSpace(state, STREAK_BYTES) !== null)
-    return null;
+  if (node.streaks.length >= MAX_STREAKS_PER_NODE && work !== ALL_WORK) {
+    const oldest = node.streaks.find((each) => each.tasks > 0 && each.work !== ALL_WORK);
+    if (oldest === undefined) return null;
+    endStreaks(context, node, oldest);
+  }
+  if (checkNodeSpace(state, STREAK_BYTES) !== null) return null;
   const streak: FailureStreak = {
-    work: describeWork(task),
+    work,
     firstEpoch: task.status.epoch,
-    firstFailedAt: nowMs,
-    lastFailedAt: nowMs,
-    tasks: 0,
+    firstFailedAt: state.nowMs,
+    lastFailedAt: state.nowMs,
+    tasks,
     confirmed: 0,
     rounds: 0,
     roundEpoch: 0,
     degradedAt: 0,
-    probe: 'none',
-    lastProbeAt: nowMs,
+    delayMs: 0,
+    tripEpoch: 0,
+    waitedMs: 0,
+    lastProbeAt: state.nowMs,
   };
   save(context, node, [...node.streaks, streak]);
   return streak;
 }
 
-function closeProbe(context: ApplyContext, node: NodeEntry, streak: FailureStreak): void {
-  streak.probe = 'none';
+function awaitProbe(
+  context: ApplyContext,
+  node: NodeEntry,
+  streak: FailureStreak,
+  delayMs: number,
+): void {
+  streak.delayMs = Math.max(MIN_DELAY_MS, delayMs);
+  streak.waitedMs = 0;
   streak.lastProbeAt = context.state.nowMs;
   notifyScheduler(context, node);
   save(context, node);
@@ -218,9 +283,14 @@ function save({ state }: ApplyContext, node: NodeEntry, streaks = node.streaks):
   state.dirty.nodes.set(node.id, node);
 }
 
+/** Called when the node has become better or worse than others for some work. */
+function rankAgain(context: ApplyContext, node: NodeEntry): void {
+  context.state.health.candidates.clear();
+  notifyScheduler(context, node);
+}
+
 function notifyScheduler(context: ApplyContext, node: NodeEntry): void {
   node.revision = context.index;
-  context.state.health.candidates.clear();
   context.state.queues.observer?.nodeChanged(node);
   context.placeable = true;
 }

@@ -1,29 +1,33 @@
-import { withOptions } from '../../model/spec.js';
 import { attemptLimit } from '../../model/attempts.js';
 import {
   type Attempt,
   type FailureStreak,
   PLACEMENT_OPTIONS,
+  type Resources,
   type Task,
   type TaskSpec,
 } from '../../model/model.js';
+import { queueOf } from '../../model/queue.js';
+import type { Requirements } from '../state/entries.js';
 import { canEverFit, isSuitable } from '../state/fit.js';
-import { describeWork, findStreak, isDegraded, isSuspect, MIN_CONFIRMED } from '../state/health.js';
+import { describeWork, findStreak, findTripped, isDegraded, PROBE_WAITS } from '../state/health.js';
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /*
- * Decides which nodes a task avoids after it has failed or was rejected (docs/decisions/attempts.md). It
- * avoids a node only while a better one exists, so no task is ever left without a node.
+ * Decides which nodes a task avoids because they keep failing or have rejected it
+ * (docs/decisions/attempts.md). It avoids a node only while a better one exists, so no task is ever
+ * left without a node, and work that fails everywhere is not slowed.
  */
 
 /** Penalties of a node, as bits. Each is larger than the sum of those before it. */
 const SUSPECT = 1;
-const SAME_VARIANT = 2;
-const HAS_REJECTED = 4;
+const DEGRADED = 2;
+const SAME_VARIANT = 4;
+const HAS_REJECTED = 8;
 const MAX_CACHED_REQUIREMENTS = 256;
-/** With more suspects, an outcome counts only for the nodes where that task has failed. */
-const MAX_COMPARED_SUSPECTS = 16;
+
+type AnyTask = Task | TaskSpec | Requirements;
 
 export const variantOf = (node: NodeEntry): string => node.capabilities?.variant ?? '';
 
@@ -34,58 +38,72 @@ export const isFailure = ({ outcome }: Attempt): boolean =>
 export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
   task.status.attempts.some((attempt) => attempt.nodeId === node.id && isFailure(attempt));
 
-/** The nodes that keep failing such work, or undefined if there are none or too many to compare. */
-export function findSuspects(
-  { health: { suspects } }: ClusterState,
-  spec: TaskSpec,
-): ReadonlyMap<NodeEntry, FailureStreak> | undefined {
-  const nodes = suspects.size === 0 ? undefined : suspects.get(describeWork(spec));
-  return nodes !== undefined && nodes.size <= MAX_COMPARED_SUSPECTS ? nodes : undefined;
+/** Whether the task waits for a better node, even if this one is free. */
+export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntry): boolean {
+  const penalty = getPenalty(task, node);
+  if (penalty === 0) return false;
+  const mayProbe = findTripped(node, task).every(
+    (each) => each.waitedMs >= getProbeWait(state, task, node, each),
+  );
+  return hasNodeBelow(state, task, mayProbe ? penalty & ~(SUSPECT | DEGRADED) : penalty);
+}
+
+function getProbeWait(
+  { queues }: ClusterState,
+  task: Task | TaskSpec,
+  node: NodeEntry,
+  streak: FailureStreak,
+): number {
+  // On a degraded node, a failure costs none of several attempts.
+  const isLast =
+    'status' in task && task.status.attempt + 1 >= attemptLimit(task) && !isDegraded(streak);
+  const kind =
+    task.options.maxAttempts === 1 ? 'singleAttempt' : isLast ? 'lastAttempt' : 'spareAttempts';
+  // Work that runs elsewhere and has not failed here goes first, or a few bad handlers would take
+  // all probes, and keep the node from the good ones.
+  const isPromising =
+    findStreak(node, describeWork(task)) === undefined &&
+    (queues.byName.get(queueOf(task))?.active ?? 0) > 0;
+  return PROBE_WAITS[kind](streak.delayMs) >> (isPromising ? 1 : 0);
 }
 
 /**
- * Whether a new task uses this suspect node only if no other node is free. That is so if another
- * failure would prove nothing until some task has succeeded elsewhere, or if the node is already
- * degraded and a failure would cost the task its only attempt.
+ * Whether the node is closed to all such tasks, however much CPU and memory they ask for, until its
+ * next probe. That lets the scheduler park them all at once.
  */
-export const shouldWithhold = (streak: FailureStreak | undefined, spec: TaskSpec): boolean =>
-  streak !== undefined &&
-  (streak.roundEpoch === 0 ||
-    (isDegraded(streak) && streak.probe !== 'any' && spec.options.maxAttempts === 1));
+export const awaitsProbe = (state: ClusterState, task: Requirements, node: NodeEntry): boolean =>
+  findTripped(node, task).some(({ waitedMs }) => waitedMs === 0) &&
+  isProbe(
+    state,
+    withResources(task, { ...node.capacity, slots: task.options.resources.slots }),
+    node,
+  );
 
-/** Whether the task waits for a better node, even if this one is free. */
-export function excludesNode(state: ClusterState, task: Task, node: NodeEntry): boolean {
-  if (!isRetry(task)) return false;
-  const streak = findStreak(node, task);
-  const mayProbe =
-    streak?.probe === 'any' ||
-    (streak?.probe === 'spare' &&
-      (streak.confirmed >= MIN_CONFIRMED || task.status.attempt + 1 < attemptLimit(task)));
-  return hasNodeBelow(state, task, getPenalty(task, node) & (mayProbe ? ~SUSPECT : ~0));
-}
-
-/** Whether starting the task here uses up the node's probe. */
-export function isProbe(state: ClusterState, task: Task | TaskSpec, node: NodeEntry): boolean {
-  const streak = findStreak(node, task);
-  if (streak === undefined || streak.probe === 'none') return false;
-  return isDegraded(streak) || (isRetry(task) && hasNodeBelow(state, task, getPenalty(task, node)));
-}
-
-const isRetry = (task: Task | TaskSpec): task is Task =>
-  'status' in task && task.status.attempt + task.status.rejections.length > 0;
+/** Whether the task tests a node that keeps failing, although a better one could run it. */
+export const isProbe = (state: ClusterState, task: AnyTask, node: NodeEntry): boolean =>
+  findTripped(node, task).length > 0 && hasNodeBelow(state, task, getPenalty(task, node));
 
 /** Whether some node that has not rejected the task could run it. */
 export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
   hasNodeBelow(state, task, HAS_REJECTED);
 
-/** Whether some node that is not a suspect could run the task. */
-export const hasHealthyNode = (state: ClusterState, task: Task): boolean =>
-  hasNodeBelow(state, task, SUSPECT);
+export const hasOtherNode = (state: ClusterState, task: Task, node: NodeEntry): boolean =>
+  getCandidates(state, task).some((nodes) =>
+    nodes.some((other) => other !== node && canEverFit(other, task)),
+  );
 
-function getPenalty(task: Task, node: NodeEntry): number {
-  const { rejections } = task.status;
-  let penalty = isSuspect(findStreak(node, task)) ? SUSPECT : 0;
-  for (const { nodeId, variant } of rejections) {
+/** Whether most of the nodes for such tasks keep failing them, which points to a shared cause. */
+export function failsOnMostNodes(state: ClusterState, task: Task): boolean {
+  let lead = 0;
+  for (const nodes of getCandidates(state, task))
+    lead += findTripped(nodes[0] as NodeEntry, task).length > 0 ? nodes.length : -nodes.length;
+  return lead > 0;
+}
+
+function getPenalty(task: AnyTask, node: NodeEntry): number {
+  const tripped = findTripped(node, task);
+  let penalty = tripped.length === 0 ? 0 : tripped.some(isDegraded) ? DEGRADED : SUSPECT;
+  for (const { nodeId, variant } of 'status' in task ? task.status.rejections : []) {
     if (variant === variantOf(node)) penalty |= SAME_VARIANT;
     else if (variant !== null) continue;
     if (nodeId === node.id) penalty |= HAS_REJECTED;
@@ -93,7 +111,7 @@ function getPenalty(task: Task, node: NodeEntry): number {
   return penalty;
 }
 
-const hasNodeBelow = (state: ClusterState, task: Task, penalty: number): boolean =>
+const hasNodeBelow = (state: ClusterState, task: AnyTask, penalty: number): boolean =>
   penalty > 0 &&
   getCandidates(state, task).some(
     (nodes) =>
@@ -101,16 +119,21 @@ const hasNodeBelow = (state: ClusterState, task: Task, penalty: number): boolean
       nodes.some((node) => canEverFit(node, task) && getPenalty(task, node) < penalty),
   );
 
-/** Suitable nodes that are not degraded. PERF: grouped, so that equal nodes are ruled out at once. */
-function getCandidates({ nodes, health }: ClusterState, spec: TaskSpec) {
-  const key = requirementsKey(withOptions(spec, { resources: PLACEMENT_OPTIONS.resources }));
+const withResources = ({ run, options }: Requirements, resources: Resources): Requirements => ({
+  run,
+  options: { ...options, resources },
+});
+
+/** The ready nodes that are suitable. PERF: grouped, so that equal nodes are ruled out at once. */
+function getCandidates({ nodes, health }: ClusterState, task: Requirements) {
+  const requirements = withResources(task, PLACEMENT_OPTIONS.resources);
+  const key = requirementsKey(requirements);
   const cached = health.candidates.get(key);
   if (cached !== undefined) return cached;
   const groups = new Map<string, NodeEntry[]>();
   for (const node of nodes.values()) {
-    const streak = findStreak(node, spec);
-    if (node.state !== 'ready' || isDegraded(streak) || !isSuitable(node, spec)) continue;
-    const group = `${isSuspect(streak)} ${variantOf(node)}`;
+    if (node.state !== 'ready' || !isSuitable(node, requirements)) continue;
+    const group = `${getPenalty(requirements, node)} ${variantOf(node)}`;
     if (groups.get(group)?.push(node) === undefined) groups.set(group, [node]);
   }
   if (health.candidates.size >= MAX_CACHED_REQUIREMENTS) health.candidates.clear();

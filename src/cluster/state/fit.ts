@@ -1,5 +1,4 @@
 import type { RunKind, Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
-import { findStreak, isDegraded } from './health.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   type Constraint,
@@ -149,11 +148,6 @@ function lacksDevices(
   return false;
 }
 
-function awaitsProbe(node: NodeEntry, requirements: Requirements): boolean {
-  const streak = findStreak(node, requirements);
-  return isDegraded(streak) && streak?.probe === 'none';
-}
-
 function isHandlerBusy(
   { capabilities }: NodeEntry,
   { run }: Requirements,
@@ -210,7 +204,6 @@ export const NODE_CHECKS = [
       task.options.secrets !== NO_SECRETS &&
       task.options.secrets.some((name) => !node.secrets.includes(name)),
   },
-  { code: 'nodeDegraded', kind: 'state', fails: awaitsProbe },
   { code: 'handlerBusy', kind: 'load', fails: isHandlerBusy },
   { code: 'devicesBusy', kind: 'load', fails: lacksDevices },
   {

@@ -4,26 +4,17 @@ import type { ClusterTime } from '../../model/time.js';
 import type { NodeEntry, Requirements } from './entries.js';
 import { isJob } from '../../model/kind.js';
 
-/** A node that fails this many tasks in a row is a suspect: retries wait for other nodes. */
-const SUSPECT_TASKS = 3;
-/**
- * Once this many of a node's failed tasks have succeeded elsewhere, a failure on that node no
- * longer uses up a task's last attempt.
- */
-export const MIN_CONFIRMED = 3;
-const MIN_PROBE_INTERVAL_MS = 1000;
-const MAX_PROBE_INTERVAL_MS = 30_000;
-/** After this long without a failure, even a task's last attempt may be a probe. */
-export const QUIET_MS = 60_000;
+/** The kind of work of the streak that counts all failures of a node. */
+export const ALL_WORK = 'all work';
+const MAX_COMPARED_SUSPECTS = 16;
+const MAX_SPARE_WAIT_MS = 30_000;
+const MIN_LAST_WAIT_MS = 60_000;
+export const MAX_PROBE_DELAY_MS = 900_000;
 /** A streak ends after this long without a failure. */
 export const STREAK_TTL_MS = 3_600_000;
 
-/**
- * The kind of work for which a node can be degraded, such as `handler resize with gpu`. Only jobs
- * begin a streak, so the work of an instance matches none.
- */
+/** The kind of work that a streak is about, such as `handler resize with gpu`. */
 export function describeWork(requirements: Requirements): string {
-  if (!isJob(requirements.options)) return requirements.options.kind;
   const { run } = requirements;
   const { devices } = requirements.options;
   const work =
@@ -33,31 +24,52 @@ export function describeWork(requirements: Requirements): string {
   return devices === NO_DEVICES ? work : [work, ...Object.keys(devices).slice(0, 1)].join(' with ');
 }
 
-export function findStreak(
-  { streaks }: NodeEntry,
-  requirements: Requirements,
-): FailureStreak | undefined {
-  if (streaks.length === 0) return undefined;
-  const work = describeWork(requirements);
-  return streaks.find((streak) => streak.work === work);
+const NO_STREAKS: readonly FailureStreak[] = [];
+
+export const findStreak = ({ streaks }: NodeEntry, work: string): FailureStreak | undefined =>
+  streaks.find((streak) => streak.work === work);
+
+/** The streaks that an outcome of such a task on the node belongs to. */
+export function findStreaks(node: NodeEntry, task: Requirements): readonly FailureStreak[] {
+  if (node.streaks.length === 0 || !isJob(task.options)) return NO_STREAKS;
+  const work = describeWork(task);
+  return node.streaks.filter((streak) => streak.work === work || streak.work === ALL_WORK);
 }
 
+/** The streaks that let the node take such tasks only as probes. */
+export function findTripped(node: NodeEntry, task: Requirements): readonly FailureStreak[] {
+  const streaks = findStreaks(node, task);
+  return streaks.every(({ tasks }) => tasks > 0) && streaks.some(isSuspect)
+    ? streaks.filter(isSuspect)
+    : NO_STREAKS;
+}
+
+/** Whether the streak has tripped the breaker. That proves nothing against the node yet. */
 export const isSuspect = (streak: FailureStreak | undefined): boolean =>
-  streak !== undefined && streak.tasks >= SUSPECT_TASKS;
+  streak !== undefined && streak.delayMs > 0;
 
 export const isDegraded = (streak: FailureStreak | undefined): boolean =>
   streak !== undefined && streak.degradedAt > 0;
 
-/** When time alone changes the streak next. Probes get rarer as it grows older. */
+/** The more a failure costs a task, the longer it waits before it may be a probe. */
+export const PROBE_WAITS = {
+  spareAttempts: (delayMs: number) => Math.min(delayMs, MAX_SPARE_WAIT_MS),
+  singleAttempt: (delayMs: number) => delayMs,
+  lastAttempt: (delayMs: number) =>
+    Math.min(Math.max(8 * delayMs, MIN_LAST_WAIT_MS), MAX_PROBE_DELAY_MS),
+};
+
+/** All waits after which the node admits more tasks. For their halves, see `getProbeWait`. */
+export function getProbeWaits({ work, delayMs }: FailureStreak): number[] {
+  const waits = Object.values(PROBE_WAITS).map((getWait) => getWait(delayMs));
+  return work === ALL_WORK ? waits.flatMap((ms) => [ms >> 1, ms]) : waits;
+}
+
+/** When time alone changes the streak next. */
 export function streakDueAt(streak: FailureStreak): ClusterTime {
-  const { probe, lastProbeAt, firstFailedAt, lastFailedAt } = streak;
   if (!isSuspect(streak)) return Number.POSITIVE_INFINITY;
-  if (probe !== 'none') return lastFailedAt + (probe === 'spare' ? QUIET_MS : STREAK_TTL_MS);
-  const intervalMs = Math.max(
-    MIN_PROBE_INTERVAL_MS,
-    Math.floor((lastFailedAt - firstFailedAt) / 4),
-  );
-  return lastProbeAt + Math.min(intervalMs, MAX_PROBE_INTERVAL_MS);
+  const waitMs = Math.min(...getProbeWaits(streak).filter((ms) => ms > streak.waitedMs));
+  return Math.min(streak.lastProbeAt + waitMs, streak.lastFailedAt + STREAK_TTL_MS);
 }
 
 /** Indexes over the nodes' streaks and drain deadlines. All of it follows from the node records. */
@@ -70,6 +82,15 @@ export class NodeHealth {
   dueAt: ClusterTime = Number.POSITIVE_INFINITY;
   /** The number of streaks of all nodes. */
   streaks = 0;
+
+  /** The suspects for such tasks, unless there are too many to look at for each task. */
+  findSuspects(task: Requirements): [NodeEntry, FailureStreak][] {
+    if (this.suspects.size === 0 || !isJob(task.options)) return [];
+    return [describeWork(task), ALL_WORK].flatMap((work) => {
+      const nodes = this.suspects.get(work);
+      return nodes === undefined || nodes.size > MAX_COMPARED_SUSPECTS ? [] : [...nodes];
+    });
+  }
 
   /** Reads a node again. `before` is its list of streaks at the last call. */
   update(node: NodeEntry, before = node.streaks): void {

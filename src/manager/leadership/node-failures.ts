@@ -1,6 +1,7 @@
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import { summarizeError } from '../../model/error-text.js';
 import type { NodeId } from '../../model/ids.js';
+import { ALL_WORK } from '../../cluster/state/health.js';
 import type { FailureStreak } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 
@@ -48,8 +49,9 @@ export class NodeFailures {
     // Copied, because a slice would keep the whole stack trace in memory.
     const error = reason === null ? null : Buffer.from(summarizeError(reason)).toString();
     if (last.unshift({ taskId, queue, outcome, error, at: nowMs }) > MAX_KEPT_FAILURES) last.pop();
-    const streak = node.streaks.find((each) => each.work === work);
-    if (streak !== undefined && error !== null) this.#streakErrors.set(streak, error);
+    for (const streak of node.streaks)
+      if (error !== null && [work, ALL_WORK].includes(streak.work))
+        this.#streakErrors.set(streak, error);
   }
 
   /** How many failed in the last quarter of an hour. */

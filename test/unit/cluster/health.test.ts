@@ -1,6 +1,7 @@
 /** Broken nodes and rejections, over the real `apply` and a leader's scheduler. */
 import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
+import { isQuick } from '../../slow.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { describeTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
 import type { Command } from '../../../src/model/command.js';
@@ -12,22 +13,30 @@ import { item, register, Replica, submit } from './helpers.js';
 
 type Fate = 'ok' | 'fail' | 'reject';
 const START = 1_000_000;
+const HANDLERS = ['work', 'other', ...Array.from({ length: 100 }, (_, i) => `h${i}`)];
+type Options = Partial<SpecRequest>;
+const run = (name: string): Options => ({ run: { type: 'handler', name } });
+const on = (...values: string[]): Options => ({
+  constraints: [{ label: 'host', operator: 'in', values }],
+});
 
-/** Successes take `runMs`, everything else 10 ms. Tasks are numbered from 1. */
+/** Successes take `runMs`, everything else `failMs`. Tasks are numbered from 1. */
 class Fleet {
   readonly replica = new Replica();
   readonly everDegraded = new Set<string>();
   readonly starts: Record<string, number> = {};
   fate: (node: string, task: Task, elapsedMs: number) => Fate = () => 'ok';
   runMs = 20_000;
+  failMs = 10;
   at = START;
   #scheduler = new Scheduler(this.state).attach();
   #ends: { at: number; report: Command }[] = [];
 
-  constructor(nodes: number, variant: (index: number) => string = () => '') {
+  constructor(nodes: number, variant: (index: number) => string = () => '', slots = 10) {
     for (let i = 0; i < nodes; i++) {
-      const capabilities = { programs: false, handlers: ['work', 'other'], variant: variant(i) };
-      this.apply(register(`n${i}`, { capacity: { slots: 10 }, capabilities }));
+      const capabilities = { programs: false, handlers: HANDLERS, variant: variant(i) };
+      const labels = { host: `n${i}` };
+      this.apply(register(`n${i}`, { capacity: { slots }, capabilities, labels }));
     }
   }
 
@@ -39,9 +48,10 @@ class Fleet {
     return this.replica.applyUnchecked({ at: this.at, commands });
   }
 
-  submit(count: number, options: Partial<SpecRequest> = {}): this {
+  submit(count: number, options: Options | ((index: number) => Options) = {}): this {
+    const get = typeof options === 'function' ? options : () => options;
     const first = this.state.queuedSeq + 1;
-    this.apply(...Array.from({ length: count }, (_, i) => submit(`t${first + i}`, options)));
+    this.apply(...Array.from({ length: count }, (_, i) => submit(`t${first + i}`, get(i))));
     return this;
   }
 
@@ -63,6 +73,11 @@ class Fleet {
     return this;
   }
 
+  /** The number of attempts on each node. */
+  loads(): number[] {
+    return [...this.state.nodes.values()].map(({ assigned }) => assigned.size);
+  }
+
   #place(): boolean {
     const pairs = this.#scheduler.plan(1000, this.at);
     if (pairs.length > 0) this.apply({ type: 'assign', pairs });
@@ -78,7 +93,7 @@ class Fleet {
       });
       const items = [{ ...end, rejected }];
       const report = { type: 'report', nodeId, session: node.session, items } as const;
-      this.#ends.push({ at: this.at + (fate === 'ok' ? this.runMs : 10), report });
+      this.#ends.push({ at: this.at + (fate === 'ok' ? this.runMs : this.failMs), report });
     }
     return pairs.length > 0;
   }
@@ -197,6 +212,127 @@ t.test('a broken node fails only a bounded part of a long backlog', async (t) =>
   fleet.fate = (node) => failIf(node === 'n0');
   fleet.submit(2000, { backoff: { delay: 0 } }).run(10_000);
   t.ok((fleet.starts['n0'] as number) < 600);
+});
+
+t.test('a broken node fails few tasks that have only one attempt', async (t) => {
+  const kinds: Record<string, (index: number) => Options> = {
+    'one handler': () => ({}),
+    'two handlers': (i) => run(`h${i % 2}`),
+    '100 handlers': (i) => run(`h${i % 100}`),
+    constraints: (i) => on('n0', `n${1 + (i % 3)}`),
+    sizes: (i) => ({ resources: { memoryMiB: 1 + (i % 50) } }),
+  };
+  const cases = [
+    ...Object.keys(kinds).map((kind) => [kind, 300, 20_000, 10, 30] as const),
+    ['one handler', 300, 100, 10, 30],
+    ['one handler', 300, 600_000, 10, 30],
+    ['one handler', 300, 20_000, 5000, 30],
+    ['one handler', 3000, 1000, 10, 90],
+    ['one handler', 3000, 20_000, 10, 90],
+    ['one handler', 3000, 300_000, 10, 90],
+  ] as const;
+  for (const [kind, count, runMs, failMs, most] of cases) {
+    const fleet = Object.assign(new Fleet(4), { runMs, failMs });
+    fleet.fate = (node) => failIf(node === 'n0');
+    fleet.submit(count, (i) => ({ ...kinds[kind]?.(i), maxAttempts: 1 }));
+    const { failed, succeeded } = fleet.run(1500).restart().run(1e9).state.counts;
+    const name = `${kind}, ${runMs} ms: ${failed} of ${count} fail`;
+    t.ok(failed <= most && failed + succeeded === count, name);
+  }
+});
+
+t.test('a broken node fails no task for good, however many handlers there are', async (t) => {
+  for (const runMs of isQuick ? [20_000] : [100, 20_000, 600_000])
+    for (const count of [60, 300]) {
+      const fleet = Object.assign(new Fleet(4), { runMs });
+      fleet.fate = (node) => failIf(node === 'n0');
+      fleet.submit(count, (i) => run(`h${i % 100}`)).run(1e9);
+      t.equal(fleet.state.counts.succeeded, count, `${count} tasks of ${runMs} ms`);
+    }
+});
+
+t.test(
+  'a node that keeps failing takes work ever more slowly, before there is proof',
+  async (t) => {
+    const fleet = Object.assign(new Fleet(4), { runMs: 1e9 });
+    const times = new Set<number>();
+    fleet.fate = (node, _, ms) => failIf(node === 'n0' && times.add(ms).size > 0);
+    fleet.submit(300, { maxAttempts: 1 }).run(60_000);
+    const gaps = [...times].slice(1).map((ms, i) => ms - ([...times][i] as number) - fleet.failMs);
+    t.same(gaps, [200, 400, 800, 1600, 3200, 6400, 12_800, 25_600]);
+    t.same([...fleet.everDegraded], []);
+  },
+);
+
+t.test('a fast failure earns a node no more work than a success', async (t) => {
+  const count = (fate: Fate, failMs: number): number => {
+    const fleet = Object.assign(new Fleet(4), { failMs });
+    fleet.fate = (node) => (node === 'n0' ? fate : 'ok');
+    return fleet.submit(600).run().starts['n0'] as number;
+  };
+  const healthy = count('ok', 10);
+  for (const failMs of [1, 300, 3000]) t.ok(count('fail', failMs) < healthy / 3, `${failMs} ms`);
+});
+
+t.test('bad handlers do not slow the work that succeeds on the node', async (t) => {
+  const all = ['n0', 'n1', 'n2', 'n3'];
+  for (const handlers of [1, 3, 20])
+    for (const where of handlers < 20 ? [['n0'], all] : [all]) {
+      const fleet = new Fleet(4);
+      fleet.fate = (node, task) => failIf(where.includes(node) && task.options.queue === 'bad');
+      fleet.submit(400).run(3000);
+      fleet.submit(200, (i) => ({ ...run(`h${i % handlers}`), queue: 'bad', maxAttempts: 1 }));
+      for (let i = 0; i < 4; i++)
+        t.same(fleet.run(20_000).loads(), [10, 10, 10, 10], `${handlers} handlers on ${where}`);
+    }
+});
+
+t.test('the only node that could run a task is not slowed', async (t) => {
+  for (const only of [on('large'), { resources: { memoryMiB: 1e5 } }]) {
+    const fleet = new Fleet(2);
+    fleet.apply(register('large', { labels: { host: 'large' }, capacity: { memoryMiB: 1e6 } }));
+    fleet.fate = (node) => failIf(node === 'large');
+    fleet.submit(900, { resources: { memoryMiB: 1 } }).run(200_000);
+    t.same([...fleet.everDegraded], ['large']);
+    const { failed } = fleet.state.counts;
+    fleet.submit(100, { ...only, maxAttempts: 1 }).run(300);
+    t.equal(fleet.state.counts.failed - failed, 100);
+  }
+  const fleet = new Fleet(2);
+  fleet.fate = (node) => failIf(node === 'n0');
+  fleet.submit(300, { maxAttempts: 1 }).run(10_000);
+  fleet.fate = () => 'ok';
+  fleet.apply({ type: 'setDraining', nodeId: nodeId('n1'), draining: true });
+  t.same(fleet.run(1).loads(), [10, 10], 'nor one that has become the only one');
+});
+
+t.test('the cluster is at full speed within seconds after an outage', async (t) => {
+  for (const handlers of [1, isQuick ? 5 : 100])
+    for (const runMs of [1000, 600_000])
+      for (const isOneBusy of [false, true]) {
+        const name = `${handlers} handlers, ${runMs} ms, one node busy: ${isOneBusy}`;
+        const fleet = Object.assign(new Fleet(4), { runMs: 1e9 });
+        if (isOneBusy) fleet.submit(10, on('n3')).run(1);
+        fleet.runMs = runMs;
+        fleet.fate = () => 'fail';
+        for (let i = 0; i < 20; i++) {
+          const until = fleet.at + 3000;
+          fleet.submit(5, (n) => run(`h${(5 * i + n) % handlers}`)).run(3000);
+          fleet.at = until;
+          fleet.apply();
+        }
+        fleet.fate = () => 'ok';
+        fleet.submit(240, (i) => run(`h${i % handlers}`));
+        t.same(fleet.run(4999).loads(), [10, 10, 10, 10], name);
+        t.same([...fleet.everDegraded], [], name);
+      }
+});
+
+t.test('tasks that fail at random cost nodes of one slot little time', async (t) => {
+  const fleet = Object.assign(new Fleet(4, undefined, 1), { runMs: 1000, failMs: 1000 });
+  fleet.fate = (_, { queuedSeq }) => failIf(Math.abs(Math.sin(queuedSeq) * 1e4) % 1 < 0.4);
+  fleet.submit(800, { maxAttempts: 1 }).run();
+  t.ok(fleet.at - START < 1.1 * 200_000, `${fleet.at - START} ms`);
 });
 
 t.test('a rejected task waits for a node that differs, at no cost', async (t) => {

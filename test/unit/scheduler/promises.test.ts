@@ -70,3 +70,16 @@ t.test('whatever releases a task, its priority counts for the freed slot', async
     t.same([...new Set(starts.map(([name]) => name))], ['first', 'urgent', 'backlog'], name);
   }
 });
+
+t.test('a broken worker fails few of 300 tasks with one attempt', async (t) => {
+  const cluster = await createTestCluster();
+  t.teardown(() => cluster.close());
+  for (const isBroken of [true, false, false, false]) {
+    const work = () => (isBroken ? Promise.reject(new Error('disk full')) : cluster.sleep('5s'));
+    await cluster.startWorker({ capacity: { slots: 10 }, handlers: { work } });
+  }
+  await cluster.client.submitMany(Array.from({ length: 300 }, () => task('any')));
+  await cluster.advance('1m');
+  const { failed, succeeded } = (await cluster.client.getQueue('work')).counts;
+  t.ok(failed <= 30 && failed + succeeded === 300, `${failed} failed, ${succeeded} succeeded`);
+});

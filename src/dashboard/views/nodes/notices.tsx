@@ -43,8 +43,8 @@ export function Notices({ node }: { readonly node: NodeView }) {
         <Notice level="warn" title="Some work keeps failing here.">
           <Streaks streaks={suspect} />
           <p class="quiet">
-            The cause may be the tasks, not the node. Retries go to other nodes, unless those fail
-            as well.
+            The cause may be the tasks, not the node. It gets such tasks slowly, unless other nodes
+            fail them as well.
           </p>
         </Notice>
       )}

@@ -2,7 +2,7 @@
  * Replays production traces over the real `apply` and scheduler, and measures what a pass costs.
  *
  *   node dist/bench/scheduler/main.js --traces FOLDER [--base CLONE] [--seeds 3]
- *                                     [--only fill,arrivals,cost,processes]
+ *                                     [--only fill,arrivals,timeouts,cost,processes]
  *
  * It compares with another build or, without --base, with `placement: 'spread'`. Only a full run
  * writes the result file and the chart.
@@ -15,6 +15,7 @@ import { number, printTable, progress, series, writeResult } from '../support/re
 import { drawChart, type Panel } from './chart.js';
 import { gpuNode, loadBuild, ReplayCluster } from './cluster.js';
 import { createBacklog, measureMs, runUnrelated } from './cost.js';
+import { replayEasy, withTimeouts } from './easy.js';
 import { measureSubmits } from './processes.js';
 import { fill, type FillResult, mean, replayArrivals } from './replay.js';
 import { findMissing, HOW_TO_GET_TRACES, readTraces } from './traces.js';
@@ -90,6 +91,26 @@ function benchArrivals(): void {
   }
 }
 
+/** The second column is EASY backfill, whatever the base. */
+function benchTimeouts(): void {
+  for (const [name, trace, nodes] of [
+    ['Philly', traces.philly, 140],
+    ['Alibaba', traces.alibaba, 5],
+  ] as const) {
+    progress(`timeouts: ${name}, ${nodes} nodes`);
+    const tasks = withTimeouts(trace);
+    const cluster = new ReplayCluster(ours);
+    for (let i = 0; i < nodes; i++) cluster.register(`n${i}`, gpuNode(8));
+    const cells = [replayArrivals(cluster, tasks), replayEasy(nodes, tasks)].map(
+      ({ large, others }) => `${mean(large).toFixed(2)} h; ${mean(others).toFixed(2)} h`,
+    );
+    rows.push([
+      `${name}, ${nodes} nodes, with timeouts, against EASY backfill: the same`,
+      ...cells,
+    ]);
+  }
+}
+
 function benchCost(): void {
   progress('cost');
   const costs = sides.map((create) => {
@@ -141,6 +162,7 @@ async function benchProcesses(): Promise<void> {
 const parts = {
   fill: benchFill,
   arrivals: benchArrivals,
+  timeouts: benchTimeouts,
   cost: benchCost,
   processes: benchProcesses,
 };

@@ -3,7 +3,7 @@ import { Heap } from '../../src/cluster/state/heap.js';
 import type { NodeSpec } from '../../src/model/model.js';
 import type { ReplayCluster, Request } from './cluster.js';
 
-const gpusOf = (request: Request): number => request.devices?.['gpu'] ?? 0;
+export const gpusOf = (request: Request): number => request.devices?.['gpu'] ?? 0;
 export const mean = (values: readonly number[]): number =>
   values.reduce((sum, value) => sum + value, 0) / values.length;
 
@@ -56,10 +56,13 @@ export interface Arrival {
   readonly request: Request;
 }
 
-/** Runs tasks, sorted by `submitMs`, at their times. Returns the waits in hours. */
-export function replayArrivals(cluster: ReplayCluster, tasks: readonly Arrival[]) {
+/** In hours, of the tasks with 8 GPUs and of the others. */
+export type Waits = Record<'large' | 'others', number[]>;
+
+/** Runs tasks, sorted by `submitMs`, at their times. */
+export function replayArrivals(cluster: ReplayCluster, tasks: readonly Arrival[]): Waits {
   const ends = new Heap<{ at: number; id: string }>((a, b) => a.at < b.at);
-  const waits = { large: [] as number[], others: [] as number[] };
+  const waits: Waits = { large: [], others: [] };
   const never = Number.POSITIVE_INFINITY;
   for (let next = 0; next < tasks.length || ends.first !== undefined; ) {
     const nowMs = Math.min(tasks[next]?.submitMs ?? never, ends.first?.at ?? never);

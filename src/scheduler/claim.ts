@@ -109,3 +109,9 @@ export function computeFitTime(
   }
   return Number.POSITIVE_INFINITY;
 }
+
+/** When timeouts will have made room for the holder; Infinity if they may never. */
+export const computeLatestFit = (indexed: IndexedNode, holder: Requirements): ClusterTime =>
+  computeFitTime(indexed, holder, (task) =>
+    task.status.stuckAt > 0 ? Number.POSITIVE_INFINITY : latestEnd(task.options, startOf(task)),
+  );

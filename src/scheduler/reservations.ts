@@ -14,6 +14,7 @@ import {
   computeClaim,
   computeFitTime,
   computeLack,
+  computeLatestFit,
   latestEnd,
   leavesClaim,
   mustCollect,
@@ -26,6 +27,8 @@ import type { NodeIndex, NodeQuery } from './node-index.js';
 const MAX_RESERVATIONS = 64;
 /** A reservation begins on one of this many of the emptiest nodes of each group. */
 const SAMPLE_SIZE = 8;
+/** With timeouts, a fuller node may well be free first. */
+const TIMED_SAMPLE_SIZE = 64;
 /** How many tasks one pass steps over in search of one with a short enough timeout. */
 const MAX_BACKFILL_STEPS = 256;
 /** After this time a reservation may leave a node that does not drain. Doubles with each move. */
@@ -171,16 +174,23 @@ export class Reservations {
     // The emptiest nodes may be those whose instances never leave enough room.
     const accepts = (node: NodeEntry): boolean =>
       (query.accepts?.(node) ?? true) && canPlace(node, requirements, getInstanceLoad(node));
-    const best = this.#nodes
-      .findFeasible(
-        this.#state.services.instances.size > 0 ? { ...query, accepts } : query,
-        SAMPLE_SIZE,
+    const sample = (size: number) =>
+      this.#nodes
+        .findFeasible(this.#state.services.instances.size > 0 ? { ...query, accepts } : query, size)
+        .filter((indexed) => !holders.some((each) => each.indexed === indexed))
+        .filter((indexed) => !rivals.some((rival) => this.#waitsFor(rival, indexed)))
+        .filter((indexed) => this.#waitsFor(requirements, indexed))
+        .map((indexed) => ({
+          indexed,
+          fitsAt: computeLatestFit(indexed, requirements),
+          lack: computeLack(indexed, requirements),
+        }));
+    const emptiest = sample(SAMPLE_SIZE);
+    const hasTimeouts = emptiest.some(({ fitsAt }) => Number.isFinite(fitsAt));
+    const best = (hasTimeouts ? sample(TIMED_SAMPLE_SIZE) : emptiest)
+      .sort(
+        (a, b) => a.fitsAt - b.fitsAt || a.lack - b.lack || a.indexed.session - b.indexed.session,
       )
-      .filter((indexed) => !holders.some((each) => each.indexed === indexed))
-      .filter((indexed) => !rivals.some((rival) => this.#waitsFor(rival, indexed)))
-      .filter((indexed) => this.#waitsFor(requirements, indexed))
-      .map((indexed) => ({ indexed, lack: computeLack(indexed, requirements) }))
-      .sort((a, b) => a.lack - b.lack || a.indexed.session - b.indexed.session)
       .find(({ indexed }) => this.#claimOn(indexed, requirements).some((amount) => amount > 0));
     return best?.indexed ?? null;
   }
@@ -219,9 +229,7 @@ export class Reservations {
     const { indexed, requirements } = reservation;
     if (reservation.terms !== null) return reservation.terms;
     const claim = this.#claimOn(indexed, requirements);
-    const fitsAt = computeFitTime(indexed, requirements, (task) =>
-      latestEnd(task.options, startOf(task)),
-    );
+    const fitsAt = computeLatestFit(indexed, requirements);
     reservation.hasCollected ||= mustCollect(indexed, requirements, claim);
     if (fitsAt === 0 && !reservation.hasCollected) claim.fill(0);
     reservation.terms = { claim, fitsAt };
@@ -269,19 +277,28 @@ export class Reservations {
   }
 
   #moveIfBetter(reservation: Reservation, other: IndexedNode): void {
-    const { indexed, requirements, reservedAt, patienceMs } = reservation;
-    if (other.isReserved) return;
-    const lacksLess = computeLack(other, requirements) < computeLack(indexed, requirements);
-    const waitedMs = this.#nowMs - reservedAt;
-    if (!(lacksLess || waitedMs >= patienceMs) || !this.#isValid(reservation, other)) return;
-    const here = this.#guessDrainMs(indexed, requirements);
-    const there = this.#guessDrainMs(other, requirements);
-    if (lacksLess ? there > STUCK_FACTOR * here : here <= STUCK_FACTOR * there) return;
-    if (!lacksLess) reservation.patienceMs = 2 * waitedMs;
+    const { indexed, requirements } = reservation;
+    if (other.isReserved || !this.#isValid(reservation, other)) return;
+    const here = computeLatestFit(indexed, requirements);
+    const there = Number.isFinite(here) ? computeLatestFit(other, requirements) : here;
+    if (!(Number.isFinite(there) ? there < here : this.#seemsBetter(reservation, other))) return;
     reservation.indexed = other;
     reservation.terms = null;
     this.#nodes.setReserved(other, true);
     this.#open(indexed);
+  }
+
+  /** Compares two nodes without timeouts. Doubles the patience if only waiting has decided. */
+  #seemsBetter(reservation: Reservation, other: IndexedNode): boolean {
+    const { indexed, requirements, reservedAt, patienceMs } = reservation;
+    const lacksLess = computeLack(other, requirements) < computeLack(indexed, requirements);
+    const waitedMs = this.#nowMs - reservedAt;
+    if (!lacksLess && waitedMs < patienceMs) return false;
+    const here = this.#guessDrainMs(indexed, requirements);
+    const there = this.#guessDrainMs(other, requirements);
+    if (lacksLess ? there > STUCK_FACTOR * here : here <= STUCK_FACTOR * there) return false;
+    if (!lacksLess) reservation.patienceMs = 2 * waitedMs;
+    return true;
   }
 
   /** Assumes that a task runs as long again as it has run, unless its timeout ends it earlier. */

@@ -1,6 +1,12 @@
 import { isJob } from '../../model/kind.js';
 import type { FailureStreak } from '../../model/model.js';
-import { failsOnMostNodes, hasOtherNode, isFailure, isProbe } from '../queries/avoid.js';
+import {
+  failsOnMostNodes,
+  hasOtherNode,
+  isFailure,
+  isProbe,
+  regroupCandidate,
+} from '../queries/avoid.js';
 import {
   ALL_WORK,
   describeWork,
@@ -119,12 +125,13 @@ export function endStreaks(
   ...ended: FailureStreak[]
 ): void {
   if (ended.length === 0) return;
-  if (node.streaks.some(isSuspect)) rankAgain(context, node);
+  const wasSuspect = node.streaks.some(isSuspect);
   save(
     context,
     node,
     node.streaks.filter((streak) => !ended.includes(streak)),
   );
+  if (wasSuspect) rankAgain(context, node);
   if (ended.some(isDegraded)) context.state.recorder.recordNode(node);
 }
 
@@ -285,7 +292,7 @@ function save({ state }: ApplyContext, node: NodeEntry, streaks = node.streaks):
 
 /** Called when the node has become better or worse than others for some work. */
 function rankAgain(context: ApplyContext, node: NodeEntry): void {
-  context.state.health.candidates.clear();
+  regroupCandidate(context.state, node);
   notifyScheduler(context, node);
 }
 

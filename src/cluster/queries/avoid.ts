@@ -10,7 +10,14 @@ import {
 import { queueOf } from '../../model/queue.js';
 import type { Requirements } from '../state/entries.js';
 import { canEverFit, isSuitable } from '../state/fit.js';
-import { describeWork, findStreak, findTripped, isDegraded, PROBE_WAITS } from '../state/health.js';
+import {
+  type Candidates,
+  describeWork,
+  findStreak,
+  findTripped,
+  isDegraded,
+  PROBE_WAITS,
+} from '../state/health.js';
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
@@ -89,14 +96,14 @@ export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
 
 export const hasOtherNode = (state: ClusterState, task: Task, node: NodeEntry): boolean =>
   getCandidates(state, task).some((nodes) =>
-    nodes.some((other) => other !== node && canEverFit(other, task)),
+    some(nodes, (other) => other !== node && canEverFit(other, task)),
   );
 
 /** Whether most of the nodes for such tasks keep failing them, which points to a shared cause. */
 export function failsOnMostNodes(state: ClusterState, task: Task): boolean {
   let lead = 0;
   for (const nodes of getCandidates(state, task))
-    lead += findTripped(nodes[0] as NodeEntry, task).length > 0 ? nodes.length : -nodes.length;
+    lead += findTripped(anyOf(nodes), task).length > 0 ? nodes.size : -nodes.size;
   return lead > 0;
 }
 
@@ -115,8 +122,8 @@ const hasNodeBelow = (state: ClusterState, task: AnyTask, penalty: number): bool
   penalty > 0 &&
   getCandidates(state, task).some(
     (nodes) =>
-      (getPenalty(task, nodes[0] as NodeEntry) & ~HAS_REJECTED) < penalty &&
-      nodes.some((node) => canEverFit(node, task) && getPenalty(task, node) < penalty),
+      (getPenalty(task, anyOf(nodes)) & ~HAS_REJECTED) < penalty &&
+      some(nodes, (node) => canEverFit(node, task) && getPenalty(task, node) < penalty),
   );
 
 const withResources = ({ run, options }: Requirements, resources: Resources): Requirements => ({
@@ -124,20 +131,36 @@ const withResources = ({ run, options }: Requirements, resources: Resources): Re
   options: { ...options, resources },
 });
 
-/** The ready nodes that are suitable. PERF: grouped, so that equal nodes are ruled out at once. */
-function getCandidates({ nodes, health }: ClusterState, task: Requirements) {
+function some(nodes: Set<NodeEntry>, test: (node: NodeEntry) => boolean): boolean {
+  for (const node of nodes) if (test(node)) return true;
+  return false;
+}
+
+const anyOf = (nodes: Set<NodeEntry>): NodeEntry => nodes.values().next().value as NodeEntry;
+
+/** PERF: grouped, so that equal nodes are ruled out at once. */
+function getCandidates({ nodes, health }: ClusterState, task: Requirements): Set<NodeEntry>[] {
   const requirements = withResources(task, PLACEMENT_OPTIONS.resources);
   const key = requirementsKey(requirements);
-  const cached = health.candidates.get(key);
-  if (cached !== undefined) return cached;
-  const groups = new Map<string, NodeEntry[]>();
-  for (const node of nodes.values()) {
-    if (node.state !== 'ready' || !isSuitable(node, requirements)) continue;
-    const group = `${getPenalty(requirements, node)} ${variantOf(node)}`;
-    if (groups.get(group)?.push(node) === undefined) groups.set(group, [node]);
+  let candidates = health.candidates.get(key);
+  if (candidates === undefined) {
+    candidates = { requirements, groups: new Map() };
+    for (const node of nodes.values())
+      if (node.state === 'ready' && isSuitable(node, requirements)) addCandidate(candidates, node);
+    if (health.candidates.size >= MAX_CACHED_REQUIREMENTS) health.candidates.clear();
+    health.candidates.set(key, candidates);
   }
-  if (health.candidates.size >= MAX_CACHED_REQUIREMENTS) health.candidates.clear();
-  const candidates = [...groups.values()];
-  health.candidates.set(key, candidates);
-  return candidates;
+  return [...candidates.groups.values()].filter(({ size }) => size > 0);
+}
+
+/** Called after the node's health has changed. PERF: in an outage, that of every node does. */
+export function regroupCandidate({ health }: ClusterState, node: NodeEntry): void {
+  for (const candidates of health.candidates.values())
+    if ([...candidates.groups.values()].some((nodes) => nodes.delete(node)))
+      addCandidate(candidates, node);
+}
+
+function addCandidate({ requirements, groups }: Candidates, node: NodeEntry): void {
+  const key = `${getPenalty(requirements, node)} ${variantOf(node)}`;
+  groups.set(key, (groups.get(key) ?? new Set()).add(node));
 }

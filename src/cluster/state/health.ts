@@ -72,12 +72,18 @@ export function streakDueAt(streak: FailureStreak): ClusterTime {
   return Math.min(streak.lastProbeAt + waitMs, streak.lastFailedAt + STREAK_TTL_MS);
 }
 
+/** The ready nodes that are suitable for some tasks, grouped by their health and variant. */
+export interface Candidates {
+  readonly requirements: Requirements;
+  readonly groups: Map<string, Set<NodeEntry>>;
+}
+
 /** Indexes over the nodes' streaks and drain deadlines. All of it follows from the node records. */
 export class NodeHealth {
   /** By kind of work. */
   readonly suspects = new Map<string, Map<NodeEntry, FailureStreak>>();
-  /** A cache for avoid.ts. It is cleared whenever a node changes. */
-  readonly candidates = new Map<string, readonly (readonly NodeEntry[])[]>();
+  /** A cache for avoid.ts, by requirements. It is cleared whenever a node changes. */
+  readonly candidates = new Map<string, Candidates>();
   /** No streak or drain deadline is due before this time. */
   dueAt: ClusterTime = Number.POSITIVE_INFINITY;
   /** The number of streaks of all nodes. */

@@ -4,10 +4,11 @@ import { type Arrival, gpusOf, type Waits } from './replay.js';
 
 const HOUR_MS = 3_600_000;
 
-/** As users do: asks for up to four times the real time, in whole hours. */
+/** Keeps only the GPUs of each task. As users do, it asks for up to four times the real time, in whole hours. */
 export function withTimeouts(tasks: readonly Arrival[], seed = 1): Arrival[] {
   const random = seededRandom(seed);
-  return tasks.map(({ submitMs, runMs, request }) => {
+  const withGpus = tasks.filter(({ request }) => gpusOf(request) > 0);
+  return withGpus.map(({ submitMs, runMs, request }) => {
     const timeout = HOUR_MS * Math.ceil((runMs * (1 + (random.uint32() % 300) / 100)) / HOUR_MS);
     return { submitMs, runMs, request: { devices: request.devices ?? {}, timeout } };
   });
@@ -51,7 +52,7 @@ export function replayEasy(nodeCount: number, tasks: readonly Arrival[]): Waits 
       const timesOutAt = nowMs + Number(request.timeout);
       const admits = (node: Node): boolean =>
         node !== shadow?.node || timesOutAt <= shadow.at || gpus <= shadow.extra;
-      const [node] = (gpus === 0 ? nodes : open)
+      const [node] = open
         .filter((each) => each.free >= gpus && admits(each))
         .sort((a, b) => a.free - b.free);
       if (node === undefined) {

@@ -7,7 +7,7 @@ import type { Clock } from '../clock.js';
 import { longestWaitSinceMs } from '../cluster/state/walk.js';
 import { createHistogram, MetricsPage, type Sample } from '../metrics/page.js';
 import type { HttpStats } from './api/http/server.js';
-import { addQueueMetrics } from './queue-metrics.js';
+import { addQueueMetrics, listHandlers } from './queue-metrics.js';
 import { addServiceMetrics } from './service-metrics.js';
 import type { BackupSchedule } from './backup/schedule.js';
 import type { DiskWatch } from './disk-watch.js';
@@ -289,10 +289,12 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     'tasks_finished_total',
     'Tasks that finished while this manager led, by outcome and handler',
     ['handler', 'outcome'],
-    () =>
-      [...leaderCounts.ends.byHandler].flatMap(([handler, ends]) =>
+    () => {
+      leaderCounts.ends.declare(listHandlers(replica.state));
+      return [...leaderCounts.ends.byHandler].flatMap(([handler, ends]) =>
         Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
-      ),
+      );
+    },
   );
   register(leaderCounts.waitSeconds);
   register(leaderCounts.runSeconds);

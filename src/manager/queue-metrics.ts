@@ -1,5 +1,7 @@
 import { listQueueNames } from '../cluster/queries/queues.js';
+import type { ClusterState } from '../cluster/state/state.js';
 import type { MetricsPage, Sample } from '../metrics/page.js';
+import { handlerOf } from '../model/model.js';
 import { QUEUE_SETTINGS } from '../model/queue.js';
 import type { QueueView } from '../protocol/schemas/queues.js';
 import type { Replica } from './replica/replica.js';
@@ -19,6 +21,16 @@ export function oncePerScrape<Value extends object>(read: () => Value): () => Va
     cached ??= read();
     return cached;
   };
+}
+
+/** The handlers of unfinished jobs, then those of workers, with repeats. null stands for programs. */
+export function* listHandlers({ queues, nodes }: ClusterState): Iterable<string | null> {
+  for (const { classes } of queues.byName.values())
+    for (const { run } of classes) yield handlerOf(run);
+  for (const { capabilities } of nodes.values()) {
+    if (capabilities === null || capabilities.programs || capabilities.containers) yield null;
+    yield* capabilities?.handlers ?? [];
+  }
 }
 
 /** Adds the gauges by queue. Only the leader exports them, as only it has the scheduler. */
@@ -65,7 +77,12 @@ function readQueues({ leadership, state }: Replica): (readonly [string, QueueVie
     settings === QUEUE_SETTINGS
       ? counts.pending + counts.assigned + counts.running
       : Number.MAX_VALUE;
-  const views = listQueueNames(state).map((name): QueueView => leadership.countQueue(name));
+  const names = new Set(listQueueNames(state));
+  // The queues that workers serve by default begin at zero, as far as there is room.
+  for (const { capabilities } of state.nodes.values())
+    for (const name of capabilities?.handlers ?? [])
+      if (names.size < MAX_QUEUE_LABELS) names.add(name);
+  const views = [...names].map((name): QueueView => leadership.countQueue(name));
   const others = views.sort((a, b) => rank(b) - rank(a)).splice(MAX_QUEUE_LABELS);
   const labelled = views.map((view): [string, QueueView[]] => [view.name, [view]]);
   return others.length === 0 ? labelled : [...labelled, [OTHERS, others]];

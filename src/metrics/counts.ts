@@ -18,8 +18,26 @@ export class OutcomeCounts<Outcome extends string> {
     (this.byHandler.get(name) ?? this.#add(name))[outcome] += 1;
   }
 
+  /**
+   * Exports zeros for these handlers, as far as there is room, in place of earlier zeros. Prometheus
+   * sees no increase in a series that begins above zero.
+   */
+  declare(handlers: Iterable<string | null>): void {
+    for (const [name, counts] of this.byHandler)
+      if (Object.values(counts).every((count) => count === 0)) this.byHandler.delete(name);
+    for (const handler of handlers) {
+      if (!this.byHandler.has(handler ?? PROGRAMS)) this.#add(handler ?? PROGRAMS);
+      if (this.#isFull) break;
+    }
+    if (this.#isFull) this.#add(OTHERS);
+  }
+
+  get #isFull(): boolean {
+    return this.byHandler.size - Number(this.byHandler.has(OTHERS)) >= MAX_HANDLERS;
+  }
+
   #add(name: string): { [Each in Outcome]: number } {
-    const key = this.byHandler.size < MAX_HANDLERS ? name : OTHERS;
+    const key = this.#isFull ? OTHERS : name;
     const counts = this.byHandler.get(key) ?? { ...this.#zeroCounts };
     this.byHandler.set(key, counts);
     return counts;

@@ -13,6 +13,7 @@ import type { WorkerSession } from './session.js';
 export interface WorkerMetricsOptions {
   readonly listen: Endpoint;
   readonly slots: number;
+  readonly listHandlers: () => readonly string[];
   readonly attempts: Attempts;
   readonly logs: TaskLogs;
   readonly session: WorkerSession;
@@ -92,7 +93,8 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
   };
 }
 
-function createPage({ attempts, logs, session, slots }: WorkerMetricsOptions): MetricsPage {
+function createPage(options: WorkerMetricsOptions): MetricsPage {
+  const { attempts, logs, session, slots, listHandlers } = options;
   const page = new MetricsPage(packageVersion());
   const { counter, gauge } = page;
   gauge('worker_registered', '1 while this worker is registered with a leader', () =>
@@ -104,10 +106,12 @@ function createPage({ attempts, logs, session, slots }: WorkerMetricsOptions): M
     'worker_attempts_total',
     'Attempts of jobs that finished here, by outcome and handler',
     ['handler', 'outcome'],
-    () =>
-      [...attempts.ends.byHandler].flatMap(([handler, ends]) =>
+    () => {
+      attempts.ends.declare([null, ...listHandlers()]);
+      return [...attempts.ends.byHandler].flatMap(([handler, ends]) =>
         Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
-      ),
+      );
+    },
   );
   attempts.runSeconds = createHistogram(
     'worker_run_duration_seconds',

@@ -349,7 +349,8 @@ export class Worker {
     const slots = this.#slots;
     try {
       const { serveMetrics } = await import('./metrics.js');
-      this.#metrics = await serveMetrics({ listen, attempts, logs, session, slots });
+      const listHandlers = () => this.#handlerCapabilities.handlers;
+      this.#metrics = await serveMetrics({ listen, attempts, logs, session, slots, listHandlers });
       return true;
     } catch (error) {
       this.#fatal(error as Error);

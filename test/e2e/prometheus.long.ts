@@ -1,6 +1,6 @@
 /**
  * A real Prometheus with the rules in deploy/ discovers the whole cluster through one manager, and
- * alerts when the leader is killed.
+ * alerts when the leader is killed. It also sees the first failures of a handler.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import t from '../exact-tap.js';
 import { freePort } from '../../src/cli/lib/local/children.js';
 import { RULES } from '../unit/metrics/rules.js';
-import { temporary, TestCluster, waitFor } from './cluster.js';
+import { startCli, temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 
@@ -101,5 +101,31 @@ t.test(
       () => seen,
     );
     t.equal(await targets(), all);
+
+    const handlers = join(import.meta.dirname, 'faulty-worker.js');
+    startCli(t, ['worker', '--handlers', handlers, '--listen-metrics', '127.0.0.1:0'], {
+      managers: cluster.local.addresses,
+      env: { FAULT: 'broken' },
+    });
+    const untilQuery = (query: string, expected: number) =>
+      waitFor(
+        `${query} to be ${expected}`,
+        async () => {
+          const path = `query?query=${encodeURIComponent(query)}`;
+          const data = await ask<{ result: { value: [number, string] }[] }>(path);
+          seen = JSON.stringify(data);
+          return Number(data?.result[0]?.value[1]) === expected;
+        },
+        () => seen,
+      );
+    const finished = 'quorate_tasks_finished_total{handler="work",outcome="failed"}';
+    const attempts = 'quorate_worker_attempts_total{handler="work",outcome="failed"}';
+    await untilQuery(`count(${finished} == 0)`, 3);
+    await untilQuery(attempts, 0);
+    await untilQuery('quorate_queue_tasks{queue="work",state="failed"}', 0);
+    await cluster.client.submit('work', { gate: join(folder, 'gate') }, { maxAttempts: 1 });
+    // Prometheus extrapolates an increase, so only its sign is exact.
+    for (const series of [finished, attempts])
+      await untilQuery(`sum(increase(${series}[5m])) > bool 0`, 1);
   },
 );

@@ -66,4 +66,20 @@ export const SCHEDULER: readonly Mutant[] = [
     '0 * leadTurns',
     unit('no stream of new groups starves the busy ones'),
   ),
+  mutant(
+    'reservation-ignores-timeouts',
+    'a reservation takes the emptiest node, however long its tasks may run',
+    'src/scheduler/reservations.ts',
+    'a.fitsAt - b.fitsAt || ',
+    '',
+    unit('a reservation takes the node that timeouts free first'),
+  ),
+  mutant(
+    'overlap-sees-only-keys',
+    'a schedule overlooks the runs from before it had a unique key',
+    'src/cluster/commands/schedules.ts',
+    'if (all.length === 0) return false;',
+    'if (all.length >= 0) return false;',
+    unit('a changed overlap applies to the runs that have begun'),
+  ),
 ];

@@ -3,7 +3,7 @@ import { sameJson } from '../codec/json.js';
 import type { ClusterState, ApplyContext } from '../state/state.js';
 import type { Outcome, CommandOf } from '../../model/command.js';
 import { type ScheduleId, type TaskId, taskId } from '../../model/ids.js';
-import type { TaskSpec } from '../../model/model.js';
+import type { Task, TaskSpec } from '../../model/model.js';
 import {
   getWaitingRun,
   isRunOf,
@@ -18,6 +18,8 @@ import {
 } from '../../model/schedule.js';
 import { sameInput, sameSpec } from './spec.js';
 import { submit } from './submit.js';
+import { cancel } from './tasks.js';
+import { scopedKey } from '../state/unique-keys.js';
 import { toWallTime, toClusterTime } from '../../model/dates.js';
 import { appendOutcome } from '../state/schedules.js';
 import { scheduleBytes } from '../state/sizes.js';
@@ -26,6 +28,8 @@ import { getEventQueues } from '../state/event-recorder.js';
 
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;
+/** Limits the work of one command. Further commands cancel the rest. */
+const MAX_REPLACED_RUNS = 1000;
 
 /**
  * Creates or changes a schedule. If the trigger is unchanged, so is the next due time; so a
@@ -125,7 +129,10 @@ export function runSchedule(
     if (paused) skip(context, id, 'paused');
     else if (isSerial && waitingRuns.length < MAX_CATCH_UP_RUNS) waitingRuns.push(run.dueAt);
     else if (waitingRuns.length > 0 && overlap !== 'allow') skip(context, id, 'overlap');
-    else if (checkRunSpace(state, existing) !== null) break;
+    else if (awaitKeylessRuns(context, existing)) {
+      if (overlap === 'skip') skip(context, id, 'overlap');
+      else waitingRuns.push(run.dueAt);
+    } else if (checkRunSpace(state, existing) !== null) break;
     else {
       const result = submitRun(context, existing, run);
       if ('code' in result) skip(context, id, getSkipReason(result));
@@ -155,7 +162,8 @@ export function catchUpSchedule(
   const { state, index } = context;
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
-  if (getWaitingRun(existing) !== run.dueAt) return changed(id);
+  if (getWaitingRun(existing) !== run.dueAt || awaitKeylessRuns(context, existing))
+    return changed(id);
   const result = submitRun(context, existing, run);
   if ('code' in result) {
     if (result.code === 'stateFull') return result;
@@ -178,11 +186,41 @@ export function triggerSchedule(
 ): Outcome {
   const existing = context.state.schedules.get(id);
   if (existing === undefined) return notFound(id);
+  const [earlier] = findKeylessRuns(context.state, existing);
+  const key = existing.task.own.unique?.key;
+  if (earlier !== undefined && key !== undefined && earlier.id !== taskId)
+    return { code: 'uniqueConflict', taskId, key, holder: earlier.id };
   const spec = withOptions({ ...existing.task, id: taskId }, { scheduleId: id });
   const outcome = submit(context, spec);
   if (outcome.code !== 'submitted') return outcome;
   recordSubmit(context, id, taskId, existing.lastDueAt);
   return { code: 'scheduleRun', submitted: [spec], revision: context.index };
+}
+
+/**
+ * A unique key keeps the runs of a schedule apart. These unfinished runs lack it, because they were
+ * submitted under another `overlap` or to another queue. The oldest comes first.
+ */
+function findKeylessRuns({ schedules }: ClusterState, schedule: Schedule): Task[] {
+  if (schedule.overlap === 'allow') return [];
+  const keyOf = (spec: TaskSpec) => spec.own.unique && scopedKey(spec, spec.own.unique.key);
+  const key = keyOf(schedule.task);
+  return [...(schedules.runs.get(schedule.id) ?? [])]
+    .filter((task) => isRunOf(schedule, task) && keyOf(task) !== key)
+    .sort((a, b) => a.queuedSeq - b.queuedSeq);
+}
+
+/** Cancels such runs if the schedule replaces its runs. Returns whether any is still unfinished. */
+function awaitKeylessRuns(context: ApplyContext, schedule: Schedule): boolean {
+  const { tasks, schedules } = context.state;
+  const all = findKeylessRuns(context.state, schedule);
+  if (all.length === 0) return false;
+  const runs = all.slice(0, MAX_REPLACED_RUNS);
+  if (schedule.overlap === 'replace')
+    for (const { id } of runs) cancel(context, id, `replaced by a run of schedule ${schedule.id}`);
+  const activeTaskId = runs.find(({ id }) => tasks.has(id))?.id ?? null;
+  schedules.update(schedule.id, { activeTaskId });
+  return activeTaskId !== null || all.length > runs.length;
 }
 
 /** Returns the new task, or the outcome that rejected it. */

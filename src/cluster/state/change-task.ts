@@ -44,6 +44,7 @@ export function createEntry(state: ClusterState, task: Task): TaskEntry {
   };
   joinQueue(state.queues, entry);
   state.deadlines.update(entry);
+  state.schedules.onAdded(entry);
   state.uniqueKeys.acquire(entry);
   state.usage.taskBytes += taskBytes(entry);
   state.usage.payloadBytes += payloadBytes(entry);

@@ -52,6 +52,8 @@ export class Schedules {
   /** The size of all schedules. */
   bytes = 0;
   readonly failing = new Set<Schedule>();
+  /** The unfinished tasks with each `scheduleId`. Their order differs after a restart. */
+  readonly runs = new Map<string, Set<Task>>();
 
   get size(): number {
     return this.#byId.size;
@@ -80,11 +82,21 @@ export class Schedules {
     this.put({ ...(this.get(id) as Schedule), ...changes });
   }
 
+  /** Called for every new or restored task. */
+  onAdded(task: Task): void {
+    const { scheduleId } = task.options;
+    if (scheduleId !== '')
+      this.runs.set(scheduleId, (this.runs.get(scheduleId) ?? new Set()).add(task));
+  }
+
   /** Records the outcome of a finished task, if it is a run of a schedule. */
   onFinished(task: Task): void {
     const { state, finishedAt } = task.status;
-    const schedule =
-      task.options.scheduleId === '' ? undefined : this.get(task.options.scheduleId as ScheduleId);
+    const { scheduleId } = task.options;
+    if (scheduleId === '') return;
+    const runs = this.runs.get(scheduleId);
+    if (runs?.delete(task) === true && runs.size === 0) this.runs.delete(scheduleId);
+    const schedule = this.get(scheduleId as ScheduleId);
     if (schedule === undefined || !isRunOf(schedule, task)) return;
     const { id, activeTaskId } = schedule;
     this.update(id, {

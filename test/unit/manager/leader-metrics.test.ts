@@ -83,6 +83,20 @@ t.test('the number of handler labels is limited, and further handlers share one'
   t.same(counts.ends.byHandler.get('(others)'), { succeeded: 0, failed: 950, cancelled: 0 });
 });
 
+t.test('known handlers begin at zero, within the limit, and idle ones make room', async (t) => {
+  const { ends } = new LeaderCounts();
+  const names = Array.from({ length: 1000 }, (_, at) => `h${at}`);
+  ends.declare(names);
+  t.same([...ends.byHandler.keys()], [...names.slice(0, 50), '(others)']);
+  ends.count('failed', 'h49');
+  ends.declare(['h999', null, ...names]);
+  t.same(
+    [...ends.byHandler.keys()],
+    ['h49', 'h999', '(programs)', ...names.slice(0, 47), '(others)'],
+  );
+  t.same(ends.byHandler.get('h49'), { succeeded: 0, failed: 1, cancelled: 0 });
+});
+
 t.test("a manager's lag is the age of its data, not of the last write", async (t) => {
   const lag = new ReplicationLag();
   const see = (nowMs: number, lastIndex: number, match: number): number => {

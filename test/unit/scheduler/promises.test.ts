@@ -83,3 +83,29 @@ t.test('a broken worker fails few of 300 tasks with one attempt', async (t) => {
   const { failed, succeeded } = (await cluster.client.getQueue('work')).counts;
   t.ok(failed <= 30 && failed + succeeded === 300, `${failed} failed, ${succeeded} succeeded`);
 });
+
+t.test('a changed overlap applies to the runs that have begun', async (t) => {
+  const cases = [
+    ['allow', { overlap: 'skip' }, [10, 20, 60]],
+    ['skip', { overlap: 'skip', queue: 'other' }, [10, 60]],
+    ['allow', { overlap: 'replace' }, [10, 20, 55]],
+  ] as const;
+  for (const [overlap, change, seconds] of cases) {
+    const { cluster, client, starts } = await start(t, 4);
+    // The first run ends last, and ignores a cancel.
+    const schedule = (ms: number, options: object) =>
+      client.schedule('s', 'work', { name: 'run', ms }, { every: '10s', ...options });
+    await schedule(45_000, { overlap, stopTimeout: '1m' });
+    await cluster.advance('15s');
+    await schedule(1000, { overlap });
+    await cluster.advance('10s');
+    await schedule(1000, change);
+    await t.rejects(client.runSchedule('s'), { code: 'uniqueConflict' });
+    await cluster.advance(change.overlap === 'skip' ? '40s' : '33s');
+    t.same(
+      starts.map(([, second]) => second),
+      seconds,
+      JSON.stringify(change),
+    );
+  }
+});

@@ -234,3 +234,28 @@ t.test('a reservation leaves a node whose last task never ends', async (t) => {
   }
   t.ok(running.includes('large'));
 });
+
+t.test(
+  'a reservation takes the node that timeouts free first, and moves to a better one',
+  async (t) => {
+    const c = new ReplayCluster(build);
+    const hosts = Array.from({ length: 40 }, (_, i) => `n${i}`);
+    for (const host of hosts) {
+      c.register(host, { labels: { host }, capacity: { cpuMillis: 0, memoryMiB: 0, slots: 4 } });
+      // The fullest nodes have the shortest timeouts, apart from one task on n38.
+      const hours = host === 'n39' ? [2, 2, 2] : host === 'n38' ? [9, 1, 1] : [5];
+      for (const [i, count] of hours.entries())
+        c.submit(`${host}-${i}`, { ...on(host), timeout: count * 3_600_000 });
+    }
+    c.place();
+    const reservedAfter = (...ids: string[]) => {
+      for (const id of ids) c.finish(id);
+      c.place();
+      return c.scheduler?.reservations.all.map(({ indexed }) => indexed.node.id);
+    };
+    c.submit('large', LARGE);
+    t.same(reservedAfter(), ['n39']);
+    t.same(reservedAfter('n38-1'), ['n39'], 'although another node lacks less');
+    t.same(reservedAfter('n38-0'), ['n38']);
+  },
+);

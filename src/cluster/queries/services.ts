@@ -107,7 +107,8 @@ export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boole
   services.instances.size > 0 &&
   [...node.assigned.values()].some((task) => task.options.kind === 'instance');
 
-export const isSame = (a: unknown, b: unknown): boolean => sameJson(a as Json, b as Json);
+export const isSame = (a: unknown, b: unknown): boolean =>
+  sameJson((a ?? null) as Json, (b ?? null) as Json);
 
 /** Whether the instances of one version can stand for those of the other. */
 export const runsTheSame = (a: ServiceVersion, b: ServiceVersion): boolean =>

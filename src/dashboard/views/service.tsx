@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks';
+import { formatDifference, formatRelease } from '../../model/differences.js';
 import { toRule } from '../../model/service.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { callApi } from '../api.js';
@@ -108,7 +109,7 @@ function Versions({ service: { id, versions, version: current, rollout }, act }:
   return (
     <Section title="Versions">
       <ol class="service-versions">
-        {versions.toReversed().map(({ number, createdAt, runs }) => (
+        {versions.toReversed().map(({ number, createdAt, changes, ...release }) => (
           <li key={number}>
             <div>
               <b>Version {number}</b> {number === current && <span class="tag">current</span>}
@@ -116,7 +117,10 @@ function Versions({ service: { id, versions, version: current, rollout }, act }:
               <small>
                 <Ago at={createdAt} />
               </small>
-              <code>{runs}</code>
+              <code>{formatRelease(release)}</code>
+              {changes.map((change) => (
+                <code key={change.field}>{formatDifference(change)}</code>
+              ))}
             </div>
             {act !== null && number !== current && (
               <ConfirmButton

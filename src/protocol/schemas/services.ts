@@ -149,14 +149,16 @@ export const ManifestSchema = Optional(
 /** Services, queues and schedules, by name. */
 export type Manifest = Static<typeof ManifestSchema>;
 
+const Differences = (description: string) =>
+  Type.Array(Type.Object({ field: Type.String(), before: Type.Unknown(), after: Type.Unknown() }), {
+    description: `${description}; null for an absent value. Durations are texts, and the values of \`env\` are hidden`,
+  });
+
 const ChangeSchema = Type.Object({
   kind: Type.Enum(['service', 'queue', 'schedule']),
   id: Type.String(),
   action: Type.Enum(['create', 'update', 'none']),
-  fields: Type.Array(
-    Type.Object({ field: Type.String(), before: Type.Unknown(), after: Type.Unknown() }),
-    { description: 'What differs; null for an absent value. The values of `env` are hidden' },
-  ),
+  fields: Differences('What differs'),
   replacesInstances: Type.Optional(Type.Boolean()),
   fit: Type.Optional(
     Type.Object(
@@ -253,6 +255,7 @@ export const ServiceViewSchema = Type.Object({
       number: Type.Integer(),
       createdAt: Type.Number(),
       runs: Type.String(),
+      changes: Differences('What differs from the version before it in this list'),
       imageDigest: Type.Optional(
         Nullable(Type.String({ description: 'For a container; null if it is unpinned' })),
       ),

@@ -163,9 +163,11 @@ t.test('apply shows no value of env, however deep it lies', async (t) => {
     const { changes } = await c.call('apply', { body: { schedules } });
     t.notMatch(JSON.stringify(changes), /hunter/);
     if (changes[2]?.action === 'create')
-      t.strictSame(changes[2].fields.find(({ field }) => field === 'workflow.tasks')?.after, [
-        { id: 'a', run: { ...run, env: { PASSWORD: '(hidden)' } } },
-      ]);
+      t.strictSame(changes[2].fields.at(-1), {
+        field: 'workflow.tasks.a.run.env.PASSWORD',
+        before: null,
+        after: '(hidden)',
+      });
   }
 });
 

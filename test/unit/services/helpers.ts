@@ -139,11 +139,13 @@ export class ServiceCluster {
         if (each.taskId === instanceId) await this.report(worker, [toHealth(worker, each, health)]);
   }
 
-  async crash(instanceId: string): Promise<void> {
+  async crash(instanceId: string, exitCode = 1): Promise<void> {
     for (const worker of this.workers.values())
       for (const { taskId, epoch } of worker.attempts.values())
         if (taskId === instanceId && worker.attempts.delete(epoch))
-          await this.report(worker, [{ taskId, epoch, state: 'failed', result: { exitCode: 1 } }]);
+          await this.report(worker, [
+            { taskId, epoch, state: exitCode === 0 ? 'succeeded' : 'failed', result: { exitCode } },
+          ]);
   }
 
   scale(id: string, replicas: number) {

@@ -166,7 +166,12 @@ t.test('rollbacks go back in order, past restarts, and never to what they left',
   };
   for (const name of ['1', '2', '3']) await c.deploy('api', release(name));
   await restart(c);
-  await c.crash(idsOf(await c.settle('api'))[0] as string);
+  await c.crash(idsOf(await c.settle('api'))[0] as string, 0);
+  t.match(
+    await c.settle('api'),
+    { version: 4, failureCount: 1, rollout: { state: 'complete' } },
+    'an exit after the watched time, even with 0, is replaced and not rolled back',
+  );
   t.strictSame([await back(), await back()], ['2', '1']);
   await t.rejects(back(), { code: 'serviceConflict' });
   t.equal(await back({ version: 3 }), '3');

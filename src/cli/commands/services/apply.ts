@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { stringifyJson } from '../../../model/json-numbers.js';
+import { formatDifference, formatValue } from '../../../model/differences.js';
 import type { ApplyResult } from '../../../protocol/schemas/services.js';
 import {
   type ClusterFlags,
@@ -78,10 +78,11 @@ function formatChange(change: ApplyResult['changes'][number]): string[] {
         : '';
   return [
     `${MARKS[action]} ${kind} ${id}${remark}`,
-    ...fields.map(({ field, before, after }) => {
-      const values = action === 'create' ? [after] : [before, after];
-      return `    ${field}: ${values.map((value) => stringifyJson(value)).join(' -> ')}`;
-    }),
+    ...fields.map((each) =>
+      action === 'create'
+        ? `    ${each.field}: ${formatValue(each.after)}`
+        : `    ${formatDifference(each)}`,
+    ),
     ...(fit === undefined ? [] : [`    ${fit.fits ? 'fits' : 'does not fit'}: ${fit.detail}`]),
   ];
 }

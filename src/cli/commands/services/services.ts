@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import { sleep, systemClock } from '../../../clock.js';
+import { formatDifference, formatRelease } from '../../../model/differences.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
 import {
@@ -156,10 +157,13 @@ function formatService(service: ServiceView): string {
     ['state', `${state}: ${counts.healthy} of ${counts.desired} healthy (${mode})`],
     ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
     ...(blocked === null ? [] : [['blocked', blocked] as const]),
-    ...versions.map(
-      ({ number, runs }) =>
-        [`version ${number}`, number === version ? `${runs} (current)` : runs] as const,
-    ),
+    ...versions.flatMap((each) => [
+      [
+        `version ${each.number}`,
+        formatRelease(each) + (each.number === version ? ' (current)' : ''),
+      ] as const,
+      ...each.changes.map((change) => ['', `  ${formatDifference(change)}`] as const),
+    ]),
     ...failures.map(
       ({ at, instanceId, reason }) =>
         ['failure', `${formatTime(at)} ${instanceId}: ${reason}`] as const,

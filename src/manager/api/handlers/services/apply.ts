@@ -1,19 +1,23 @@
 import { checkQueueSettings, resolveSettings } from '../../../../cluster/commands/queues.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
 import { checkService } from '../../../../cluster/commands/services.js';
-import { sameJson } from '../../../../cluster/codec/json.js';
-import { findEligibleNodes, getInstanceLoad } from '../../../../cluster/queries/services.js';
+import {
+  findEligibleNodes,
+  getInstanceLoad,
+  isSame,
+} from '../../../../cluster/queries/services.js';
 import { scheduledTaskView } from '../../../../cluster/queries/views.js';
 import type { NodeLoad } from '../../../../cluster/state/entries.js';
 import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import type { Outcome, Command, Rejection } from '../../../../model/command.js';
-import type { Json } from '../../../../model/model.js';
+import type { TaskSpec } from '../../../../model/model.js';
+import { QUEUE_PATCH } from '../../../../model/options/queue.js';
 import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import type { ScheduleSpec } from '../../../../model/schedule.js';
 import { findSingleWriterMount, getVersion, toInstanceSpec } from '../../../../model/service.js';
-import { workflowOf } from '../../../../model/workflow.js';
+import { dependencyId, fromTemplate, withId, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError, fieldError } from '../../../../protocol/errors.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
 import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
@@ -26,13 +30,14 @@ import { describeMisfit, describeNodeShortage } from '../../../../scheduler/serv
 import { fitInstances } from '../../../../scheduler/services/spread.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { type Caller, permissionDenied } from '../../access/roles.js';
+import type { Replica } from '../../../replica/replica.js';
 import type { HandlersOptions } from '../options.js';
 import { withCaller, requireSuccess } from '../outcomes.js';
 import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
 import { parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService, toDefinition } from './definition.js';
-import { diff } from './diff.js';
+import { diff, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
 import { describeRejection } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
 import { decodeToJson } from '../../../../payload.js';
@@ -123,7 +128,8 @@ export async function applyManifest(
 }
 
 function describe(kind: Change['kind'], id: string, before: unknown, after: unknown): Change {
-  const fields = diff(before, after);
+  const shape = { service: SERVICE_SHAPE, schedule: SCHEDULE_SHAPE, queue: QUEUE_PATCH }[kind];
+  const fields = diff(before, after, shape);
   const action = before === null ? 'create' : fields.length > 0 ? 'update' : 'none';
   return { kind, id, action, fields };
 }
@@ -140,7 +146,7 @@ function planQueue(
   const command = { type: 'upsertQueue', name, settings, merge: false } as const;
   const before = getQueueSettings(state.queues, name);
   const change = describe('queue', name, before, resolveSettings(state, command));
-  const isNew = change.action === 'update' && sameJson(before as never, QUEUE_SETTINGS as never);
+  const isNew = change.action === 'update' && isSame(before, QUEUE_SETTINGS);
   const rejection = checkQueueSettings(state, command);
   return { change: isNew ? { ...change, action: 'create' } : change, command, rejection };
 }
@@ -152,27 +158,62 @@ async function planSchedule(
 ): Promise<Item> {
   const { replica } = options;
   const { schedule } = await parseSchedule(options, body, caller);
-  const toFields = ({ trigger, overlap, catchUp, startWithin, task }: ScheduleSpec) => {
+  const command = toUpsertCommand(replica, schedule);
+  const existing = replica.state.schedules.get(schedule.id);
+  if (existing === undefined) {
+    const tasks = body.workflow?.tasks.map(({ id, ...task }) => [id, task] as const);
+    const workflow = tasks && { ...body.workflow, tasks: Object.fromEntries(tasks) };
+    const change = describe('schedule', body.id, null, { ...body, id: null, workflow });
+    return { change, command, rejection: null };
+  }
+  const [before, after] = [existing, schedule].map((each) => toScheduleFields(replica, each));
+  // The order of a workflow's tasks is shown only if nothing else differs.
+  const getOrder = ({ task }: ScheduleSpec) => ({
+    workflow: { order: workflowOf(task)?.members?.map(({ id }) => id.slice(1)) },
+  });
+  const change = isSame(before, after)
+    ? describe('schedule', body.id, getOrder(existing), getOrder(schedule))
+    : describe('schedule', body.id, before, after);
+  return { change, command, rejection: null };
+}
+
+/** A stored schedule with the names that its fields have in a file. */
+function toScheduleFields(replica: Replica, schedule: ScheduleSpec): object {
+  const { trigger, overlap, catchUp, startWithin, task } = schedule;
+  const toFields = (spec: TaskSpec) => {
     const {
       submittedBy: _,
       tokenId: _token,
       ...view
-    } = scheduledTaskView(task, replica.readPayload);
+    } = scheduledTaskView(spec, replica.readPayload);
     decodeToJson(view);
-    const workflow = workflowOf(task)?.digest;
-    return { trigger, overlap, catchUp, startWithin, task: view, workflow };
+    const {
+      digest: _digest,
+      uses: _uses,
+      template: _template,
+      members: _members,
+      ...contents
+    } = workflowOf(spec) ?? {};
+    const dependsOn = spec.own.links?.dependsOn.map((each) =>
+      withId(each, dependencyId(each).replace(/^:/, '')),
+    );
+    return { ...view, ...contents, dependsOn: dependsOn?.length ? dependsOn : null };
   };
-  const existing = replica.state.schedules.get(schedule.id);
-  const change = describe(
-    'schedule',
-    body.id,
-    existing ? toFields(existing) : null,
-    toFields(schedule),
-  );
-  // For a new schedule, the diff shows only the fields in the file, not the defaults.
-  const fields = existing ? change.fields : diff(null, { ...body, id: null });
-  const command = toUpsertCommand(replica, schedule);
-  return { change: { ...change, fields }, command, rejection: null };
+  // The unique key that `overlap` implies is not the user's.
+  const own = { ...toFields(task), ...(overlap !== 'allow' && { unique: null }) };
+  const members = workflowOf(task)?.members;
+  const tasks = members?.map((each) => [each.id.slice(1), toFields(fromTemplate(each))] as const);
+  return {
+    ...(trigger.type === 'cron' && { cron: trigger.pattern, timeZone: trigger.timeZone }),
+    ...(trigger.type === 'every' && { every: trigger.everyMs }),
+    ...(trigger.type === 'once' && { at: new Date(trigger.at).toISOString() }),
+    overlap,
+    catchUp,
+    startWithin: startWithin || null,
+    ...(tasks
+      ? { workflow: { ...own, run: null, tasks: Object.fromEntries(tasks) } }
+      : { task: own }),
+  };
 }
 
 function planService(
@@ -187,19 +228,18 @@ function planService(
   const parsed = parseService(replica, id, definition, caller);
   const command = { type: 'upsertService', ...parsed, tokenId: caller?.token ?? '' } as const;
   const existing = state.services.byId.get(id);
-  const template = existing && getVersion(existing).template;
-  const before = existing && template && toDefinition({ settings: existing, template });
-  const replacesInstances =
-    template !== undefined && !sameJson(template as never as Json, parsed.template as never);
+  const current = existing && getVersion(existing);
+  const replacesInstances = current !== undefined && !isSame(current.template, parsed.template);
   const acceptsRollback = !replacesInstances && existing?.rollout.state === 'rolledBack';
-  const change = describe(
-    'service',
-    id,
-    before && !existing.isRemoving
-      ? { ...before, ...(acceptsRollback && { rollout: 'rolledBack' }) }
-      : null,
-    { ...toDefinition(parsed), ...(acceptsRollback && { rollout: 'complete' }) },
-  );
+  const change =
+    current === undefined || existing?.isRemoving
+      ? describe('service', id, null, definition)
+      : describe(
+          'service',
+          id,
+          { ...toDefinition(current), ...(acceptsRollback && { rollout: 'rolledBack' }) },
+          { ...toDefinition(parsed), ...(acceptsRollback && { rollout: 'complete' }) },
+        );
   return {
     change: {
       ...change,

@@ -283,6 +283,9 @@ function toCheckDefinition(check: HealthCheck): ServiceDefinition['healthCheck']
   };
 }
 
+const formatMemory = (mib: number): string =>
+  mib > 0 && mib % 1024 === 0 ? `${mib / 1024}GiB` : `${mib}MiB`;
+
 /** The definition that gives this service, with its defaults spelled out. */
 export function toDefinition({ settings, template }: ParsedService): ServiceDefinition {
   const { queue, replicas, spreadBy, update, route } = settings;
@@ -294,7 +297,7 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
     ...(replicas === null ? { mode: 'global' } : { replicas }),
     resources: resources && {
       cpu: resources.cpuMillis / 1000,
-      memory: `${resources.memoryMiB}MiB`,
+      memory: formatMemory(resources.memoryMiB),
       slots: resources.slots,
     },
     ports: ports.length > 0 ? ports.map((port) => (port.containerPort ? port : port.name)) : null,

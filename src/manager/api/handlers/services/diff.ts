@@ -1,7 +1,15 @@
-import { sameJson } from '../../../../cluster/codec/json.js';
+import { isSame } from '../../../../cluster/queries/services.js';
 import { HIDDEN } from '../../../../model/access.js';
+import { formatExactDuration } from '../../../../model/durations.js';
+import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../../model/options/run.js';
+import { SCHEDULE_ROWS } from '../../../../model/options/schedule.js';
+import {
+  INSTANCE_ROWS,
+  INSTANCE_RUN_ROWS,
+  SERVICE_ROWS,
+} from '../../../../model/options/service.js';
+import { TASK_ROWS } from '../../../../model/options/task.js';
 import { RawNumber } from '../../../../model/json-numbers.js';
-import type { Json } from '../../../../model/model.js';
 import type { ApplyResult } from '../../../../protocol/schemas/services.js';
 
 type Field = ApplyResult['changes'][number]['fields'][number];
@@ -12,20 +20,77 @@ const isSection = (value: unknown): value is Record<string, unknown> =>
   !Array.isArray(value) &&
   !(value instanceof RawNumber);
 
-/** The fields that differ, by their paths. Values of `env` are hidden: a diff ends up in logs. */
-export function diff(before: unknown, after: unknown, path: readonly string[] = []): Field[] {
-  if (sameJson((before ?? null) as Json, (after ?? null) as Json)) return [];
+/** What a diff knows about a field: its default, whether it is a duration, and its own fields. */
+export interface Shape {
+  readonly default?: unknown;
+  readonly syntax?: string | undefined;
+  readonly fields?: { readonly [name: string]: Shape } | undefined;
+  /** For a section whose fields have names of the user's choice. */
+  readonly each?: Shape;
+}
+
+/**
+ * The fields that differ, by their paths, and with durations as they are typed. A section that is
+ * added or removed is shown without its defaults. Values of `env` are hidden: a diff ends up in logs.
+ */
+export function diff(
+  before: unknown,
+  after: unknown,
+  shape: Shape = {},
+  path: readonly string[] = [],
+): Field[] {
+  if (isSame(before, after)) return [];
   const field = path.join('.');
   if (isSection(before ?? {}) && isSection(after ?? {})) {
     const [a, b] = [before, after].map((value) => new Map(Object.entries(value ?? {})));
-    const names = new Set([...(b?.keys() ?? []), ...(a?.keys() ?? [])]);
-    const fields = [...names].flatMap((name) => diff(a?.get(name), b?.get(name), [...path, name]));
+    const shapes = new Map(Object.entries(shape.fields ?? {}));
+    const names = [...new Set([...(b?.keys() ?? []), ...(a?.keys() ?? [])])];
+    const isNotable = (name: string): boolean =>
+      (before != null && after != null) ||
+      !isSame(a?.get(name) ?? b?.get(name), shapes.get(name)?.default);
+    const fields = (names.some(isNotable) ? names.filter(isNotable) : names).flatMap((name) =>
+      diff(a?.get(name), b?.get(name), shapes.get(name) ?? shape.each, [...path, name]),
+    );
     // An empty section equals a missing one, except for `route.tls` and within a handler's input.
     if (fields.length > 0 || !(field === 'route.tls' || path.includes('input'))) return fields;
   }
-  const show = (value: unknown): unknown => (value == null ? null : hideEnv(value, path));
+  const show = (value: unknown): unknown =>
+    typeof value === 'number' && value > 0 && shape.syntax === 'duration'
+      ? formatExactDuration(value)
+      : value == null
+        ? null
+        : hideEnv(value, path);
   return [{ field, before: show(before), after: show(after) }];
 }
+
+export const SERVICE_SHAPE: Shape = {
+  fields: {
+    ...INSTANCE_RUN_ROWS,
+    ...INSTANCE_ROWS,
+    ...SERVICE_ROWS,
+    // A service has defaults of its own for these.
+    shutdownDelay: { syntax: 'duration' },
+    stopTimeout: { syntax: 'duration' },
+    resources: {
+      fields: { cpu: { default: 0 }, memory: { default: '0MiB' }, slots: { default: 1 } },
+    },
+  },
+};
+
+const TASK_SHAPE: Shape = {
+  fields: {
+    ...TASK_ROWS,
+    queue: { default: 'default' },
+    run: { fields: { ...PROGRAM_ROWS, ...CONTAINER_ROWS } },
+  },
+};
+export const SCHEDULE_SHAPE: Shape = {
+  fields: {
+    ...SCHEDULE_ROWS,
+    task: TASK_SHAPE,
+    workflow: { fields: { tasks: { each: TASK_SHAPE } } },
+  },
+};
 
 /** An array is shown whole, so an `env` can lie deep within a field, as in the tasks of a workflow. */
 function hideEnv(value: unknown, path: readonly string[]): unknown {

@@ -119,7 +119,7 @@ export function serviceHandlers(options: HandlersOptions) {
         const endpoints = listEndpoints(replica, id);
         // A new route takes effect with the first instance of its version.
         const serving =
-          endpoints.find(({ version }) => version === service.version) ?? endpoints[0];
+          endpoints.find(({ version }) => version === service.version) ?? endpoints.at(-1);
         const { route } = getVersion(service, serving?.version).settings;
         const { port: named, host: _host, pathPrefix: _prefix, ...router } = route ?? {};
         const servers = endpoints.flatMap(({ version, host, ports }) => {

@@ -27,6 +27,7 @@ import { findObstacle } from '../../../../scheduler/services/obstacles.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
+import { diff, SERVICE_SHAPE } from './diff.js';
 
 const toDate = ({ state }: Replica, at: number): number => toWallTime(state.clockSegments, at);
 
@@ -82,6 +83,13 @@ export function toSummary(
 const describeRun = ({ template: { task } }: ServiceVersion): string =>
   task.run.type === 'exec' ? task.run.argv.join(' ') : (task.run as { image: string }).image;
 
+function diffVersions(...versions: [ServiceVersion, ServiceVersion]) {
+  const [before, after] = versions.map((each) => ({ ...toDefinition(each), replicas: null }));
+  const digests = versions.map(({ imageDigest }) => ({ imageDigest }));
+  const isPinned = digests.every(({ imageDigest }) => imageDigest !== null);
+  return [...diff(before, after, SERVICE_SHAPE), ...(isPinned ? diff(digests[0], digests[1]) : [])];
+}
+
 export function toView(replica: Replica, service: Service, caller: Caller | null): ServiceView {
   const all = observeInOrder(replica, service.id);
   const { template, tokenId } = getVersion(service);
@@ -92,10 +100,11 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
   return {
     ...toSummary(replica, service, all),
     definition,
-    versions: service.versions.map((version) => ({
+    versions: service.versions.map((version, index) => ({
       number: version.number,
       createdAt: toDate(replica, version.createdAt),
       runs: describeRun(version),
+      changes: diffVersions(service.versions[index - 1] ?? version, version),
       ...(version.template.task.run.type === 'container' && { imageDigest: version.imageDigest }),
     })),
     instances: all.map((each) => toInstanceView(replica, each)),

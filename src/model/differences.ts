@@ -1,0 +1,25 @@
+import { stringifyJson } from './json-numbers.js';
+
+/** A field of a definition that has changed. null stands for an absent value. */
+interface Difference {
+  readonly field: string;
+  readonly before: unknown;
+  readonly after: unknown;
+}
+
+/** As in YAML, a word needs no quotes unless it reads as another type. */
+export function formatValue(value: unknown): string {
+  if (value === null) return '(none)';
+  const isWord =
+    typeof value === 'string' && /^(?!(true|false|null|-?[\d.]+)$)[\w./:@()-]+$/.test(value);
+  return isWord ? value : stringifyJson(value);
+}
+
+export const formatDifference = ({ field, before, after }: Difference): string =>
+  `${field}: ${formatValue(before)} -> ${formatValue(after)}`;
+
+/** What a version of a service runs, with the digest of its image. */
+export function formatRelease(version: { runs: string; imageDigest?: string | null }): string {
+  const { runs, imageDigest } = version;
+  return imageDigest === undefined ? runs : `${runs} (${imageDigest?.slice(0, 19) ?? 'unpinned'})`;
+}

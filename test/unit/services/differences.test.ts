@@ -1,0 +1,81 @@
+/** What `apply` and the list of versions show: only what differs, as it would be typed. */
+import t from '../../exact-tap.js';
+import { formatDifference } from '../../../src/model/differences.js';
+import { ServiceCluster } from './helpers.js';
+
+async function differences(c: ServiceCluster, body: object): Promise<string[]> {
+  const { changes } = await c.call('apply', { body });
+  return changes.flatMap(({ fields }) => fields.map(formatDifference));
+}
+
+t.test('a service shows no defaults, and its versions show the same differences', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const api = { command: ['serve'], ports: ['http'], update: { minHealthyTime: 90_000 } };
+  t.strictSame(await differences(c, { services: { api } }), [
+    'command: (none) -> ["serve"]',
+    'ports: (none) -> ["http"]',
+    'update.minHealthyTime: (none) -> 90s',
+  ]);
+  const changed = {
+    ...api,
+    resources: { memory: '2GiB' },
+    healthCheck: { interval: '1m' },
+    shutdownDelay: '3s',
+  };
+  const expected = [
+    'resources.memory: (none) -> 2GiB',
+    'healthCheck.interval: 5s -> 1m',
+    'shutdownDelay: 10s -> 3s',
+  ];
+  t.strictSame(await differences(c, { services: { api: changed } }), expected);
+  const { versions } = await c.get('api');
+  t.strictSame(
+    versions.map(({ changes }) => changes.map(formatDifference)),
+    [[], expected],
+  );
+});
+
+t.test('a queue shows its durations as texts', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const mail = {
+    retention: { failed: '7d' },
+    defaults: { timeout: '30s', backoff: { delay: '2m', maxDelay: '1d' } },
+  };
+  t.strictSame((await differences(c, { queues: { mail } })).sort(), [
+    'defaults.backoff.delay: (none) -> 2m',
+    'defaults.backoff.maxDelay: (none) -> 1d',
+    'defaults.timeout: (none) -> 30s',
+    'retention.failed: (none) -> 7d',
+  ]);
+});
+
+t.test('a schedule shows the fields of its file, also those of a workflow', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const run = (word: string) => ({ type: 'exec', argv: [word] });
+  const change = (nightly: object) => differences(c, { schedules: { nightly } });
+  await change({ every: '1h', task: { run: run('a') } });
+  t.strictSame(
+    await change({ every: '90m', overlap: 'skip', task: { run: run('a'), timeout: '5m' } }),
+    ['every: 1h -> 90m', 'overlap: allow -> skip', 'task.timeout: 0 -> 5m'],
+  );
+  const [a, b] = ['a', 'b'].map((id) => ({ id, run: run(id) }));
+  const withTasks = (...tasks: unknown[]) => change({ every: '1h', workflow: { tasks } });
+  await withTasks(a, b);
+  t.strictSame(await withTasks(a, b), []);
+  t.strictSame(await withTasks(b, a), ['workflow.order: ["a","b"] -> ["b","a"]']);
+  t.strictSame(
+    await withTasks({ ...a, run: run('z') }, b, {
+      id: 'c',
+      run: run('c'),
+      dependsOn: ['a'],
+      timeout: '1h',
+    }),
+    [
+      'workflow.tasks.a.run.argv: ["a"] -> ["z"]',
+      'workflow.tasks.c.dependsOn: (none) -> ["a"]',
+      'workflow.tasks.c.run.type: (none) -> exec',
+      'workflow.tasks.c.run.argv: (none) -> ["c"]',
+      'workflow.tasks.c.timeout: (none) -> 1h',
+    ],
+  );
+});

@@ -104,7 +104,8 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       return found.length === 2 && found.every(({ id }) => id !== sick?.id) && found;
     });
     t.notOk(endpoints.some(({ ports }) => ports['http'] === sick?.ports['http']));
-    t.match((await client.getService('api')).failures.at(-1), { reason: /healthz: status 500/ });
+    const { failures } = await client.waitForService('api');
+    t.match(failures.at(-1), { reason: /healthz: status 500/ });
   });
 
   await t.test('update, rollback, scale, restart and remove', async (t) => {

@@ -50,6 +50,7 @@ export function switchVersion(
 ): Service {
   const { state } = context;
   const version = target.number;
+  const isBound = isSingleWriter(target) && target.settings.replicas !== null;
   const dataNodeIds = new Set(service.dataNodeIds);
   const all = observeAll(state, service.id).sort((a, b) =>
     a.instance.id < b.instance.id ? -1 : 1,
@@ -58,8 +59,7 @@ export function switchVersion(
     // A mount that stops being shared has its data where it was used.
     const { run } = getVersion(service, instance.version).template.task;
     const hasMounts = run.type === 'container' && (run.mounts?.length ?? 0) > 0;
-    if (isSingleWriter(target) && hasMounts && current === 'healthy')
-      dataNodeIds.add(nodeId as NodeId);
+    if (isBound && hasMounts && current === 'healthy') dataNodeIds.add(nodeId as NodeId);
     if (instance.version === twin?.number) state.services.putInstance({ ...instance, version });
   }
   const isProven = twin?.number === service.stableVersion;

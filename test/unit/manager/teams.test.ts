@@ -496,8 +496,10 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
 
   await apply(admin, { rule: 'Host(`shop.example`)' }, '2');
   await apply(admin, undefined, '3');
-  await deployer.rollbackService(service, 2);
-  t.equal(await getRouters(), undefined, 'a rollback brings back no route that was taken away');
+  await t.rejects(deployer.rollbackService(service, 3), DENIED, 'a rollback to that rule');
+  t.equal(await getRouters(), undefined);
+  await deployer.rollbackService(service, 1);
+  t.strictSame(await getRouters(), { [service]: { rule: 'Host(`pay.example`)', service } });
 });
 
 t.test('what the dashboard offers a token is what the manager lets it do', async (t) => {

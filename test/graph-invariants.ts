@@ -1,8 +1,10 @@
-import { getEdgeState } from '../src/cluster/state/graph.js';
+import { getEdgeState, isOpenEdge } from '../src/cluster/state/graph.js';
 import { elementBytes } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
 import { invariant } from '../src/model/invariant.js';
 import { workflowSize } from '../src/model/workflow.js';
+
+const EDGE_STATES = ['broken', 'stale', 'skipped', 'fired', 'aborted'] as const;
 
 /** Compares the counters of the task graph with a scan. */
 export function checkGraph({ graph, tasks, queues }: ClusterState): void {
@@ -14,13 +16,12 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
     const node = graph.nodes.get(id);
     invariant(node?.edges.length === links.dependsOn.length, 'a linked task has its edges', id);
     linked++;
-    edges += node.edges.length;
+    edges += node.edges.length + Number(node.joined !== null);
     const states = node.edges.map(getEdgeState);
     const count = (state: string): number => states.filter((each) => each === state).length;
     invariant(
-      node.unmet === states.length - count('met') &&
-        node.broken === count('broken') &&
-        node.stale === count('stale'),
+      node.open === node.edges.filter(isOpenEdge).length &&
+        EDGE_STATES.every((state) => node[state] === count(state)),
       'a task counts its dependencies',
       id,
     );
@@ -39,8 +40,18 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
       'the counts of a workflow add up to its size',
       id,
     );
+    invariant(
+      node.workflow.active ===
+        [...members].filter((each) => tasks.get(each.id)?.status.state !== 'pending').length,
+      'a workflow counts its active members',
+      id,
+    );
     workflows++;
     reservedBytes += unexpanded * elementBytes(task);
+  }
+  for (const node of graph.earlyEnds.values()) {
+    invariant(!tasks.has(node.id), 'a task that has ended early is finished', node.id);
+    edges += node.edges.length;
   }
   for (const { id, end, edges: own } of graph.targets.values()) {
     invariant(own.size > 0 && (end === null) === tasks.has(id), 'a dependency has its end', id);

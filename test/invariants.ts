@@ -127,7 +127,7 @@ function checkUniques(state: ClusterState): void {
   for (const task of state.tasks.values()) {
     const { id } = task;
     const { unique } = task.own;
-    if (unique === null) continue;
+    if (unique === null || task.own.links?.lacksKey) continue;
     const key = scopedKey(task, unique.key);
     keys.set(key, (keys.get(key) ?? 0) + 1);
     const holder = uniqueKeys.getHolder(key, nowMs);

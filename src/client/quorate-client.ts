@@ -247,7 +247,13 @@ export class QuorateClient<
 
   /** Begins a graph of tasks. Nothing is sent before its `submit()`. Default id: a UUID v7. */
   workflow(id: string = this.#newId(), options: WorkflowOptions = {}): Workflow<HandlerMap, Run> {
-    checkOptions('workflow', options, { dependsOn: true, labels: true, parameters: true });
+    checkOptions('workflow', options, {
+      dependsOn: true,
+      labels: true,
+      parameters: true,
+      unique: true,
+      failFast: true,
+    });
     return new Workflow(this, id, options);
   }
 

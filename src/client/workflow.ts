@@ -30,6 +30,10 @@ export interface WorkflowOptions {
   readonly labels?: { readonly [name: string]: string };
   /** Values that all its tasks get: programs as variables, and handlers in `context.parameters`. */
   readonly parameters?: { readonly [name: string]: string };
+  /** One workflow with this key runs at a time. With `replace` or `coalesce`, the newest is next. */
+  readonly unique?: NonNullable<TaskRequest['unique']>;
+  /** The first failure cancels the other tasks, except those that are meant for failures. */
+  readonly failFast?: boolean;
 }
 
 /** What a workflow needs of its client. */
@@ -45,27 +49,24 @@ export interface WorkflowClient {
 export class TaskHandle<Result = unknown> {
   /** Its name within the workflow. */
   readonly name: string;
-  /** The id of its workflow. */
-  readonly workflowId: string;
   readonly #client: WorkflowClient;
-  readonly #attached: ReadonlyMap<string, string>;
+  readonly #workflow: { readonly id: string };
 
   /** Use `Workflow.add`, which returns a handle. */
-  constructor(
-    client: WorkflowClient,
-    workflowId: string,
-    name: string,
-    attached: ReadonlyMap<string, string>,
-  ) {
+  constructor(client: WorkflowClient, workflow: { readonly id: string }, name: string) {
     this.#client = client;
-    this.workflowId = workflowId;
+    this.#workflow = workflow;
     this.name = name;
-    this.#attached = attached;
   }
 
-  /** `WORKFLOW:NAME`, or after the submit the id of the task that had its unique key. */
+  /** The id of its workflow. */
+  get workflowId(): string {
+    return this.#workflow.id;
+  }
+
+  /** `WORKFLOW:NAME` */
   get id(): string {
-    return this.#attached.get(this.name) ?? `${this.workflowId}:${this.name}`;
+    return `${this.workflowId}:${this.name}`;
   }
 
   /**
@@ -86,19 +87,22 @@ export class Workflow<
   HandlerMap extends Handlers = Handlers,
   Run extends AnyRun = RunOf<HandlerMap>,
 > {
-  /** Its id. Its tasks have the ids `ID:NAME`. */
-  readonly id: string;
+  #id: string;
   readonly #client: WorkflowClient;
   readonly #options: WorkflowOptions;
   readonly #tasks: unknown[] = [];
-  readonly #attached = new Map<string, string>();
   #isSubmitted = false;
 
   /** Use `client.workflow()`. */
   constructor(client: WorkflowClient, id: string, options: WorkflowOptions) {
     this.#client = client;
-    this.id = id;
+    this.#id = id;
     this.#options = options;
+  }
+
+  /** Its tasks have the ids `ID:NAME`. If its submit joins another workflow, it is the id of that. */
+  get id(): string {
+    return this.#id;
   }
 
   /**
@@ -135,7 +139,7 @@ export class Workflow<
     const kind = task.run?.type === 'handler' ? task.run.name.replaceAll(':', '-') : task.run?.type;
     const id = task.id ?? `${kind}-${this.#tasks.length + 1}`;
     this.#tasks.push({ ...task, id, ...this.#toDependsOn(dependsOn) });
-    return new TaskHandle(this.#client, this.id, id, this.#attached);
+    return new TaskHandle(this.#client, this, id);
   }
 
   /**
@@ -165,7 +169,7 @@ export class Workflow<
   async submit(): Promise<SubmittedWorkflow> {
     this.#isSubmitted = true;
     const view = await this.#client.submitWorkflow({ ...this.definition, id: this.id } as never);
-    for (const [name, holder] of Object.entries(view.attached)) this.#attached.set(name, holder);
+    this.#id = view.id;
     return view;
   }
 
@@ -180,12 +184,12 @@ export class Workflow<
     return this.get();
   }
 
-  /** Cancels its unfinished tasks. It has ended once they have. */
+  /** Cancels its unfinished tasks, but without `force` not those with the condition `always`. */
   async cancel(options?: { readonly reason?: string; readonly force?: boolean }): Promise<void> {
     await this.#client.cancel(this.id, options);
   }
 
-  /** Runs again what has failed or was cancelled, and what ended because of that. */
+  /** Runs again what has failed or was cancelled, and what follows that. */
   async retry(): Promise<void> {
     await this.#client.retry(this.id);
   }

@@ -32,8 +32,11 @@ type CommandBody =
       readonly reason: string;
       readonly force?: true;
     }
-  /** Retries a task that failed or was cancelled, or ends the backoff of a pending one. */
-  | { readonly type: 'retry'; readonly taskId: TaskId }
+  /**
+   * Retries a task that failed or was cancelled, or ends the backoff of a pending one. With
+   * `dependents`, the members that have succeeded behind an allowed failure run again too.
+   */
+  | { readonly type: 'retry'; readonly taskId: TaskId; readonly dependents?: true }
   /** Stops or allows new starts of this queue; null means all tasks. Running tasks continue. */
   | { readonly type: 'pause'; readonly queue: string | null }
   | { readonly type: 'resume'; readonly queue: string | null }

@@ -102,8 +102,16 @@ export const omitTimeOptions = <Options extends object>(options: Options) =>
     TimeOption
   >;
 
-/** What a dependency must have done. finished: ended in any way. */
-export type Condition = 'succeeded' | 'failed' | 'finished';
+/** How a dependency must end (docs/workflows.md#dependencies). */
+export const CONDITIONS = [
+  'succeeded',
+  'succeededOrSkipped',
+  'failed',
+  'ranAndFailed',
+  'finished',
+  'always',
+] as const;
+export type Condition = (typeof CONDITIONS)[number];
 /** An id alone depends on success. With `results: false` the task does not get the result. */
 export type Dependency =
   | string
@@ -147,15 +155,35 @@ export interface WorkflowSpec {
   /** Like `parameters`, it is stored only here, and added to the assignments of the members. */
   readonly matrix?: Matrix;
   readonly parameters?: ParameterValues;
-  /** The members in topological order. The submit replaces them by `names` and `attached`. */
+  /** The members in topological order. The submit replaces them by `names`. */
   readonly members?: readonly TaskTemplate[];
   readonly names?: readonly string[];
-  /** Members that were not created, each with the task that had its unique key. */
-  readonly attached?: readonly (readonly [name: string, holder: TaskId])[];
+  /** The first failure of a member cancels the others. */
+  readonly failFast?: true;
+  /** A member can succeed after another has failed, so a retry may need its input again. */
+  readonly rerunsSuccesses?: true;
+}
+
+/** The links that change while a task is unfinished. A retry resets them. */
+export interface LinkState {
+  /** The cluster's finishedSeq when the task was last retried on its own. */
+  readonly retriedSeq?: number | undefined;
+  /** It was retried after an allowed failure, so what has succeeded behind it does not run again. */
+  readonly keepsFollowers?: true | undefined;
+  /** It has the option `unique`, but neither holds the key nor waits to get it. */
+  readonly lacksKey?: true | undefined;
+  /** The holder of its unique key, whose end it will share. */
+  readonly joined?: TaskId | undefined;
+  /** It is an element that is not due, and takes no place of `maxParallel`. */
+  readonly isDelayed?: true | undefined;
+  /** The root cause, if it has ended because of another task. */
+  readonly causedBy?: TaskId | undefined;
+  /** It has ended as its members did, or as the holder of its key did. */
+  readonly hasRunElsewhere?: true | undefined;
 }
 
 /** How a task is related to others. */
-export interface TaskLinks {
+export interface TaskLinks extends LinkState {
   readonly dependsOn: readonly Dependency[];
   /** The workflow or array of which it is a member. */
   readonly parent?: TaskId;
@@ -164,8 +192,6 @@ export interface TaskLinks {
   readonly workflow?: WorkflowSpec;
   /** Only in a submit or schedule: the queues in which its dependencies must be. */
   readonly scope?: readonly string[];
-  /** The cluster's finishedSeq when the task was last retried on its own. */
-  readonly retriedSeq?: number;
   /** The task was deleted with its input, and cannot run again. */
   readonly isDigest?: true;
 }
@@ -230,6 +256,7 @@ export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 
 /**
  * lost: its node was lost, removed or came back without it. released: its worker gave it up.
  * postponed: its handler asked for a later run. rejected: this node could not run it; another may.
+ * skipped: its code found that there is nothing to do.
  */
 export type AttemptOutcome =
   | 'succeeded'
@@ -239,6 +266,7 @@ export type AttemptOutcome =
   | 'released'
   | 'postponed'
   | 'rejected'
+  | 'skipped'
   | 'lost';
 
 /** One call in the stack of an error. */

@@ -4,6 +4,7 @@ import type {
   Condition,
   Dependency,
   FinishedState,
+  LinkState,
   Task,
   TaskLinks,
   TaskSpec,
@@ -34,6 +35,27 @@ export const MAX_EARLIER_DEPENDENCIES = 10_000;
 export const RETRY_GRACE_MS = 60_000;
 
 export const NO_LINKS: TaskLinks = { dependsOn: [] };
+export const NO_LINK_STATE: { readonly [Name in keyof Required<LinkState>]: undefined } = {
+  retriedSeq: undefined,
+  keepsFollowers: undefined,
+  lacksKey: undefined,
+  joined: undefined,
+  isDelayed: undefined,
+  causedBy: undefined,
+  hasRunElsewhere: undefined,
+};
+
+/** The fields have one order, so that a record does not depend on whether its manager restarted. */
+export function withLinkState(links: TaskLinks, changes: LinkState): TaskLinks {
+  const changed: Record<string, unknown> = {};
+  for (const name in links)
+    if (!(name in NO_LINK_STATE)) changed[name] = links[name as keyof TaskLinks];
+  for (const name of Object.keys(NO_LINK_STATE) as (keyof LinkState)[]) {
+    const value = name in changes ? changes[name] : links[name];
+    if (value !== undefined) changed[name] = value;
+  }
+  return changed as unknown as TaskLinks;
+}
 
 export const dependencyId = (dependency: Dependency): TaskId =>
   (typeof dependency === 'string' ? dependency : dependency.id) as TaskId;
@@ -42,7 +64,7 @@ export const conditionOf = (dependency: Dependency): Condition =>
 export const withId = (dependency: Dependency, id: string): Dependency =>
   typeof dependency === 'string' ? id : { ...dependency, id };
 
-/** How a task has ended. skipped: it was cancelled, because a failure that it waited for did not occur. */
+/** How a task has ended. skipped: its state is `cancelled`, but there was no need to run it. */
 export type EndOutcome = FinishedState | 'skipped';
 
 /** The state of a member as workflows count it: one that is assigned is running. */
@@ -72,6 +94,10 @@ export interface Ending {
   readonly outcome: EndOutcome;
   /** The root cause: the task itself, or the one because of which it ended. */
   readonly cause: TaskId;
+  /** Its work was begun. */
+  readonly hasRun: boolean;
+  /** It has failed with `allowFailure`, and not because of a dependency. */
+  readonly isAllowed: boolean;
 }
 
 /** The `code` of the error of a task that ends because of another. */
@@ -81,32 +107,63 @@ export const ENDING_CODES = {
   skipped: 'skipped',
 } as const;
 
-export const isMet = (on: Condition, outcome: EndOutcome): boolean =>
-  on === 'finished' || on === outcome;
+export const needsSuccess = (on: Condition): boolean =>
+  on === 'succeeded' || on === 'succeededOrSkipped';
+/** Of a task's dependencies with these conditions, only one has to be met. */
+export const needsFailure = (on: Condition): boolean => on === 'failed' || on === 'ranAndFailed';
 
-/** The task because of which this one ended, or null. The cluster writes it into the result. */
-export function getCause(task: Task): TaskId | null {
-  const { nodeId, result } = task.status;
-  if (task.own.links === null || nodeId !== null) return null;
-  return (result?.value as { readonly causedBy?: TaskId } | null | undefined)?.causedBy ?? null;
+export function isMet(on: Condition, { outcome, hasRun, isAllowed }: Ending): boolean {
+  if (needsFailure(on)) return outcome === 'failed' && (on === 'failed' || hasRun);
+  if (outcome === 'skipped') return on !== 'succeeded';
+  return !needsSuccess(on) || outcome === 'succeeded' || isAllowed;
 }
+
+/** The task because of which this one ended, or null. */
+export const getCause = (task: Task): TaskId | null => task.own.links?.causedBy ?? null;
 
 /** The task must be finished. */
 export function getEnding(task: Task): Ending {
+  const { state, result, attempt, cancelRequested } = task.status;
   const cause = getCause(task);
-  const isSkipped = cause !== null && task.status.result?.errors[0]?.code === ENDING_CODES.skipped;
+  const hasRunElsewhere = task.own.links?.hasRunElsewhere === true;
+  const isSkipped =
+    state === 'cancelled' &&
+    result?.errors[0]?.code === ENDING_CODES.skipped &&
+    (cause !== null || !cancelRequested);
   return {
-    outcome: isSkipped ? 'skipped' : (task.status.state as FinishedState),
+    outcome: isSkipped ? 'skipped' : (state as FinishedState),
     cause: cause ?? task.id,
+    hasRun: attempt > 0 || hasRunElsewhere,
+    isAllowed:
+      state === 'failed' && task.options.allowFailure && (cause === null || hasRunElsewhere),
   };
 }
 
-/** An ending that a task gets from a dependency, or from its workflow. */
-export interface ForcedEnding extends Ending {
+/** An ending that a task gets from a dependency, its workflow or its unique key. */
+export interface ForcedEnding {
   readonly outcome: keyof typeof ENDING_CODES;
+  readonly cause: TaskId;
   readonly reason: string;
-  /** Running members end at once, even if their code still runs. */
-  readonly force?: true;
+  /** The `code` of the error of the root cause. */
+  readonly code?: 'uniqueConflict';
+}
+
+/**
+ * Which members a stop ends. failFast: those that wait only for successes. cancel: all but those
+ * with the condition `always`. force: all, at once, even if their code still runs.
+ */
+export const STOP_LEVELS = { failFast: 1, cancel: 2, all: 3, force: 4 } as const;
+
+export interface Stop extends ForcedEnding {
+  readonly level: number;
+  /** The array `cause` had its key and ended in this state. Each element ends like its twin there. */
+  readonly shares?: FinishedState;
+}
+
+/** The highest level of a stop that a member with this condition survives. */
+export function getSurvivedLevel(on: Condition): number {
+  if (on === 'always') return STOP_LEVELS.cancel;
+  return needsSuccess(on) ? 0 : STOP_LEVELS.failFast;
 }
 
 /** The finished members of a workflow, by outcome. It is the `value` of the workflow's result. */
@@ -115,22 +172,45 @@ export const NO_TALLY = {
   failed: 0,
   cancelled: 0,
   skipped: 0,
-  /** The root cause of the first member that failed or, if none did, was cancelled. */
+  /** How many of the failures are allowed. */
+  allowed: 0,
+  /** The root cause of the first other failure or, if there is none, of the first cancel. */
   causedBy: null as TaskId | null,
   /** How many members its last retry had to leave as they were. */
   notRetried: 0,
 };
 export type Tally = typeof NO_TALLY;
 
+/** The tally of a finished workflow. */
+export const getTally = ({ status }: Task): Tally => status.result?.value as Tally;
+
+/** Whether a task has succeeded and, if it is a workflow, has no allowed failure to retry. */
+export const isComplete = (task: Task): boolean =>
+  task.status.state === 'succeeded' &&
+  (task.options.kind !== 'workflow' || getTally(task).allowed === 0);
+
+/** A retry in progress, which visits the members in order. */
+export interface WorkflowRetry {
+  /** Which members run again, besides those that follow one that does. */
+  readonly selects: 'none' | 'failed' | 'all';
+  /** As in the command `retry`. */
+  readonly dependents: boolean;
+  /** The members with a higher queuedSeq were reopened by it. They do not start until it is over. */
+  readonly afterSeq: number;
+  /** The index of the member that it visits next. */
+  readonly next: number;
+  /** The member that must come to rest before it continues, or null. */
+  readonly waitsFor: TaskId | null;
+}
+
 /** The stored part of an unfinished workflow that changes. */
 export interface WorkflowRecord extends Tally {
   readonly id: TaskId;
   /** How many elements of an array are not tasks yet. */
   unexpanded: number;
-  /** The index of the next member that a retry in progress looks at, or null. */
-  retryFrom: number | null;
+  retry: WorkflowRetry | null;
   /** Set while its members are being ended. */
-  stop: ForcedEnding | null;
+  stop: Stop | null;
   /** When a member last finished. */
   lastFinishedAt: ClusterTime;
 }

@@ -91,8 +91,8 @@ async function record<Result>(span: Span, run: () => Promise<Result>): Promise<R
     return await run();
   } catch (error) {
     const { name = '_OTHER', message = String(error) } = Object(error) as Partial<Error>;
-    // A postponed task has not failed.
-    if (name === 'PostponeError') throw error;
+    // A task that is postponed or skipped has not failed.
+    if (name === 'PostponeError' || name === 'SkipError') throw error;
     span.recordException(error instanceof Error ? error : message);
     markFailed(span, name, message);
     throw error;

@@ -1,4 +1,11 @@
-import { type GraphNode, getEdgeState, isHeld } from '../cluster/state/graph.js';
+import {
+  type GraphNode,
+  getEdgeState,
+  getStop,
+  isHeld,
+  isOpenEdge,
+  waitsForRetry,
+} from '../cluster/state/graph.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { TaskId } from '../model/ids.js';
 import type { Task } from '../model/model.js';
@@ -47,7 +54,9 @@ export function explainChain(
       sentences.push(`Task ${node.id} ends at ${time(node.graceUntil)} unless ${id} is retried.`);
       return done([`Retry the dependency: quorate retry ${id}.`]);
     }
-    const id = findNext(state, node);
+    let id = findNext(state, node);
+    while (id !== undefined && graph.earlyEnds.has(id))
+      id = graph.earlyEnds.get(id)?.edges.find(isOpenEdge)?.target.id;
     const task = id === undefined ? undefined : tasks.get(id);
     if (task === undefined) break;
     if (!partsOf(task).every(({ queue }) => canSee(queue))) {
@@ -67,36 +76,41 @@ export function explainChain(
   return done();
 }
 
-function describeWait({
-  unmet,
-  edges,
-  waitingIndex,
-  waitsForKey,
-  parent,
-  workflow,
-}: GraphNode): string {
-  if ((workflow ?? parent)?.record.stop != null) return 'It is being cancelled.';
-  if (unmet > 0) return `It waits for ${unmet} of its ${edges.length} dependencies.`;
+function describeWait(node: GraphNode): string {
+  const { open, edges, waitingIndex, waitsForKey, joined, parent, workflow } = node;
+  if ((workflow?.record.stop ?? getStop(node)) !== null) return 'It is being cancelled.';
+  const unfinished = edges.filter(({ target }) => target.end === null).length;
+  if (unfinished > 0) return `It waits for ${unfinished} of its ${edges.length} dependencies.`;
+  if (open > 0) return 'Its dependencies have ended, but a task before them has not.';
   if (parent?.isOpen === false) return `It waits until its workflow ${parent.record.id} may start.`;
+  if (waitsForRetry(node)) return 'It runs again once the tasks that follow it have ended.';
   if (waitingIndex >= 0)
     return `Its array runs at most ${parent?.spec?.array?.maxParallel} elements at once.`;
+  if (joined !== null) return 'It will end as the task that has its unique key does.';
   if (waitsForKey) return 'It waits for the task that has its unique key.';
-  return `It waits for ${(workflow?.members.size ?? 0) + (workflow?.record.unexpanded ?? 0)} of its tasks.`;
+  if (workflow === null) return 'It is about to look at its unique key, or to end.';
+  return `It waits for ${workflow.members.size + workflow.record.unexpanded} of its tasks.`;
 }
 
 /** The task for which a held one waits first. */
 function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId | undefined {
   const { edges, parent, workflow, waitingIndex } = node;
-  if (workflow?.record.stop != null)
-    return findFirst(workflow.members, ({ id }) => tasks.get(id)?.status.state !== 'pending');
-  if (node.unmet > 0) return edges.find(({ target }) => target.end === null)?.target.id;
+  if (workflow?.record.stop != null) return pickMember(workflow.members);
+  if (node.open > 0) return edges.find(isOpenEdge)?.target.id;
   if (node.waitsForKey) return uniqueKeys.getBlocker(tasks.get(node.id) as Task) ?? undefined;
   if (parent?.isOpen === false) return parent.record.id;
-  const members = waitingIndex >= 0 ? parent?.members : workflow?.members;
-  return findFirst(members ?? [], (member) => member.waitingIndex < 0);
+  const retry = waitsForRetry(node) ? parent?.record.retry : workflow?.record.retry;
+  if (retry != null) return retry.waitsFor ?? undefined;
+  if (node.joined !== null) return node.joined.target.id;
+  return pickMember((waitingIndex >= 0 ? parent : workflow)?.members ?? []);
 }
 
-function findFirst(nodes: Iterable<GraphNode>, test: (node: GraphNode) => boolean) {
-  for (const node of nodes) if (test(node)) return node.id;
-  return undefined;
+/** An active member if there is one, else the first that does not wait for a place. */
+function pickMember(members: Iterable<GraphNode>): TaskId | undefined {
+  let first: TaskId | undefined;
+  for (const { id, isActive, waitingIndex, delayedUntil } of members) {
+    if (isActive) return id;
+    if (waitingIndex < 0 && delayedUntil === Number.POSITIVE_INFINITY) first ??= id;
+  }
+  return first;
 }

@@ -24,8 +24,8 @@ export function findReleasedTasks(
     ++edges <= MAX_EDGES && target.end === null && !isEnding(target.id);
   const isPlain = ({ on, target }: Edge): boolean =>
     on === 'succeeded' && (target.end?.outcome ?? 'succeeded') === 'succeeded';
-  const isUnaffected = ({ spec, members }: WorkflowEntry): boolean => {
-    if (spec?.array?.maxParallel != null) return false;
+  const isUnaffected = ({ spec, record, members }: WorkflowEntry): boolean => {
+    if (spec?.array?.maxParallel != null || record.retry !== null) return false;
     for (const { id } of members) if (!isEnding(id)) return true;
     return false;
   };

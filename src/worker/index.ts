@@ -32,7 +32,7 @@ export {
   type MiddlewareResult,
   withMiddleware,
 } from './executors/handler/middleware.js';
-export { NonRetryableError, PostponeError } from './executors/errors.js';
+export { NonRetryableError, PostponeError, SkipError } from './executors/errors.js';
 export { type Isolation, ISOLATION_MODES } from './executors/exec/launcher.js';
 export type { Resources } from '../model/model.js';
 export type { WorkerCloseOptions, WorkerOptions } from './options.js';

@@ -166,6 +166,55 @@ t.test('parameters, a matrix, a list and a value, from the command line', async 
   t.match(await cli('run --inputs [] -- false'), { code: 0, stderr: /succeeded .*: no tasks\n/ });
 });
 
+const CI = `parameters: { BRANCH: main, SECONDS: '0' }
+unique: { key: 'ci-\${BRANCH}', onConflict: replace }
+tasks:
+  - { id: lint, run: 'false', allowFailure: true }
+  - { id: docs, run: [sh, -c, exit 78], skipExitCodes: [78] }
+  - { id: site, run: echo site, dependsOn: [docs] }
+  - { id: test, run: [sleep, '\${SECONDS}'], dependsOn: [lint] }
+  - { id: cleanup, run: echo clean, dependsOn: [{ id: test, on: always }] }
+`;
+
+t.test('failures, skips, keys and retries, from the command line', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+  const file = join(temporary(t), 'ci.yaml');
+  writeFileSync(file, CI);
+  const cli = (line: string, ...more: string[]) => cluster.cli(...line.split(' '), ...more);
+  const old = await cli(`submit --id old --max-attempts 1 --file ${file} --param SECONDS=600`);
+  t.match(old, { code: 0, stderr: '' });
+  await waitFor(
+    'the old test',
+    async () => (await cluster.client.getTask('old:test')).state === 'running',
+  );
+  t.match(await cli(`run --file ${file}`), {
+    code: 0,
+    stdout: 'cleanup | clean\n',
+    stderr: /succeeded .*: 2 succeeded, 1 failed \(1 allowed\), 2 skipped\n/,
+  });
+  t.match(await cli('workflows old'), {
+    stdout: /unique key +ci-main\n.*old:cleanup +succeeded/s,
+  });
+  t.match(await cli('run --array 1-9 --max-parallel 1 --fail-fast -- false'), {
+    code: 1,
+    stderr: /1 failed, 8 cancelled\n/,
+  });
+  const shared = join(temporary(t), 'shared.yaml');
+  writeFileSync(
+    shared,
+    "tasks: [{ id: a, run: 'false', unique: { key: k, ttl: 1h, onConflict: ignore } }]",
+  );
+  t.match(await cli(`run --id first --file ${shared}`), { code: 1 });
+  t.match(await cli(`run --file ${shared}`), { code: 1, stderr: /:a failed as first:a did/ });
+  await cli('submit --id a --label case=hint --delay 1h -- true');
+  await cli('submit --id b --label case=hint --depends-on a=succeededOrSkipped -- true');
+  await cli('cancel a');
+  t.match(await cli('retry --state cancelled --label case=hint'), {
+    code: 0,
+    stderr: '2 tasks tried again, 0 rejected\n',
+  });
+});
+
 const until = (client: QuorateClient, id: string, test: (view: WorkflowView) => boolean) =>
   waitFor(`workflow ${id}`, async () => test(await client.getWorkflow(id)));
 

@@ -1,12 +1,23 @@
 import { type Mutant, mutant, sim, unit } from './mutant.js';
 
+/** A rule of workflows that was once wrong, and that the reference model finds. */
+const wrongRule = (id: string, bug: string, file: string, from: string, to: string): Mutant =>
+  mutant(
+    `rule-${id}`,
+    bug,
+    `src/${file}.ts`,
+    from,
+    to,
+    unit('random workflows run and end as the model'),
+  );
+
 export const WORKFLOWS: readonly Mutant[] = [
   mutant(
     'any-end-is-success',
     'a dependency on success is met by any end',
     'src/model/workflow.ts',
-    "on === 'finished' || on === outcome",
-    "on !== 'failed' || on === outcome",
+    "return !needsSuccess(on) || outcome === 'succeeded' || isAllowed;",
+    'return true;',
     sim('storm', 20, 'nothing starts early', 'nothing is left waiting'),
   ),
   mutant(
@@ -15,6 +26,97 @@ export const WORKFLOWS: readonly Mutant[] = [
     'src/cluster/commands/purge.ts',
     'graph.targets.size > 0 &&',
     'graph.targets.size < 0 &&',
-    unit('D2: results outlive deletes'),
+    unit('D2, D14: results outlive deletes'),
+  ),
+  wrongRule(
+    'shared-succeeds',
+    'a step whose key is taken succeeds at once',
+    'cluster/commands/members/keys',
+    'changeLinks(context, task, { joined: rival.taskId });',
+    "finishLike(context, task, null, 'succeeded');",
+  ),
+  wrongRule(
+    'shared-drops-edges',
+    'a step looks at its key before its dependencies are met',
+    'cluster/state/graph',
+    'node.workflow?.record.stop == null &&\n  !mustWait(node);',
+    'node.workflow?.record.stop == null &&\n  !isHeldByWorkflow(node);',
+  ),
+  wrongRule(
+    'shared-cancel',
+    'the cancel of a holder cancels the steps that joined it',
+    'cluster/commands/members/keys',
+    "hasRun && outcome !== 'cancelled'",
+    "hasRun || outcome === 'cancelled'",
+  ),
+  wrongRule(
+    'early-cleanup',
+    'a cleanup starts while a task before its dependency runs',
+    'cluster/state/graph',
+    'if (node.open > 0) this.addEarlyEnd',
+    'if (node.open < 0) this.addEarlyEnd',
+  ),
+  wrongRule(
+    'retry-keeps-cleanup',
+    'a retry does not rerun what ran despite the failure',
+    'cluster/commands/retry',
+    'reopened.some((links) => !links.keepsFollowers)',
+    'reopened.length < 0',
+  ),
+  wrongRule(
+    'retry-overlaps',
+    'a retry passes over a cleanup that still runs',
+    'cluster/commands/retry',
+    '(isOutdated && node?.isActive === true)',
+    '(isOutdated && node?.isEarlyEnd === true)',
+  ),
+  wrongRule(
+    'backoff-keeps-place',
+    'an element in backoff counts towards maxParallel',
+    'cluster/state/graph',
+    '!node.isActive && node.delayedUntil === NEVER',
+    '!node.isActive',
+  ),
+  wrongRule(
+    'alarm-needs-all',
+    'an alarm runs only if all its dependencies have failed',
+    'cluster/state/graph',
+    "? 'aborted' : null;",
+    "? 'aborted' : 'skipped';",
+  ),
+  wrongRule(
+    'rollback-without-run',
+    'ranAndFailed is met by a task that never began',
+    'model/workflow',
+    "(on === 'failed' || hasRun)",
+    'true',
+  ),
+  wrongRule(
+    'retention-ends-retry',
+    'the purge of a step ends the retries of its kept workflow',
+    'cluster/commands/purge',
+    '(!isComplete(task) && slot?.isDeleted !== true)',
+    "task.status.state === 'pending'",
+  ),
+  wrongRule(
+    'older-submit-wins',
+    'a step runs although a later submit has had its key',
+    'cluster/state/unique-keys',
+    'lastSeq >= task.queuedSeq',
+    'lastSeq < 0',
+  ),
+  wrongRule(
+    'key-deadlock',
+    'a step waits for a holder that waits for it',
+    'cluster/commands/members/keys',
+    'awaited.ends.has(task.id) ||',
+    '',
+  ),
+  wrongRule(
+    'retry-ignores-key',
+    'the retry of a replaced array runs beside the holder of its key',
+    'cluster/commands/retry',
+    'checkKey(state, task) ?? checkRetry',
+    '(task.own.links?.lacksKey ? null : checkKey(state, task)) ?? checkRetry',
   ),
 ];

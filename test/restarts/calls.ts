@@ -1,3 +1,4 @@
+import { CONDITIONS } from '../../src/model/model.js';
 import type { Caller } from '../../src/manager/api/access/roles.js';
 import type { BodyOf, RequestInput, ResponseOf } from '../../src/protocol/http.js';
 import type { JsonRoute } from '../../src/protocol/routes.js';
@@ -89,7 +90,7 @@ export class Draw {
   dependencies = (id: () => string) =>
     [...new Set(this.many(2, id))].map((id) => ({
       id,
-      on: this.one('succeeded', 'succeeded', 'failed', 'finished'),
+      on: this.one('succeeded', 'succeeded', ...CONDITIONS),
     }));
 
   /** A task as a schedule can have it. */
@@ -115,6 +116,8 @@ export class Draw {
           ...(this.flag() && { ttl: duration() }),
         }),
         labels: () => ({ team: one('red', 'blue') }),
+        allowFailure: this.flag,
+        skipExitCodes: () => [1],
         timeout: duration,
         stopTimeout: duration,
         array: () => ({
@@ -247,7 +250,11 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
         id: draw.one(...WORKFLOWS, draw.newId()),
         tasks: draw.steps(),
         ...draw.some({ parameters: () => ({ A: draw.one('1', '2') }) }),
-        ...draw.some({ dependsOn: () => draw.dependencies(draw.taskId) }),
+        ...draw.some({
+          dependsOn: () => draw.dependencies(draw.taskId),
+          failFast: draw.flag,
+          unique: () => ({ key: 'k3', onConflict: draw.one('ignore', 'replace', 'coalesce') }),
+        }),
       },
     }),
   },

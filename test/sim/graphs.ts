@@ -7,7 +7,7 @@ import type { SimRandom } from './random.js';
 
 const QUEUE = 'flows';
 const EXPECTED =
-  /^(taskNot|taskFinished|taskConflict|workflowNotFound|dependencyNotFound|retryRejected)/;
+  /^(taskNot|taskFinished|taskConflict|workflowNotFound|dependencyNotFound|retryRejected|uniqueConflict)/;
 
 /** Submits random graphs, arrays and dependent tasks, and cancels, retries and deletes their parts. */
 export class GraphWorkload {
@@ -48,7 +48,7 @@ export class GraphWorkload {
         ]),
       );
       this.#ids.push(...names.map((name) => `${id}:${name}`));
-      return client.submitWorkflow({ id, tasks: tasks.reverse() });
+      return client.submitWorkflow({ id, tasks: tasks.reverse(), failFast: random.chance(0.2) });
     }
     const id = random.pick(recent);
     if (what === 'cancel') return client.cancel(id, { force: random.chance(0.3) });
@@ -80,6 +80,8 @@ export class GraphWorkload {
       ...(random.chance(0.3) && { padding: `${owner} `.padEnd(2100, id) }),
     };
     const chosen = candidates.filter(() => random.chance(1.5 / (candidates.length + 1)));
+    // Steps of the same name share a key.
+    const isKeyed = id !== owner && random.chance(0.3);
     return {
       id,
       run: { type: 'handler', name: 'work', input },
@@ -89,16 +91,28 @@ export class GraphWorkload {
       stopTimeout: 50,
       dependsOn: chosen.map((each) => ({
         id: each,
-        on: random.weighted({ succeeded: 5, failed: 1, finished: 2 }),
+        on: random.weighted({
+          succeeded: 10,
+          succeededOrSkipped: 1,
+          failed: 2,
+          ranAndFailed: 1,
+          finished: 2,
+          always: 2,
+        }),
       })),
-      ...(random.chance(0.15) && {
-        array: {
-          ...(random.chance(0.7)
-            ? { from: 1, to: random.between(1, 4) }
-            : { matrix: { A: ['1', '2'].slice(random.between(0, 2)), B: ['3', '4'] } }),
-          maxParallel: random.between(1, 2),
-        },
-      }),
+      allowFailure: random.chance(0.1),
+      ...(random.chance(0.15)
+        ? {
+            array: {
+              ...(random.chance(0.7)
+                ? { from: 1, to: random.between(1, 4) }
+                : { matrix: { A: ['1', '2'].slice(random.between(0, 2)), B: ['3', '4'] } }),
+              maxParallel: random.between(1, 2),
+            },
+          }
+        : isKeyed && {
+            unique: { key: id, onConflict: random.pick(['ignore', 'replace', 'coalesce']) },
+          }),
     };
   }
 }

@@ -168,6 +168,8 @@ function formatWorkflow(view: WorkflowView): string {
     ['max parallel', array?.maxParallel?.toString() ?? null],
     ['tasks', `${formatCount(view.size)}: ${formatCounts(view)}`],
     ['depends on', formatDependencies(view.dependsOn)],
+    ['unique key', view.uniqueKey && sanitize(view.uniqueKey)],
+    ['fail fast', view.failFast && 'yes'],
     ['labels', formatLabels(view.labels)],
     ['submitted', formatTime(submittedAt)],
     ['finished', finishedAt !== null && formatTime(finishedAt)],

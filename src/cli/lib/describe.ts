@@ -127,6 +127,7 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   if (task.workflowId !== undefined) rows.push(['workflow', task.workflowId]);
   if (task.dependsOn !== undefined) rows.push(['depends on', formatDependencies(task.dependsOn)]);
   if (task.causedBy !== undefined) rows.push(['caused by', task.causedBy]);
+  if (task.joined !== undefined) rows.push(['ends as', task.joined]);
   rows.push(
     ['constraints', sanitize(TASK_ROWS.constraints.format(task.constraints, formatTime)) || 'none'],
     ['timeout', limit(task.timeout)],

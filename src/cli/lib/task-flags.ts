@@ -14,6 +14,7 @@ import {
   parseFlags,
   rejectFlags,
 } from './option-flags.js';
+import { CONDITIONS } from '../../model/model.js';
 import { parseId, parseInteger, parseJson } from './parse.js';
 
 /** The values of the flags that describe a task. */
@@ -29,6 +30,7 @@ export interface TaskFlags extends FlagValues {
   matrix?: string[];
   param?: string[];
   maxParallel?: string;
+  failFast?: boolean;
 }
 
 const without = (flags: readonly Flag[], others: readonly Flag[]): Flag[] =>
@@ -53,7 +55,7 @@ export function addTaskOptions(command: Command): Command {
   return addFlags(command, [...ONLY_CONTAINER_FLAGS, ...PROGRAM_FLAGS, ...listFlags(REQUEST_ROWS)])
     .option(
       '--depends-on <id[=condition]>',
-      'a task, workflow or array that must have succeeded first; or ID=failed, ID=finished; may be repeated',
+      'a task, workflow or array that must have succeeded first; or ID=CONDITION, such as failed, finished or always; may be repeated',
       collect,
     )
     .option('--skip-results', 'do not give it the results of its dependencies')
@@ -75,13 +77,15 @@ export function addTaskOptions(command: Command): Command {
     .option(
       '--max-parallel <n>',
       'the most elements of the array that run at once (default: no limit)',
-    );
+    )
+    .option('--fail-fast', 'the first failure cancels the rest of the array or workflow');
 }
 
 /** The options of a task, without `run` and `id`. Also the defaults for the lines of --file. */
 export const taskDefaults = (flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> => ({
   ...parseFlags(REQUEST_ROWS, flags),
   ...parseLinks(flags),
+  ...(flags.failFast && { failFast: true }),
 });
 
 function parseLinks(flags: TaskFlags) {
@@ -92,9 +96,12 @@ function parseLinks(flags: TaskFlags) {
     throw new UsageError('--skip-results goes with --depends-on ID');
   if (dependsOn !== undefined)
     links.dependsOn = dependsOn.map((text) => {
-      const [id = '', on = 'succeeded', ...rest] = text.split('=');
-      if (rest.length > 0 || (on !== 'succeeded' && on !== 'failed' && on !== 'finished'))
-        throw new UsageError(`--depends-on ${text}: expected ID, ID=failed or ID=finished`);
+      const [id = '', name = 'succeeded', ...rest] = text.split('=');
+      const on = CONDITIONS.find((each) => each === name);
+      if (rest.length > 0 || on === undefined)
+        throw new UsageError(
+          `--depends-on ${text}: expected ID, or ID= and one of ${CONDITIONS.join(', ')}`,
+        );
       return { id: parseId(id, '--depends-on'), on, ...(skipResults && { results: false }) };
     });
   const array = parseArray(flags);

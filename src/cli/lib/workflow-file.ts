@@ -14,8 +14,8 @@ import type { DefinitionFile } from './config/definition-file.js';
 export const isWorkflowFile = (path: string): boolean => /\.ya?ml$/i.test(path);
 
 /**
- * Reads a workflow in YAML or JSON. --id, --label, --param and --depends-on are for the workflow; other flags
- * are defaults for its tasks. The manager checks the rest.
+ * Reads a workflow in YAML or JSON. --id, --label, --param, --depends-on, --unique and --fail-fast
+ * are for the workflow; other flags are defaults for its tasks. The manager checks the rest.
  */
 export async function readWorkflowFile(
   path: string,
@@ -23,7 +23,7 @@ export async function readWorkflowFile(
   argv: readonly string[],
 ): Promise<{ workflow: WorkflowRequest; file: DefinitionFile }> {
   if (argv.length > 0) throw new UsageError('--file and a command were given: name one of them');
-  rejectSingleTaskFlags(flags, ['array', 'inputs', 'matrix', 'unique'], 'the file');
+  rejectSingleTaskFlags(flags, ['array', 'inputs', 'matrix'], 'the file');
   // The parser is loaded only if there is a file.
   const file = new (await import('./config/definition-file.js')).DefinitionFile(path);
   const { didYouMean, nearest } = await import('../../protocol/nearest.js');
@@ -45,12 +45,14 @@ export async function readWorkflowFile(
         ['parameters'],
         `--param ${name} is not among them${didYouMean(name, declared)}`,
       );
-  const { dependsOn, labels, ...defaults } = taskDefaults(flags);
+  const { dependsOn, labels, unique, failFast, ...defaults } = taskDefaults(flags);
   const runDefaults = commandDefaults(flags);
   const workflow = {
     ...written,
     ...(flags.id === undefined ? null : { id: parseId(flags.id, '--id') }),
     ...(dependsOn && { dependsOn: [written.dependsOn ?? [], dependsOn].flat() }),
+    ...(unique && { unique }),
+    ...(failFast && { failFast }),
     ...(labels && { labels: { ...written.labels, ...labels } }),
     ...(given.length > 0 && {
       parameters: { ...written.parameters, ...Object.fromEntries(given) },

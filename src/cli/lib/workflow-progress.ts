@@ -20,17 +20,23 @@ export const countEnded = ({ size, counts }: WorkflowView): number =>
   size - counts.pending - counts.running;
 
 /** `2 running, 5 succeeded` */
-export const formatCounts = ({ counts }: Pick<WorkflowView, 'counts'>): string =>
+export const formatCounts = ({
+  counts,
+  allowedFailures = 0,
+}: Pick<WorkflowView, 'counts'> & { allowedFailures?: number }): string =>
   Object.entries(counts)
     .filter(([, count]) => count > 0)
-    .map(([state, count]) => `${formatCount(count)} ${state}`)
+    .map(
+      ([state, count]) =>
+        `${formatCount(count)} ${state}${state === 'failed' && allowedFailures > 0 ? ` (${formatCount(allowedFailures)} allowed)` : ''}`,
+    )
     .join(', ') || 'no tasks';
 
-export const formatMemberState = ({ state, skipped }: WorkflowTask): string =>
-  skipped ? 'skipped' : colorizeState(state ?? 'purged');
+export const formatMemberState = ({ state, skipped, allowed }: WorkflowTask): string =>
+  skipped ? 'skipped' : colorizeState(state ?? 'purged') + (allowed ? ' (allowed)' : '');
 
 function formatMember(task: WorkflowTask): string {
-  const { causedBy, nodeId, startedAt, finishedAt } = task;
+  const { causedBy, joined, nodeId, startedAt, finishedAt } = task;
   const took =
     startedAt === null || finishedAt === null
       ? ''
@@ -39,7 +45,7 @@ function formatMember(task: WorkflowTask): string {
     causedBy === null
       ? `${nodeId === null ? '' : ` on ${nodeId}`}${took}`
       : ` because of ${causedBy}`;
-  return `${formatMemberId(task)} ${formatMemberState(task)}${why}`;
+  return `${formatMemberId(task)} ${formatMemberState(task)}${why}${joined === null ? '' : ` as ${joined} did`}`;
 }
 
 interface FollowOptions {

@@ -211,6 +211,7 @@ const LETTERS: { readonly [state in State]: string } = {
   lost: 'l',
   postponed: 'w',
   rejected: 'j',
+  skipped: 'k',
 };
 const STATES: ReadonlyMap<string, State> = new Map(
   Object.entries(LETTERS).map(([state, letter]) => [letter, state as State]),

@@ -2,8 +2,10 @@ import type { Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import type { TaskLinks, TaskSpec, TaskTemplate, WorkflowSpec } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
+import type { ScheduleSpec } from '../../model/schedule.js';
 import { canSee } from '../../model/scope.js';
 import {
+  conditionOf,
   dependencyId,
   fromTemplate,
   memberId,
@@ -46,31 +48,31 @@ export function planLinkedTasks(
   const rejection = checkTask(requested);
   if (rejection !== null) return rejection;
   const members: TaskSpec[] = [];
-  const attached = new Map<string, TaskId>();
-  const resolve = (name: string): string => attached.get(name) ?? id + name;
   for (const template of links.workflow?.members ?? []) {
     const { links: own = NO_LINKS } = template;
     const dependsOn = (own as TaskLinks).dependsOn.map((each) =>
-      dependencyId(each).startsWith(':') ? withId(each, resolve(dependencyId(each))) : each,
+      dependencyId(each).startsWith(':') ? withId(each, id + dependencyId(each)) : each,
     );
     const spec = withQueueDefaults(
       context.state.queues,
       fromTemplate({
         ...template,
         id: (id + template.id) as TaskId,
-        links: { ...own, dependsOn, parent: id },
+        links: { ...own, dependsOn, parent: id, ...(template.unique && { lacksKey: true }) },
       }),
     );
     const outcome = checkId(context, spec.id) ?? checkTask(spec);
-    if (outcome?.code === 'existing') attached.set(template.id, outcome.taskId);
-    else if (outcome !== null) return outcome;
-    else members.push(spec);
+    if (outcome !== null) return outcome;
+    members.push(spec);
   }
   if (links.workflow?.members !== undefined) {
     const { members: _, ...workflow } = links.workflow;
     const names = members.map((member) => member.id.slice(id.length + 1));
-    const holders = [...attached].map(([name, holder]) => [name.slice(1), holder] as const);
-    links.workflow = { ...workflow, names, attached: holders };
+    links.workflow = {
+      ...workflow,
+      names,
+      ...(members.some(toleratesFailure) && { rerunsSuccesses: true }),
+    };
   }
   const specs = [withOptions(requested, { links }), ...members].map((spec) =>
     withElementDefaults(context, spec),
@@ -81,6 +83,20 @@ export function planLinkedTasks(
     checkElements(context, specs, checkTask) ??
     specs
   );
+}
+
+const toleratesFailure = ({ options, own }: TaskSpec): boolean =>
+  options.allowFailure ||
+  own.links?.dependsOn.some((each) => conditionOf(each) !== 'succeeded') === true;
+
+/** Returns an outcome if the runs of a schedule would depend on a task that does not exist. */
+export function checkScheduledDependencies(
+  context: ApplyContext,
+  { id, task }: ScheduleSpec,
+): Outcome | null {
+  const members = workflowOf(task)?.members?.map(fromTemplate) ?? [];
+  const outcome = checkDependencies(context, [task, ...members], task.own.links?.scope);
+  return outcome && { ...outcome, taskId: (id + outcome.taskId) as TaskId };
 }
 
 /** All elements get the defaults that their queue has now. */
@@ -110,7 +126,7 @@ function checkDependencies(
   context: ApplyContext,
   specs: readonly TaskSpec[],
   scope: TaskLinks['scope'],
-): Outcome | null {
+): Extract<Outcome, { code: 'dependencyNotFound' }> | null {
   const { state, lookup } = context;
   const known = new Set<TaskId>();
   for (const [index, spec] of specs.entries()) {

@@ -9,6 +9,7 @@ import {
   type TaskSpec,
 } from '../../model/model.js';
 import { createTask, withOptions } from '../../model/spec.js';
+import { isComplete, workflowOf } from '../../model/workflow.js';
 import { sortedStrings } from '../codec/json.js';
 import { holdsTask } from '../codec/records.js';
 import type { FinishedPack, Tombstone } from '../state/finished-pack.js';
@@ -93,7 +94,7 @@ function clearSlots(
   retryWindowMs: number,
   needs: Needs,
 ): void {
-  const { finished, counts, nowMs } = cluster;
+  const { finished, counts, graph, nowMs } = cluster;
   const tombstones = new Map<number, Tombstone>();
   for (const offset of offsets) {
     const slot = getSlot(pack.header, offset);
@@ -125,6 +126,10 @@ function clearSlots(
     tombstones.set(offset, { state: 'deleted', heldUntil, task });
   }
   if (tombstones.size === 0) return;
+  // No task can come to depend on one whose outcome is forgotten.
+  for (const [offset, { task }] of graph.earlyEnds.size > 0 ? tombstones : [])
+    if (pack.header.states[offset] !== 'retried' && !task?.status.finishedSeq)
+      graph.removeEarlyEnd(pack.header.ids[offset] as TaskId);
   // Delete payloads, except those of retried tasks and those that a tombstone keeps.
   for (const [offset, { task }] of pack.hasPayloads ? tombstones : []) {
     if (pack.header.states[offset] === 'retried') continue;
@@ -141,13 +146,16 @@ const MAX_HOLD_MS = 3_600_000;
 
 type FinishedContext = Pick<ApplyContext, 'state' | 'lookup'>;
 
+/** `since` is the revision of its submit. */
+type NeededWorkflow = { readonly since: number; readonly rerunsSuccesses: boolean };
+
 /** Finds out which finished tasks others still need, for one command (docs/decisions/workflows.md). */
 export class Needs {
   readonly #context: FinishedContext;
   readonly #keepsInputs: boolean;
-  readonly #workflows = new Map<TaskId, { readonly since: number } | null>();
+  readonly #workflows = new Map<TaskId, NeededWorkflow | null>();
 
-  /** With `keepsInputs`, members that did not succeed can still be retried with their workflow. */
+  /** With `keepsInputs`, members keep their input if a retry of their workflow could run them. */
   constructor(context: FinishedContext, keepsInputs = true) {
     this.#context = context;
     this.#keepsInputs = keepsInputs;
@@ -161,11 +169,11 @@ export class Needs {
     // PERF: other tasks need no decoding.
     if (states[offset] === 'retried' || (!isDependency && !members.includes(offset))) return null;
     const task = pack.getTask(offset);
-    const isMember = this.#isNeededMember(task);
-    if (task.status.finishedAt === null || !(isDependency || isMember)) return null;
+    const workflow = this.#findNeededParent(task);
+    if (task.status.finishedAt === null || !(isDependency || workflow !== null)) return null;
+    const mayRerun = task.status.state !== 'succeeded' || workflow?.rerunsSuccesses === true;
     const isKept =
-      states[offset] === 'deleted' ||
-      (isMember && this.#keepsInputs && task.status.state !== 'succeeded');
+      states[offset] === 'deleted' || (workflow !== null && this.#keepsInputs && mayRerun);
     const holdMs = Math.min(Math.max(nowMs - task.status.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
     return {
       state: 'deleted',
@@ -178,29 +186,32 @@ export class Needs {
   hasUnusedPayload(pack: FinishedPack, offset: number): boolean {
     if (pack.header.states[offset] !== 'deleted' || !pack.hasPayloads) return false;
     const task = pack.getTask(offset);
-    return typeof task.input !== 'string' && !this.#isNeededMember(task);
+    return typeof task.input !== 'string' && this.#findNeededParent(task) === null;
   }
 
-  #isNeededMember(task: Task): boolean {
+  #findNeededParent(task: Task): NeededWorkflow | null {
     const { revision: submittedRevision } = task.submitted;
     const id = task.own.links?.parent;
-    if (id === undefined) return false;
+    if (id === undefined) return null;
     if (!this.#workflows.has(id)) this.#workflows.set(id, this.#findNeeded(id));
     // Compare revisions, because a later workflow may have reused the id of this task's parent.
-    return submittedRevision >= (this.#workflows.get(id)?.since ?? Number.POSITIVE_INFINITY);
+    const workflow = this.#workflows.get(id) ?? null;
+    return workflow !== null && submittedRevision >= workflow.since ? workflow : null;
   }
 
   /** A workflow needs its members while it is unfinished, can be retried, or is needed itself. */
-  #findNeeded(id: TaskId): { readonly since: number } | null {
+  #findNeeded(id: TaskId): NeededWorkflow | null {
     const { state, lookup } = this.#context;
     const slot = findSlot(state.finished, id, lookup);
     const task = state.tasks.get(id) ?? slot?.pack.getTask(slot.offset);
     if (task?.options.kind !== 'workflow') return null;
+    const parent = this.#findNeededParent(task);
     const isNeeded =
-      (task.status.state !== 'succeeded' && slot?.isDeleted !== true) ||
+      (!isComplete(task) && slot?.isDeleted !== true) ||
       state.graph.targets.has(id) ||
-      this.#isNeededMember(task);
-    return isNeeded ? { since: task.submitted.revision } : null;
+      parent !== null;
+    const rerunsSuccesses = (parent ?? workflowOf(task))?.rerunsSuccesses === true;
+    return isNeeded ? { since: task.submitted.revision, rerunsSuccesses } : null;
   }
 }
 

@@ -10,7 +10,14 @@ import type { Outcome, ReportDecision, ReportItem, ReportVerdict } from '../../m
 import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
-import type { AttemptResult, Progress, Task, TaskStatus } from '../../model/model.js';
+import { ENDING_CODES } from '../../model/workflow.js';
+import type {
+  AttemptOutcome,
+  AttemptResult,
+  Progress,
+  Task,
+  TaskStatus,
+} from '../../model/model.js';
 import {
   MAX_RETAINED_ATTEMPTS,
   type NodeEntry,
@@ -20,6 +27,13 @@ import {
 import { abandonAttempt, endAttempt, lastAttempt, markStuck, withLastAttempt } from './tasks.js';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
+
+/** The outcomes that the cluster derives from a report with another state. */
+const REPORTED_AS: { readonly [Outcome in AttemptOutcome]?: FinalItem['state'] } = {
+  postponed: 'released',
+  rejected: 'failed',
+  skipped: 'failed',
+};
 
 /** How many times nodes may reject a task without that counting as an attempt. */
 const MAX_REJECTIONS = 8;
@@ -115,6 +129,11 @@ function applyFailure(
   { state, result, rejected }: FinalItem,
 ): void {
   const wasStopped = state === 'cancelled' || (getStopCause(task) ?? 'timeout') !== 'timeout';
+  const skip = state === 'failed' && !wasStopped ? toSkip(task, result) : null;
+  if (skip !== null) {
+    endAttempt(context, task, 'skipped', skip.error, skip);
+    return;
+  }
   const isFinal =
     result.nonRetryable ||
     (state === 'failed' && task.options.nonRetryableExitCodes.includes(result.exitCode ?? 0));
@@ -124,6 +143,19 @@ function applyFailure(
     (rejected === true || (blamesNode && task.options.maxAttempts > 1)) &&
     addRejection(context, task, { nodeId: node.id, variant: rejected ? variantOf(node) : null });
   endAttempt(context, task, moves ? 'rejected' : state, formatReason(result), result, isFinal);
+}
+
+/** The result with the code `skipped`, if its error or exit code asks for a skip; else null. */
+function toSkip(task: TaskEntry, result: AttemptResult): AttemptResult | null {
+  const code = ENDING_CODES.skipped;
+  if (result.nonRetryable && result.errors[0]?.code === code) return result;
+  if (!task.options.skipExitCodes.includes(result.exitCode ?? 0)) return null;
+  const message = `exit code ${result.exitCode}`;
+  return {
+    ...result,
+    error: `${code}: ${message}`,
+    errors: [{ name: 'SkipError', message, code }],
+  };
 }
 
 /** Returns false, and changes nothing, if the task cannot move to another node. */
@@ -208,8 +240,7 @@ function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVe
     if (attempt.epoch !== item.epoch) continue;
     if (attempt.nodeId !== nodeId) return 'unknown';
     const { outcome } = attempt;
-    const reported =
-      outcome === 'postponed' ? 'released' : outcome === 'rejected' ? 'failed' : outcome;
+    const reported = (outcome && REPORTED_AS[outcome]) ?? outcome;
     return reported === item.state ? 'accepted' : 'superseded';
   }
   const oldest = task.status.attempts[0];

@@ -3,27 +3,43 @@ import { withOptions, withStatus } from '../../model/spec.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findFinished, findRemains } from '../state/finished.js';
 import { dequeue } from '../state/queue.js';
-import type { GraphNode } from '../state/graph.js';
+import type { WorkflowEntry } from '../state/graph.js';
 import type { ClusterState, TaskEntry, ApplyContext } from '../state/state.js';
 import type { Deadline, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
 import { checkQueueSpace, isInOrderedGroup } from '../state/queues/queue-table.js';
-import type { Task, TaskSpec } from '../../model/model.js';
-import { addTask } from './tasks.js';
+import type { LinkState, Task, TaskSpec, WorkflowSpec } from '../../model/model.js';
+import { findAwaited } from '../queries/waits.js';
+import { EDGES_PER_STEP } from './members/steps.js';
+import { addTask, requeue } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';
-import { enqueueUnlessBlocked, scopedKey } from '../state/unique-keys.js';
+import { scopedKey } from '../state/unique-keys.js';
 import { checkTaskSpace } from '../state/usage.js';
 import { payloadBytes } from '../codec/payload.js';
 import { markRetried } from './purge.js';
-import { dependencyId, type Tally, workflowOf } from '../../model/workflow.js';
+import {
+  dependencyId,
+  getEnding,
+  getTally,
+  isComplete,
+  memberId,
+  NO_LINK_STATE,
+  withLinkState,
+  workflowOf,
+  type WorkflowRetry,
+  workflowSize,
+} from '../../model/workflow.js';
+
+/** A retry writes a pack of finished tasks again. */
+const STEPS_PER_RETRY = 4;
 
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
  * cancelled goes to the end of the queue with all its attempts available again. It keeps its id,
- * its last attempts and the time of its submit.
+ * its last attempts and the time of its submit. What follows it in its workflow runs again too.
  */
-export function retryTask(context: ApplyContext, id: TaskId): Outcome {
+export function retryTask(context: ApplyContext, id: TaskId, dependents: boolean): Outcome {
   const { state, index } = context;
   const unfinished = state.tasks.get(id);
   // The task is about to be cancelled, which would undo the retry.
@@ -31,50 +47,148 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
     return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
   if (unfinished !== undefined) {
     if (state.graph.workflows.get(id)?.record.stop != null)
-      return rejected(id, 'it is being cancelled: wait until it has finished');
-    beginWorkflowRetry(context, id);
+      return rejected(id, 'it is stopping its tasks: wait until it has finished');
+    retryMembers(context, id, 'failed', dependents);
     endBackoff(context, unfinished);
     return { code: 'ok', revision: index };
   }
   const finished = findFinished(state.finished, id, context.lookup);
   if (finished === null) return { code: 'taskNotFound', taskId: id };
-  if (finished.status.state === 'succeeded')
-    return { code: 'taskFinished', taskId: id, state: finished.status.state };
-  const rejection = reopen(context, finished, true);
+  if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
+  const rejection = reopenOnRequest(context, finished, dependents);
   if (rejection !== null) return rejection;
-  beginWorkflowRetry(context, id);
+  retryMembers(context, id, selectMembers(finished), dependents);
   return { code: 'ok', revision: index };
 }
 
-/** Lets the steps of workflows.ts retry the members, if `id` is an unfinished workflow. */
-export function beginWorkflowRetry({ state: { graph } }: ApplyContext, id: TaskId): void {
-  const entry = graph.workflows.get(id);
-  if (entry?.record.stop === null && entry.record.failed + entry.record.cancelled > 0)
-    graph.update(entry, { retryFrom: 0, notRetried: 0 });
+/** No member of a workflow that was skipped has had its chance. */
+const selectMembers = (task: Task) => (getEnding(task).outcome === 'skipped' ? 'all' : 'failed');
+
+const SELECTIONS = ['none', 'failed', 'all'] as const;
+
+/**
+ * Lets `retryNext` visit the members from index `next` on, if `id` is an unfinished workflow. A
+ * retry in progress is widened.
+ */
+function retryMembers(
+  { state }: ApplyContext,
+  id: TaskId,
+  selects: WorkflowRetry['selects'],
+  dependents: boolean,
+  next = 0,
+): void {
+  const entry = state.graph.workflows.get(id);
+  if (entry === undefined) return;
+  const { failed, cancelled } = entry.record;
+  if (entry.spec?.array !== undefined && selects === 'failed' && failed + cancelled === 0) return;
+  const begun = entry.record.retry ?? {
+    selects,
+    dependents,
+    next,
+    afterSeq: state.queuedSeq,
+    waitsFor: null,
+  };
+  const retry = {
+    ...begun,
+    selects:
+      SELECTIONS.indexOf(selects) > SELECTIONS.indexOf(begun.selects) ? selects : begun.selects,
+    dependents: dependents || begun.dependents,
+    next: Math.min(next, begun.next),
+  };
+  state.graph.update(entry, { retry, notRetried: 0 });
 }
 
 /**
- * Makes a finished task pending again, and its workflow if that has finished. Returns null, or why
- * nothing was changed. With `hasGrace`, its dependencies may still be retried after it.
+ * Visits one member for the retry of a workflow, and returns the cost in steps. Members are in
+ * topological order, so each is reopened after its dependencies, and an array with its elements.
  */
-export function reopen(context: ApplyContext, finished: Task, hasGrace: boolean): Outcome | null {
+export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
+  const { tasks, graph } = context.state;
+  const { record } = entry;
+  const retry = record.retry as WorkflowRetry;
+  const workflow = entry.spec as WorkflowSpec;
+  if (retry.next >= workflowSize(workflow)) {
+    graph.update(entry, { retry: null });
+    return 1 + entry.members.size / EDGES_PER_STEP;
+  }
+  const id = memberId(record.id, workflow, retry.next);
+  const member = tasks.get(id) ?? findRemains(context, id);
+  const dependencies = member?.own.links?.dependsOn ?? [];
+  const reopened = dependencies.flatMap((each) => {
+    const task = tasks.get(dependencyId(each)) ?? findRemains(context, dependencyId(each));
+    return task?.own.links?.parent === record.id && task.queuedSeq > retry.afterSeq
+      ? task.own.links
+      : [];
+  });
+  // Whatever an outdated member has done, it did so before a dependency that now runs again.
+  const isOutdated = retry.selects === 'all' || reopened.some((links) => !links.keepsFollowers);
+  const wantsFailed = retry.selects === 'failed' || reopened.length > 0;
+  let { next } = retry;
+  let { notRetried } = record;
+  let cost = 1 + dependencies.length;
+  const node = graph.nodes.get(id);
+  const isStopping = node?.workflow?.record.stop != null;
+  const mustWait =
+    (isOutdated && node?.isActive === true) || ((isOutdated || wantsFailed) && isStopping);
+  if (!mustWait) next++;
+  if (node !== undefined && !mustWait && (isOutdated || wantsFailed))
+    retryMembers(context, id, isOutdated ? 'all' : 'failed', retry.dependents);
+  if (node === undefined && member !== null) {
+    const { outcome, isAllowed } = getEnding(member);
+    const isUnsuccessful = outcome === 'skipped' ? reopened.length > 0 : outcome !== 'succeeded';
+    if (isOutdated || (wantsFailed && isUnsuccessful)) {
+      cost += STEPS_PER_RETRY;
+      const keepsFollowers = (isAllowed && !isOutdated && !retry.dependents) || undefined;
+      if (checkRetry(context, member) === null) {
+        reopen(context, member, { keepsFollowers });
+        retryMembers(context, id, isOutdated ? 'all' : selectMembers(member), retry.dependents);
+      } else notRetried++;
+    }
+  }
+  const waitsFor = mustWait || graph.workflows.get(id)?.record.retry != null ? id : null;
+  graph.update(entry, { retry: { ...retry, next, waitsFor }, notRetried });
+  return cost;
+}
+
+/** Reopens a task after its workflows. Returns null, or why nothing was changed. */
+function reopenOnRequest(context: ApplyContext, task: Task, dependents: boolean): Outcome | null {
   const { state } = context;
-  const rejection = checkRetry(context, finished) ?? reopenParent(context, finished);
+  const rejection =
+    checkKey(state, task) ?? checkRetry(context, task) ?? reopenParent(context, task, dependents);
   if (rejection !== null) return rejection;
-  const { epoch, attempts, original, result } = finished.status;
-  const { links } = finished.own;
+  const parent = task.own.links?.parent;
+  const names = parent && state.graph.workflows.get(parent)?.spec?.names;
+  if (parent && names)
+    retryMembers(
+      context,
+      parent,
+      'none',
+      false,
+      names.indexOf(task.id.slice(parent.length + 1)) + 1,
+    );
+  const keepsFollowers = (getEnding(task).isAllowed && !dependents) || undefined;
+  reopen(context, task, { retriedSeq: state.finishedSeq, keepsFollowers });
+  return null;
+}
+
+/** Makes a finished task pending again. Its workflow must be unfinished. */
+function reopen(context: ApplyContext, finished: Task, changes: LinkState): void {
+  const { state } = context;
+  const { epoch, attempts, original } = finished.status;
+  const { links, unique } = finished.own;
   const workflow = workflowOf(finished);
   markRetried(context, finished);
   state.graph.onRetried(finished);
-  if (workflow !== undefined)
-    state.graph.openWorkflow(finished.id, workflow, result?.value as Tally);
-  const retriedSeq = hasGrace ? state.finishedSeq : 0;
-  addTask(context, withOptions(finished, { links: links && { ...links, retriedSeq } }), {
+  if (workflow !== undefined) state.graph.openWorkflow(finished.id, workflow, getTally(finished));
+  const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
+  const spec = withOptions(finished, {
+    links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
+  });
+  addTask(context, spec, {
     status: { epoch, attempts, retriedAt: state.nowMs, original },
     submitted: finished.submitted,
     previousState: finished.status.state,
   });
-  return null;
 }
 
 const rejected = (taskId: TaskId, reason: string): Outcome => ({
@@ -83,7 +197,7 @@ const rejected = (taskId: TaskId, reason: string): Outcome => ({
   reason,
 });
 
-function reopenParent(context: ApplyContext, task: Task): Outcome | null {
+function reopenParent(context: ApplyContext, task: Task, dependents: boolean): Outcome | null {
   const { revision: submittedRevision } = task.submitted;
   const id = task.own.links?.parent;
   if (id === undefined) return null;
@@ -94,12 +208,23 @@ function reopenParent(context: ApplyContext, task: Task): Outcome | null {
     parent.own.links?.isDigest === true
   )
     return rejected(task.id, `its workflow ${id} was deleted: submit that again`);
-  if (parent.status.state === 'succeeded')
+  if (parent.status.state === 'succeeded' && task.status.state !== 'failed')
     return rejected(task.id, `its workflow ${id} has succeeded`);
-  if (parent.status.state !== 'pending') return reopen(context, parent, true);
-  return parent.status.cancelRequested
-    ? rejected(task.id, `its workflow ${id} is being cancelled`)
-    : null;
+  if (parent.status.state !== 'pending') return reopenOnRequest(context, parent, dependents);
+  return context.state.graph.workflows.get(id)?.record.stop === null
+    ? null
+    : rejected(task.id, `its workflow ${id} is stopping its tasks: wait until it has finished`);
+}
+
+/** A retry takes no key from another task. Only a member can join that task instead. */
+function checkKey({ uniqueKeys, nowMs }: ClusterState, task: Task): Outcome | null {
+  const { unique, links } = task.own;
+  if (unique === null || (links?.parent !== undefined && unique.onConflict === 'ignore'))
+    return null;
+  const holder = uniqueKeys.getHolder(scopedKey(task, unique.key), nowMs)?.taskId ?? task.id;
+  return holder === task.id
+    ? null
+    : { code: 'uniqueConflict', taskId: task.id, key: unique.key, holder };
 }
 
 function checkLinks(context: ApplyContext, task: Task): Outcome | null {
@@ -143,21 +268,14 @@ function checkOrder(context: ApplyContext, spec: TaskSpec): Outcome | null {
 }
 
 /** Whether one of these tasks, or one that they wait for, is behind another in an ordered group. */
-function waitsInOrderedGroup({ tasks, graph, queues }: ClusterState, ids: TaskId[]): boolean {
+function waitsInOrderedGroup(state: ClusterState, ids: TaskId[]): boolean {
+  const { tasks, queues } = state;
   if (ids.length === 0 || ![...queues.byName.values()].some(({ settings }) => settings.ordered))
     return false;
-  const reached = new Set(ids);
-  for (const id of reached) {
-    const spec = tasks.get(id);
-    if (spec === undefined) continue;
-    const first = queues.byName.get(queueOf(spec))?.groups.get(spec.own.group)?.first;
-    if (isInOrderedGroup(queues, spec) && first?.id !== id) return true;
-    let node: GraphNode | null | undefined = graph.nodes.get(id);
-    for (const member of node?.workflow?.members ?? []) reached.add(member.id);
-    for (; node != null; node = node.parent?.node)
-      for (const { target } of node.edges) reached.add(target.id);
-  }
-  return false;
+  const isBehind = (task: TaskEntry | undefined): boolean =>
+    task !== undefined && isInOrderedGroup(queues, task) && task.previous !== null;
+  const awaited = findAwaited(state, ids);
+  return awaited === null || [...awaited.ends].some((id) => isBehind(tasks.get(id)));
 }
 
 function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
@@ -173,13 +291,6 @@ function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
       taskId: id,
       deadline: nextDeadline(retried)?.deadline as Deadline,
     };
-  const { unique } = finished.own;
-  const holder =
-    unique === null
-      ? null
-      : state.uniqueKeys.getHolder(scopedKey(finished, unique.key), state.nowMs);
-  if (unique !== null && holder !== null && holder.taskId !== id)
-    return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
   const bytes = taskBytes(finished) + state.optionPool.getAddedBytes(finished.options);
   const spaceError =
     checkTaskSpace(state, bytes, payloadBytes(finished)) ??
@@ -193,5 +304,5 @@ function endBackoff(context: ApplyContext, task: TaskEntry): void {
   dequeue(state.queues, task);
   changeTask(context, task, { backoffUntil: 0 });
   state.recorder.recordTask(task);
-  if (enqueueUnlessBlocked(state, task)) context.placeable = true;
+  requeue(context, task);
 }

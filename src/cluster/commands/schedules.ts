@@ -16,6 +16,7 @@ import {
   type ScheduleSpec,
   completeSchedule,
 } from '../../model/schedule.js';
+import { checkScheduledDependencies } from './links.js';
 import { sameInput, sameSpec } from './spec.js';
 import { submit } from './submit.js';
 import { cancel } from './tasks.js';
@@ -45,11 +46,9 @@ export function upsertSchedule(
   const existing = state.schedules.get(spec.id);
   if (existing !== undefined && sameSchedule(context, existing, spec))
     return { code: 'ok', revision: existing.revision };
-  const spaceError = checkSpace(
-    state,
-    scheduleBytes(spec) - (existing === undefined ? 0 : scheduleBytes(existing)),
-  );
-  if (spaceError !== null) return spaceError;
+  const addedBytes = scheduleBytes(spec) - (existing === undefined ? 0 : scheduleBytes(existing));
+  const rejection = checkScheduledDependencies(context, spec) ?? checkSpace(state, addedBytes);
+  if (rejection !== null) return rejection;
   if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
     state.schedules.put({ ...existing, ...spec, revision: index });
     recordEvent(state, spec, existing, existing);

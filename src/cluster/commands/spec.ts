@@ -122,6 +122,7 @@ const sameLinks = (a: TaskLinks | null, b: TaskLinks | null): boolean =>
     ? a === b
     : a.parent === b.parent &&
       a.workflow?.digest === b.workflow?.digest &&
+      a.workflow?.failFast === b.workflow?.failFast &&
       sameJson(a.dependsOn, b.dependsOn);
 
 function sameRun(a: StoredRun, b: StoredRun): boolean {

@@ -93,7 +93,7 @@ const COMMANDS: {
     permit: checkTask,
   },
   retry: {
-    apply: (context, { taskId }) => retryTask(context, taskId),
+    apply: (context, { taskId, dependents }) => retryTask(context, taskId, dependents === true),
     subject: task,
     permit: checkTask,
     grows: true,

@@ -1,12 +1,18 @@
 import { onInstanceFinished } from './instances.js';
-import { changeOptions, changeTask, createEntry, removeEntry } from '../state/change-task.js';
+import {
+  changeLinks,
+  changeTask,
+  createEntry,
+  findEnded,
+  removeEntry,
+} from '../state/change-task.js';
 import { describeWork } from '../state/health.js';
 import { excludesNode } from '../queries/avoid.js';
 import { recordStart } from './health.js';
 import { attemptLimit, getStopCause, isFree, type StopCause } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
-import { addFinished, findFinished, findRemains } from '../state/finished.js';
+import { addFinished, findFinished } from '../state/finished.js';
 import { canColocate, canPlace, addUsage } from '../state/fit.js';
 import { storeInput, storeResult } from '../state/payloads.js';
 import { hashString } from '../state/id-hash.js';
@@ -27,7 +33,7 @@ import {
   type TaskState,
   type TaskStatus,
 } from '../../model/model.js';
-import { dequeue, waitsSinceMs } from '../state/queue.js';
+import { dequeue, dueAt, waitsSinceMs } from '../state/queue.js';
 import { findHold } from '../state/queues/holds.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
 import {
@@ -37,10 +43,10 @@ import {
   type TaskEntry,
   type ApplyContext,
 } from '../state/state.js';
-import { createTask, withStatus } from '../../model/spec.js';
+import { createTask } from '../../model/spec.js';
 import { checkSpace } from '../state/usage.js';
-import type { WorkflowEntry } from '../state/graph.js';
-import { type ForcedEnding, workflowOf } from '../../model/workflow.js';
+import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
+import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
 import { isJob } from '../../model/kind.js';
 
 /** What a task takes over from the one that it replaces, or from its own life before a retry. */
@@ -68,9 +74,29 @@ export function addTask(context: ApplyContext, spec: TaskSpec, carried: CarriedO
   if (isJob(task.options)) state.counts.pending++;
   state.tasks.add(task);
   state.recorder.recordTask(task, before);
-  if (task.own.links !== null)
-    state.graph.add(task, (id) => (state.tasks.has(id) ? null : findRemains(context, id)));
+  state.uniqueKeys.recordClaim(task, state.queuedSeq);
+  if (task.own.links !== null) state.graph.add(task, (id) => findEnded(context, id));
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
+}
+
+/** Enqueues a pending task whose due time may have changed. */
+export function requeue(context: ApplyContext, task: TaskEntry): void {
+  const { state } = context;
+  const array = task.own.links?.isElement && state.graph.nodes.get(task.id)?.parent;
+  if (array && hasPlaces(array))
+    changeLinks(context, task, { isDelayed: dueAt(task) > state.nowMs || undefined });
+  if (enqueueUnlessBlocked(state, task)) context.placeable = true;
+}
+
+/** Lets a pending task take its unique key or wait for it, or makes it give up that wait. */
+export function setKeyClaim(context: ApplyContext, task: TaskEntry, isClaimed: boolean): void {
+  const { state } = context;
+  const { uniqueKeys } = state;
+  uniqueKeys.release(task, state.nowMs);
+  changeLinks(context, task, { lacksKey: isClaimed ? undefined : true, joined: undefined });
+  uniqueKeys.acquire(task);
+  uniqueKeys.recordClaim(task, state.queuedSeq);
+  state.graph.onPending(task, uniqueKeys.getBlocker(task) !== null);
 }
 
 export function cancel(context: ApplyContext, id: TaskId, reason: string, force = false): Outcome {
@@ -87,7 +113,7 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       outcome: 'cancelled',
       cause: id,
       reason: `workflow ${id} was cancelled${reason === '' ? '' : `: ${reason}`}`,
-      ...(force ? { force } : null),
+      level: force ? STOP_LEVELS.force : STOP_LEVELS.cancel,
     });
   else if (task.status.state === 'pending') {
     finishTask(
@@ -116,20 +142,20 @@ const isOnLostNode = ({ nodes }: ClusterState, { id, status }: TaskEntry): boole
 };
 
 /** Lets the steps of workflows.ts end its members, and then the workflow itself. */
-export function stopWorkflow(context: ApplyContext, task: TaskEntry, ending: ForcedEnding): void {
+export function stopWorkflow(context: ApplyContext, task: TaskEntry, wanted: Stop): void {
   const { state } = context;
   const { graph, uniqueKeys } = state;
   const entry = graph.workflows.get(task.id) as WorkflowEntry;
   const { stop } = entry.record;
-  if (stop !== null && (stop.force === true || ending.force !== true)) return;
-  graph.update(entry, { stop: stop === null ? ending : { ...stop, force: true }, retryFrom: null });
+  // No member survives in a workflow that may not start, because it would wait for that.
+  const level = entry.isOpen ? wanted.level : Math.max(wanted.level, STOP_LEVELS.all);
+  if (stop !== null && stop.level >= level) return;
+  const first = stop === null || stop.level === STOP_LEVELS.failFast ? wanted : stop;
+  graph.update(entry, { stop: { ...first, level }, retry: null });
   // Leave the wait for the unique key now: only one task can wait for a key, and another may be
   // submitted before this workflow has finished.
-  if (uniqueKeys.getBlocker(task) !== null) {
-    uniqueKeys.release(withStatus(task, { state: 'cancelled' }), state.nowMs);
-    changeOptions(context, task, { unique: null });
-  }
-  changeTask(context, task, { cancelRequested: true });
+  if (uniqueKeys.getBlocker(task) !== null) setKeyClaim(context, task, false);
+  changeTask(context, task, { cancelRequested: wanted.shares === undefined });
   state.recorder.recordTask(task);
 }
 
@@ -331,7 +357,8 @@ export function endAttempt(
     });
   const why = attempt.reason ?? outcome;
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
-  else if (task.status.cancelRequested) finishTask(context, task, 'cancelled', result, why);
+  else if (task.status.cancelRequested || outcome === 'skipped')
+    finishTask(context, task, 'cancelled', result, why);
   else if (task.status.deadlineMissed)
     finishTask(context, task, 'failed', result && { ...result, error: null, errors: [] }, why);
   else if (isFree(outcome)) {
@@ -393,7 +420,7 @@ function retry(context: ApplyContext, task: TaskEntry, waitMs: number): void {
     backoffUntil: waitMs === 0 ? 0 : state.nowMs + waitMs,
     progress: null,
   });
-  if (enqueueUnlessBlocked(state, task)) context.placeable = true;
+  requeue(context, task);
 }
 
 /** Finishes a task. `reason` becomes its error if it did not succeed and the result has none. */

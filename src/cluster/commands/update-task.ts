@@ -6,8 +6,8 @@ import { findFinished } from '../state/finished.js';
 import { dequeue, dueAt } from '../state/queue.js';
 import { specBytes, statusBytes, taskBytes } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
-import { enqueueUnlessBlocked } from '../state/unique-keys.js';
 import { checkSpace } from '../state/usage.js';
+import { requeue } from './tasks.js';
 
 /** Changes a pending task's priority or `runAt`. It keeps its age, and bypasses no limit. */
 export function updateTask(
@@ -46,6 +46,6 @@ export function updateTask(
   changeOptions(context, task, newOptions);
   changeTask(context, task, newStatus);
   state.recorder.recordTask(task);
-  if (enqueueUnlessBlocked(state, task)) context.placeable = true;
+  requeue(context, task);
   return { code: 'ok', revision: index };
 }

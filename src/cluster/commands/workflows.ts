@@ -1,47 +1,46 @@
 import type { Command } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
+import { NO_RESULT, type TaskTemplate, type WorkflowSpec } from '../../model/model.js';
 import {
-  type AttemptResult,
-  type Json,
-  NO_RESULT,
-  type TaskTemplate,
-  type WorkflowSpec,
-} from '../../model/model.js';
-import {
-  ENDING_CODES,
   type Ending,
   type ForcedEnding,
   fromTemplate,
-  getEnding,
   getHandlerInputs,
   memberId,
+  needsFailure,
   NO_TALLY,
+  STOP_LEVELS,
   type WorkflowRecord,
   workflowSize,
 } from '../../model/workflow.js';
 import { pickFields } from '../codec/fields.js';
-import { findRemains } from '../state/finished.js';
+import { changeLinks, findEnded } from '../state/change-task.js';
 import {
   type Edge,
   getEdgeState,
   getEndAt,
+  getStop,
   type GraphNode,
+  isDone,
+  needsKeyStep,
   type WorkflowEntry,
 } from '../state/graph.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { settleLinkedTasks } from '../state/unique-keys.js';
-import { beginWorkflowRetry, reopen } from './retry.js';
-import { addTask, cancel, finishTask, stopWorkflow } from './tasks.js';
+import { finishLike, resolveKey } from './members/keys.js';
+import { retryNext } from './retry.js';
+import {
+  BYTES_PER_STEP,
+  EDGES_PER_STEP,
+  endTask,
+  finishAs,
+  MAX_STEPS_PER_BATCH,
+} from './members/steps.js';
+import { addTask, cancel, finishTask } from './tasks.js';
 
-/** The work of one batch, in tasks that are created or ended. The leader proposes more batches. */
-export const MAX_STEPS_PER_BATCH = 1000;
-/** Queueing a task, or updating an edge, is much cheaper than a step. */
+/** Queueing a task is much cheaper than a step. */
 const MAX_SETTLED_PER_BATCH = 5000;
-const EDGES_PER_STEP = 32;
-/** A retry writes a pack of finished tasks again. */
-const STEPS_PER_RETRY = 4;
-export const BYTES_PER_STEP = 4096;
 
 const BY_WORKFLOW: Command = { type: 'note', action: 'workflow', kind: '', id: '' };
 
@@ -54,63 +53,47 @@ export function advanceGraph(context: ApplyContext): void {
   for (let budget = MAX_STEPS_PER_BATCH; budget > 0; ) {
     const node = graph.steps.first;
     if (node === undefined || node.stepAt > nowMs) break;
-    budget -=
-      node.workflow === null
-        ? endMember(context, node)
-        : stepWorkflow(context, node, node.workflow, budget);
+    budget -= step(context, node, budget);
   }
   if (settleLinkedTasks(state, MAX_SETTLED_PER_BATCH)) context.placeable = true;
 }
 
 /**
- * Ends or cancels a task because of its dependencies or workflow, and returns the cost in steps.
- * The cost must be 0 if nothing changes, because only a restarted replica repeats such a step.
+ * Does what is due for a node, and returns the cost in steps. The cost must be 0 if nothing changes,
+ * because only a restarted replica repeats such a step.
  */
-function endMember(context: ApplyContext, node: GraphNode): number {
-  const { tasks, graph } = context.state;
-  const task = tasks.get(node.id) as TaskEntry;
-  const cost = getCost(context, node);
-  const stop = node.parent?.record.stop ?? null;
-  if (task.status.state === 'pending') {
-    const ending = stop ?? findEnding(node);
-    finishAs(context, task, ending, { causedBy: ending.cause });
-    return cost;
-  }
-  // A task that runs is checked again when it is pending.
-  graph.setStepAt(node, Number.POSITIVE_INFINITY);
-  // An exclusive task stays unfinished after a forced cancel, until its lease has expired.
-  if (
-    stop === null ||
-    (task.status.cancelRequested && (stop.force !== true || task.status.revocation !== null))
-  )
-    return 0;
-  cancel(context, node.id, stop.reason, stop.force);
+function step(context: ApplyContext, node: GraphNode, budget: number): number {
+  const { tasks, graph, nowMs } = context.state;
+  const { id, edges, workflow } = node;
+  if (workflow !== null && workflow.record.unexpanded > 0) return expand(context, workflow, budget);
+  if (workflow !== null && graph.canContinue(workflow.record)) return retryNext(context, workflow);
+  const dependents = graph.targets.get(id)?.edges.size ?? 0;
+  const cost = 1 + (edges.length + dependents + (workflow?.members.size ?? 0)) / EDGES_PER_STEP;
+  const task = tasks.get(id) as TaskEntry;
+  const stop = getStop(node);
+  if (node.isEarlyEnd) graph.removeEarlyEnd(id);
+  else if (node.isActive) return stopAttempt(context, node, task) ? cost : 0;
+  else if (needsKeyStep(node)) return cost + resolveKey(context, task);
+  else if (workflow !== null && isDone(node)) finishWorkflow(context, task, workflow.record);
+  else if (stop?.shares !== undefined) {
+    const twin = findEnded(context, (stop.cause + id.slice(id.lastIndexOf(':'))) as TaskId);
+    return cost + finishLike(context, task, twin, stop.shares);
+  } else if (getEndAt(node) <= nowMs) endTask(context, task, stop ?? findEnding(node));
+  else changeLinks(context, task, { isDelayed: undefined });
   return cost;
 }
 
-const getCost = ({ state }: ApplyContext, { id, edges, workflow }: GraphNode): number =>
-  1 +
-  (edges.length + (state.graph.targets.get(id)?.edges.size ?? 0) + (workflow?.members.size ?? 0)) /
-    EDGES_PER_STEP;
-
-function stepWorkflow(
-  context: ApplyContext,
-  node: GraphNode,
-  entry: WorkflowEntry,
-  budget: number,
-): number {
-  const { state } = context;
-  const { record } = entry;
-  const task = state.tasks.get(node.id) as TaskEntry;
-  if (record.unexpanded > 0) return expand(context, entry, budget);
-  if (record.retryFrom !== null) return retryNext(context, entry, record.retryFrom);
-  const cost = getCost(context, node);
-  if (record.stop === null && getEndAt(node) <= state.nowMs)
-    stopWorkflow(context, task, node.parent?.record.stop ?? findEnding(node));
-  else if (entry.members.size > 0)
-    stopWorkflow(context, task, node.parent?.record.stop as ForcedEnding);
-  else finishWorkflow(context, task, record);
-  return cost;
+/** Cancels an active member if the stop of its workflow asks for that. Returns whether it did. */
+function stopAttempt(context: ApplyContext, node: GraphNode, { status }: TaskEntry): boolean {
+  // Its dependencies are checked again when it is pending.
+  context.state.graph.setStepAt(node, Number.POSITIVE_INFINITY);
+  const stop = getStop(node);
+  const isForced = stop?.level === STOP_LEVELS.force;
+  // An exclusive task stays unfinished after a forced cancel, until its lease has expired.
+  if (stop === null || (status.cancelRequested && (!isForced || status.revocation !== null)))
+    return false;
+  cancel(context, node.id, stop.reason, isForced);
+  return true;
 }
 
 /** Creates all elements of a new array in an ordered group, so that no later task gets before them. */
@@ -140,31 +123,6 @@ function expand(context: ApplyContext, entry: WorkflowEntry, budget: number): nu
   return count * cost;
 }
 
-/** Members are in topological order, so each is retried after its dependencies. */
-function retryNext(context: ApplyContext, entry: WorkflowEntry, index: number): number {
-  const { state } = context;
-  const { graph } = state;
-  const { record } = entry;
-  const workflow = entry.spec as WorkflowSpec;
-  // The elements of an array, too, come before the members that depend on it.
-  const array = index > 0 && graph.workflows.get(memberId(record.id, workflow, index - 1));
-  if (array && array.record.retryFrom !== null)
-    return retryNext(context, array, array.record.retryFrom);
-  if (index >= workflowSize(workflow)) {
-    graph.update(entry, { retryFrom: null });
-    return 1;
-  }
-  const id = memberId(record.id, workflow, index);
-  const member = state.tasks.has(id) ? undefined : findRemains(context, id);
-  const outcome = member == null ? member : getEnding(member).outcome;
-  const needsRetry = outcome === 'failed' || outcome === 'cancelled';
-  const isLeft = member != null && needsRetry && reopen(context, member, false) !== null;
-  if (!isLeft) beginWorkflowRetry(context, id);
-  graph.update(entry, { retryFrom: index + 1, notRetried: record.notRetried + Number(isLeft) });
-  const edges = member?.own.links?.dependsOn.length ?? 0;
-  return needsRetry ? STEPS_PER_RETRY + edges : 1;
-}
-
 const REASONS = {
   succeeded: 'has succeeded',
   failed: 'has failed',
@@ -172,53 +130,45 @@ const REASONS = {
   skipped: 'was skipped',
 } as const;
 
-/** The ending that a node gets from its first dependency that does not meet its condition. */
-function findEnding(node: GraphNode): ForcedEnding {
-  const wanted = node.broken > 0 ? 'broken' : 'stale';
-  const { target, on } = node.edges.find((edge) => getEdgeState(edge) === wanted) as Edge;
+/** The ending that a node gets from its dependencies. A failure outweighs a cancel, and that a skip. */
+function findEnding({ edges, broken, stale }: GraphNode): ForcedEnding {
+  const wanted = broken > 0 ? 'broken' : stale > 0 ? 'stale' : 'skipped';
+  const unmet = edges.filter((edge) => getEdgeState(edge) === wanted);
+  const candidates = unmet.length > 0 ? unmet : edges.filter(({ on }) => needsFailure(on));
+  const failed = candidates.find(({ target }) => target.end?.outcome === 'failed');
+  const { target, on } = failed ?? (candidates[0] as Edge);
   const { outcome, cause } = target.end as Ending;
   const because = cause === target.id ? '' : ` because of task ${cause}`;
-  const condition =
-    on === 'failed' ? 'it runs only if its dependency fails, and' : 'its dependency';
+  const what = `${target.id} ${REASONS[outcome]}${because}`;
+  if (!needsFailure(on))
+    return { outcome: outcome as ForcedEnding['outcome'], cause, reason: `its dependency ${what}` };
+  const failure = on === 'failed' ? 'fails' : 'runs and fails';
   return {
-    outcome: outcome === 'succeeded' ? 'skipped' : outcome,
+    outcome: 'skipped',
     cause,
-    reason: `${condition} ${target.id} ${REASONS[outcome]}${because}`,
+    reason: `it runs only if a dependency ${failure}, and ${what}`,
   };
 }
 
 function finishWorkflow(context: ApplyContext, task: TaskEntry, record: WorkflowRecord): void {
   const tally = pickFields(NO_TALLY, record);
-  const { id, stop, succeeded, failed, cancelled, skipped } = record;
+  const { id, stop, succeeded, cancelled, skipped } = record;
+  const failed = record.failed - record.allowed;
+  const isStopped = stop !== null && stop.level > STOP_LEVELS.failFast && stop.shares === undefined;
   // Like a task, a workflow that was asked to stop still succeeds if all its members did.
-  if (stop !== null && (succeeded === 0 || failed + cancelled + skipped > 0))
-    finishAs(context, task, stop, { ...tally, causedBy: stop.cause === id ? null : stop.cause });
-  else if (failed + cancelled === 0)
-    finishTask(context, task, 'succeeded', { ...NO_RESULT, value: tally }, '');
-  else {
-    const outcome = failed > 0 ? 'failed' : 'cancelled';
-    const size = succeeded + failed + cancelled + skipped;
-    const count = failed > 0 ? `${failed} failed` : `${cancelled} cancelled`;
-    const because = tally.causedBy === null ? '' : `, first because of task ${tally.causedBy}`;
-    finishAs(context, task, { outcome, reason: `${count} of its ${size} tasks${because}` }, tally);
+  if (isStopped && (succeeded === 0 || failed + cancelled + skipped > 0)) {
+    finishAs(context, task, stop, tally);
+    return;
   }
-}
-
-function finishAs(
-  context: ApplyContext,
-  task: TaskEntry,
-  { outcome, reason }: Omit<ForcedEnding, 'cause'>,
-  value: { readonly causedBy: TaskId | null } & Record<string, Json>,
-): void {
-  const code = ENDING_CODES[outcome];
-  const result: AttemptResult =
-    value.causedBy === null
-      ? { ...NO_RESULT, value }
-      : {
-          ...NO_RESULT,
-          value,
-          error: `${code}: ${reason}`,
-          errors: [{ name: 'DependencyError', message: reason, code }],
-        };
-  finishTask(context, task, outcome === 'failed' ? 'failed' : 'cancelled', result, reason);
+  changeLinks(context, task, { hasRunElsewhere: true });
+  if (failed + cancelled === 0) {
+    finishTask(context, task, 'succeeded', { ...NO_RESULT, value: tally }, '');
+    return;
+  }
+  const outcome = failed > 0 ? 'failed' : 'cancelled';
+  const size = succeeded + record.failed + cancelled + skipped;
+  const count = failed > 0 ? `${failed} failed` : `${cancelled} cancelled`;
+  const because = tally.causedBy === null ? '' : `, first because of task ${tally.causedBy}`;
+  const reason = `${count} of its ${size} tasks${because}`;
+  finishAs(context, task, { outcome, cause: tally.causedBy ?? id, reason }, tally);
 }

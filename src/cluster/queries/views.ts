@@ -143,6 +143,7 @@ interface LinksView {
   dependsOn?: ReturnType<typeof dependencyView>[];
   workflowId?: string;
   causedBy?: string;
+  joined?: string;
 }
 
 const linksView = (task: TaskSpec, causedBy: TaskId | null): LinksView => ({
@@ -151,6 +152,7 @@ const linksView = (task: TaskSpec, causedBy: TaskId | null): LinksView => ({
     : null),
   ...(task.own.links?.parent === undefined ? null : { workflowId: task.own.links.parent }),
   ...(causedBy === null ? null : { causedBy }),
+  ...(task.own.links?.joined && { joined: task.own.links.joined }),
 });
 
 /** The task of a schedule, without id and dates. For an array, that is its template. */
@@ -162,7 +164,10 @@ export function scheduledTaskView(
   const spec =
     template === undefined
       ? task
-      : withOptions(fromTemplate(template), { unique: task.own.unique });
+      : withOptions(fromTemplate(template), {
+          unique: task.own.unique,
+          allowFailure: task.options.allowFailure,
+        });
   return {
     ...linksView(task, null),
     ...(array && { array }),

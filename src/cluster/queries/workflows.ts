@@ -19,7 +19,7 @@ import {
   getMemberState,
   type MemberState,
   memberId,
-  type Tally,
+  getTally,
   workflowOf,
   workflowSize,
 } from '../../model/workflow.js';
@@ -65,7 +65,7 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
   const { links, labels } = task.own;
   const { scheduleId, submittedBy } = task.options;
   const workflow = workflowOf(task) as WorkflowSpec;
-  const tally = state.graph.workflows.get(id)?.record ?? (task.status.result?.value as Tally);
+  const tally = state.graph.workflows.get(id)?.record ?? getTally(task);
   const { succeeded, failed, cancelled, skipped, notRetried, causedBy } = tally;
   const size = workflowSize(workflow);
   const running = active.get(id) ?? 0;
@@ -78,7 +78,9 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
     size,
     counts: { pending, running, succeeded, failed, cancelled, skipped },
     array: workflow.array ?? null,
-    attached: Object.fromEntries(workflow.attached ?? []),
+    allowedFailures: tally.allowed,
+    failFast: workflow.failFast === true,
+    uniqueKey: task.own.unique?.key ?? null,
     dependsOn: (links?.dependsOn ?? []).map(dependencyView),
     queue: queueOf(task),
     labels,
@@ -122,6 +124,8 @@ export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
     id,
     state: isUnexpanded ? ('pending' as const) : (task?.status.state ?? null),
     skipped: task?.status.state === 'cancelled' && getEnding(task).outcome === 'skipped',
+    allowed: task?.status.state === 'failed' && getEnding(task).isAllowed,
+    joined: task?.own.links?.joined ?? null,
     isArray: task?.options.kind === 'workflow',
     queue: task && queueOf(task),
     handler: task && handlerOf(workflowOf(task)?.uses[0]?.run ?? task.run),
@@ -198,11 +202,10 @@ function* resultsOf(
 function resultView(id: TaskId, task: Task | null) {
   const { value, payload, exitCode, output, error }: AttemptResult =
     (task?.status.finishedAt != null && task.status.result) || NO_RESULT;
-  const isCaused = task !== null && getCause(task) !== null;
   return {
     id,
     state: task?.status.state ?? null,
-    value: isCaused ? null : value,
+    value,
     ...(payload && { payload }),
     exitCode,
     output,

@@ -1,14 +1,20 @@
 import {
+  FINISHED,
+  type LinkState,
   NEW_STATUS,
   OWN_OPTIONS,
   type OwnOptions,
   type Task,
+  type TaskLinks,
   type TaskStatus,
 } from '../../model/model.js';
 import { type OptionChanges, withOptions } from '../../model/spec.js';
+import { withLinkState } from '../../model/workflow.js';
 import { hasDefaults } from '../codec/fields.js';
 import { payloadBytes } from '../codec/payload.js';
 import type { TaskEntry } from './entries.js';
+import { findRemains } from './finished.js';
+import type { TaskId } from '../../model/ids.js';
 import { joinClass, leaveClass } from './queue.js';
 import { countStateChange, joinQueue } from './queues/queue-table.js';
 import { specBytes, statusBytes, taskBytes } from './sizes.js';
@@ -74,13 +80,26 @@ export function changeTask(
   if (status.state === before) return;
   countStateChange(state, task, before);
   state.recorder.recordTask(task, before);
+  if (task.own.links !== null && !FINISHED.has(status.state)) state.graph.onChanged(task);
 }
+
+/** Changes the links of a task that has some. They do not change its size. */
+export function changeLinks(context: ApplyContext, task: TaskEntry, changes: LinkState): void {
+  const links = withLinkState(task.own.links as TaskLinks, changes);
+  (task as Writable<Task>).own = { ...task.own, links };
+  changeTask(context, task, {});
+  context.state.graph.onChanged(task, (id) => findEnded(context, id));
+}
+
+/** The task with this id if it has finished, even if it was purged but is still needed; or null. */
+export const findEnded = (context: ApplyContext, id: TaskId): Task | null =>
+  context.state.tasks.has(id) ? null : findRemains(context, id);
 
 /** Changes options on which the task's class and group do not depend. Dequeue the task first. */
 export function changeOptions(
   context: ApplyContext,
   task: TaskEntry,
-  changes: Pick<OptionChanges, 'priority' | 'runAt' | 'delay' | 'unique'>,
+  changes: Pick<OptionChanges, 'priority' | 'runAt' | 'delay'>,
 ): void {
   const { optionPool, usage } = context.state;
   const { options, own } = withOptions(task, changes);

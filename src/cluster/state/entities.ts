@@ -14,7 +14,8 @@ import { addUsage } from './fit.js';
 import { addLabels } from './labels.js';
 import type { ClusterState, TaskEntry } from './state.js';
 import { FinishedPack } from './finished-pack.js';
-import { enqueueUnlessBlocked, settleLinkedTasks } from './unique-keys.js';
+import { type EarlyEnd, toEarlyEnd } from './graph.js';
+import { enqueueUnlessBlocked, settleLinkedTasks, type KeyHistory } from './unique-keys.js';
 import { nodeBytes } from './sizes.js';
 import type { NodeOwner } from '../../model/access.js';
 import { DEFAULT_SETTINGS } from '../../model/settings.js';
@@ -203,6 +204,13 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     entries: ({ graph }) => Array.from(graph.workflows, ([id, { record }]) => [id, record]),
     load: ({ graph }, record) => graph.restoreWorkflow(record),
   }),
+  collection<EarlyEnd>({
+    prefix: 'ge',
+    dirty: ({ graph }) => graph.dirtyEarlyEnds,
+    entries: ({ graph }) =>
+      Array.from(graph.earlyEnds, ([id, node]) => [id, toEarlyEnd(node, node.edges)]),
+    load: ({ graph }, earlyEnd) => graph.addEarlyEnd(earlyEnd),
+  }),
   {
     range: codec.UNFINISHED_RANGE,
     takeDirty: ({ tasks }) => tasks.takeDirty(),
@@ -244,6 +252,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       submittedRevision,
     }),
     load: ({ uniqueKeys }, retained) => uniqueKeys.retain(retained),
+  }),
+  collection<KeyHistory>({
+    prefix: 'uh',
+    dirty: ({ uniqueKeys }) => uniqueKeys.dirtyHistories,
+    entries: ({ uniqueKeys }) => uniqueKeys.histories,
+    load: ({ uniqueKeys }, history) => uniqueKeys.histories.set(history.id, history),
   }),
   collection<Service>({
     prefix: 'v',

@@ -6,38 +6,59 @@ import {
   dependencyId,
   type Ending,
   getEnding,
+  getSurvivedLevel,
   isMet,
+  needsFailure,
   NO_TALLY,
   RETRY_GRACE_MS,
+  type Stop,
+  STOP_LEVELS,
   type Tally,
   type WorkflowRecord,
   workflowSize,
 } from '../../model/workflow.js';
 import { pickFields } from '../codec/fields.js';
 import { Heap, setHeapIndex } from './heap.js';
-import { elementBytes, elementPayloadBytes } from './sizes.js';
+import { dueAt } from './queue.js';
+import { earlyEndBytes, elementBytes, elementPayloadBytes } from './sizes.js';
 
-/** An unfinished task with links. */
+/** An unfinished task with links, or an EarlyEnd. */
 export interface GraphNode {
   readonly id: TaskId;
   readonly queuedSeq: number;
+  readonly isEarlyEnd: boolean;
   readonly edges: Edge[];
   /** The workflow of which it is a member. */
-  readonly parent: WorkflowEntry | null;
+  parent: WorkflowEntry | null;
   /** The workflow for which it stands. */
-  readonly workflow: WorkflowEntry | null;
+  workflow: WorkflowEntry | null;
   /** Dependencies that finished up to this finishedSeq may be retried until `graceUntil`. */
-  readonly retriedSeq: number;
-  readonly graceUntil: ClusterTime;
-  /** How many edges are not met. Of those, `broken` never will be, and `stale` need a retry. */
-  unmet: number;
+  retriedSeq: number;
+  graceUntil: ClusterTime;
+  /** How many dependencies are unfinished, or have ended early. */
+  open: number;
+  /** How many edges are in these states (`getEdgeState`). */
   broken: number;
   stale: number;
+  skipped: number;
+  fired: number;
+  aborted: number;
+  /** Whether it has a condition that needs a failure. */
+  needsFailure: boolean;
+  /** The highest level of its workflow's stop that it survives. */
+  survives: number;
   /** When the last of its dependencies finished. */
   readyAt: ClusterTime;
+  /** An attempt of it is open. */
+  isActive: boolean;
   waitsForKey: boolean;
-  /** Its index in its parent's `waiting`, or -1. */
+  /** These three follow from its LinkState. `delayedUntil` is Infinity unless it is delayed. */
+  lacksKey: boolean;
+  joined: Edge | null;
+  delayedUntil: ClusterTime;
+  /** Its index in its parent's `waiting` and `admitted`, or -1. */
   waitingIndex: number;
+  admittedIndex: number;
   /** When it needs a step (commands/workflows.ts); Infinity if it needs none. */
   stepAt: ClusterTime;
   heapIndex: number;
@@ -55,7 +76,20 @@ export interface Target {
   readonly id: TaskId;
   readonly edges: Set<Edge>;
   /** null while it is unfinished. */
-  end: (Ending & { readonly seq: number; readonly at: ClusterTime }) | null;
+  end: End | null;
+}
+
+interface End extends Ending {
+  readonly seq: number;
+  readonly at: ClusterTime;
+  readonly isEarly: boolean;
+}
+
+/** A task that has ended before its dependencies. Its dependents do not start until those end. */
+export interface EarlyEnd {
+  readonly id: TaskId;
+  readonly queuedSeq: number;
+  readonly waitsFor: readonly TaskId[];
 }
 
 export interface WorkflowEntry {
@@ -63,31 +97,72 @@ export interface WorkflowEntry {
   /** `node` and `spec` are null only during a restore. */
   node: GraphNode | null;
   spec: WorkflowSpec | null;
-  /** Its unfinished members. */
+  /** Its unfinished members, and how many of them are active. */
   readonly members: Set<GraphNode>;
-  /** The elements of an array that must wait, because `maxParallel` older ones are unfinished. */
+  active: number;
+  /**
+   * The pending elements of an array with `maxParallel` that are not delayed. The oldest are
+   * admitted, one for each free place. `admitted` has its newest first.
+   */
   readonly waiting: Heap<GraphNode>;
-  /** Whether its members may start. */
+  readonly admitted: Heap<GraphNode>;
+  /** Whether its dependencies and its key let its members start. */
   isOpen: boolean;
   /** The size of one element, and of its payload (sizes.ts). */
   elementBytes: number;
   elementPayloadBytes: number;
 }
 
-const olderFirst = (a: GraphNode, b: GraphNode): boolean => a.queuedSeq < b.queuedSeq;
+type FindEnded = ((id: TaskId) => Task | null) | null;
+
+/** An early end can share its queuedSeq with the task that replaced it. */
+const olderFirst = (a: GraphNode, b: GraphNode): boolean =>
+  a.queuedSeq === b.queuedSeq ? a.id < b.id : a.queuedSeq < b.queuedSeq;
 const NEVER = Number.POSITIVE_INFINITY;
 
+const createNode = (id: TaskId, queuedSeq: number, isEarlyEnd: boolean): GraphNode => ({
+  id,
+  queuedSeq,
+  isEarlyEnd,
+  edges: [],
+  parent: null,
+  workflow: null,
+  retriedSeq: 0,
+  graceUntil: 0,
+  open: 0,
+  broken: 0,
+  stale: 0,
+  skipped: 0,
+  fired: 0,
+  aborted: 0,
+  needsFailure: false,
+  survives: 0,
+  readyAt: 0,
+  isActive: false,
+  waitsForKey: false,
+  lacksKey: false,
+  joined: null,
+  delayedUntil: NEVER,
+  waitingIndex: -1,
+  admittedIndex: -1,
+  stepAt: NEVER,
+  heapIndex: -1,
+  isUnsettled: false,
+});
+
 /**
- * The dependencies and workflows of unfinished tasks. Only the WorkflowRecords are stored; the rest
- * follows from the tasks. Its counters are exact after every change, so whether a task may start
- * never depends on how far a cascade has come (docs/decisions/workflows.md).
+ * The dependencies and workflows of unfinished tasks. Only WorkflowRecords and EarlyEnds are stored;
+ * the rest follows from the tasks. Its counters are exact after every change, so whether a task may
+ * start never depends on how far a cascade has come (docs/decisions/workflows.md).
  */
 export class TaskGraph {
   readonly nodes = new Map<TaskId, GraphNode>();
+  readonly earlyEnds = new Map<TaskId, GraphNode>();
   readonly targets = new Map<TaskId, Target>();
   readonly workflows = new Map<TaskId, WorkflowEntry>();
   /** Records to write or, with null, to delete. */
   readonly dirty = new Map<TaskId, WorkflowRecord | null>();
+  readonly dirtyEarlyEnds = new Map<TaskId, EarlyEnd | null>();
   /** In a total order, so that all replicas take the same steps in a batch. */
   readonly steps = new Heap<GraphNode>(
     (a, b) => (a.stepAt === b.stepAt ? olderFirst(a, b) : a.stepAt < b.stepAt),
@@ -98,6 +173,7 @@ export class TaskGraph {
   /** The size of the elements that are not tasks yet, and of their payloads. */
   reservedBytes = 0;
   reservedPayloadBytes = 0;
+  earlyEndBytes = 0;
 
   /** When the next batch has work to do here; Infinity if never. */
   get dueAt(): ClusterTime {
@@ -118,9 +194,21 @@ export class TaskGraph {
     this.refresh(node);
   }
 
+  /** Called when the state or the LinkState of an unfinished task has changed. */
+  onChanged(task: Task, findEnded: FindEnded = null): void {
+    const node = this.nodes.get(task.id) as GraphNode;
+    const wasActive = node.isActive;
+    this.#read(node, task, findEnded);
+    const { parent } = node;
+    if (parent === null || (wasActive && node.isActive)) return;
+    if (hasPlaces(parent)) this.#queueForPlace(parent, node);
+    if (parent.record.retry !== null) this.refresh(parent.node as GraphNode);
+    if (!node.isActive) this.refresh(node);
+  }
+
   /**
    * The time since which no dependency or workflow has held the task back. For some elements of an
-   * array with `maxParallel`, the result is later than the true time.
+   * array with `maxParallel`, the result is only close to the true time.
    */
   getReadyAt(task: TaskSpec): ClusterTime {
     const { id } = task;
@@ -130,7 +218,7 @@ export class TaskGraph {
     for (; node != null; node = node.parent?.node) {
       at = Math.max(at, node.readyAt);
       const { parent } = node;
-      if (parent?.spec?.array?.maxParallel != null) at = Math.max(at, parent.record.lastFinishedAt);
+      if (parent !== null && hasPlaces(parent)) at = Math.max(at, parent.record.lastFinishedAt);
     }
     return at;
   }
@@ -153,7 +241,7 @@ export class TaskGraph {
       id,
       ...pickFields(NO_TALLY, previous ?? NO_TALLY),
       unexpanded: previous === null && spec.array !== undefined ? workflowSize(spec) : 0,
-      retryFrom: null,
+      retry: null,
       stop: null,
       lastFinishedAt: 0,
     };
@@ -167,9 +255,16 @@ export class TaskGraph {
       node: null,
       spec: null,
       members: new Set(),
+      active: 0,
       waiting: new Heap<GraphNode>(olderFirst, (node, index) => {
         node.waitingIndex = index;
       }),
+      admitted: new Heap<GraphNode>(
+        (a, b) => olderFirst(b, a),
+        (node, index) => {
+          node.admittedIndex = index;
+        },
+      ),
       isOpen: false,
       elementBytes: 0,
       elementPayloadBytes: 0,
@@ -179,53 +274,36 @@ export class TaskGraph {
   /** Changes the record of a workflow. */
   update(entry: WorkflowEntry, changes: Partial<WorkflowRecord>): void {
     const { record } = entry;
-    const wasStopping = record.stop;
+    const node = entry.node as GraphNode;
+    const { stop, retry } = record;
     this.#reserve(entry, -1);
     Object.assign(record, changes);
     this.#reserve(entry, 1);
     this.dirty.set(record.id, record);
-    if (record.stop !== wasStopping) {
-      entry.isOpen = false;
+    if (record.stop !== stop || (retry !== null && record.retry === null))
       for (const member of entry.members) this.refresh(member);
-    }
-    this.refresh(entry.node as GraphNode);
+    this.refresh(node);
+    if (node.parent?.record.retry != null) this.refresh(node.parent.node as GraphNode);
   }
 
   /**
    * Adds an unfinished task with links. `findEnded` returns a dependency if that has finished. It
    * is null during a restore, which calls `setEnd` and then `finishRestore` instead.
    */
-  add(task: Task, findEnded: ((id: TaskId) => Task | null) | null): void {
+  add(task: Task, findEnded: FindEnded): void {
     const { id } = task;
     const links = task.own.links as TaskLinks;
     const parent = links.parent === undefined ? undefined : this.workflows.get(links.parent);
     const workflow = task.options.kind === 'workflow' ? this.workflows.get(id) : undefined;
-    const node: GraphNode = {
-      id,
-      queuedSeq: task.queuedSeq,
-      edges: [],
-      parent: parent ?? null,
-      workflow: workflow ?? null,
-      retriedSeq: links.retriedSeq ?? 0,
-      graceUntil: task.status.retriedAt + RETRY_GRACE_MS,
-      unmet: 0,
-      broken: 0,
-      stale: 0,
-      readyAt: 0,
-      waitsForKey: false,
-      waitingIndex: -1,
-      stepAt: NEVER,
-      heapIndex: -1,
-      isUnsettled: false,
-    };
+    const node = createNode(id, task.queuedSeq, false);
+    node.parent = parent ?? null;
+    node.workflow = workflow ?? null;
+    node.retriedSeq = links.retriedSeq ?? 0;
+    node.graceUntil = task.status.retriedAt + RETRY_GRACE_MS;
     this.nodes.set(id, node);
-    for (const dependency of links.dependsOn) {
-      const target = this.#getTarget(dependencyId(dependency), findEnded);
-      const edge: Edge = { node, target, on: conditionOf(dependency) };
-      target.edges.add(edge);
-      node.edges.push(edge);
-      count(edge, 1);
-    }
+    for (const each of links.dependsOn)
+      this.#addDependency(node, dependencyId(each), conditionOf(each), findEnded);
+    this.#read(node, task, findEnded);
     if (workflow !== undefined) {
       workflow.node = node;
       workflow.spec = links.workflow as WorkflowSpec;
@@ -236,14 +314,14 @@ export class TaskGraph {
     if (parent === undefined) return;
     parent.members.add(node);
     if (parent.node !== null && parent.members.size === 1) this.refresh(parent.node);
-    if (links.isElement !== true) return;
-    const maxParallel = findEnded === null ? 0 : getMaxParallel(parent);
-    if (parent.members.size > maxParallel) parent.waiting.push(node);
+    if (findEnded !== null && hasPlaces(parent)) this.#queueForPlace(parent, node);
   }
 
   /** Called after all tasks were added and their dependencies' ends were set. */
   finishRestore(): void {
-    for (const entry of this.workflows.values()) this.#admit(entry);
+    for (const entry of this.workflows.values())
+      for (const member of hasPlaces(entry) ? entry.members : [])
+        this.#queueForPlace(entry, member);
     for (const node of this.nodes.values()) this.refresh(node);
   }
 
@@ -256,37 +334,56 @@ export class TaskGraph {
   /** Called for every finished task that is about to run again, after its workflow was reopened. */
   onRetried(task: Task): void {
     this.setEnd(task.id, null);
+    this.removeEarlyEnd(task.id);
     const parent = this.workflows.get(task.own.links?.parent as TaskId);
     if (parent === undefined) return;
     const { record } = parent;
-    const { outcome, cause } = getEnding(task);
+    const { outcome, cause, isAllowed } = getEnding(task);
     record[outcome]--;
+    if (isAllowed) record.allowed--;
     this.update(parent, { causedBy: record.causedBy === cause ? null : record.causedBy });
   }
 
   /** Tells the dependents of a task, if it has any, that it has finished or, with null, runs again. */
   setEnd(id: TaskId, finished: Task | null): void {
     const target = this.targets.get(id);
-    if (target === undefined) return;
-    for (const edge of target.edges) count(edge, -1);
-    target.end = finished && toEnd(finished);
-    for (const edge of target.edges) {
-      count(edge, 1);
-      this.refresh(edge.node);
-    }
+    if (target !== undefined) this.#changeEnd(target, finished && this.#toEnd(finished));
+  }
+
+  /** The dependencies in `waitsFor` must have their targets, except during a restore. */
+  addEarlyEnd(earlyEnd: EarlyEnd): void {
+    const { id, queuedSeq, waitsFor } = earlyEnd;
+    const node = createNode(id, queuedSeq, true);
+    for (const dependency of waitsFor) this.#addDependency(node, dependency, 'finished', null);
+    this.earlyEnds.set(id, node);
+    this.dirtyEarlyEnds.set(id, earlyEnd);
+    this.earlyEndBytes += earlyEndBytes(waitsFor.length);
+  }
+
+  /** Does nothing unless the task has ended early. */
+  removeEarlyEnd(id: TaskId): void {
+    const node = this.earlyEnds.get(id);
+    if (node === undefined) return;
+    this.#detach(node);
+    this.earlyEnds.delete(id);
+    this.dirtyEarlyEnds.set(id, null);
+    this.earlyEndBytes -= earlyEndBytes(node.edges.length);
+    const target = this.targets.get(id);
+    if (target?.end != null) this.#changeEnd(target, { ...target.end, isEarly: false });
   }
 
   /** Updates what follows from the counters of a node. */
   refresh(node: GraphNode): void {
     const { workflow } = node;
-    const stepAt = getStepAt(node);
+    const stepAt = this.#getStepAt(node);
     if (stepAt !== node.stepAt) this.setStepAt(node, stepAt);
+    if (node.isEarlyEnd) return;
     if (workflow === null) {
       if (!node.isUnsettled) this.unsettled.push(node);
       node.isUnsettled = true;
       return;
     }
-    const isOpen = workflow.record.stop === null && !node.waitsForKey && !mustWait(node);
+    const isOpen = !(node.waitsForKey || node.lacksKey || mustWait(node));
     if (isOpen === workflow.isOpen) return;
     workflow.isOpen = isOpen;
     for (const member of workflow.members) this.refresh(member);
@@ -298,31 +395,94 @@ export class TaskGraph {
     else this.steps.upsert(node, node.heapIndex);
   }
 
+  /** Whether the retry of a workflow can visit its next member. */
+  canContinue({ retry }: WorkflowRecord): boolean {
+    if (retry === null) return false;
+    const member = retry.waitsFor === null ? undefined : this.nodes.get(retry.waitsFor);
+    const array = member?.workflow?.record;
+    return !(member?.isActive === true || array?.retry != null || array?.stop != null);
+  }
+
+  #getStepAt(node: GraphNode): ClusterTime {
+    if (node.isEarlyEnd) return node.open === 0 ? 0 : NEVER;
+    if (needsKeyStep(node)) return 0;
+    if (node.workflow === null) return Math.min(getEndAt(node), node.delayedUntil);
+    const { record } = node.workflow;
+    if (record.unexpanded > 0 || this.canContinue(record) || isDone(node)) return 0;
+    return getEndAt(node);
+  }
+
   #reserve(entry: WorkflowEntry, sign: 1 | -1): void {
     this.reservedBytes += sign * entry.record.unexpanded * entry.elementBytes;
     this.reservedPayloadBytes += sign * entry.record.unexpanded * entry.elementPayloadBytes;
   }
 
-  #getTarget(id: TaskId, findEnded: ((id: TaskId) => Task | null) | null): Target {
+  /** Copies to a node what can change in its task. */
+  #read(node: GraphNode, task: Task, findEnded: FindEnded): void {
+    const { lacksKey = false, joined, isDelayed } = task.own.links as TaskLinks;
+    const isActive = task.status.state !== 'pending';
+    if (node.parent !== null) node.parent.active += Number(isActive) - Number(node.isActive);
+    node.isActive = isActive;
+    node.lacksKey = lacksKey;
+    node.delayedUntil = isDelayed ? dueAt(task) : NEVER;
+    if (node.joined?.target.id === joined) return;
+    if (node.joined !== null) this.#removeEdge(node.joined);
+    node.joined = joined === undefined ? null : this.#addEdge(node, joined, 'finished', findEnded);
+  }
+
+  #addDependency(node: GraphNode, id: TaskId, on: Condition, findEnded: FindEnded): void {
+    const edge = this.#addEdge(node, id, on, findEnded);
+    node.edges.push(edge);
+    node.needsFailure ||= needsFailure(on);
+    node.survives = Math.max(node.survives, getSurvivedLevel(on));
+    count(edge, 1);
+  }
+
+  #addEdge(node: GraphNode, id: TaskId, on: Condition, findEnded: FindEnded): Edge {
     let target = this.targets.get(id);
     if (target === undefined) {
       const ended = findEnded?.(id) ?? null;
-      target = { id, edges: new Set(), end: ended && toEnd(ended) };
+      target = { id, edges: new Set(), end: ended && this.#toEnd(ended) };
       this.targets.set(id, target);
     }
-    return target;
+    const edge: Edge = { node, target, on };
+    target.edges.add(edge);
+    return edge;
+  }
+
+  #removeEdge(edge: Edge): void {
+    const { target } = edge;
+    target.edges.delete(edge);
+    if (target.edges.size === 0) this.targets.delete(target.id);
+  }
+
+  #toEnd(task: Task): End {
+    const { outcome, cause, hasRun, isAllowed } = getEnding(task);
+    const { finishedSeq: seq, finishedAt } = task.status;
+    const isEarly = this.earlyEnds.has(task.id);
+    return { outcome, cause, hasRun, isAllowed, seq, at: finishedAt as ClusterTime, isEarly };
+  }
+
+  #changeEnd(target: Target, end: End | null): void {
+    for (const edge of target.edges) count(edge, -1);
+    target.end = end;
+    for (const edge of target.edges) count(edge, 1);
+    // A node can have two edges to one task, and both must be counted first.
+    for (const edge of target.edges) this.refresh(edge.node);
+  }
+
+  #detach(node: GraphNode): void {
+    this.steps.delete(node.heapIndex);
+    for (const edge of node.edges) this.#removeEdge(edge);
+    if (node.joined !== null) this.#removeEdge(node.joined);
   }
 
   #remove(task: Task): void {
     const { id } = task;
     const node = this.nodes.get(id) as GraphNode;
+    if (node.open > 0) this.addEarlyEnd(toEarlyEnd(node, node.edges.filter(isOpenEdge)));
     this.nodes.delete(id);
-    this.steps.delete(node.heapIndex);
-    for (const edge of node.edges) {
-      const { target } = edge;
-      target.edges.delete(edge);
-      if (target.edges.size === 0) this.targets.delete(target.id);
-    }
+    this.#detach(node);
     if (node.workflow !== null) {
       this.workflows.delete(id);
       this.dirty.set(id, null);
@@ -330,69 +490,130 @@ export class TaskGraph {
     const { parent } = node;
     if (parent === null) return;
     parent.members.delete(node);
-    parent.waiting.delete(node.waitingIndex);
-    this.#admit(parent);
+    if (node.isActive) parent.active--;
+    if (hasPlaces(parent)) this.#queueForPlace(parent, node);
     const { record } = parent;
-    const { outcome, cause } = getEnding(task);
+    const { outcome, cause, hasRun, isAllowed } = getEnding(task);
     record[outcome]++;
-    const isCause =
-      (outcome === 'failed' && (record.failed === 1 || record.causedBy === null)) ||
-      (outcome === 'cancelled' && record.failed === 0 && record.causedBy === null);
+    if (isAllowed) record.allowed++;
+    const failures = record.failed - record.allowed;
+    const isFailure = outcome === 'failed' && !isAllowed;
+    const isCause = isFailure
+      ? failures === 1 || record.causedBy === null
+      : outcome === 'cancelled' && failures === 0 && record.causedBy === null;
     if (isCause) record.causedBy = cause;
     this.update(parent, { lastFinishedAt: task.status.finishedAt as ClusterTime });
+    if (isFailure && (hasRun || cause === id) && parent.spec?.failFast && record.stop === null) {
+      const reason = `task ${cause} has failed, and ${record.id} has failFast`;
+      const stop: Stop = { outcome: 'cancelled', cause, reason, level: STOP_LEVELS.failFast };
+      this.update(parent, { stop, retry: null });
+    }
   }
 
-  /** Lets the oldest `maxParallel` elements start. */
-  #admit(entry: WorkflowEntry): void {
-    const { members, waiting } = entry;
-    while (
-      waiting.first !== undefined &&
-      members.size - waiting.items.length < getMaxParallel(entry)
-    )
-      this.refresh(waiting.remove() as GraphNode);
+  /** Updates whether an element waits for a place of `maxParallel`, and gives out the places. */
+  #queueForPlace(entry: WorkflowEntry, node: GraphNode): void {
+    const { members, waiting, admitted } = entry;
+    waiting.delete(node.waitingIndex);
+    admitted.delete(node.admittedIndex);
+    if (members.has(node) && !node.isActive && node.delayedUntil === NEVER) waiting.push(node);
+    const free = (entry.spec?.array?.maxParallel as number) - entry.active;
+    const move = (from: Heap<GraphNode>, to: Heap<GraphNode>): void => {
+      const moved = from.remove() as GraphNode;
+      to.push(moved);
+      this.refresh(moved);
+    };
+    while (waiting.first !== undefined && admitted.items.length < free) move(waiting, admitted);
+    while (waiting.first && admitted.first && olderFirst(waiting.first, admitted.first)) {
+      move(waiting, admitted);
+      move(admitted, waiting);
+    }
   }
 }
 
-const getMaxParallel = ({ spec }: WorkflowEntry): number => spec?.array?.maxParallel ?? NEVER;
+/** Whether it is an array with `maxParallel`. */
+export const hasPlaces = ({ spec }: WorkflowEntry): boolean => spec?.array?.maxParallel != null;
 
-const toEnd = (task: Task): Target['end'] => ({
-  ...getEnding(task),
-  seq: task.status.finishedSeq,
-  at: task.status.finishedAt as ClusterTime,
+export const toEarlyEnd = ({ id, queuedSeq }: GraphNode, edges: readonly Edge[]): EarlyEnd => ({
+  id,
+  queuedSeq,
+  waitsFor: edges.map(({ target }) => target.id),
 });
 
+export const isOpenEdge = ({ target: { end } }: Edge): boolean => end === null || end.isEarly;
+
+/**
+ * What the end of a dependency means for its dependent; null if nothing. broken: it ends. stale: it
+ * ends unless the dependency is retried. fired: the failure that it needs has occurred. aborted: a
+ * cancel has occurred in place of that failure.
+ */
 export function getEdgeState({ node, target: { end }, on }: Edge) {
-  if (end === null) return 'waiting';
-  if (isMet(on, end.outcome)) return 'met';
-  const isFinal = end.outcome === 'succeeded' || end.outcome === 'skipped';
-  return isFinal || end.seq > node.retriedSeq ? 'broken' : 'stale';
+  if (end === null) return null;
+  if (isMet(on, end)) return needsFailure(on) ? 'fired' : null;
+  if (needsFailure(on)) return on === 'failed' && end.outcome === 'cancelled' ? 'aborted' : null;
+  if (end.outcome === 'skipped') return 'skipped';
+  return end.seq > node.retriedSeq ? 'broken' : 'stale';
 }
 
 function count(edge: Edge, sign: 1 | -1): void {
+  const { node } = edge;
+  if (edge === node.joined) return;
+  node.readyAt = Math.max(node.readyAt, edge.target.end?.at ?? 0);
+  if (isOpenEdge(edge)) node.open += sign;
   const state = getEdgeState(edge);
-  edge.node.readyAt = Math.max(edge.node.readyAt, edge.target.end?.at ?? 0);
-  if (state === 'met') return;
-  edge.node.unmet += sign;
-  if (state !== 'waiting') edge.node[state] += sign;
+  if (state !== null) node[state] += sign;
 }
 
-const mustWait = ({ unmet, waitingIndex, parent }: GraphNode): boolean =>
-  unmet > 0 || waitingIndex >= 0 || parent?.isOpen === false;
-
-export const isHeld = (node: GraphNode): boolean => node.workflow !== null || mustWait(node);
-
-/** When a dependency or its workflow ends the task; Infinity if neither does. */
-export function getEndAt({ broken, stale, graceUntil, parent }: GraphNode): ClusterTime {
-  if (broken > 0 || parent?.record.stop != null) return 0;
-  return stale > 0 ? graceUntil : NEVER;
+/** The stop of its workflow, if that reaches the node. */
+export function getStop({ parent, survives }: GraphNode): Stop | null {
+  const stop = parent?.record.stop ?? null;
+  return stop !== null && stop.level > survives ? stop : null;
 }
 
-function getStepAt(node: GraphNode): ClusterTime {
-  if (node.workflow === null) return getEndAt(node);
-  const { record, members } = node.workflow;
-  const { stop } = record;
-  const isDone = members.size === 0 && (stop !== null || !(mustWait(node) || node.waitsForKey));
-  if (isDone || record.unexpanded > 0 || record.retryFrom !== null) return 0;
-  if (stop === null) return getEndAt(node);
-  return node.parent?.record.stop?.force === true && stop.force !== true ? 0 : NEVER;
+/** Whether the node is skipped once its dependencies have ended. A cancel by failFast is a failure. */
+function isSkipped({ skipped, needsFailure, fired, aborted, parent }: GraphNode): boolean {
+  const isAborted = aborted > 0 && parent?.record.stop?.level === STOP_LEVELS.failFast;
+  return skipped > 0 || (needsFailure && fired === 0 && !isAborted);
+}
+
+/** Whether the retry of its workflow has reopened the node, and has not reached all that follows. */
+export const waitsForRetry = ({ parent, queuedSeq }: GraphNode): boolean =>
+  parent?.record.retry != null &&
+  parent.spec?.array === undefined &&
+  queuedSeq > parent.record.retry.afterSeq;
+
+/** Whether anything but its dependencies and its own key keeps the node from starting. */
+export const isHeldByWorkflow = (node: GraphNode): boolean =>
+  node.waitingIndex >= 0 ||
+  node.parent?.isOpen === false ||
+  getStop(node) !== null ||
+  waitsForRetry(node);
+
+const mustWait = (node: GraphNode): boolean =>
+  node.open + node.broken + node.stale > 0 || isSkipped(node) || isHeldByWorkflow(node);
+
+export const isHeld = (node: GraphNode): boolean =>
+  node.workflow !== null || node.lacksKey || mustWait(node);
+
+/** Whether a member must look at its unique key, or at the end of the task that it has joined. */
+export const needsKeyStep = (node: GraphNode): boolean =>
+  node.lacksKey &&
+  node.joined?.target.end !== null &&
+  node.workflow?.record.stop == null &&
+  !mustWait(node);
+
+/** Whether the node is a workflow that can finish. */
+export function isDone(node: GraphNode): boolean {
+  const { record, members } = node.workflow as WorkflowEntry;
+  if (members.size > 0 || record.retry !== null) return false;
+  return record.stop !== null || !(node.waitsForKey || node.lacksKey || mustWait(node));
+}
+
+/** When a dependency or its workflow ends or stops the node; Infinity if neither does. */
+export function getEndAt(node: GraphNode): ClusterTime {
+  const stop = getStop(node);
+  const level = node.workflow?.record.stop?.level ?? 0;
+  if (level >= STOP_LEVELS.all) return stop !== null && stop.level > level ? 0 : NEVER;
+  if (stop !== null || node.broken > 0) return 0;
+  if (node.stale > 0) return node.graceUntil;
+  return node.open === 0 && isSkipped(node) ? 0 : NEVER;
 }

@@ -73,6 +73,18 @@ export const storeInput = (state: PayloadState, spec: TaskSpec): TaskSpec =>
 export const storeResult = (state: PayloadState, result: AttemptResult | null) =>
   result?.payload === undefined ? result : { ...result, payload: store(state, result.payload) };
 
+/** A result for another task, whose payload will get a record of its own. */
+export function copyResult(
+  { payloads }: PayloadState,
+  result: AttemptResult | null,
+  lookup: RecordLookup,
+): AttemptResult | null {
+  if (result?.payload === undefined) return result;
+  const data = payloads.get(result.payload.id, lookup);
+  invariant(data !== undefined, 'the payload of a task has a record', result.payload.id);
+  return { ...result, payload: { ...result.payload, id: 0, data } };
+}
+
 /** The payloads of a task's input and result. */
 export function payloadsOf({ input, status: { result } }: Task): Payload[] {
   const payloads = typeof input === 'string' ? [] : [input];

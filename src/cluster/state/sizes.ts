@@ -144,18 +144,21 @@ function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
   let bytes = ENTRY_BYTES + (parent?.length ?? 0) + dependsOn.length * EDGE_BYTES;
   bytes += valueBytes(dependsOn);
   if (workflow === undefined) return bytes;
-  const { uses, names, attached, inputs, matrix, parameters, template, members = [] } = workflow;
+  const { uses, names, inputs, matrix, parameters, template, members = [] } = workflow;
   for (const each of template === undefined ? members : [template])
     bytes += templateBytes(fromTemplate(each));
   return (
     bytes +
     WORKFLOW_BYTES +
-    valueBytes([uses, names, attached]) +
+    valueBytes([uses, names]) +
     valueBytes(inputs) +
     valueBytes(matrix) +
     valueBytes(parameters)
   );
 }
+
+/** Below the size of its task, so finishing a task always frees space. */
+export const earlyEndBytes = (edges: number): number => ENTRY_BYTES + edges * EDGE_BYTES;
 
 /** The size of an array's last element, with the average of the inputs, or 0 for other tasks. */
 export function elementBytes({ id, own }: TaskSpec): number {

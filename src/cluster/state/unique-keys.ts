@@ -3,21 +3,57 @@ import { Heap } from './heap.js';
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { invariant } from '../../model/invariant.js';
-import { FINISHED, type RetainedKey, type Task, handlerOf } from '../../model/model.js';
+import {
+  FINISHED,
+  type RetainedKey,
+  type Task,
+  handlerOf,
+  type Unique,
+} from '../../model/model.js';
 import { type GraphNode, isHeld, type TaskGraph } from './graph.js';
 import { dequeue, enqueue } from './queue.js';
 import { retainedKeyBytes } from './sizes.js';
 import { queueOf } from '../../model/queue.js';
 import { runsOnlyHandlers } from '../../model/scope.js';
 
-interface Holder {
+/** A task's claim on a key. */
+interface Claim {
   readonly taskId: TaskId;
+  readonly submittedRevision: number;
   readonly queuedSeq: number;
+}
+
+interface Holder extends Claim {
   /** Set if its task has finished. */
   readonly retained: RetainedEntry | null;
-  /** The task that gets the key when this one has finished. */
-  readonly next: { readonly taskId: TaskId; readonly queuedSeq: number } | null;
+  /** The task that gets the key when this one has finished. It was submitted later. */
+  readonly next: Claim | null;
 }
+
+/**
+ * The tasks that have had a key, kept while *contenders* exist: members with `replace` or `coalesce`
+ * that have not looked at the key yet. A contender must not run after a later submit has.
+ */
+export interface KeyHistory {
+  readonly id: string;
+  /** The latest submit is first. `lastSeq` was the cluster's queuedSeq when the key was taken. */
+  readonly claims: readonly (Claim & { readonly lastSeq: number })[];
+}
+/** There are several only if keys are taken against the order of the submits. */
+const MAX_KEPT_CLAIMS = 8;
+
+const toClaim = ({ id, submitted, queuedSeq }: Task): Claim => ({
+  taskId: id,
+  submittedRevision: submitted.revision,
+  queuedSeq,
+});
+const isLater = (a: Claim, b: Claim): boolean =>
+  (a.submittedRevision - b.submittedRevision || a.queuedSeq - b.queuedSeq) > 0;
+/** A key may be any text, so it is encoded. */
+const toHistoryId = (key: string): string => Buffer.from(key, 'utf16le').toString('base64url');
+
+export const replacesOthers = ({ onConflict }: Unique): boolean =>
+  onConflict === 'replace' || onConflict === 'coalesce';
 
 interface RetainedEntry extends RetainedKey {
   index: number;
@@ -87,6 +123,10 @@ export class UniqueKeys {
   readonly dirty = new Map<number, RetainedKey | null>();
   /** The size of all retained keys. */
   retainedBytes = 0;
+  /** The number of contenders for each key that has some. */
+  readonly #contenders = new Map<string, number>();
+  readonly histories = new Map<string, KeyHistory>();
+  readonly dirtyHistories = new Map<string, KeyHistory | null>();
 
   get size(): number {
     return this.#holders.size;
@@ -136,10 +176,14 @@ export class UniqueKeys {
 
   /** Gives an unfinished task its key, or lets it wait for the task that has it. */
   acquire(task: Task): void {
-    const { queuedSeq } = task;
-    if (task.own.unique === null) return;
-    const key = scopedKey(task, task.own.unique.key);
-    const claim = { taskId: task.id, queuedSeq };
+    const { unique, links } = task.own;
+    if (unique === null) return;
+    const key = scopedKey(task, unique.key);
+    if (links?.lacksKey) {
+      if (replacesOthers(unique)) this.#countContenders(key, 1);
+      return;
+    }
+    const claim = toClaim(task);
     const holder = this.#holders.get(key);
     if (holder === undefined || holder.retained !== null) {
       if (holder !== undefined) this.#free(key, holder);
@@ -148,25 +192,58 @@ export class UniqueKeys {
     }
     invariant(holder.next === null, 'one task at most waits for a unique key', key, task.id);
     // A restart may add the two tasks in either order.
-    if (holder.queuedSeq < queuedSeq) this.#holders.set(key, { ...holder, next: claim });
-    else
-      this.#holders.set(key, {
-        ...claim,
-        retained: null,
-        next: { taskId: holder.taskId, queuedSeq: holder.queuedSeq },
-      });
+    const [first, next] = isLater(claim, holder) ? [holder, claim] : [claim, holder];
+    this.#holders.set(key, { ...first, retained: null, next });
   }
 
-  /** Called when a task has finished. Returns the task that has waited for its key, or null. */
+  /** Called after `acquire`, except during a restore. `lastSeq` is the cluster's queuedSeq. */
+  recordClaim(task: Task, lastSeq: number): void {
+    const { unique, links } = task.own;
+    if (unique === null || links?.lacksKey || this.#contenders.size === 0) return;
+    const key = scopedKey(task, unique.key);
+    if (!this.#contenders.has(key)) return;
+    const id = toHistoryId(key);
+    const claim = { ...toClaim(task), lastSeq };
+    const later = this.histories.get(id)?.claims.filter((each) => isLater(each, claim)) ?? [];
+    const history = { id, claims: [...later, claim].slice(0, MAX_KEPT_CLAIMS) };
+    this.histories.set(id, history);
+    this.dirtyHistories.set(id, history);
+  }
+
+  /** A later submit that has the key, or has taken it since the contender was queued; or null. */
+  findLater(task: Task, key: string): TaskId | null {
+    const holder = this.#holders.get(key);
+    const claims = this.histories.get(toHistoryId(key))?.claims ?? [];
+    const rivals: Claim[] = claims.filter(({ lastSeq }) => lastSeq >= task.queuedSeq);
+    if (holder?.retained === null) rivals.push(holder.next ?? holder);
+    return rivals.find((rival) => isLater(rival, toClaim(task)))?.taskId ?? null;
+  }
+
+  #countContenders(key: string, change: 1 | -1): void {
+    const count = (this.#contenders.get(key) ?? 0) + change;
+    if (count > 0) this.#contenders.set(key, count);
+    else {
+      this.#contenders.delete(key);
+      const id = toHistoryId(key);
+      if (this.histories.delete(id)) this.dirtyHistories.set(id, null);
+    }
+  }
+
+  /** Undoes `acquire`. A holder must have finished. Returns the task that gets its key, or null. */
   release(task: Task, nowMs: ClusterTime): TaskId | null {
     const { id, submitted, queuedSeq } = task;
     const { unique } = task.own;
     const { state, replacedBy } = task.status;
     if (unique === null) return null;
     const key = scopedKey(task, unique.key);
+    if (task.own.links?.lacksKey) {
+      if (replacesOthers(unique)) this.#countContenders(key, -1);
+      return null;
+    }
     const holder = this.#holders.get(key);
     invariant(
-      holder !== undefined && FINISHED.has(state),
+      holder !== undefined &&
+        (holder.taskId === id ? FINISHED.has(state) : holder.next?.taskId === id),
       'an unfinished task has its unique key, or waits for it',
       id,
       key,
@@ -200,6 +277,7 @@ export class UniqueKeys {
     const item: RetainedEntry = { ...retained, index: -1 };
     this.#holders.set(retained.key, {
       taskId: retained.taskId,
+      submittedRevision: retained.submittedRevision,
       queuedSeq: retained.queuedSeq,
       retained: item,
       next: null,

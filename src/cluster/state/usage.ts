@@ -31,6 +31,7 @@ export const stateBytes = ({
 }: ClusterState): number =>
   usage.taskBytes +
   graph.reservedBytes +
+  graph.earlyEndBytes +
   optionPool.bytes +
   queues.bytes +
   schedules.bytes +

@@ -125,8 +125,8 @@ function Progress({ task: { progress, finishedAt } }: PartProps) {
 function Result({ task }: PartProps) {
   const { state, result, revision } = task;
   const { error = null, value = null, errors = [] } = result ?? {};
-  // The cluster writes the values of workflows, and of tasks that end because of another.
-  const hasValue = value !== null && !isWorkflow(task) && task.causedBy === undefined;
+  // The cluster writes the values of workflows.
+  const hasValue = value !== null && !isWorkflow(task);
   const text = useMemo(
     () => (hasValue ? stringifyJson(value, 2) : describePayload(result ?? {})),
     [revision],

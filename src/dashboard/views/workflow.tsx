@@ -41,24 +41,24 @@ export function Workflow({ id, query, scope }: DetailProps) {
     );
   const { state, canChange, cancelRequested, finishedAt, counts, size, notRetried } = workflow;
   const params = { id };
-  const body = { reason: 'cancelled in the dashboard' };
+  const body = { reason: 'cancelled in the dashboard', force: cancelRequested };
   return (
     <>
       <div class="title">
         <h1 class="id">{id}</h1>
         <State of={cancelRequested && finishedAt === null ? 'cancelling' : state} />
-        {canChange && finishedAt === null && !cancelRequested && (
+        {canChange && finishedAt === null && (
           <ConfirmButton
-            text="Cancel"
+            text={cancelRequested ? 'Cancel by force' : 'Cancel'}
             disabled={act.busy}
             act={() => act.run(() => callApi('cancelTask', { params, body }))}
           />
         )}
-        {canChange && (state === 'failed' || state === 'cancelled') && (
+        {canChange && finishedAt !== null && (state !== 'succeeded' || counts.failed > 0) && (
           <button
             type="button"
             class="first"
-            title="Runs the tasks again that have failed or were cancelled"
+            title="Runs the tasks again that have failed or were cancelled, and those after them"
             disabled={act.busy}
             onClick={() => act.run(() => callApi('retryTask', { params }))}
           >
@@ -193,7 +193,9 @@ function Details({ workflow }: { readonly workflow: WorkflowView }) {
           workflow.size > 0 &&
           `${array.from} to ${array.to}${array.maxParallel === null ? '' : `, at most ${count(array.maxParallel)} at once`}`,
         'Depends on': links(dependsOn.map(({ id }) => id)),
-        'Shared tasks': links(Object.values(workflow.attached)),
+        'Unique key': workflow.uniqueKey,
+        'Fails fast': workflow.failFast && 'Yes',
+        'Allowed failures': workflow.allowedFailures > 0 && count(workflow.allowedFailures),
         Queue: <a href={linkTo(['queues', queue])}>{queue}</a>,
         Labels: Object.entries(labels)
           .map((pair) => pair.join('='))

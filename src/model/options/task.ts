@@ -157,6 +157,17 @@ export const TASK_ROWS = {
     description: 'A program that ends with one of these codes is not tried again',
     syntax: 'exitCodes',
   }),
+  skipExitCodes: option(list(integer(1, 255), 255), {
+    default: [],
+    description: 'A program that ends with one of these codes is skipped, and so is what needs it',
+    see: 'workflows.md#failures-and-skips',
+    syntax: 'exitCodes',
+  }),
+  allowFailure: option(boolean, {
+    default: false,
+    description: 'If it fails, its dependents still run and its workflow can succeed',
+    see: 'workflows.md#failures-and-skips',
+  }),
   timeout: option(duration({ max: '365d' }), {
     default: 0,
     description: 'The longest run of one attempt, or 0 for no limit',

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import type { SerializedError, TaskStatus } from '../../model/model.js';
+import { CONDITIONS, type SerializedError, type TaskStatus } from '../../model/model.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
@@ -12,7 +12,7 @@ import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js
 /** Exported so that OpenAPI has it as a named schema. */
 export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);
 
-const ConditionSchema = Type.Enum(['succeeded', 'failed', 'finished']);
+const ConditionSchema = Type.Enum(CONDITIONS);
 export const DependsOn = Type.Array(
   Type.Union([
     Id,
@@ -80,6 +80,9 @@ export const TaskRequestSchema = Type.Object(
     ...requestFields(REQUEST_ROWS),
     dependsOn: Type.Optional(DependsOn),
     array: Type.Optional(ArraySchema),
+    failFast: Type.Optional(
+      Type.Boolean({ description: 'For an array or workflow: its first failure cancels the rest' }),
+    ),
   },
   closed,
 );
@@ -120,6 +123,7 @@ export const AttemptOutcomeSchema = Type.Enum([
   'cancelled',
   'released',
   'postponed',
+  'skipped',
   'rejected',
   'lost',
 ]);
@@ -288,6 +292,7 @@ const TaskLinksSchema = Type.Partial(
       description: 'For a workflow or array: whether the caller may cancel and retry it',
     }),
     causedBy: Type.String({ description: 'The root cause, if it ended because of another task' }),
+    joined: Type.String({ description: 'The holder of its unique key, whose end it shares' }),
   }),
 );
 /**

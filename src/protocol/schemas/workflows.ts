@@ -38,6 +38,8 @@ export const WorkflowDefinitionSchema = Type.Object(
         'Values that all its tasks get. null marks one that must be given, and is rejected',
       ),
     ),
+    unique: TaskRequestSchema.properties.unique,
+    failFast: TaskRequestSchema.properties.failFast,
   },
   closed,
 );
@@ -81,9 +83,9 @@ export const WorkflowViewSchema = Type.Object({
   size: Type.Integer({ description: 'The number of its tasks. An array in it counts as one' }),
   counts: Type.Object(Counts, { description: 'They add up to `size`, whatever the retention' }),
   array: Nullable(Type.Object({ from: Count, to: Count, maxParallel: Nullable(Count) })),
-  attached: Type.Record(Type.String(), Type.String(), {
-    description: 'The names of tasks that were not created, with the holders of their unique keys',
-  }),
+  allowedFailures: Type.Integer({ description: 'How many of the failed tasks may fail' }),
+  failFast: Type.Boolean(),
+  uniqueKey: Nullable(Type.String()),
   dependsOn: Type.Array(DependencyViewSchema),
   queue: Type.String(),
   labels: Type.Record(Type.String(), Type.String()),
@@ -117,7 +119,9 @@ export type SubmittedWorkflow = Static<typeof SubmittedWorkflowSchema>;
 export const WorkflowTaskSchema = Type.Object({
   id: Type.String(),
   state: Type.Union([TaskStateSchema, Type.Null()], { description: 'null if it was purged' }),
-  skipped: Type.Boolean({ description: 'It was cancelled, as a failure did not occur' }),
+  skipped: Type.Boolean({ description: 'It is `cancelled`, as there was no need to run it' }),
+  allowed: Type.Boolean({ description: 'It has failed, and `allowFailure` covers that' }),
+  joined: Nullable(Type.String({ description: 'The holder of its key, whose end it shares' })),
   isArray: Type.Boolean(),
   matrix: Type.Optional(
     Type.Record(Type.String(), Type.String(), { description: "Its values of the array's matrix" }),

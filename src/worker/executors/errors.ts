@@ -27,6 +27,20 @@ export class NonRetryableError extends Error {
   }
 }
 
+/**
+ * A handler throws this when there is nothing to do. Its task ends as skipped, and so do the tasks
+ * that need its success. Their workflow can still succeed.
+ */
+export class SkipError extends NonRetryableError {
+  /** Marks the error for the cluster. */
+  readonly code = 'skipped';
+  /** Takes the arguments of `Error`. */
+  constructor(message = 'there is nothing to do', options?: ErrorOptions) {
+    super(message, options);
+    this.name = 'SkipError';
+  }
+}
+
 /** Global, because the `quorate` command and a handler module each have a copy of this code. */
 const POSTPONE = Symbol.for('quorate.postpone');
 

@@ -1,8 +1,8 @@
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { CommandBatch, Outcome } from '../../../src/model/command.js';
 import type { Event } from '../../../src/model/event.js';
-import type { TaskId } from '../../../src/model/ids.js';
-import type { TaskLinks } from '../../../src/model/model.js';
+import type { TaskSpec } from '../../../src/model/model.js';
+import { fromTemplate } from '../../../src/model/workflow.js';
 import { fail } from '../failure.js';
 import { isInstanceId } from './services.js';
 import { isTaskEvent } from '../../../src/model/kind.js';
@@ -19,6 +19,9 @@ interface Model {
   /** null unless it is a workflow. */
   members: Model[] | null;
   readonly maxParallel: number;
+  readonly allowFailure: boolean;
+  readonly failFast: boolean;
+  readonly hasKey: boolean;
   /** null until it is created. */
   state: string | null;
   isStopping: boolean;
@@ -27,12 +30,15 @@ interface Model {
 
 const isFinished = (state: string | null | undefined): boolean =>
   state === 'succeeded' || state === 'failed' || state === 'cancelled';
+const needsFailure = (on: string): boolean => on === 'failed' || on === 'ranAndFailed';
+const isStopped = ({ parent, dependsOn }: Model): boolean =>
+  parent?.isStopping === true && !dependsOn.some(({ on }) => on === 'always');
 const isActive = ({ state }: Model): boolean => state === 'assigned' || state === 'running';
 
 /**
  * Checks dependencies, workflows and arrays against a model that is built from the submits and the
  * events of tasks. The model never forgets a task, so it also shows that retention changes nothing.
- * It does not know unique keys.
+ * It checks what must hold under any faults. The exact rules are in test/workflow-model.ts.
  */
 export class WorkflowChecker {
   readonly stats = {
@@ -46,7 +52,7 @@ export class WorkflowChecker {
   readonly #models = new Map<string, Model>();
   readonly #unfinished = new Set<Model>();
   /** The submits of this batch that no event has announced yet. */
-  readonly #upcoming = new Map<string, TaskLinks | null>();
+  readonly #upcoming = new Map<string, TaskSpec>();
   #nowMs = 0;
 
   /** Called before the events of the batch. */
@@ -54,14 +60,13 @@ export class WorkflowChecker {
     this.#nowMs = Math.max(this.#nowMs, at);
     for (const [index, command] of commands.entries())
       if (command.type === 'submit' && outcomes[index]?.code === 'submitted')
-        if (isWorkflowId(command.task.id))
-          this.#upcoming.set(command.task.id, command.task.own.links);
+        if (isWorkflowId(command.task.id)) this.#upcoming.set(command.task.id, command.task);
   }
 
   event({ kind, id, action, before, after }: Event): void {
     if (!isTaskEvent({ kind }) || after === null || !isWorkflowId(id)) return;
     if (before === null && this.#upcoming.has(id)) {
-      this.#add(id, this.#upcoming.get(id) ?? null, null);
+      this.#add(id, this.#upcoming.get(id), null);
       this.#upcoming.delete(id);
       this.stats.submitted++;
     }
@@ -74,14 +79,22 @@ export class WorkflowChecker {
     const isEnd = isFinished(after) && task.members === null;
     const isStop = before === after && task.members !== null;
     if ((isEnd || isStop) && action === 'workflow') {
-      if (!task.parent?.isStopping && this.#findViolated(task) === undefined)
-        fail('no task ends without a cause', `${id} is ended, but could still run`);
+      const hasCause =
+        task.hasKey ||
+        task.parent?.isStopping ||
+        (task.parent?.failFast && task.parent.members?.some(({ state }) => state === 'failed')) ||
+        task.dependsOn.some(({ id, on }) => {
+          const state = this.#models.get(id)?.state;
+          return isFinished(state) && (state !== 'succeeded' || needsFailure(on));
+        });
+      if (!hasCause) fail('no task ends without a cause', `${id} is ended, but could still run`);
       this.stats.ended++;
     }
     if (isStop) task.isStopping = true;
     if (isFinished(after) && task.members !== null) this.#checkEnd(task, task.members, after);
     if (isFinished(before)) {
-      if (before === 'succeeded') fail('workflows', `${id} runs again after its success`);
+      if (before === 'succeeded' && task.parent === null && task.members === null)
+        fail('workflows', `${id} runs again after its success`);
       if (isFinished(task.parent?.state))
         fail('workflows', `${id} runs again without its workflow`);
       task.retriedAt = this.#nowMs;
@@ -94,28 +107,22 @@ export class WorkflowChecker {
   }
 
   /** Called after the events of the batch. */
-  settled({ graph, tasks, nowMs }: ClusterState): void {
+  settled({ graph, nowMs }: ClusterState): void {
     const CHECK = 'nothing is left waiting';
     if (graph.dueAt <= nowMs) return;
     for (const task of this.#unfinished) {
-      const { id, members, parent } = task;
+      const { id, members, dependsOn } = task;
       if (task.state !== 'pending') continue;
       if (members?.some(({ state }) => state === null)) fail(CHECK, `${id} is not whole`);
-      const mustEnd =
-        parent?.isStopping === true ||
-        (this.#findViolated(task) !== undefined && nowMs >= task.retriedAt + GRACE_MS);
+      const isViolated = dependsOn.some(
+        (each) => !this.#isMet(each) && this.#models.get(each.id)?.state === 'failed',
+      );
+      const mustEnd = isStopped(task) || (isViolated && nowMs >= task.retriedAt + GRACE_MS);
       if (mustEnd && !task.isStopping) fail(CHECK, `${id} can never run, but is still pending`);
-      const isReady = this.#findUnmet(task) === undefined && !task.isStopping;
-      if (members !== null) {
-        if ((isReady || task.isStopping) && members.every(({ state }) => isFinished(state)))
-          fail(CHECK, `all tasks of ${id} have finished, but it has not`);
-      } else if (isReady && !mustEnd && tasks.get(id as TaskId)?.queued === 'blocked') {
-        const admitted = parent?.members?.filter(
-          (each) => !isFinished(each.state) && tasks.get(each.id as TaskId)?.queued !== 'blocked',
-        );
-        if (admitted?.length !== parent?.maxParallel || parent === null)
-          fail(CHECK, `${id} may start, but is not queued`);
-      }
+      const isFree =
+        task.isStopping || (dependsOn.length === 0 && task.parent === null && !task.hasKey);
+      if (isFree && members?.every(({ state }) => isFinished(state)))
+        fail(CHECK, `all tasks of ${id} have finished, but it has not`);
     }
   }
 
@@ -128,8 +135,9 @@ export class WorkflowChecker {
     return owner.dependsOn.flatMap((each) => leaves(this.#models.get(each.id) as Model));
   }
 
-  #add(id: string, links: TaskLinks | null, parent: Model | null): Model {
-    const { array, members } = links?.workflow ?? {};
+  #add(id: string, spec: TaskSpec | undefined, parent: Model | null): Model {
+    const links = spec?.own.links;
+    const { array, members, failFast = false } = links?.workflow ?? {};
     const model: Model = {
       id,
       dependsOn: (links?.dependsOn ?? []).map((each) => {
@@ -139,33 +147,32 @@ export class WorkflowChecker {
       parent,
       members: members === undefined && array === undefined ? null : [],
       maxParallel: array?.maxParallel ?? Number.POSITIVE_INFINITY,
+      allowFailure: spec?.options.allowFailure === true,
+      failFast,
+      hasKey: spec?.own.unique != null,
       state: null,
       isStopping: false,
       retriedAt: Number.NEGATIVE_INFINITY,
     };
     this.#models.set(id, model);
     for (const member of members ?? [])
-      model.members?.push(this.#add(id + member.id, member.links ?? null, model));
+      model.members?.push(this.#add(id + member.id, fromTemplate(member), model));
     for (let index = array?.from ?? 0; index <= (array?.to ?? -1); index++)
-      model.members?.push(this.#add(`${id}:${index}`, null, model));
+      model.members?.push(this.#add(`${id}:${index}`, undefined, model));
     return model;
   }
 
+  /** Events do not tell a skip from a cancel, nor why a task has failed. */
   #isMet({ id, on }: Model['dependsOn'][number]): boolean {
-    const state = this.#models.get(id)?.state;
-    return on === 'finished' ? isFinished(state) : on === state;
+    const { state, allowFailure } = this.#models.get(id) ?? {};
+    if (state === 'failed' && on.startsWith('succeeded')) return allowFailure === true;
+    return on === 'succeeded' ? state === on : isFinished(state);
   }
 
   /** A dependency of the task or its workflows that is not met. */
   #findUnmet(task: Model): string | undefined {
     const own = task.dependsOn.find((each) => !this.#isMet(each));
     return own?.id ?? (task.parent === null ? undefined : this.#findUnmet(task.parent));
-  }
-
-  #findViolated({ dependsOn }: Model): string | undefined {
-    return dependsOn.find(
-      (each) => isFinished(this.#models.get(each.id)?.state) && !this.#isMet(each),
-    )?.id;
   }
 
   #checkStart(task: Model): void {
@@ -175,7 +182,13 @@ export class WorkflowChecker {
     if (unmet !== undefined)
       fail(CHECK, `${id} starts while ${unmet} is ${this.#models.get(unmet)?.state}`);
     if (members !== null) fail(CHECK, `workflow ${id} is assigned to a node`);
-    if (parent?.isStopping || parent?.parent?.isStopping)
+    const triggers = dependsOn.filter(({ on }) => needsFailure(on));
+    if (
+      triggers.length > 0 &&
+      triggers.every(({ id }) => this.#models.get(id)?.state === 'succeeded')
+    )
+      fail(CHECK, `${id} starts without a failure`);
+    if (isStopped(task) || (parent !== null && isStopped(parent)))
       fail(CHECK, `${id} starts in a cancelled workflow`);
     const active = (parent?.members?.filter(isActive).length ?? 0) + 1;
     if (active > (parent?.maxParallel ?? active)) fail(CHECK, `${id} starts as one of ${active}`);
@@ -186,8 +199,10 @@ export class WorkflowChecker {
   #checkEnd({ id, isStopping }: Model, members: readonly Model[], state: string): void {
     const open = members.find((member) => !isFinished(member.state));
     if (open !== undefined) fail('workflows', `${id} ends while ${open.id} is ${open.state}`);
-    const hasFailed = members.some((member) => member.state === 'failed');
-    if ((state === 'failed') !== hasFailed && (!isStopping || state === 'succeeded'))
+    const failures = members.filter((member) => member.state === 'failed');
+    const isWrong =
+      state === 'failed' ? failures.length === 0 : failures.some((each) => !each.allowFailure);
+    if (isWrong && (!isStopping || state === 'succeeded'))
       fail(
         'workflows',
         `${id} is ${state}, and its tasks are ${members.map((each) => each.state)}`,

@@ -2,7 +2,7 @@ import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { MAX_STEPS_PER_BATCH } from '../../../src/cluster/commands/workflows.js';
+import { MAX_STEPS_PER_BATCH } from '../../../src/cluster/commands/members/steps.js';
 import { EventTail } from '../../../src/cluster/queries/events.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { listResults } from '../../../src/cluster/queries/workflows.js';

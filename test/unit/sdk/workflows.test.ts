@@ -1,4 +1,4 @@
-/** Workflows and arrays through the SDK and the API. D1 to D13 are cases that other systems get wrong. */
+/** Workflows and arrays through the SDK and the API. D1 to D15 are cases that other systems get wrong. */
 import { containing } from '../../pattern.js';
 import t, { type Test } from '../../exact-tap.js';
 import {
@@ -96,7 +96,6 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
   for (const id of ['gone', 'w:taken']) await client.run('step', undefined, { id });
   await client.deleteTask('gone');
   await client.upsertQueue('small', { maxPending: 1 });
-  await client.submit('step', undefined, { id: 'holder', unique: 'key', delay: '1h' });
   const task = (id: string, more: object = {}) => ({ id, run: step, ...more });
   const array = { from: 1, to: 60_000 };
   const names = Array.from({ length: 450 }, (_, index) => `n${index}`);
@@ -115,7 +114,7 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
     [[task('a', { dependsOn: ['w'] })], 'dependencyNotFound', /depends on w,/],
     [[task('first')], 'invalidRequest', /two tasks are named first/],
     [[task('taken')], 'taskConflict', /w:taken/],
-    [[task('a', { unique: 'key' })], 'uniqueConflict', /holder/],
+    [[task('a', { failFast: true })], 'invalidRequest', /for an array or a whole workflow/],
     [[task('a', { deadline: 1e12 })], 'deadlineExceeded', /w:a/],
     [[task('a', { queue: 'small' }), task('b', { queue: 'small' })], 'queueFull', /small/],
     [[task('a', { array }), task('b', { array })], 'invalidRequest', /120000 elements/],
@@ -140,7 +139,7 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
   });
   t.strictSame(
     (await client.listTasks()).tasks.map(({ id }) => id),
-    ['holder', 'a:3', 'w:taken'],
+    ['a:3', 'w:taken'],
   );
 });
 
@@ -201,7 +200,7 @@ t.test('a workflow whose failure handler is not needed succeeds', async (t) => {
 });
 
 t.test(
-  'D2: results outlive deletes, purges and retention for as long as they are needed',
+  'D2, D14: results outlive deletes, purges and retention for as long as they are needed',
   async (t) => {
     const { cluster, client } = await start(t);
     for (const queue of ['step', 'square'])
@@ -267,7 +266,7 @@ for (const order of ['abc', 'cba', 'bca'])
     },
   );
 
-t.test('D7: retry reports what ended because of a task, and can include it', async (t) => {
+t.test('D7, D15: retry reports what ended because of a task, and can include it', async (t) => {
   const { cluster, client, failing, statesOf } = await start(t);
   failing.add('a');
   await client.submitMany([
@@ -369,16 +368,46 @@ t.test('D11: a delay passes while the dependency runs', async (t) => {
   t.strictSame(seconds, { a: 0, short: 3, long: 4 });
 });
 
-t.test('D13: dependents attach to the task that holds the unique key', async (t) => {
+t.test('D10: an element cannot depend on its twin in another array', async (t) => {
+  const { client } = await start(t);
+  const array = { from: 1, to: 3 };
+  const tasks = [
+    { id: 'a', run: step, array },
+    { id: 'b', run: step, array, dependsOn: ['a:1'] },
+  ];
+  await t.rejects(client.submitWorkflow({ tasks }), { code: 'dependencyNotFound' });
+});
+
+t.test('D13: a step stays in its graph, and ends as the holder of its key does', async (t) => {
   const { cluster, client, started } = await start(t);
   const unique = { key: 'k', onConflict: 'ignore' } as const;
-  await client.submit('step', { value: 7 }, { id: 'holder', unique, delay: '1s' });
+  await client.submit('step', { value: 7 }, { id: 'holder', unique, delay: '3s' });
   const flow = client.workflow('w');
-  const shared = flow.add('step', { value: 8 }, { id: 'shared', unique });
+  const first = flow.add('step', { sleep: '1s' }, { id: 'first' });
+  const shared = flow.add('step', { value: 8 }, { id: 'shared', unique, dependsOn: [first] });
   const sum = flow.add('sum', undefined, { dependsOn: [shared] });
-  t.match(await flow.submit(), { size: 1, attached: { shared: 'holder' } });
+  t.match(await flow.submit(), { size: 3 });
+  await cluster.advance('2s');
+  t.match(await client.explain('w:shared'), { summary: /will end as/, waitsFor: ['holder'] });
   await cluster.advance('1s');
-  t.strictSame([await shared.result(), await sum.result(), started], [7, { total: 7 }, ['holder']]);
+  t.strictSame(
+    [await shared.result(), await sum.result(), started],
+    [7, { total: 7 }, ['w:first', 'holder']],
+  );
+  t.equal((await client.getTask('w:shared')).joined, 'holder');
+});
+
+t.test('a large result that a step has shared outlives its holder', async (t) => {
+  const { cluster, client } = await start(t);
+  const unique = { key: 'k', onConflict: 'ignore' } as const;
+  const value = 'large '.repeat(20_000);
+  await client.submit('step', { value }, { id: 'holder', unique, delay: '1s' });
+  const flow = client.workflow('w');
+  const shared = flow.add('step', undefined, { unique });
+  await flow.submit();
+  await cluster.advance('1s');
+  await client.deleteTask('holder');
+  t.equal(await shared.result(), value);
 });
 
 t.test('a cancel stops running tasks first, and explain follows the chain', async (t) => {

@@ -18,5 +18,5 @@ export const command = (): Command =>
     .option('--reason <text>', 'the reason, which is stored with the task')
     .option(
       '--force',
-      'release its slots, key and limits at once, even if its code still runs; an exclusive task waits out its lease',
+      'release its slots, key and limits at once, even if its code still runs; an exclusive task waits out its lease. Of a workflow, cancel the cleanup tasks too',
     );

@@ -1,4 +1,6 @@
 import type { Command } from 'commander';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { RetriedTask } from '../../../protocol/schemas/tasks.js';
 import { colorizeState, printStderr } from '../../lib/output.js';
 import {
   createBulkCommand,
@@ -11,15 +13,27 @@ const MAX_SHOWN = 10;
 export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean }> = {
   name: 'retry',
   description:
-    'Run failed or cancelled tasks again, with all their attempts: the given ones, or all that match the flags. Of a workflow or array, only what did not succeed runs again.',
+    'Run failed or cancelled tasks again, with all their attempts: the given ones, or all that match the flags. In a workflow, what follows them runs again too.',
   states: ['failed', 'cancelled'],
   done: 'tried again',
   example: '--state failed --handler resize --since 2h',
   keepsOrder: true,
-  act: async (client, taskId, { dependents = false }) => {
-    const task = await client.retry(taskId, { dependents });
+  act: async (client, taskId, { dependents = false, state }) => {
+    const task = await client
+      .retry(taskId, { dependents })
+      .catch((error: unknown): Promise<RetriedTask> => {
+        // A selected task may have run again already, with an earlier one of its workflow.
+        if (
+          state === undefined ||
+          !(error instanceof QuorateError) ||
+          error.code !== 'taskFinished'
+        )
+          throw error;
+        return client.getTask(taskId);
+      });
     const ids = task.dependents ?? [];
-    if (ids.length > 0)
+    // A selection by state has its own dependents, as they end in the state of their cause.
+    if (ids.length > 0 && (dependents || state === undefined))
       printStderr(
         `${dependents ? 'also tried again' : 'ended because of it, and need a retry of their own or --dependents'}: ${ids.slice(0, MAX_SHOWN).join(', ')}${ids.length > MAX_SHOWN ? ', ...' : ''}`,
       );
@@ -31,5 +45,5 @@ export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean }> = {
 export const command = (): Command =>
   createBulkCommand(RETRY).option(
     '--dependents',
-    'also run the tasks again that ended because of it',
+    'also run the tasks again that ended because of it outside its workflow, and those that succeeded behind its allowed failure',
   );

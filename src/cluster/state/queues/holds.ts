@@ -36,6 +36,8 @@ export function findHold(state: ClusterState, task: TaskEntry, nowMs: ClusterTim
   if (blocker !== null) return hold('dependency', null, null, blocker);
   if (state.graph.holds(task)) return hold('dependency');
   if (dueAt(task) > nowMs) return hold(delayReason(task), null, dueAt(task));
+  // An element that has just become due must get a place of `maxParallel` first.
+  if (task.own.links?.isDelayed) return hold('dependency');
   const queue = task.schedulingClass.queueEntry;
   const queueHold = findQueueHold(state, queue, nowMs);
   if (queueHold !== null || task.own.group === '') return queueHold;

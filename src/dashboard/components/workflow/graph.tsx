@@ -14,8 +14,11 @@ const SIZES = {
 } as const;
 const LABEL = { width: 76, height: 16 } as const;
 const CONDITIONS: { readonly [on: string]: string } = {
+  succeededOrSkipped: 'or skipped',
   failed: 'on failure',
+  ranAndFailed: 'if it ran and failed',
   finished: 'on any end',
+  always: 'always',
 };
 
 interface Props {

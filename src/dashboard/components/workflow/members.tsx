@@ -137,32 +137,38 @@ const MemberTable = ({
       </tr>
     </thead>
     <tbody>
-      {tasks.map(({ id, isArray, nodeId, causedBy, attempt, startedAt, finishedAt, state }) => (
-        <tr key={id}>
-          <th scope="row">
-            <a class="id" href={linkTo([isArray ? 'workflows' : 'tasks', id])}>
-              {id}
-            </a>
-          </th>
-          <td>
-            {causedBy !== null ? (
-              <>
-                {isArray ? 'ended' : 'not run'} because of <TaskLink id={causedBy} />
-              </>
-            ) : nodeId !== null && showsNodes ? (
-              <a href={linkTo(['nodes', nodeId])}>{nodeId}</a>
-            ) : (
-              (nodeId ?? '–')
-            )}
-          </td>
-          <td class="number wide">{attempt}</td>
-          <td class="number">
-            {startedAt === null || state === 'pending'
-              ? '–'
-              : duration((finishedAt ?? clusterNow()) - startedAt)}
-          </td>
-        </tr>
-      ))}
+      {tasks.map(
+        ({ id, isArray, nodeId, causedBy, joined, attempt, startedAt, finishedAt, state }) => (
+          <tr key={id}>
+            <th scope="row">
+              <a class="id" href={linkTo([isArray ? 'workflows' : 'tasks', id])}>
+                {id}
+              </a>
+            </th>
+            <td>
+              {causedBy !== null ? (
+                <>
+                  {isArray ? 'ended' : 'not run'} because of <TaskLink id={causedBy} />
+                </>
+              ) : joined !== null ? (
+                <>
+                  ends as <TaskLink id={joined} />
+                </>
+              ) : nodeId !== null && showsNodes ? (
+                <a href={linkTo(['nodes', nodeId])}>{nodeId}</a>
+              ) : (
+                (nodeId ?? '–')
+              )}
+            </td>
+            <td class="number wide">{attempt}</td>
+            <td class="number">
+              {startedAt === null || state === 'pending'
+                ? '–'
+                : duration((finishedAt ?? clusterNow()) - startedAt)}
+            </td>
+          </tr>
+        ),
+      )}
     </tbody>
   </table>
 );

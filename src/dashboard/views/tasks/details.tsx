@@ -59,6 +59,7 @@ function getLinks(task: TaskView): Row[] {
       ]),
     ],
     ['Caused by', link('tasks', task.causedBy)],
+    ['Ends as', link('tasks', task.joined)],
     ['Replaced by', link('tasks', task.replacedBy)],
   ];
 }

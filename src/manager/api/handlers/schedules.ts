@@ -28,7 +28,7 @@ import { type Caller, redactFor } from '../access/roles.js';
 import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
-import { parseOptions, timeMs } from './task-options.js';
+import { parseOptions } from './task-options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
@@ -40,7 +40,6 @@ import { workflowOf } from '../../../model/workflow.js';
 import { toWorkflowSpec } from './workflows/workflow-spec.js';
 import type { Values } from '../../../model/options/option.js';
 import { SCHEDULE_ROWS } from '../../../model/options/schedule.js';
-import { TASK_ROWS } from '../../../model/options/task.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { findDenial } from '../../../model/permissions.js';
 import { toTemplateInput } from '../../../cluster/codec/payload.js';
@@ -260,12 +259,8 @@ async function toScheduledTask(
           ['workflow', 'tasks', index, name],
           `task ${member.id} has ${name}, which would be the same time in every run: remove it, or use delay or timeout`,
         );
-  const { unique = null, ...definition } = withScheduleOptions(body, workflow);
-  const options = {
-    id: runId,
-    maxBytes: deps.maxTaskBytes,
-    unique: TASK_ROWS.unique.toStored(unique, timeMs),
-  };
+  const definition = withScheduleOptions(body, workflow);
+  const options = { id: runId, maxBytes: deps.maxTaskBytes };
   const { spec, bytes } = await toWorkflowSpec(deps, definition, options, caller).catch(
     (error: unknown) => {
       throw nestError(['workflow'], error);

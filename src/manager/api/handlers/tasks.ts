@@ -22,7 +22,6 @@ import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
 import { requireDuration, timeMs } from './task-options.js';
 import { canSee, inScope } from '../../../model/scope.js';
-import { getCause } from '../../../model/workflow.js';
 import { visitDependents } from './workflows/cascades.js';
 import type { Command } from '../../../model/command.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
@@ -149,13 +148,16 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     retryTask: async ({ params, query }, { caller = null }) => {
       await replica.read();
       const task = requireTask(replica, params.id, caller);
-      const command: Command = { type: 'retry', taskId: toTaskId(params.id) };
+      const shouldRetry = query.dependents === 'retry';
+      const command: Command = {
+        type: 'retry',
+        taskId: task.id,
+        ...(shouldRetry && { dependents: true }),
+      };
       const outcome = await proposeOne(replica, command, caller, taskBytes(task));
       if (outcome.code !== 'taskFinished') requireSuccess(outcome, { replica, command, caller });
       const view = getView(caller, params.id);
-      const shouldRetry = query.dependents === 'retry';
-      const cause = getCause(task) ?? task.id;
-      const dependents = await visitDependents(replica, cause, shouldRetry, caller);
+      const dependents = await visitDependents(replica, task, shouldRetry, caller);
       // A task that has succeeded is no error if dependents were retried: an earlier retry of the
       // task may have left them out.
       if (!shouldRetry || dependents.length === 0)

@@ -4,7 +4,7 @@ import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/model.js';
 import { canSee } from '../../../../model/scope.js';
-import { workflowOf, workflowSize } from '../../../../model/workflow.js';
+import { getCause, workflowOf, workflowSize } from '../../../../model/workflow.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { withCaller, proposeOrThrow } from '../outcomes.js';
@@ -15,16 +15,19 @@ const MAX_REPORTED_DEPENDENTS = 1000;
 const RETRIES_PER_BATCH = 250;
 
 /**
- * Returns the first ids of the tasks that ended because of `cause`. With `shouldRetry` it retries all
- * of them, in the order in which they ended, and returns those for which that worked.
+ * Returns the first ids of the tasks that ended for the same cause as `retried`, except those
+ * that the retry of its workflow reopens. With `shouldRetry` it retries all of them,
+ * in the order in which they ended, and returns those for which that worked.
  */
 export async function visitDependents(
   replica: Replica,
-  cause: TaskId,
+  retried: Task,
   shouldRetry: boolean,
   caller: Caller | null,
 ): Promise<string[]> {
   const { finishedSeq: last } = replica.state;
+  const cause = getCause(retried) ?? retried.id;
+  const workflowId = getRetryingWorkflow(replica, retried.id);
   const ids: string[] = [];
   for (let from: number | null = 1; from !== null && from <= last; ) {
     const page = findEndedBy({ state: replica.state, lookup: replica.finished }, cause, from);
@@ -34,6 +37,7 @@ export async function visitDependents(
         // Workflows are skipped, because retrying a member reopens its workflow.
         task.status.finishedSeq <= last &&
         task.options.kind !== 'workflow' &&
+        !(workflowId !== undefined && task.id.startsWith(`${workflowId}:`)) &&
         canSee(caller?.queues, task),
     );
     if (!shouldRetry) ids.push(...tasks.map((task) => task.id));
@@ -48,6 +52,13 @@ export async function visitDependents(
     }
   }
   return ids.slice(0, MAX_REPORTED_DEPENDENTS);
+}
+
+/** The outermost workflow around a task, if its retry is still in progress. */
+function getRetryingWorkflow({ state: { graph } }: Replica, id: TaskId): TaskId | undefined {
+  let node = graph.nodes.get(id);
+  while (node?.parent?.node != null) node = node.parent.node;
+  return node?.workflow?.record.retry == null ? undefined : node.id;
 }
 
 /** Deletes the members of a workflow that has just been deleted. */

@@ -1,7 +1,7 @@
 import { createSpec, optionsOf, withOptions } from '../../../../model/spec.js';
 import { createHash } from 'node:crypto';
 import { toTemplate } from '../../../../cluster/commands/links.js';
-import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/workflows.js';
+import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/members/steps.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import { RawNumber, stringifyJson } from '../../../../model/json-numbers.js';
@@ -34,8 +34,8 @@ import { encodeValue } from '../../../../payload.js';
 
 export const MAX_ID_LENGTH = 128;
 
-export const hasLinks = ({ dependsOn, array }: TaskRequest): boolean =>
-  array !== undefined || (dependsOn !== undefined && dependsOn.length > 0);
+export const hasLinks = ({ dependsOn, array, failFast }: TaskRequest): boolean =>
+  array !== undefined || failFast === true || (dependsOn !== undefined && dependsOn.length > 0);
 
 export const parseDependencies = (dependsOn: TaskRequest['dependsOn'] = []): Dependency[] =>
   dependsOn.map((each) => {
@@ -47,7 +47,7 @@ export const parseDependencies = (dependsOn: TaskRequest['dependsOn'] = []): Dep
 
 /** Returns what is wrong, or null. `maxDependencies` is higher within a workflow. */
 export function validateLinks(
-  { dependsOn, array, unique, run }: Partial<TaskRequest>,
+  { dependsOn, array, failFast, run }: Partial<TaskRequest>,
   id: string,
   maxDependencies = MAX_EARLIER_DEPENDENCIES,
 ): FieldProblem | null {
@@ -64,7 +64,10 @@ export function validateLinks(
       ['dependsOn'],
       `it has ${seen.size} tasks, and at most ${maxDependencies} are allowed: depend on their workflow or array instead`,
     );
-  if (array === undefined) return null;
+  if (array === undefined)
+    return failFast
+      ? invalid(['failFast'], 'it is for an array or a whole workflow: move it')
+      : null;
   const { from, to, inputs, matrix } = array;
   const forms = [from ?? to, inputs, matrix].filter((form) => form !== undefined);
   if (forms.length !== 1 || (from === undefined) !== (to === undefined))
@@ -85,8 +88,6 @@ export function validateLinks(
       ['array'],
       `it has ${size} elements, and at most ${MAX_ARRAY_SIZE} are allowed: split it, or let each element do more`,
     );
-  if (typeof unique === 'object' && unique?.onConflict === 'coalesce')
-    return invalid(['unique', 'onConflict'], 'an array cannot be coalesced: use another value');
   return validateIdLength(`${id}:${toRange(array).to}`);
 }
 
@@ -147,7 +148,10 @@ export function withLinks(spec: TaskSpec, request: TaskRequest, caller: Caller |
     array: { ...toRange(request.array), maxParallel },
     ...(inputs && { inputs: inputs.map((input) => toText(input)) }),
     ...(matrix && { matrix }),
-    template: toTemplate(withOptions({ ...spec, id: taskId('') }, { unique: null })),
+    template: toTemplate(
+      withOptions({ ...spec, id: taskId('') }, { unique: null, allowFailure: false }),
+    ),
+    ...(request.failFast && { failFast: true }),
   });
 }
 
@@ -158,7 +162,9 @@ export const toLinks = (dependsOn: TaskRequest['dependsOn'], caller: Caller | nu
 
 /** The task that stands for a workflow. Its `queue` is that of the first member. */
 export function toWorkflowTask(
-  own: Pick<TaskSpec & TaskSpecOptions, 'id' | 'labels' | 'unique' | 'submittedBy' | 'tokenId'>,
+  own: Pick<TaskSpec & TaskSpecOptions, 'id' | 'labels' | 'unique' | 'submittedBy' | 'tokenId'> & {
+    readonly allowFailure?: boolean;
+  },
   members: readonly TaskSpec[],
   links: TaskLinks,
   workflow: Omit<WorkflowSpec, 'uses'>,
@@ -168,12 +174,13 @@ export function toWorkflowTask(
     const [queue, name, { type }] = [part.queue, handlerOf(part.run), part.run];
     uses.set(`${queue} ${type} ${name}`, { queue, run: name === null ? { type } : { type, name } });
   }
-  const { id, labels, unique, submittedBy, tokenId } = own;
+  const { id, labels, unique, submittedBy, tokenId, allowFailure } = own;
   return withOptions(createSpec(id, WORKFLOW_RUN), {
     kind: 'workflow',
     queue: queueOf(members[0] as TaskSpec),
     labels,
     unique,
+    allowFailure,
     submittedBy,
     tokenId,
     links: { ...links, workflow: { ...workflow, uses: [...uses.values()] } },

@@ -2,7 +2,7 @@ import { withOptions } from '../../../../model/spec.js';
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import { scopedKey } from '../../../../cluster/state/unique-keys.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import type { ParameterValues, TaskSpec, Unique } from '../../../../model/model.js';
+import type { ParameterValues, TaskSpec } from '../../../../model/model.js';
 import { sortedKeys } from '../../../../model/options/types.js';
 import {
   dependencyId,
@@ -35,6 +35,8 @@ import {
 } from './links.js';
 import { fillKey } from './parameters.js';
 import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
+import { TASK_ROWS } from '../../../../model/options/task.js';
+import { parseOptions } from '../task-options.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { Rejection } from '../../../../model/command.js';
 
@@ -46,16 +48,16 @@ export interface WorkflowOptions {
   /** For a schedule, an id as long as those of its runs. */
   readonly id: TaskId;
   readonly maxBytes: number;
-  readonly unique: Unique | null;
 }
 
 /** Validates a workflow, and returns its task and its size in bytes. Throws QuorateError. */
 export async function toWorkflowSpec(
   deps: Pick<SubmitDeps, 'maxTaskBytes' | 'replica'>,
-  { tasks, dependsOn = [], labels = {}, parameters: given }: WorkflowDefinition,
-  { id, maxBytes, unique }: WorkflowOptions,
+  definition: WorkflowDefinition,
+  { id, maxBytes }: WorkflowOptions,
   caller: Caller | null,
 ): Promise<{ spec: TaskSpec; bytes: number }> {
+  const { tasks, dependsOn = [], labels = {}, parameters: given, failFast = false } = definition;
   const invalid = (path: FieldPath, reason: string): QuorateError => {
     const detail = `workflow ${id}: ${formatFieldProblem({ path, reason })}`;
     return new QuorateError('invalidRequest', detail, null, { path, reason });
@@ -71,6 +73,8 @@ export async function toWorkflowSpec(
         `it has no value: give one, as with --param ${name}=VALUE`,
       );
   const parameters = given && (sortedKeys(given) as ParameterValues);
+  const keyed = fillKey(definition, parameters, (why) => invalid(['unique'], why));
+  const { unique = null } = parseOptions(deps.replica, { unique: TASK_ROWS.unique }, keyed);
   const parametersText = JSON.stringify(parameters) ?? '';
   const indexes = new Map(tasks.map((task, index) => [task.id, index]));
   const earlier = new Set<string>(parseDependencies(dependsOn).map(dependencyId));
@@ -104,6 +108,9 @@ export async function toWorkflowSpec(
       return target === undefined ? dependency : withId(dependency, `:${name}`);
     });
     const { scope: _, ...links } = { ...spec.own.links, dependsOn: own };
+    // The failure of an element would otherwise count only once its array has ended.
+    if (failFast && links.workflow && task.failFast !== false && !task.allowFailure)
+      links.workflow = { ...links.workflow, failFast };
     members.push(spec.own.links === null ? spec : withOptions(spec, { links }));
     edges.push(local);
     if (spec.own.unique !== null) {
@@ -150,6 +157,7 @@ export async function toWorkflowSpec(
   const spec = toWorkflowTask(own, members, toLinks(dependsOn, caller), {
     digest,
     ...(parameters && { parameters }),
+    ...(failFast && { failFast }),
     members: order.map((index) => toTemplate(members[index] as TaskSpec)),
   });
   return { spec, bytes: totals.bytes };

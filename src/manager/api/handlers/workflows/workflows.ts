@@ -105,12 +105,13 @@ export function workflowHandlers(options: HandlersOptions) {
     submitWorkflow: async ({ body }, { caller = null }) => {
       ids ??= new TaskIds(clock, random);
       const id = body.id === undefined ? ids.next() : taskId(body.id);
-      const limits = { id, maxBytes: MAX_WORKFLOW_BYTES, unique: null };
+      const limits = { id, maxBytes: MAX_WORKFLOW_BYTES };
       const { spec, bytes } = await toWorkflowSpec(deps, body, limits, caller);
-      const { existing } = await submitSpec(replica, spec, bytes).catch((error: unknown) => {
+      const submitted = await submitSpec(replica, spec, bytes).catch((error: unknown) => {
         throw locateRejection(id, body, error);
       });
-      return { ...toView(requireWorkflow(id, caller)), existing };
+      // With `ignore`, this may be the holder of the unique key.
+      return { ...toView(requireWorkflow(submitted.id, caller)), existing: submitted.existing };
     },
 
     listWorkflows: async (

@@ -1,0 +1,103 @@
+import type { Outcome } from '../../model/command.js';
+import type { Revision, TaskId } from '../../model/ids.js';
+import { handlerOf, type TaskSpec, type TaskState, type Unique } from '../../model/model.js';
+import { findOutOfScope } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
+import { workflowOf } from '../../model/workflow.js';
+import { sameJson } from '../codec/json.js';
+import { changeTask } from '../state/change-task.js';
+import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
+import { scopedKey } from '../state/unique-keys.js';
+import { cancel, type CarriedOver } from './tasks.js';
+
+/* What happens when a unique key is taken: at a submit, or when a member of a workflow is ready. */
+
+/** The newest task that has a key or waits for it. */
+export interface Rival {
+  readonly taskId: TaskId;
+  readonly state: TaskState;
+  readonly revision: Revision;
+  /** null if it has finished. */
+  readonly task: TaskEntry | null;
+  /** The task that has the key: this one, or the one for which it waits. */
+  readonly holderId: TaskId;
+  /** Whether the new task may join or replace it. */
+  readonly isAlike: boolean;
+}
+
+/** Returns null if `spec` has no unique key, or the key is free. */
+export function findRival(
+  { tasks, uniqueKeys, nowMs }: ClusterState,
+  spec: TaskSpec,
+): Rival | null {
+  if (spec.own.unique === null) return null;
+  const key = scopedKey(spec, spec.own.unique.key);
+  const holder = uniqueKeys.getHolder(key, nowMs);
+  if (holder === null) return null;
+  const { taskId: holderId, retained } = holder;
+  const isLike = (kind: string, handler: string | null): boolean =>
+    kind === spec.options.kind && handler === handlerOf(spec.run);
+  if (retained !== null) {
+    const { state, submittedRevision: revision, kind, handler } = retained;
+    return {
+      taskId: holderId,
+      state,
+      revision,
+      task: null,
+      holderId,
+      isAlike: isLike(kind, handler),
+    };
+  }
+  const task = tasks.get(uniqueKeys.getWaiter(key) ?? holderId) as TaskEntry;
+  const isAlike =
+    isLike(task.options.kind, handlerOf(task.run)) &&
+    [task, tasks.get(holderId) as TaskEntry].every((each) => isAlikeWorkflow(spec, each));
+  const { id: taskId, status, submitted } = task;
+  return { taskId, state: status.state, revision: submitted.revision, task, holderId, isAlike };
+}
+
+/** Two arrays must run the same. The tasks of two graphs may differ, if the caller may change both. */
+function isAlikeWorkflow(spec: TaskSpec, other: TaskSpec): boolean {
+  const [own, others] = [workflowOf(spec), workflowOf(other)];
+  if (own === undefined || others === undefined) return true;
+  if (own.array === undefined && others.array === undefined)
+    return findOutOfScope(spec.own.links?.scope, other) === null;
+  return own.array !== undefined && others.array !== undefined && sameJson(own.uses, others.uses);
+}
+
+/** Returns the outcome for a task that cannot replace its rival, else null. */
+export function checkRival(spec: TaskSpec, rival: Rival): Outcome | null {
+  const { key, onConflict } = spec.own.unique as Unique;
+  const { taskId, state, revision } = rival;
+  if (onConflict === 'reject' || !rival.isAlike)
+    return { code: 'uniqueConflict', taskId: spec.id, key, holder: taskId };
+  return onConflict === 'ignore' ? { code: 'existing', taskId, state, revision } : null;
+}
+
+/** Cancels the tasks that `spec` replaces, and returns what it inherits from them, or null. */
+export function replaceRival(
+  context: ApplyContext,
+  spec: TaskSpec,
+  { task, taskId, holderId, state }: Rival,
+): CarriedOver | null {
+  const { tasks, nowMs } = context.state;
+  const isCoalesced = spec.own.unique?.onConflict === 'coalesce';
+  const isWorkflow = spec.options.kind === 'workflow';
+  // A workflow is pending until it ends, so it counts as running once it has the key.
+  const isRunning = isWorkflow ? taskId === holderId : state !== 'pending';
+  if (task === null || (isCoalesced && isRunning)) return null;
+  let backoffUntil: ClusterTime = 0;
+  for (const id of isCoalesced ? [taskId] : new Set([taskId, holderId])) {
+    const replaced = tasks.get(id) as TaskEntry;
+    if (replaced.status.backoffUntil > nowMs) backoffUntil = replaced.status.backoffUntil;
+    replace(context, replaced, spec.id);
+  }
+  if (isCoalesced && !isWorkflow && spec.own.group === '')
+    return { status: { backoffUntil, inheritsSeq: true }, queuedSeq: task.queuedSeq };
+  return backoffUntil === 0 ? null : { status: { backoffUntil } };
+}
+
+export function replace(context: ApplyContext, task: TaskEntry, replacedBy: TaskId): void {
+  if (!task.status.cancelRequested) changeTask(context, task, { replacedBy });
+  cancel(context, task.id, `replaced by task ${replacedBy}, which has the same unique key`);
+}

@@ -1,0 +1,41 @@
+import type { TaskId } from '../../model/ids.js';
+import type { GraphNode } from '../state/graph.js';
+import { isInOrderedGroup } from '../state/queues/queue-table.js';
+import type { ClusterState } from '../state/state.js';
+
+/** More than the edges and elements of the largest workflow. */
+const MAX_VISITS = 250_000;
+
+/**
+ * Everything for which these tasks wait, directly or not: through dependencies, workflows, unique
+ * keys and ordered groups. `ends` must end first, and `parents` must be allowed to start. Returns
+ * null if there is too much to visit. The result does not depend on the order of any index.
+ */
+export function findAwaited({ tasks, graph, queues, uniqueKeys }: ClusterState, ids: TaskId[]) {
+  const ends = new Set(ids);
+  const parents = new Set<TaskId>();
+  let visits = 0;
+  const reach = (id: TaskId | null | undefined): void => {
+    if (id == null) return;
+    visits++;
+    ends.add(id);
+  };
+  const reachConditions = (id: TaskId, node: GraphNode | undefined): void => {
+    const task = tasks.get(id);
+    for (const { target } of node?.edges ?? []) reach(target.id);
+    reach(node?.joined?.target.id);
+    reach(task && uniqueKeys.getBlocker(task));
+    if (task !== undefined && isInOrderedGroup(queues, task)) reach(task.previous?.id);
+    const parent = node?.parent?.node;
+    if (parent == null || parents.has(parent.id)) return;
+    parents.add(parent.id);
+    reachConditions(parent.id, parent);
+  };
+  for (const id of ends) {
+    const node = graph.nodes.get(id) ?? graph.earlyEnds.get(id);
+    for (const member of node?.workflow?.members ?? []) reach(member.id);
+    reachConditions(id, node);
+    if (visits > MAX_VISITS) return null;
+  }
+  return { ends, parents, visits };
+}

@@ -1,0 +1,312 @@
+/** Compares the state machine with the reference model of workflows, on random graphs. */
+import assert from 'node:assert/strict';
+import t from '../../exact-tap.js';
+import { toTemplate } from '../../../src/cluster/commands/links.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { findFinished, findRemains } from '../../../src/cluster/state/finished.js';
+import { findHold } from '../../../src/cluster/state/queues/holds.js';
+import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import type { TaskSpec } from '../../../src/model/model.js';
+import { getEnding } from '../../../src/model/workflow.js';
+import { SimRandom } from '../../sim/random.js';
+import { isQuick } from '../../slow.js';
+import { type Action, type Definition, Model, play } from '../../workflow-model.js';
+import { handler, item, register, Replica } from './helpers.js';
+
+const NODE = nodeId('n');
+const SKIP_CODE = 78;
+
+/** `prefix` is the id of its workflow, to which the ids of a template are relative. */
+function toSpec(definition: Definition, prefix = ''): TaskSpec {
+  const {
+    needs,
+    steps,
+    size,
+    maxParallel,
+    failFast,
+    unique = null,
+    allowFailure = false,
+  } = definition;
+  const relative = (id: string) =>
+    taskId(id.startsWith(`${prefix}:`) ? id.slice(prefix.length) : id);
+  const id = relative(definition.id);
+  const dependsOn = needs.map((need) => ({ ...need, id: relative(need.id) }));
+  if (steps !== undefined) {
+    const members = steps.map((step) => toSpec(step, id));
+    const own = {
+      id,
+      labels: {},
+      unique: unique && { ...unique, ttl: 0 },
+      submittedBy: '',
+      tokenId: '',
+    };
+    const workflow = {
+      digest: '',
+      members: members.map(toTemplate),
+      ...(failFast && { failFast }),
+    };
+    return toWorkflowTask(own, members, { dependsOn }, workflow);
+  }
+  const backoff = { delay: 10_000, maxDelay: 10_000 };
+  const options = {
+    run: handler,
+    unique,
+    allowFailure,
+    maxAttempts: 1000,
+    backoff,
+    skipExitCodes: [SKIP_CODE],
+  };
+  const spec = specFromRequest(options, id);
+  if (size === undefined && needs.length === 0) return spec;
+  const array = { from: 0, to: (size ?? 0) - 1, ...(maxParallel && { maxParallel }) };
+  return withLinks(
+    spec,
+    {
+      run: handler,
+      dependsOn,
+      ...(size !== undefined && { array }),
+      ...(failFast && { failFast }),
+    },
+    null,
+  );
+}
+
+/** Two replicas. The second one restarts from time to time. */
+class Product {
+  readonly replicas = [new Replica(), new Replica()] as const;
+  #at = 1e6;
+
+  constructor() {
+    this.#apply(register(NODE, { capacity: { slots: 1000 } }));
+  }
+
+  /** Returns whether the action is accepted. */
+  apply(action: Action): boolean {
+    if (action.type === 'wait') this.#at += 100_000;
+    const outcome = this.#apply(this.#toCommand(action));
+    if (outcome.code === 'assigned') return outcome.epochs[0] !== 0;
+    return 'revision' in outcome && outcome.code !== 'existing';
+  }
+
+  /** Purges the finished tasks of all workflows and arrays. */
+  purgeMembers(ids: readonly string[]): void {
+    const seqs = ids.flatMap(
+      (id) => (id.includes(':') && this.findKept(id)?.status.finishedSeq) || [],
+    );
+    this.#apply({ type: 'purge', upTo: 0, seqs: seqs.sort((a, b) => a - b) });
+  }
+
+  findKept(id: string) {
+    const [{ state, finished }] = this.replicas;
+    return state.tasks.get(taskId(id)) ?? findFinished(state.finished, taskId(id), finished);
+  }
+
+  /** In the words of the model. A task that nothing needs any more has its `expected` state. */
+  getStates({ state, finished: lookup }: Replica, expected: Model['states']): object {
+    const reader = { state, lookup };
+    const stateOf = (id: string): string | undefined => {
+      const task = state.tasks.get(taskId(id));
+      if (task === undefined) {
+        const ended = findRemains(reader, taskId(id));
+        if (ended !== null) return getEnding(ended).outcome;
+        return /ing$|ready/.test(expected[id] as string) ? 'missing' : expected[id];
+      }
+      if (task.status.state !== 'pending')
+        return task.status.cancelRequested ? 'stopping' : 'running';
+      const isQueued = task.queued === 'listed' || task.queued === 'requeued';
+      if (isQueued !== (findHold(state, task, state.nowMs) === null))
+        return `wrongly ${task.queued}`;
+      return isQueued ? 'ready' : 'waiting';
+    };
+    return Object.fromEntries(Object.keys(expected).map((id) => [id, stateOf(id)]));
+  }
+
+  #apply(command: Command) {
+    const batch = { at: ++this.#at, commands: [command] };
+    const [first, second] = this.replicas.map((replica) => replica.applyUnchecked(batch).outcomes);
+    assert.deepEqual(second, first);
+    assert.ok(this.replicas[0].state.graph.dueAt > batch.at, 'all steps were taken');
+    return first?.[0] as NonNullable<typeof first>[number];
+  }
+
+  #toCommand(action: Action): Command {
+    if (action.type === 'wait') return { type: 'tick' };
+    if (action.type === 'submit') return { type: 'submit', task: toSpec(action.definition) };
+    const id = taskId(action.id);
+    if (action.type === 'start') return { type: 'assign', pairs: [{ taskId: id, nodeId: NODE }] };
+    if (action.type === 'cancel')
+      return { type: 'cancel', taskId: id, reason: '', ...(action.force && { force: true }) };
+    if (action.type === 'retry')
+      return { type: 'retry', taskId: id, ...(action.dependents && { dependents: true }) };
+    const { outcome } = action;
+    const result = {
+      nonRetryable: outcome === 'failed',
+      exitCode: outcome === 'skipped' ? SKIP_CODE : null,
+    };
+    const { tasks, nodes } = this.replicas[0].state;
+    const state = outcome === 'succeeded' ? outcome : 'failed';
+    const items = [item(id, tasks.get(id)?.status.epoch ?? 0, state, result)];
+    return { type: 'report', nodeId: NODE, session: nodes.get(NODE)?.session as never, items };
+  }
+}
+
+function drawDefinition(
+  random: SimRandom,
+  id: string,
+  earlier: readonly string[],
+  keyChance: number,
+): Definition {
+  const keys = new Set<string>();
+  const draw = (own: string, candidates: readonly string[], kind: string): Definition => {
+    const needs = candidates
+      .filter((each) =>
+        random.chance(each.includes(':') ? 1.6 / (candidates.length + 1 - earlier.length) : 0.06),
+      )
+      .map((each) => ({
+        id: each,
+        on: random.weighted({
+          succeeded: 8,
+          succeededOrSkipped: 1,
+          failed: 2,
+          ranAndFailed: 1,
+          finished: 2,
+          always: 2,
+        }),
+      }));
+    // Keys are seldom shared between kinds, as that only gives conflicts.
+    const key = random.chance(0.1)
+      ? 'any'
+      : `${kind}-${kind === 'task' ? random.between(1, 2) : 1}`;
+    const onConflict = random.weighted({ reject: 1, ignore: 3, replace: 2, coalesce: 2 });
+    const hasKey = random.chance(keyChance) && !keys.has(key);
+    if (hasKey) keys.add(key);
+    return {
+      id: own,
+      needs,
+      ...(hasKey && { unique: { key, onConflict } }),
+      ...(kind !== 'workflow' && random.chance(0.15) && { allowFailure: true }),
+      ...(kind !== 'task' && random.chance(0.25) && { failFast: true }),
+      ...(kind === 'array' && { size: random.between(0, 3) }),
+      ...(kind === 'array' && random.chance(0.6) && { maxParallel: random.between(1, 2) }),
+    };
+  };
+  const kind = random.weighted({ workflow: 5, task: 2, array: 1 });
+  const definition = draw(id, earlier, kind);
+  if (kind !== 'workflow') return definition;
+  const ids = [...'abcdef'].slice(0, random.between(2, 6)).map((name) => `${id}:${name}`);
+  const steps = ids.map((each, index) =>
+    draw(each, [...earlier, ...ids.slice(0, index)], random.chance(0.2) ? 'array' : 'task'),
+  );
+  return { ...definition, steps };
+}
+
+/** Returns null if the drawn kind of action is not possible now. */
+function drawAction(
+  random: SimRandom,
+  states: Model['states'],
+  product: Product,
+  keyChance: number,
+): Action | null {
+  const ids = Object.keys(states);
+  const pick = (pattern: RegExp): string | null => {
+    const found = ids.filter(
+      (id) => pattern.test(states[id] as string) && product.findKept(id) !== null,
+    );
+    return found.length === 0 ? null : random.pick(found);
+  };
+  const roots = ids.filter((id) => !id.includes(':'));
+  const type = random.weighted({
+    submit: roots.length < 5 ? 4 : 0.2,
+    start: 10,
+    report: 8,
+    cancel: 1,
+    retry: 3,
+    wait: 0.7,
+  });
+  if (type === 'wait') return { type };
+  if (type === 'submit')
+    return { type, definition: drawDefinition(random, `w${ids.length}`, roots, keyChance) };
+  const retried = random.chance(0.8) ? /failed|cancelled/ : /./;
+  const id = pick(
+    { start: /ready/, report: /running|stopping/, cancel: /ing$|ready/, retry: retried }[type],
+  );
+  if (id === null) return null;
+  if (type === 'start') return { type, id };
+  if (type === 'cancel') return { type, id, force: random.chance(0.25) };
+  if (type === 'retry') return { type, id, dependents: random.chance(0.25) };
+  return {
+    type,
+    id,
+    outcome: random.weighted({ succeeded: 8, failed: 4, backoff: 2, skipped: 1 }),
+  };
+}
+
+function compare(seed: number): void {
+  const random = new SimRandom(seed, 'workflow model');
+  const keyChance = random.pick([0, 0.3, 0.7]);
+  const [model, product] = [new Model(), new Product()];
+  const history: string[] = [];
+  let { states } = model;
+  for (let step = 0; step < 120; step++) {
+    const action = drawAction(random, states, product, keyChance);
+    if (action === null) continue;
+    history.push(JSON.stringify(action));
+    const accepted = [model.apply(action), product.apply(action)];
+    ({ states } = model);
+    if (seed % 2 === 0 && random.chance(0.1)) product.purgeMembers(Object.keys(states));
+    if (random.chance(0.15)) product.replicas[1].restart();
+    for (const replica of product.replicas) {
+      const actual = Object.entries({
+        ...product.getStates(replica, states),
+        accepted: accepted[1],
+      });
+      const expected: Record<string, unknown> = { ...states, accepted: accepted[0] };
+      const wrong = actual.filter(([id, state]) => state !== expected[id]);
+      if (wrong.length === 0) continue;
+      const lines = wrong.map(
+        ([id, state]) => `${id} is ${state}, and in the model ${expected[id]}`,
+      );
+      assert.fail(`MODEL_SEEDS=${seed}..${seed}: ${[...lines, ...history].join('\n')}`);
+    }
+  }
+  const [live, restarted] = product.replicas.map((replica) => replica.dump().split('\n'));
+  for (const [index, line] of live?.entries() ?? []) assert.equal(restarted?.[index], line);
+}
+
+t.test('the model: a cleanup waits for all before it, and runs again after a retry', async (t) => {
+  const step = (name: string, on: 'succeeded' | 'finished', ...needs: string[]): Definition => ({
+    id: `w:${name}`,
+    needs: needs.map((each) => ({ id: `w:${each}`, on })),
+  });
+  const run = (name: string, outcome: 'succeeded' | 'failed'): Action[] => [
+    { type: 'start', id: `w:${name}` },
+    { type: 'report', id: `w:${name}`, outcome },
+  ];
+  const steps = [
+    step('lint', 'succeeded'),
+    step('test', 'succeeded'),
+    step('publish', 'succeeded', 'lint', 'test'),
+    step('cleanup', 'finished', 'publish'),
+  ];
+  const actions: Action[] = [{ type: 'submit', definition: { id: 'w', needs: [], steps } }];
+  const after = (...more: Action[]): string => {
+    actions.push(...more);
+    return Object.values(play(actions)).join(' ');
+  };
+  t.equal(after(...run('lint', 'failed')), 'waiting failed ready failed waiting');
+  t.equal(after(...run('test', 'succeeded')), 'waiting failed succeeded failed ready');
+  t.equal(after(...run('cleanup', 'succeeded')), 'failed failed succeeded failed succeeded');
+  t.equal(
+    after({ type: 'retry', id: 'w', dependents: false }),
+    'waiting ready succeeded waiting waiting',
+  );
+});
+
+t.test('random workflows run and end as the model says', async (t) => {
+  const range = process.env['MODEL_SEEDS'] ?? (isQuick ? '1..25' : '1..300');
+  const [from = 1, to = from] = range.split('..').map(Number);
+  for (let seed = from; seed <= to; seed++) compare(seed);
+  t.pass(`seeds ${range}`);
+});

@@ -1,0 +1,358 @@
+/** What workflows do when things fail, through the SDK and the API, on `quorate/testing`. */
+import t, { type Test } from '../../exact-tap.js';
+import { defineHandlers, type HandlerContext, SkipError } from '../../../src/index.js';
+import type { WorkflowRequest } from '../../../src/protocol/schemas/workflows.js';
+import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
+
+type Step = Omit<WorkflowRequest['tasks'][number], 'run'> & { readonly seconds?: number };
+
+async function start(t: Test) {
+  /** `ID@SECOND` for each attempt. */
+  const started: string[] = [];
+  const failing = new Set<string>();
+  const skipping = new Set<string>();
+  const handlers = defineHandlers({
+    async step(seconds: number, { taskId, signal }: HandlerContext) {
+      started.push(`${taskId}@${cluster.now() / 1000 - 2e9}`);
+      for (let second = 0; second < seconds; second++) await cluster.sleep('1s');
+      signal.throwIfAborted();
+      if (skipping.has(taskId)) throw new SkipError('nothing has changed');
+      if (failing.has(taskId)) throw new Error('as ordered');
+      return taskId;
+    },
+  });
+  const cluster = (await createTestCluster({
+    handlers,
+    now: 2e12,
+    handlerWait: '1m',
+  })) as unknown as TestCluster;
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const toTask = ({ seconds = 0, ...step }: Step) =>
+    ({ maxAttempts: 1, ...step, run: { type: 'handler', name: 'step', input: seconds } }) as const;
+  const submit = (
+    id: string,
+    steps: readonly Step[],
+    options: Omit<WorkflowRequest, 'tasks'> = {},
+  ) => client.submitWorkflow({ id, tasks: steps.map(toTask), ...options } as never);
+  /** The states of a workflow and its steps, after all that can happen within a minute. */
+  const outcomeOf = async (id: string): Promise<string> => {
+    await cluster.advance('1m');
+    const states: string[] = [(await client.getWorkflow(id)).state];
+    for await (const { skipped, allowed, state } of client.workflowTasks(id))
+      states.push(skipped ? 'skipped' : allowed ? 'allowed' : String(state));
+    return states.join(' ');
+  };
+  return { cluster, client, started, failing, skipping, toTask, submit, outcomeOf };
+}
+
+const on = (
+  id: string,
+  condition: 'failed' | 'ranAndFailed' | 'finished' | 'always' | 'succeededOrSkipped',
+) => ({ id, on: condition });
+const SHARED = { key: 'k', onConflict: 'ignore' } as const;
+
+t.test('a step that joins a failing one fails too, with its error', async (t) => {
+  const { client, failing, started, submit, outcomeOf } = await start(t);
+  failing.add('one:a');
+  for (const id of ['one', 'two']) await submit(id, [{ id: 'a', seconds: 5, unique: SHARED }]);
+  t.equal(await outcomeOf('two'), 'failed failed');
+  t.match(await client.getTask('two:a'), { joined: 'one:a', result: { error: /as ordered/ } });
+  t.strictSame(started, ['one:a@0']);
+});
+
+t.test('a step whose holder is cancelled runs itself', async (t) => {
+  const { cluster, client, started, submit, outcomeOf } = await start(t);
+  for (const id of ['one', 'two']) await submit(id, [{ id: 'a', seconds: 2, unique: SHARED }]);
+  await cluster.advance('1s');
+  await client.cancel('one');
+  t.equal(await outcomeOf('two'), 'succeeded succeeded');
+  t.strictSame(started, ['one:a@0', 'two:a@2']);
+});
+
+t.test(
+  'a step shares the end of a holder within its ttl, and an array that of an array',
+  async (t) => {
+    const { client, started, submit, outcomeOf } = await start(t);
+    const steps = [
+      { id: 'a', unique: { ...SHARED, ttl: '1h' } },
+      {
+        id: 'b',
+        unique: { ...SHARED, key: 'b', ttl: '1h' },
+        array: { from: 1, to: 2 },
+        dependsOn: ['a'],
+      },
+    ];
+    for (const id of ['one', 'two']) {
+      await submit(id, steps);
+      t.equal(await outcomeOf(id), 'succeeded succeeded succeeded');
+    }
+    t.strictSame(started, ['one:a@0', 'one:b:1@0', 'one:b:2@0']);
+    t.equal((await client.getTask('two:b:2')).result?.value, 'one:b:2');
+  },
+);
+
+t.test(
+  'a step fails on a key that it rejects, or whose holder waits for its workflow',
+  async (t) => {
+    const { client, toTask, submit, outcomeOf } = await start(t);
+    await submit('w', [
+      { id: 'first', seconds: 1 },
+      { id: 'joins', unique: SHARED, dependsOn: ['first'] },
+      { id: 'rejects', unique: 'other', dependsOn: ['first'] },
+    ]);
+    await client.submit(toTask({ id: 'after', unique: SHARED, dependsOn: [on('w', 'finished')] }));
+    await client.submit(toTask({ id: 'holder', unique: 'other', seconds: 5 }));
+    t.equal(await outcomeOf('w'), 'failed succeeded failed failed');
+    for (const id of ['w:joins', 'w:rejects'])
+      t.equal((await client.getTask(id)).result?.errors[0]?.code, 'uniqueConflict');
+    t.equal((await client.getTask('after')).state, 'succeeded');
+  },
+);
+
+for (const onConflict of ['replace', 'coalesce'] as const)
+  t.test(`with ${onConflict} an older step never runs after a newer one`, async (t) => {
+    const { client, submit, outcomeOf } = await start(t);
+    const deploy = { id: 'deploy', unique: { key: 'k', onConflict }, dependsOn: ['test'] };
+    await submit('old', [{ id: 'test', seconds: 9 }, deploy]);
+    await submit('new', [{ id: 'test', seconds: 1 }, deploy]);
+    t.equal(await outcomeOf('old'), 'cancelled succeeded cancelled');
+    t.equal((await client.getTask('old:deploy')).replacedBy, 'new:deploy');
+    t.equal(await outcomeOf('new'), 'succeeded succeeded succeeded');
+  });
+
+t.test('the retry of an array that was replaced while it waited is a conflict', async (t) => {
+  const { cluster, client, toTask } = await start(t);
+  const unique = { key: 'k', onConflict: 'replace' } as const;
+  for (const id of ['A1', 'A2', 'A3']) {
+    await client.submit(toTask({ id, unique, seconds: 4, array: { from: 1, to: 1 } }));
+    await cluster.advance('1s');
+  }
+  await cluster.advance('2s');
+  t.equal((await client.getWorkflow('A3')).state, 'running');
+  for (const id of ['A2', 'A2:1']) await t.rejects(client.retry(id), { code: 'uniqueConflict' });
+  await cluster.advance('1m');
+});
+
+t.test('a cleanup waits for everything before it, and explain names that', async (t) => {
+  const { cluster, client, failing, started, submit, outcomeOf } = await start(t);
+  failing.add('w:lint');
+  await submit('w', [
+    { id: 'lint', seconds: 1 },
+    { id: 'test', seconds: 5 },
+    { id: 'publish', dependsOn: ['lint', 'test'] },
+    { id: 'cleanup', dependsOn: [on('publish', 'finished')] },
+  ]);
+  await cluster.advance('2s');
+  t.match(await client.explain('w:cleanup'), {
+    summary: /a task before them/,
+    waitsFor: ['w:test'],
+  });
+  t.equal(await outcomeOf('w'), 'failed failed succeeded failed succeeded');
+  t.equal(started.at(-1), 'w:cleanup@5');
+});
+
+for (const retried of ['w', 'w:test'])
+  t.test(`the retry of ${retried} waits for a running cleanup, and runs it again`, async (t) => {
+    const { cluster, client, failing, started, submit, outcomeOf } = await start(t);
+    failing.add('w:test');
+    await submit('w', [
+      { id: 'test', seconds: 1 },
+      { id: 'alarm', dependsOn: [on('test', 'failed')] },
+      { id: 'cleanup', seconds: 5, dependsOn: [on('test', 'finished')] },
+      { id: 'summary', dependsOn: ['cleanup'] },
+    ]);
+    await cluster.advance('2s');
+    failing.clear();
+    t.equal((await client.retry(retried)).dependents, undefined);
+    t.match(await client.explain('w:test'), { waitsFor: ['w:cleanup'] });
+    t.equal(await outcomeOf('w'), 'succeeded succeeded skipped succeeded succeeded');
+    t.strictSame(started.slice(3), ['w:test@6', 'w:cleanup@7', 'w:summary@12']);
+  });
+
+t.test('a workflow is retried long after its queues have dropped its steps', async (t) => {
+  const { cluster, client, failing, started, submit, outcomeOf } = await start(t);
+  await client.upsertQueue('brief', { retention: { succeeded: '1m', failed: '1m' } });
+  failing.add('w:b');
+  await submit('w', [
+    { id: 'a', queue: 'brief' },
+    { id: 'b', dependsOn: ['a'] },
+    { id: 'cleanup', queue: 'brief', dependsOn: [on('b', 'finished')] },
+  ]);
+  await cluster.advance('5h');
+  await t.rejects(client.getTask('w:cleanup'), { code: 'taskNotFound' });
+  failing.clear();
+  await client.retry('w:b');
+  await cluster.advance(0);
+  t.strictSame(started.slice(3), ['w:b@18000', 'w:cleanup@18000']);
+  t.match(await outcomeOf('w'), /^succeeded /);
+});
+
+t.test(
+  'maxParallel counts running attempts, not elements that back off or are put off',
+  async (t) => {
+    const { cluster, client, failing, started, toTask } = await start(t);
+    failing.add('a:1').add('a:2');
+    const array = { from: 1, to: 6, maxParallel: 2 };
+    await client.submit(
+      toTask({ id: 'a', seconds: 1, array, maxAttempts: 2, backoff: { delay: '1h' } }),
+    );
+    await client.updateTask('a:3', { runAt: 2e12 + 60_000 });
+    await cluster.advance('2h');
+    t.strictSame(started, [
+      'a:1@0',
+      'a:2@0',
+      'a:4@1',
+      'a:5@1',
+      'a:6@2',
+      'a:3@60',
+      'a:1@3601',
+      'a:2@3601',
+    ]);
+  },
+);
+
+t.test('an alarm runs if any step has failed, and a rollback only if its step ran', async (t) => {
+  const { client, failing, submit, outcomeOf } = await start(t);
+  failing.add('w:build');
+  await submit('w', [
+    { id: 'lint' },
+    { id: 'build' },
+    { id: 'deploy', dependsOn: ['build'] },
+    { id: 'alarm', dependsOn: [on('lint', 'failed'), on('deploy', 'failed')] },
+    { id: 'rollback', dependsOn: [on('deploy', 'ranAndFailed')] },
+  ]);
+  t.equal(await outcomeOf('w'), 'failed succeeded failed failed succeeded skipped');
+  failing.clear();
+  failing.add('w:deploy');
+  await client.retry('w');
+  t.equal(await outcomeOf('w'), 'failed succeeded succeeded failed succeeded succeeded');
+});
+
+for (const force of [false, true])
+  t.test(`a cancel with force ${force} and the cleanup`, async (t) => {
+    const { cluster, client, started, submit, outcomeOf } = await start(t);
+    await submit('w', [
+      { id: 'test', seconds: 3 },
+      { id: 'report', dependsOn: [on('test', 'finished')] },
+      { id: 'cleanup', dependsOn: [on('report', 'always')] },
+    ]);
+    await cluster.advance('1s');
+    await client.cancel('w');
+    await client.cancel('w', { force });
+    t.equal(
+      await outcomeOf('w'),
+      `cancelled cancelled cancelled ${force ? 'cancelled' : 'succeeded'}`,
+    );
+    t.strictSame(started.slice(1), force ? [] : ['w:cleanup@3']);
+  });
+
+t.test('what succeeded behind an allowed failure runs again only on request', async (t) => {
+  const { client, failing, started, submit, outcomeOf } = await start(t);
+  failing.add('w:lint');
+  await submit('w', [
+    { id: 'lint', allowFailure: true },
+    { id: 'build', dependsOn: ['lint'] },
+  ]);
+  t.equal(await outcomeOf('w'), 'succeeded allowed succeeded');
+  t.match(await client.getWorkflow('w'), { allowedFailures: 1, causedBy: null });
+  for (const dependents of [false, true]) {
+    await client.retry('w:lint', { dependents });
+    t.equal(await outcomeOf('w'), 'succeeded allowed succeeded');
+  }
+  t.strictSame(started.slice(2), ['w:lint@60', 'w:lint@120', 'w:build@120']);
+});
+
+t.test('a fallback handles a failure', async (t) => {
+  const { failing, submit, outcomeOf } = await start(t);
+  for (const id of ['one:mirror', 'two:mirror', 'two:origin']) failing.add(id);
+  for (const [id, outcome] of [
+    ['none', 'succeeded succeeded skipped succeeded'],
+    ['one', 'succeeded allowed succeeded succeeded'],
+    ['two', 'failed allowed failed failed'],
+  ] as const) {
+    await submit(id, [
+      { id: 'mirror', allowFailure: true },
+      { id: 'origin', dependsOn: [on('mirror', 'ranAndFailed')] },
+      { id: 'build', dependsOn: ['mirror', on('origin', 'succeededOrSkipped')] },
+    ]);
+    t.equal(await outcomeOf(id), outcome);
+  }
+});
+
+t.test(
+  'failFast cancels the rest, also within an array, but not alarms and cleanups',
+  async (t) => {
+    const { client, failing, started, submit, outcomeOf } = await start(t);
+    failing.add('w:tests:1');
+    const steps = [
+      { id: 'tests', seconds: 1, array: { from: 1, to: 9, maxParallel: 1 } },
+      { id: 'build', seconds: 3 },
+      { id: 'publish', dependsOn: ['build'] },
+      { id: 'alarm', dependsOn: [on('publish', 'failed')] },
+      { id: 'cleanup', dependsOn: [on('publish', 'finished')] },
+    ];
+    await submit('w', steps, { failFast: true });
+    t.equal(await outcomeOf('w'), 'failed failed cancelled cancelled succeeded succeeded');
+    t.match(await client.getWorkflow('w:tests'), { counts: { failed: 1, cancelled: 8 } });
+    t.match(await client.getWorkflow('w'), { causedBy: 'w:tests:1' });
+    t.strictSame(started.slice(2), ['w:alarm@3', 'w:cleanup@3']);
+    await t.rejects(submit('w', steps), { code: 'taskConflict' });
+  },
+);
+
+t.test('a handler skips its step and what needs it, without another attempt', async (t) => {
+  const { client, skipping, submit, outcomeOf } = await start(t);
+  skipping.add('w:changes');
+  await submit('w', [
+    { id: 'changes', maxAttempts: 3 },
+    { id: 'build', dependsOn: ['changes'] },
+    { id: 'report', dependsOn: [on('build', 'succeededOrSkipped')] },
+  ]);
+  t.equal(await outcomeOf('w'), 'succeeded skipped skipped succeeded');
+  t.match(await client.getTask('w:changes'), { attempts: [{ outcome: 'skipped' }] });
+  t.strictSame((await client.listErrorGroups()).groups, []);
+});
+
+t.test(
+  'a new run of a branch replaces the old one after its cleanup, or waits, or joins',
+  async (t) => {
+    const { cluster, client, started, submit, outcomeOf } = await start(t);
+    const steps = [
+      { id: 'a', seconds: 4 },
+      { id: 'z', seconds: 1, dependsOn: [on('a', 'always')] },
+    ];
+    const run = async (id: string, onConflict: 'replace' | 'coalesce', more: Step[] = []) => {
+      await submit(id, [...steps, ...more], { unique: { key: 'main', onConflict } });
+      await cluster.advance('1s');
+    };
+    await run('r1', 'replace');
+    await run('r2', 'replace');
+    await run('r3', 'coalesce', [{ id: 'added', queue: 'other', dependsOn: ['z'] }]);
+    const flow = client.workflow('r4', { unique: { key: 'main', onConflict: 'ignore' } });
+    const handle = flow.add('step', 0, { id: 'a' });
+    t.match(await flow.submit(), { id: 'r3', existing: true, uniqueKey: 'main' });
+    t.equal(handle.id, 'r3:a');
+    await t.rejects(submit('r5', steps, { unique: 'main' }), { code: 'uniqueConflict' });
+    t.equal(await outcomeOf('r1'), 'cancelled cancelled succeeded');
+    t.equal(await outcomeOf('r2'), 'cancelled cancelled cancelled');
+    t.strictSame(started, ['r1:a@0', 'r1:z@4', 'r3:a@5', 'r3:z@9', 'r3:added@10']);
+  },
+);
+
+t.test('a schedule cannot depend on a task that does not exist', async (t) => {
+  const { client, toTask } = await start(t);
+  const { id: _, ...task } = toTask({ id: '', dependsOn: ['setup'] });
+  const workflow = {
+    tasks: [toTask({ id: 'build' }), toTask({ id: 'test', dependsOn: ['biuld'] })],
+  };
+  await t.rejects(client.upsertSchedule({ id: 's', every: '1h', task }), {
+    code: 'dependencyNotFound',
+  });
+  await t.rejects(client.upsertSchedule({ id: 's', every: '1h', workflow }), {
+    code: 'dependencyNotFound',
+    message: /s:test depends on biuld/,
+  });
+  await client.submit(toTask({ id: 'setup' }));
+  t.equal((await client.upsertSchedule({ id: 's', every: '1h', task })).id, 's');
+});

@@ -1,0 +1,485 @@
+/*
+ * The rules of docs/workflows.md as a pure function, `play`, from what happens to what may run and
+ * how everything ends. It imports nothing, has no index or counter, and knows neither purges nor
+ * restarts, because those must change nothing.
+ */
+
+export type On =
+  | 'succeeded'
+  | 'succeededOrSkipped'
+  | 'failed'
+  | 'ranAndFailed'
+  | 'finished'
+  | 'always';
+export type Outcome = 'succeeded' | 'failed' | 'cancelled' | 'skipped';
+
+/** A task; with `size` an array; with `steps`, in topological order, a workflow. Ids are whole. */
+export interface Definition {
+  readonly id: string;
+  readonly needs: readonly { readonly id: string; readonly on: On }[];
+  readonly allowFailure?: boolean;
+  readonly failFast?: boolean;
+  readonly unique?: { key: string; onConflict: 'reject' | 'ignore' | 'replace' | 'coalesce' };
+  readonly size?: number;
+  readonly maxParallel?: number;
+  readonly steps?: readonly Definition[];
+}
+
+/** backoff: the attempt fails, and another is left. wait: all backoffs and grace periods pass. */
+export type Action =
+  | { readonly type: 'submit'; readonly definition: Definition }
+  | { readonly type: 'start'; readonly id: string }
+  | { readonly type: 'report'; readonly id: string; readonly outcome: Outcome | 'backoff' }
+  | { readonly type: 'cancel'; readonly id: string; readonly force: boolean }
+  | { readonly type: 'retry'; readonly id: string; readonly dependents: boolean }
+  | { readonly type: 'wait' };
+
+/** How far a stop reaches, in rising order. */
+const REACHES = ['failFast', 'cancel', 'all', 'force'] as const;
+type Reach = (typeof REACHES)[number];
+/** Which members a retry runs again, besides those after one that it runs again. */
+type Selection = 'none' | 'failed' | 'all';
+
+/** What is forgotten when a task is retried. */
+class Life {
+  end: { outcome: Outcome; at: number; hasRun: boolean; isOwn: boolean } | null = null;
+  /** The dependencies that had not ended when it did. */
+  before: Task[] = [];
+  isRunning = false;
+  hasRun = false;
+  isCancelled = false;
+  isInBackoff = false;
+  hasKey = false;
+  joined: Task | null = null;
+  /** A later submit has taken its key meanwhile. */
+  isOvertaken = false;
+  /** Dependencies that ended before this time may still be retried. */
+  graceSince = 0;
+  keepsFollowers = false;
+  stop: { reach: Reach; outcome: Outcome; isOwn: boolean; like?: Task } | null = null;
+  retry: { todo: Task[]; selects: Selection; dependents: boolean; since: number } | null = null;
+}
+
+interface Task {
+  readonly definition: Definition;
+  readonly parent: Task | null;
+  /** null unless it is a workflow or array. */
+  members: Task[] | null;
+  readonly submittedAt: number;
+  /** When it was submitted or retried. Of two things that are due, the older task's comes first. */
+  queuedAt: number;
+  life: Life;
+}
+
+const wantsSuccess = (on: On): boolean => on.startsWith('succeeded');
+const wantsFailure = (on: On): boolean => on === 'failed' || on === 'ranAndFailed';
+const kindOf = ({ definition: { steps, size } }: Task): string =>
+  steps ? 'workflow' : size === undefined ? 'task' : 'array';
+const isAllowed = ({ definition, life: { end } }: Task): boolean =>
+  end?.outcome === 'failed' && end.isOwn && definition.allowFailure === true;
+/** Whether the task, or something before it, has yet to end. */
+const isOpen = ({ life }: Task): boolean => life.end === null || life.before.length > 0;
+const replaces = ({ definition: { unique } }: Task): boolean =>
+  unique?.onConflict === 'replace' || unique?.onConflict === 'coalesce';
+
+export class Model {
+  readonly #tasks = new Map<string, Task>();
+  #clock = 0;
+
+  /** `ready` means that it may start now. A workflow or array is `waiting` until it ends. */
+  get states(): Record<string, Outcome | 'running' | 'stopping' | 'ready' | 'waiting'> {
+    const stateOf = (task: Task) => {
+      const { end, isRunning, isCancelled, isInBackoff } = task.life;
+      if (end !== null) return end.outcome;
+      if (isRunning) return isCancelled ? 'stopping' : 'running';
+      const mayStart =
+        !task.members && !isInBackoff && this.#mayStart(task) && this.#hasPlace(task);
+      return mayStart ? 'ready' : 'waiting';
+    };
+    return Object.fromEntries(Array.from(this.#tasks, ([id, task]) => [id, stateOf(task)]));
+  }
+
+  /** Returns whether the action is accepted. */
+  apply(action: Action): boolean {
+    const isAccepted = this.#act(action);
+    this.#settle();
+    return isAccepted;
+  }
+
+  #act(action: Action): boolean {
+    if (action.type === 'submit') return this.#submit(action.definition);
+    if (action.type === 'wait') {
+      for (const { life } of this.#unfinished()) life.isInBackoff = false;
+      for (const { life } of this.#unfinished()) {
+        life.graceSince = 0;
+        this.#settle();
+      }
+      return true;
+    }
+    const task = this.#get(action.id);
+    const { life } = task;
+    if (action.type === 'retry') return this.#retry(task, action.dependents);
+    if (life.end !== null) return false;
+    if (action.type === 'cancel') this.#cancel(task, action.force);
+    else if (action.type === 'start') Object.assign(life, { isRunning: true, hasRun: true });
+    else if (life.isCancelled && action.outcome !== 'succeeded') this.#end(task, 'cancelled');
+    else if (action.outcome === 'backoff')
+      Object.assign(life, { isRunning: false, isInBackoff: true });
+    else this.#end(task, action.outcome);
+    return true;
+  }
+
+  #get = (id: string): Task => this.#tasks.get(id) as Task;
+  #unfinished = (): Task[] =>
+    [...this.#tasks.values()]
+      .filter(({ life }) => life.end === null)
+      .sort((a, b) => a.queuedAt - b.queuedAt);
+  #needs = ({ definition }: Task) =>
+    definition.needs.map(({ id, on }) => ({ task: this.#get(id), on }));
+
+  #submit(definition: Definition): boolean {
+    const submittedAt = ++this.#clock;
+    const create = (each: Definition, parent: Task | null): Task => ({
+      definition: each,
+      parent,
+      members: null,
+      submittedAt,
+      queuedAt: ++this.#clock,
+      life: new Life(),
+    });
+    const root = create(definition, null);
+    if (definition.unique) {
+      if (this.#claimants(root).length > 0 && (!replaces(root) || this.#isRefused(root)))
+        return false;
+      this.#takeKey(root);
+    }
+    const created = [root];
+    for (const task of created) {
+      const { id, steps, size } = task.definition;
+      const elements = Array.from({ length: size ?? 0 }, (_, n) => ({
+        id: `${id}:${n}`,
+        needs: [],
+      }));
+      if (kindOf(task) !== 'task')
+        task.members = (steps ?? elements).map((each) => create(each, task));
+      created.push(...(task.members ?? []));
+      this.#tasks.set(id, task);
+    }
+    return true;
+  }
+
+  // Rule 1: when a task runs.
+
+  /** What its dependencies say: run, wait, or how it ends. */
+  #verdict(task: Task): 'run' | 'wait' | Outcome {
+    const needs = this.#needs(task);
+    const unmet = needs
+      .filter((need) => wantsSuccess(need.on) && !isAllowed(need.task))
+      .flatMap(({ task: { life } }) => life.end ?? [])
+      .filter(({ outcome }) => outcome === 'failed' || outcome === 'cancelled');
+    const final = unmet.filter(({ at }) => at > task.life.graceSince);
+    if (final.length > 0)
+      return final.some(({ outcome }) => outcome === 'failed') ? 'failed' : 'cancelled';
+    if (unmet.length > 0 || needs.some((need) => isOpen(need.task))) return 'wait';
+    const hasFailedFast = task.parent?.life.stop?.reach === 'failFast';
+    const triggers = needs.filter(({ on }) => wantsFailure(on));
+    const isTriggered = triggers.some(
+      ({
+        on,
+        task: {
+          life: { end },
+        },
+      }) =>
+        on === 'ranAndFailed'
+          ? end?.outcome === 'failed' && end.hasRun
+          : end?.outcome === 'failed' || (hasFailedFast && end?.outcome === 'cancelled'),
+    );
+    const isAfterSkip = needs.some(
+      (need) => need.on === 'succeeded' && need.task.life.end?.outcome === 'skipped',
+    );
+    return isAfterSkip || (triggers.length > 0 && !isTriggered) ? 'skipped' : 'run';
+  }
+
+  /** Whether everything but its own key lets the task start. */
+  #isReady(task: Task): boolean {
+    const { parent } = task;
+    if (this.#verdict(task) !== 'run') return false;
+    if (parent === null) return true;
+    const { retry } = parent.life;
+    const isHeld = retry !== null && kindOf(parent) === 'workflow' && task.queuedAt > retry.since;
+    return !isHeld && this.#stopOf(task) === null && this.#mayStart(parent);
+  }
+
+  #mayStart = (task: Task): boolean =>
+    this.#isReady(task) && (!task.definition.unique || this.#claimants(task)[0] === task);
+
+  /** `maxParallel` counts running attempts. The oldest elements that are due get the free places. */
+  #hasPlace(task: Task): boolean {
+    const others = (task.parent?.members ?? []).filter(
+      ({ life, queuedAt }) =>
+        !life.end && (life.isRunning || (!life.isInBackoff && queuedAt < task.queuedAt)),
+    );
+    return others.length < (task.parent?.definition.maxParallel ?? Number.POSITIVE_INFINITY);
+  }
+
+  // Rule 2: how tasks and workflows end.
+
+  #settle(): void {
+    do for (const { life } of this.#tasks.values()) if (!life.before.some(isOpen)) life.before = [];
+    while (this.#unfinished().some((task) => this.#advance(task)));
+  }
+
+  /** Does the one thing that is due for the task. Returns whether there was any. */
+  #advance(task: Task): boolean {
+    const { life, members } = task;
+    const stop = this.#stopOf(task);
+    if (life.isRunning) {
+      if (stop === null || (life.isCancelled && stop.reach !== 'force')) return false;
+      return this.#cancel(task, stop.reach === 'force');
+    }
+    if (life.retry !== null && this.#continueRetry(task)) return true;
+    if (task.definition.unique && !life.hasKey && !life.stop && this.#isReady(task))
+      if (life.joined?.life.end !== null) return this.#lookAtKey(task);
+    if (
+      members?.every((each) => each.life.end) &&
+      !life.retry &&
+      (life.stop || this.#mayStart(task))
+    )
+      return this.#endWorkflow(task, members);
+    if (stop?.like) {
+      const twin = stop.like.members?.[task.parent?.members?.indexOf(task) as number];
+      return this.#end(task, twin?.life.end?.outcome ?? stop.outcome, true, true);
+    }
+    const verdict = stop?.outcome ?? this.#verdict(task);
+    if (verdict === 'run' || verdict === 'wait') return false;
+    if (members === null) return this.#end(task, verdict, false);
+    return this.#stop(task, {
+      reach: stop?.reach === 'force' ? 'force' : 'all',
+      outcome: verdict,
+      isOwn: false,
+    });
+  }
+
+  #end(task: Task, outcome: Outcome, isOwn = true, hasRun = task.life.hasRun): true {
+    const { life, parent } = task;
+    life.before = this.#needs(task)
+      .map((need) => need.task)
+      .filter(isOpen);
+    life.end = { outcome, at: ++this.#clock, hasRun, isOwn };
+    life.isRunning = false;
+    const isFailure = outcome === 'failed' && (isOwn || hasRun) && !isAllowed(task);
+    if (isFailure && parent?.definition.failFast && parent.life.stop === null) {
+      parent.life.stop = { reach: 'failFast', outcome: 'cancelled', isOwn: true };
+      parent.life.retry = null;
+    }
+    return true;
+  }
+
+  #endWorkflow(task: Task, members: readonly Task[]): true {
+    const { stop } = task.life;
+    const outcomes = members
+      .filter((each) => !isAllowed(each))
+      .map(({ life }) => life.end?.outcome);
+    const isComplete = outcomes.length > 0 && outcomes.every((each) => each === 'succeeded');
+    if (stop !== null && stop.reach !== 'failFast' && !stop.like && !isComplete)
+      return this.#end(task, stop.outcome, stop.isOwn, false);
+    const worst = (['failed', 'cancelled'] as const).find((each) => outcomes.includes(each));
+    return this.#end(task, worst ?? 'succeeded', true, true);
+  }
+
+  // Rule 3: what a cancel and failFast stop.
+
+  #cancel(task: Task, force: boolean): true {
+    if (task.members)
+      this.#stop(task, { reach: force ? 'force' : 'cancel', outcome: 'cancelled', isOwn: true });
+    else if (task.life.isRunning && !force) task.life.isCancelled = true;
+    else this.#end(task, 'cancelled');
+    return true;
+  }
+
+  /** Returns whether it now reaches further. */
+  #stop(task: Task, wanted: NonNullable<Life['stop']>): boolean {
+    const { life } = task;
+    const reach = wanted.reach === 'cancel' && !this.#mayStart(task) ? 'all' : wanted.reach;
+    if (life.stop && REACHES.indexOf(life.stop.reach) >= REACHES.indexOf(reach)) return false;
+    life.stop = { ...(life.stop && life.stop.reach !== 'failFast' ? life.stop : wanted), reach };
+    life.retry = null;
+    life.hasKey &&= this.#claimants(task)[0] === task;
+    return true;
+  }
+
+  /** The stop of its workflow, unless the task survives that. */
+  #stopOf({ parent, definition: { needs } }: Task): Life['stop'] {
+    const stop = parent?.life.stop ?? null;
+    if (stop?.reach === 'failFast' && needs.some(({ on }) => !wantsSuccess(on))) return null;
+    return stop?.reach === 'cancel' && needs.some(({ on }) => on === 'always') ? null : stop;
+  }
+
+  // Rule 4: unique keys.
+
+  /** The holder of the task's key, and the task that waits for it. */
+  #claimants = ({ definition: { unique } }: Task): Task[] =>
+    this.#unfinished()
+      .filter(({ life, definition }) => life.hasKey && definition.unique?.key === unique?.key)
+      .sort((a, b) => a.submittedAt - b.submittedAt);
+
+  #isRefused = (task: Task): boolean =>
+    this.#claimants(task).some(
+      (rival) => task.definition.unique?.onConflict === 'reject' || kindOf(rival) !== kindOf(task),
+    );
+
+  #lookAtKey(task: Task): true {
+    const { life, members, definition } = task;
+    const shared = life.joined?.life.end;
+    const rivals = this.#claimants(task);
+    const newest = rivals.at(-1);
+    const mustWait = !replaces(task) || (members && definition.unique?.onConflict === 'coalesce');
+    const fail = (): void => {
+      if (members) this.#stop(task, { reach: 'all', outcome: 'failed', isOwn: true });
+      else this.#end(task, 'failed');
+    };
+    if (shared?.hasRun && shared.outcome !== 'cancelled') {
+      const { outcome } = shared;
+      if (members)
+        this.#stop(task, { reach: 'force', outcome, isOwn: true, like: life.joined as Task });
+      else this.#end(task, outcome, true, true);
+    } else if (this.#isRefused(task)) fail();
+    else if (replaces(task) && (life.isOvertaken || (newest?.submittedAt ?? 0) > task.submittedAt))
+      this.#cancel(task, false);
+    else if (mustWait && rivals.some((rival) => this.#waitsFor(rival, task))) fail();
+    else if (newest !== undefined && !replaces(task)) life.joined = newest;
+    else this.#takeKey(task);
+    return true;
+  }
+
+  #takeKey(task: Task, isRetry = false): void {
+    const { unique } = task.definition;
+    const [holder, waiter] = isRetry ? [] : this.#claimants(task);
+    const hasBegun = holder?.life.isRunning || holder?.members;
+    const keepsHolder = unique?.onConflict === 'coalesce' && (hasBegun || waiter);
+    for (const rival of [waiter, keepsHolder ? undefined : holder]) {
+      task.life.isInBackoff ||= rival?.life.isInBackoff === true;
+      if (rival) this.#cancel(rival, false);
+      if (
+        rival &&
+        unique?.onConflict === 'coalesce' &&
+        !task.parent &&
+        !task.members &&
+        kindOf(task) === 'task'
+      )
+        task.queuedAt = rival.queuedAt;
+    }
+    Object.assign(task.life, { hasKey: true, joined: null });
+    for (const { definition, life, submittedAt } of this.#unfinished())
+      if (definition.unique?.key === unique?.key && submittedAt < task.submittedAt)
+        life.isOvertaken = true;
+  }
+
+  /** Whether `from` cannot end before `task` has started. */
+  #waitsFor(from: Task, task: Task): boolean {
+    const conditionsOf = (each: Task): Task[] => [
+      ...this.#needs(each).map((need) => need.task),
+      ...(each.life.joined ? [each.life.joined] : []),
+      ...(each.life.hasKey
+        ? this.#claimants(each).filter((other) => other.submittedAt < each.submittedAt)
+        : []),
+      ...(each.parent === task ? [task] : each.parent ? conditionsOf(each.parent) : []),
+    ];
+    const reached = new Set([from]);
+    for (const each of reached)
+      for (const next of each.life.end
+        ? each.life.before
+        : [...(each.members ?? []), ...conditionsOf(each)])
+        reached.add(next);
+    return reached.has(task);
+  }
+
+  // Rule 5: what a retry runs again.
+
+  #retry(task: Task, dependents: boolean): boolean {
+    const { end, stop, isCancelled } = task.life;
+    if (end === null && (stop !== null || isCancelled)) return false;
+    if (end?.outcome === 'succeeded' && !task.members?.some(isAllowed)) return false;
+    if (end !== null && !this.#reopenOnRequest(task, dependents)) return false;
+    task.life.isInBackoff = false;
+    this.#beginRetry(task, end?.outcome === 'skipped' ? 'all' : 'failed', dependents);
+    return true;
+  }
+
+  #reopenOnRequest(task: Task, dependents: boolean): boolean {
+    const {
+      parent,
+      definition: { unique },
+    } = task;
+    const mayJoin = parent !== null && unique?.onConflict === 'ignore';
+    if (unique && !mayJoin && this.#claimants(task).length > 0) return false;
+    if (parent !== null) {
+      const { end, stop } = parent.life;
+      if (end?.outcome === 'succeeded' && task.life.end?.outcome !== 'failed') return false;
+      if (end === null ? stop !== null : !this.#reopenOnRequest(parent, dependents)) return false;
+      if (kindOf(parent) === 'workflow') this.#beginRetry(parent, 'none', false, task);
+    }
+    this.#reopen(task, !dependents);
+    task.life.graceSince = this.#clock;
+    if (unique && parent === null) this.#takeKey(task, true);
+    return true;
+  }
+
+  #reopen(task: Task, mayKeepFollowers: boolean): void {
+    task.life = Object.assign(new Life(), { keepsFollowers: mayKeepFollowers && isAllowed(task) });
+    task.queuedAt = ++this.#clock;
+  }
+
+  /** A retry in progress is widened. */
+  #beginRetry({ members, life }: Task, wanted: Selection, dependents: boolean, after?: Task): void {
+    if (members === null) return;
+    const { retry } = life;
+    const rest = members.slice(members.indexOf(after as Task) + 1);
+    life.retry = {
+      todo: retry !== null && retry.todo.length > rest.length ? retry.todo : rest,
+      selects:
+        (['all', 'failed'] as const).find((each) => each === wanted || each === retry?.selects) ??
+        'none',
+      dependents: dependents || retry?.dependents === true,
+      since: retry?.since ?? this.#clock,
+    };
+  }
+
+  /** Visits the next member. Returns false if it has to wait until a member has ended. */
+  #continueRetry({ life, members }: Task): boolean {
+    const { todo, selects, dependents, since } = life.retry as NonNullable<Life['retry']>;
+    if (members?.some((each) => each.life.retry && !each.life.end)) return false;
+    const [member] = todo;
+    if (member === undefined) {
+      life.retry = null;
+      return true;
+    }
+    const { end, isRunning, stop } = member.life;
+    const rerun = this.#needs(member).filter(
+      ({ task }) => task.parent === member.parent && task.queuedAt > since,
+    );
+    const isOutdated = selects === 'all' || rerun.some(({ task }) => !task.life.keepsFollowers);
+    const isSelected =
+      end?.outcome === 'skipped'
+        ? rerun.length > 0
+        : end?.outcome !== 'succeeded' && (rerun.length > 0 || selects === 'failed');
+    if (end === null && ((isOutdated && isRunning) || ((isOutdated || isSelected) && stop)))
+      return false;
+    todo.shift();
+    if (!isOutdated && !isSelected) return true;
+    if (end !== null) this.#reopen(member, !isOutdated && !dependents);
+    this.#beginRetry(
+      member,
+      isOutdated || end?.outcome === 'skipped' ? 'all' : 'failed',
+      dependents,
+    );
+    return true;
+  }
+}
+
+/** The state of every task after these actions. */
+export function play(actions: readonly Action[]): Model['states'] {
+  const model = new Model();
+  for (const action of actions) model.apply(action);
+  return model.states;
+}

@@ -19,7 +19,11 @@ const PayloadSchema = Type.Object(
     }),
     data: Type.String({ description: 'In base64' }),
   },
-  { ...closed, description: 'Bytes, or compressed JSON, in place of an `input` or `value`' },
+  {
+    ...closed,
+    description:
+      'Bytes, or compressed JSON, in place of an `input` or `value`. Responses have JSON this way only with the header `x-quorate-payloads: 1`',
+  },
 );
 
 /** The fields beside an `input` or `value`. */

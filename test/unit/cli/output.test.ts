@@ -501,3 +501,9 @@ t.test('the example handlers of quorate dev work', async (t) => {
   t.strictSame(await handlers.flaky({ times: 1 }, { ...context, attempt: 2 }), { succeededAt: 2 });
   t.strictSame(await handlers.sleep({ ms: 1 }, context), { slept: 1 });
 });
+
+t.test('bytes are shown by their length, and an invalid payload by its error', async (t) => {
+  const run = { type: 'handler', name: 'h', input: null, payload: { type: 'bytes', length: 12 } };
+  t.equal(formatRun(run), 'h (12 bytes)');
+  t.equal(formatRun({ ...run, payloadError: 'it is cut off' }), 'h (it is cut off)');
+});

@@ -145,7 +145,9 @@ t.test('an array that would fill the disks is not started, in any way', async (t
     await sim.elapse(3000);
   };
   // A request of 100 KB that stores 2 MB.
-  const run = { type: 'handler', name: 'work', input: 'x'.repeat(100_000) } as const;
+  // About 100 kB when it is compressed.
+  const input = randomBytes(100_000).toString('base64');
+  const run = { type: 'handler', name: 'work', input } as const;
   const task = { run, array: { from: 1, to: 20 } };
   const call = (...args: [route: 'submitTasks' | 'submitWorkflow' | 'triggerSchedule', object]) =>
     sim.codeOf(sim.call(sim.leader, ...args));

@@ -258,3 +258,13 @@ t.test('JSON that is nested too deeply is detected without parsing it', async (t
     { numRuns: 100 },
   );
 });
+
+t.test('a scan finds the end of a long string, whatever escapes come before a quote', async (t) => {
+  for (let length = 60; length < 70; length++)
+    for (const escapes of ['', '"', '\\', '\\"', '\\\\', '"\\', '\\'.repeat(99)]) {
+      const text = `${'['.repeat(length)}${escapes}`;
+      const json = Buffer.from(JSON.stringify([text, [`${text}${text}`], [[]]]));
+      t.equal(scanJson(json).depth, 3);
+    }
+  t.equal(scanJson(Buffer.from(`["${'['.repeat(200)}`)).depth, 1);
+});

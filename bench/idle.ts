@@ -1,14 +1,15 @@
 /**
- * The CPU time of clusters at rest: one manager with one worker, and three managers with two
+ * The CPU time of clusters at rest: an agent, one manager with one worker, and three managers with two
  * workers. Beside them run another build, and Nomad if it is installed. All are measured at once.
- * `node dist/bench/idle.js [--base CLONE] [--warm 60] [--seconds 75] [--tls]`
+ * `node dist/bench/idle.js [--base CLONE] [--warm 60] [--seconds 75]`
  */
-import { resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/package-root.js';
 import { countWakeUps, cpuMs } from './support/cpu-time.js';
 import { startNomad } from './support/nomad.js';
+import { end, freePorts, type Started, start, temporary, waitFor } from './support/processes.js';
 import { number, printTable, progress, writeResult } from './support/report.js';
 import { script } from './support/sides.js';
 
@@ -18,7 +19,6 @@ const { values } = parseArgs({
     // V8 shrinks the heap of a new process several times in its first minute.
     warm: { type: 'string', default: '60' },
     seconds: { type: 'string', default: '75' },
-    tls: { type: 'boolean', default: false },
   },
 });
 const warm = Number(values.warm);
@@ -37,20 +37,40 @@ interface System {
   stop(): Promise<void>;
 }
 
-/** Each build starts its own processes, because their flags may differ. */
+/** Runs the `quorate` command of a build. Resolves when its node is ready. */
+async function startNode(root: string, args: readonly string[]): Promise<Started> {
+  const command = join(root, 'dist', 'bin', 'quorate.js');
+  const started = start(process.execPath, [command, ...args, '--data-dir', temporary('idle')]);
+  const isRegistered = async () => /registered/.test(started.said()) || null;
+  await waitFor('the registration of a node', isRegistered, 60_000, started.said);
+  return started;
+}
+
+async function startAgent(): Promise<System> {
+  const [api, peer] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`) as [string, string];
+  const agent = await startNode(packageRoot(), ['agent', '--listen', api, '--listen-peer', peer]);
+  const pids = [agent.child.pid as number];
+  return { name: 'this build, as an agent', size: SIZES[0], pids, stop: () => end(agent) };
+}
+
+/** Each build starts its own managers, because their flags may differ. */
 async function startBuild(name: string, root: string, size: Size): Promise<System> {
   const launcher: typeof import('./support/quorate.js') = await import(script(root, 'quorate.js'));
   const { managers } = size;
-  const quorate = await launcher.QuorateProcesses.start({
-    managers,
-    tls: values.tls,
-    hasDefaultLimits: true,
-  });
-  const { local } = quorate;
-  for (let worker = 1; worker <= size.workers; worker += 1)
-    await local.startWorker(`w${worker}`).ready;
-  const pids = [...local.managers.values(), ...local.workers.values()].map(({ pid }) => pid);
-  return { name, size, pids, stop: () => quorate.stop() };
+  const quorate = await launcher.QuorateProcesses.start({ managers, hasDefaultLimits: true });
+  const workers: Started[] = [];
+  const addresses = quorate.addresses.join(',');
+  while (workers.length < size.workers)
+    workers.push(await startNode(root, ['worker', '--managers', addresses, '--node', `w${workers.length}`]));
+  const pids = [
+    ...quorate.addresses.map((_, at) => quorate.pid(at + 1)),
+    ...workers.map(({ child }) => child.pid as number),
+  ];
+  const stop = async (): Promise<void> => {
+    await Promise.all(workers.map((worker) => end(worker)));
+    await quorate.stop();
+  };
+  return { name, size, pids, stop };
 }
 
 const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
@@ -67,6 +87,7 @@ function measure({ name, size, pids }: System) {
 
 const systems: System[] = [];
 try {
+  systems.push(await startAgent());
   for (const size of SIZES) {
     progress(`starting ${size.managers + size.workers} processes of each system`);
     systems.push(await startBuild('this build', packageRoot(), size));
@@ -81,10 +102,10 @@ try {
   await sleep(warm * 1000);
   const measurements = systems.map(measure);
   await sleep(seconds * 1000);
-  const results = measurements.map((end) => end());
+  const results = measurements.map((finish) => finish());
   printTable(
     `At rest, over ${seconds} s. 10 ms a second are 1 % of a core`,
-    ['managers, workers', '', 'CPU ms/s', 'each process', 'wake-ups/s', 'this build / it'],
+    ['managers, workers', '', 'CPU ms/s', 'each process', 'wake-ups/s', 'first row of the size / it'],
     results.map(({ name, managers, workers, cpuMsPerSecond, wakeUpsPerSecond }) => {
       const ours = results.find((each) => each.managers === managers)?.cpuMsPerSecond ?? [];
       return [
@@ -97,7 +118,7 @@ try {
       ];
     }),
   );
-  writeResult('idle', { warm, seconds, tls: values.tls, results });
+  writeResult('idle', { warm, seconds, results });
 } finally {
   await Promise.all(systems.map((system) => system.stop()));
 }

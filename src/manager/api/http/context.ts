@@ -3,6 +3,9 @@ import type { FastifyReply } from 'fastify';
 import type { Caller } from '../access/roles.js';
 import type { CallContext } from '../api.js';
 
+/** PERF: without a reason, abort() builds an exception with a stack. */
+export const ENDED = new Error('the call has ended');
+
 /** PERF: creates the AbortController lazily. Submits and reports never use it. */
 export class RequestContext implements CallContext {
   readonly forwarded: boolean;
@@ -41,7 +44,7 @@ export class RequestContext implements CallContext {
 
   abort(): void {
     this.#open.delete(this);
-    this.#controller?.abort();
+    this.#controller?.abort(ENDED);
   }
 }
 

@@ -28,6 +28,7 @@ import type { AccessRule } from '../access/authorizer.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import { type Caller, requireOwnNode } from '../access/roles.js';
 import type { CallContext, ApiHandlers } from '../api.js';
+import { ENDED } from '../http/context.js';
 import { toProblem } from '../http/errors.js';
 import { getInputParser } from '../http/input.js';
 import { compileValidator } from '../http/validate.js';
@@ -81,9 +82,6 @@ export const CONNECT_RULE: AccessRule = {
 };
 const validateCluster = compileValidator(ClusterRefSchema);
 const validateId = compileValidator(Id);
-
-/** PERF: without a reason, abort() builds an exception with a stack. */
-const ENDED = new Error('the stream has ended');
 
 /** The leader's own streams (leadership/watches.ts) track which updates the worker has received. */
 type UpdateStream = AsyncIterable<AssignmentUpdate> & { confirms?: boolean; received?(): void };

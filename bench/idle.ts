@@ -61,7 +61,9 @@ async function startBuild(name: string, root: string, size: Size): Promise<Syste
   const workers: Started[] = [];
   const addresses = quorate.addresses.join(',');
   while (workers.length < size.workers)
-    workers.push(await startNode(root, ['worker', '--managers', addresses, '--node', `w${workers.length}`]));
+    workers.push(
+      await startNode(root, ['worker', '--managers', addresses, '--node', `w${workers.length}`]),
+    );
   const pids = [
     ...quorate.addresses.map((_, at) => quorate.pid(at + 1)),
     ...workers.map(({ child }) => child.pid as number),
@@ -105,7 +107,14 @@ try {
   const results = measurements.map((finish) => finish());
   printTable(
     `At rest, over ${seconds} s. 10 ms a second are 1 % of a core`,
-    ['managers, workers', '', 'CPU ms/s', 'each process', 'wake-ups/s', 'first row of the size / it'],
+    [
+      'managers, workers',
+      '',
+      'CPU ms/s',
+      'each process',
+      'wake-ups/s',
+      'first row of the size / it',
+    ],
     results.map(({ name, managers, workers, cpuMsPerSecond, wakeUpsPerSecond }) => {
       const ours = results.find((each) => each.managers === managers)?.cpuMsPerSecond ?? [];
       return [

@@ -1,8 +1,9 @@
 /**
  * From submit to the start of the handler with 50 connected workers, for one caller with pauses and
  * for 300 tasks a second. Compared with BullMQ with the same workers and concurrency. Windows are
- * interleaved, start on an idle machine, and alternate their order each round. `node
- * dist/bench/latency.js [--rounds 12] [--warm 4] [--seconds 3]`
+ * interleaved, start on an idle machine, and alternate their order each round. The warm-up rounds
+ * have a table of their own: by default they are the cluster's first minute.
+ * `node dist/bench/latency.js [--rounds 12] [--warm 4] [--seconds 3]`
  */
 import { parseArgs } from 'node:util';
 import { peer } from './support/peers.js';
@@ -62,10 +63,11 @@ else
       theirs.ask({ ...arrivals, ...fleet, type: 'pickup', queue: 'pickup', port: redis.port }),
   });
 
-const seen = {
+const createWindows = () => ({
   paused: { quorate: [] as Pickup[], bullmq: [] as Pickup[] },
   steady: { quorate: [] as Pickup[], bullmq: [] as Pickup[] },
-};
+});
+const [whileCold, whileWarm] = [createWindows(), createWindows()];
 try {
   for (let round = 1 - warm; round <= rounds; round += 1)
     for (const pattern of ['paused', 'steady'] as const)
@@ -75,7 +77,7 @@ try {
         );
         await atRest();
         const window = await run({ pattern, seconds, tag: `${pattern}${round + warm}` });
-        if (round > 0) seen[pattern][name].push(window);
+        (round > 0 ? whileWarm : whileCold)[pattern][name].push(window);
       }
 } finally {
   progress('');
@@ -87,31 +89,45 @@ const times = (windows: readonly Pickup[]): Times => ({
   p50Ms: series(windows.map(({ p50Ms }) => p50Ms)),
   p99Ms: series(windows.map(({ p99Ms }) => p99Ms)),
 });
-const results = Object.fromEntries(
-  (['paused', 'steady'] as const).map((pattern) => {
-    const [quorate, bullmq] = [
-      times(seen[pattern].quorate),
-      seen[pattern].bullmq.length === 0 ? null : times(seen[pattern].bullmq),
-    ];
-    const over = (what: keyof Times): Series | null =>
-      bullmq === null ? null : ratios(quorate[what].samples, bullmq[what].samples);
-    return [
-      PATTERNS[pattern],
-      { quorate, bullmq, ratio: { p50Ms: over('p50Ms'), p99Ms: over('p99Ms') } },
-    ];
-  }),
+
+/** Prints a table, and returns its figures. */
+function report(seen: ReturnType<typeof createWindows>, windows: string): object {
+  const results = Object.fromEntries(
+    (['paused', 'steady'] as const).map((pattern) => {
+      const [quorate, bullmq] = [
+        times(seen[pattern].quorate),
+        seen[pattern].bullmq.length === 0 ? null : times(seen[pattern].bullmq),
+      ];
+      const over = (what: keyof Times): Series | null =>
+        bullmq === null ? null : ratios(quorate[what].samples, bullmq[what].samples);
+      return [
+        PATTERNS[pattern],
+        { quorate, bullmq, ratio: { p50Ms: over('p50Ms'), p99Ms: over('p99Ms') } },
+      ];
+    }),
+  );
+  printTable(
+    `Milliseconds from submit to the start of the handler, median (lowest .. highest) of ${windows}; a ratio below 1 favours Quorate`,
+    ['50 workers connected', '', 'Quorate', 'BullMQ, one Redis, fsync always', 'Quorate / BullMQ'],
+    Object.entries(results).flatMap(([name, { quorate, bullmq, ratio }]) =>
+      (['p50Ms', 'p99Ms'] as const).map((what) => [
+        name,
+        what === 'p50Ms' ? 'median' : '99th percentile',
+        spread(quorate[what]),
+        bullmq === null ? 'not installed' : spread(bullmq[what]),
+        ratio[what] === null ? '' : spread(ratio[what]),
+      ]),
+    ),
+  );
+  return results;
+}
+
+const cold =
+  warm === 0
+    ? null
+    : report(whileCold, `the first ${warm} interleaved windows of ${seconds} s of a new cluster`);
+const results = report(
+  whileWarm,
+  `${rounds} interleaved windows of ${seconds} s after ${warm} warm-up windows`,
 );
-printTable(
-  `Milliseconds from submit to the start of the handler, median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s after ${warm} warm-up windows; a ratio below 1 favours Quorate`,
-  ['50 workers connected', '', 'Quorate', 'BullMQ, one Redis, fsync always', 'Quorate / BullMQ'],
-  Object.entries(results).flatMap(([name, { quorate, bullmq, ratio }]) =>
-    (['p50Ms', 'p99Ms'] as const).map((what) => [
-      name,
-      what === 'p50Ms' ? 'median' : '99th percentile',
-      spread(quorate[what]),
-      bullmq === null ? 'not installed' : spread(bullmq[what]),
-      ratio[what] === null ? '' : spread(ratio[what]),
-    ]),
-  ),
-);
-writeResult('latency', { rounds, warm, seconds, ...fleet, results });
+writeResult('latency', { rounds, warm, seconds, ...fleet, results, cold });

@@ -16,6 +16,8 @@ import {
 import type { Compactor } from '../../storage/compactor.js';
 
 const CHECK_INTERVAL_MS = 1000;
+/** For a disk that would take several times as long to fill. */
+const LONG_INTERVAL_MS = 4000;
 /** The fastest assumed fill rate (a snapshot). The disk is checked before that could fill it. */
 const MAX_BYTES_PER_MS = 1 << 20;
 const MIN_CHECK_INTERVAL_MS = 20;
@@ -148,7 +150,8 @@ export class DiskWatch {
     }
     const fillMs =
       this.space === null ? CHECK_INTERVAL_MS : this.space.freeBytes / MAX_BYTES_PER_MS;
-    const delayMs = Math.max(MIN_CHECK_INTERVAL_MS, Math.min(CHECK_INTERVAL_MS, fillMs));
+    const intervalMs = fillMs > 4 * LONG_INTERVAL_MS ? LONG_INTERVAL_MS : CHECK_INTERVAL_MS;
+    const delayMs = Math.max(MIN_CHECK_INTERVAL_MS, Math.min(intervalMs, fillMs));
     if (!this.#closed) this.#timer = atNextPeriod(this.#clock, delayMs, () => void this.#check());
   }
 

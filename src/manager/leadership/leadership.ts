@@ -226,7 +226,7 @@ export class Leadership implements ControllerContext {
     if (this.#isPlacing) callController('placement', () => this.placement.applied(commands));
   }
 
-  /** Called in each iteration of the replica's loop. */
+  /** Called in each iteration of the replica's loop that has applied entries. */
   iterate(): void {
     this.#runner.iterate();
   }

@@ -463,6 +463,7 @@ export class Replica {
     const { tickMs, workerHeartbeatMs } = this.config.timing;
     const idleMs = Math.min(
       MAX_SLEEP_MS,
+      // The leader's heartbeats to workers are such a duty.
       workerHeartbeatMs / 3,
       this.leadership?.getIdleMs() ?? Number.POSITIVE_INFINITY,
     );
@@ -495,7 +496,7 @@ export class Replica {
       if (drained) effectRunner.run(raft, this.#effects);
       const applied = effectRunner.applyQueued(raft, startedAt + MAX_ITERATION_MS);
       this.#checkRole(raft);
-      role.leadership?.iterate();
+      if (applied) role.leadership?.iterate();
       more = packed || drained || applied || (role.leadership !== null && proposals.ready);
       if (more && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
     }

@@ -1,5 +1,6 @@
 /** What a manager does at rest and for a single task, counted in virtual time. */
 import { atNextPeriod } from '../../../src/clock.js';
+import type { Leadership } from '../../../src/manager/leadership/leadership.js';
 import { Ticker } from '../../../src/manager/replica/ticker.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
 import type { SubmitResult } from '../../../src/protocol/schemas/tasks.js';
@@ -163,12 +164,20 @@ t.test('a task that a caller waits for takes two entries and two syncs', async (
   const { sim, session } = await openIdle(3);
   const { leader } = sim;
   const works = [leader, ...sim.followers].map(measureWork);
+  const { placement } = leader.replica.leadership as Leadership;
+  const { reconcile } = placement;
+  let passes = 0;
+  placement.reconcile = (...args) => {
+    passes += 1;
+    return reconcile.apply(placement, args);
+  };
   const body = { id: 'a', run: { type: 'handler', name: 'work' } };
   const result = sim.call(leader, 'submitTasks', { query: { wait: 500 }, body });
   const getEpoch = () => leader.replica.state.tasks.get(taskId('a'))?.status.epoch ?? 0;
   await sim.until(() => getEpoch() > 0, 'the task is assigned');
   await sim.wait(sim.report(leader, 'n1', session, [succeeded('a', getEpoch())]));
   t.equal(((await sim.wait(result)) as SubmitResult).state, 'succeeded');
+  t.equal(passes, 2, 'one pass of placement for each entry');
   t.match(
     works.map((work) => work()),
     [

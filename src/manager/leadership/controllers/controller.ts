@@ -22,8 +22,8 @@ import type { Watches } from '../watches.js';
 /** One duty of the leader: a function from state and time to commands that the runner proposes. */
 export interface Controller {
   /**
-   * When it runs; by default in each tick. iteration: in each iteration of the replica's loop, and
-   * after each decision has settled.
+   * When it runs; by default in each tick. iteration: also in each iteration of the replica's loop
+   * that has applied entries, and after each decision has settled.
    * afterIo: in each tick, but only after the requests that had arrived by then were read.
    */
   readonly trigger?: 'iteration' | 'afterIo';

@@ -50,11 +50,10 @@ export class ControllerRunner {
     const { clock } = this.#context.host;
     for (const slot of this.#slots) {
       const { trigger } = slot.controller;
-      if (trigger === undefined) this.#run(slot, nowMs);
+      if (trigger !== 'afterIo') this.#run(slot, nowMs);
       // One pass of the event loop reads all sockets. The second is for requests that arrived in
       // two parts.
-      else if (trigger === 'afterIo')
-        clock.soon(() => clock.soon(() => this.failOnThrow(() => this.#run(slot, nowMs))));
+      else clock.soon(() => clock.soon(() => this.failOnThrow(() => this.#run(slot, nowMs))));
     }
   }
 

@@ -1,4 +1,3 @@
-import { lookup } from 'node:dns/promises';
 import { checkOptions } from '../client/check-options.js';
 import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
 import { checkAddresses } from '../client/managers.js';
@@ -42,7 +41,7 @@ import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
 import { WorkerSession, type SessionStats } from './session.js';
 import { DirectoryLocks } from './services/directory-locks.js';
-import { findOwnAddress, PortPool } from './services/ports.js';
+import { findBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
 
@@ -192,7 +191,8 @@ export class Worker {
       instanceHost: {
         ports: new PortPool(this.#random, options.portRange),
         directories: new DirectoryLocks(),
-        getBindAddress: async (address) => options.bindAddress ?? (await lookup(address)).address,
+        getBindAddress: async (address) =>
+          options.bindAddress ?? findBindAddress(address, options.managers),
         getAddress: async () => options.advertise ?? findOwnAddress(options.managers),
         clock: this.#clock,
       },

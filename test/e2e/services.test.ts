@@ -161,12 +161,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       ),
     );
     await cluster.restart(1);
-    // The worker sends its reports in order, so it has reported the restart before this outcome.
-    const { nodeId } = (await client.getService('alone')).instances[0] ?? {};
-    await waitFor('a job on its node', async () => {
-      const { id } = await client.submit({ run: { type: 'exec', argv: ['true'] } });
-      return (await client.waitFor(id)).attempts[0]?.nodeId === nodeId;
-    });
+    await waitFor('the report', async () => (await client.getService('alone')).failureCount === 1);
     await client.waitForService('alone');
     t.strictSame(await client.listEndpoints('alone'), before);
     await client.removeService('alone');
@@ -213,11 +208,10 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     });
     t.match(await client.waitForService('agent'), { counts: { healthy: 2 }, failureCount: 0 });
     rmSync(ready);
-    const failure = await waitFor(
-      'a failure',
-      async () => (await client.getService('agent')).failures[0],
+    const sick = await waitFor('a failed check', async () =>
+      (await client.getService('agent')).instances.find(({ state }) => state === 'unhealthy'),
     );
-    t.match(failure.reason, /no response within 2000 ms/);
+    t.match(sick.message, /no response within 2000 ms/);
   });
 });
 

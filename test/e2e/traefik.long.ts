@@ -138,7 +138,7 @@ type Shop = Awaited<ReturnType<typeof startShop>>;
 
 async function checkRollouts(t: Test): Promise<void> {
   const shop = await startShop(t, 2, 4);
-  const { cluster, client, nodes, deploy, settle, expectOnly } = shop;
+  const { cluster, client, nodes, url, deploy, settle, expectOnly } = shop;
 
   const updates = both((id) => deploy(id, '2'));
   await waitFor('the first instance to stop', async () =>
@@ -149,6 +149,14 @@ async function checkRollouts(t: Test): Promise<void> {
     t.match(service, { version: 2, counts: { updated: 4, total: 4 }, failureCount: 0 });
   expectOnly(['1', '2'], 'an update, during which the leader dies');
 
+  await client.upsertService('fixed', {
+    ...RUNS['containers'],
+    env: { VERSION: '1' },
+    ports: [{ name: 'http', containerPort: 80 }],
+    route: { pathPrefix: '/fixed' },
+    update: { minHealthyTime: '1s' },
+    shutdownDelay: 0,
+  });
   const before = await both(settle);
   await both(async (id) => {
     const update = { healthyDeadline: '3s', maxFailures: 0 };
@@ -167,52 +175,48 @@ async function checkRollouts(t: Test): Promise<void> {
   t.strictSame(await both(settle), before);
   expectOnly(['2'], 'an update that is never healthy, and one that fits nowhere');
 
-  // The longer this lasts, the longer Traefik pauses between its polls.
+  await client.waitForService('fixed');
+  const { nodeId, host, ports } = (await client.listEndpoints('fixed'))[0] as ServiceEndpoint;
+  const node = nodes.find(({ name }) => name === nodeId) as NetworkNode;
+  t.match(`${host}:${ports['http']}`, new RegExp(`^${node.address}:90\\d\\d$`));
+  t.equal(await ask(`http://${node.controlAddress}:${ports['http']}`), 'fetch failed');
+
   await cluster.killLeader();
-  await sleep(systemClock, 10_000);
+  t.equal(await ask(`http://${host}:${ports['http']}/crash`), 'fetch failed');
+  await Promise.all([
+    waitFor('a restart on the same port', async () => (await ask(`${url}/fixed`)) === '200 1'),
+    // The longer the outage lasts, the longer Traefik pauses between its polls.
+    sleep(systemClock, 10_000),
+  ]);
   await cluster.restart(serverId);
+  await client.removeService('fixed');
   await both((id) => client.scaleService(id, 2));
-  const { name } = nodes[0] as NetworkNode;
+  const { name } = node;
   t.match(await cluster.cli('nodes', 'drain', name), { code: 0 });
   await checkContainers(t, shop);
   await both(async (id) => {
     await settle(id, 2);
     t.notOk((await client.listEndpoints(id)).some(({ nodeId }) => nodeId === name));
   });
+  await waitFor('the route to go', async () => (await ask(`${url}/fixed`)).startsWith('404'));
   await shop.stopLoad();
   expectOnly(['2'], 'a scale-down and a drain just after an outage of the managers');
 }
 
-/** Checks of containers, and where their ports are open. */
-async function checkContainers(t: Test, { client, nodes, url }: Shop): Promise<void> {
+/** A published port accepts connections even if nothing listens behind it. */
+async function checkContainers(t: Test, { client }: Shop): Promise<void> {
   const update = { minHealthyTime: 0, healthyDeadline: '2s', maxFailures: 0 };
   const idle = { image: IMAGE, command: ['sleep', '1000'], update, shutdownDelay: 0 };
   await client.apply({
     services: {
       deaf: { ...idle, ports: ['http'] },
       failing: { ...idle, healthCheck: { command: ['ls', '/missing'] } },
-      fixed: {
-        ...RUNS['containers'],
-        env: { VERSION: '1' },
-        ports: [{ name: 'http', containerPort: 80 }],
-        route: { pathPrefix: '/fixed' },
-        update: { minHealthyTime: '1s' },
-        shutdownDelay: 0,
-      },
     },
   });
   for (const id of ['deaf', 'failing']) {
     await t.rejects(client.waitForService(id), { message: /not healthy within 2 s/ });
     await client.removeService(id);
   }
-  await client.waitForService('fixed');
-  const { nodeId, host, ports } = (await client.listEndpoints('fixed'))[0] as ServiceEndpoint;
-  const node = nodes.find(({ name }) => name === nodeId) as NetworkNode;
-  t.match(`${host}:${ports['http']}`, new RegExp(`^${node.address}:90\\d\\d$`));
-  await waitFor('a response', async () => (await ask(`${url}/fixed`)) === '200 1');
-  t.equal(await ask(`http://${node.controlAddress}:${ports['http']}`), 'fetch failed');
-  await client.removeService('fixed');
-  await waitFor('the route to go', async () => (await ask(`${url}/fixed`)).startsWith('404'));
 }
 
 async function checkOutages(t: Test): Promise<void> {

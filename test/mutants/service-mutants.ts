@@ -120,6 +120,22 @@ export const SERVICES: readonly Mutant[] = [
     unit('instances are placed before jobs of any priority'),
   ),
   mutant(
+    'writers-below-each-other',
+    'an instance writes below the directory of another',
+    'src/worker/resources/directories.ts',
+    'inner.ids.includes(outer.ids[0] as string)',
+    'inner.ids[0] === outer.ids[0]',
+    unit('one instance at a time writes to a directory'),
+  ),
+  mutant(
+    'exclusive-restarted-in-place',
+    'an exclusive instance is restarted without the managers',
+    'src/worker/services/instance.ts',
+    '!this.#hasStarted || this.#isExclusive',
+    '!this.#hasStarted',
+    unit('an instance that is exclusive, or was told to stop, is not restarted'),
+  ),
+  mutant(
     'signal-before-unlisting',
     'an instance gets its signal while proxies may still list it',
     'src/worker/services/instance.ts',

@@ -1,5 +1,6 @@
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
+import type { Endpoint } from '../../endpoint.js';
 import type { InstanceOptions, InstanceStatus } from '../../model/service.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import {
@@ -16,7 +17,11 @@ import {
   stoppedState,
 } from '../executors/executor.js';
 import { AttemptOutput } from '../executors/output.js';
-import type { AttemptResources, PortBinding } from '../resources/attempt-resources.js';
+import type {
+  AttemptResources,
+  InstanceResources,
+  PortBinding,
+} from '../resources/attempt-resources.js';
 import type { Writer } from '../resources/directories.js';
 import { type DirectoryLocks, toWriter } from './directory-locks.js';
 import { watchHealth } from './health.js';
@@ -50,6 +55,13 @@ export interface InstanceLaunch {
 const MIN_BACKOFF_MS = 1000;
 const MAX_BACKOFF_MS = 60_000;
 const STABLE_MS = 120_000;
+
+/** A port that is published at one address is checked there, because no other may lead to it. */
+function getCheckEndpoint({ address, ports }: InstanceResources, name: string): Endpoint {
+  const { bindAddress, hostPort } = ports.find((port) => port.name === name) as PortBinding;
+  const isAnywhere = bindAddress === null || bindAddress === '0.0.0.0' || bindAddress === '::';
+  return { host: isAnywhere ? address : bindAddress, port: hostPort };
+}
 
 /**
  * The attempt of a service's instance. It has ports and health checks, and a delay before its end.
@@ -219,7 +231,7 @@ export class InstanceAttempt implements RunningAttempt {
         clock: this.#host.clock,
         signal,
         runCommand: container?.exec ?? ((...rest) => this.#runProgram(resources, ...rest)),
-        getEndpoint: (port) => ({ host: this.#address, port: this.#ports[port] as number }),
+        getEndpoint: (port) => getCheckEndpoint(resources.instance as InstanceResources, port),
         report: (health, message) => this.#setHealth(health, message),
       });
     };

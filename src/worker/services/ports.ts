@@ -54,6 +54,21 @@ function canListen(port: number): Promise<boolean> {
   });
 }
 
+/** The IP address of this machine that others reach under its advertised name or address. */
+export async function findBindAddress(
+  advertised: string,
+  managers: readonly string[],
+): Promise<string> {
+  const { address } = await lookup(advertised);
+  if (!isLoopbackIp(address) || advertised === address || advertised === 'localhost')
+    return address;
+  // Debian resolves the machine's own name to 127.0.1.1, unlike everyone else.
+  const own = await findOwnAddress(managers).catch(() => address);
+  return isLoopbackIp(own) ? address : own;
+}
+
+const isLoopbackIp = (address: string): boolean => /^127\.|^::1$/.test(address);
+
 /** The address from which this machine reaches the first manager that it has a route to. */
 export async function findOwnAddress(managers: readonly string[]): Promise<string> {
   for (const manager of managers) {

@@ -20,6 +20,7 @@ import {
 } from '../../../src/worker/executors/docker/policy.js';
 import { ManualClock } from '../../manual-clock.js';
 import { until } from '../manager/process-helpers.js';
+import { findDigest } from '../../../src/worker/executors/docker/image.js';
 import { ContainerOutput } from '../../../src/worker/executors/docker/container-output.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
@@ -262,3 +263,18 @@ t.test('long output that arrives late is marked, because Docker may drop its end
     [true, false, false],
   );
 });
+
+t.test(
+  "an image's digest is that of its own repository, however the engine writes it",
+  async (t) => {
+    const [own, other] = ['a', 'b'].map((digit) => `sha256:${digit.repeat(64)}`);
+    for (const [name, pulled, expected] of [
+      ['docker.io/library/alpine:3', `alpine@${own}`, own],
+      ['alpine', `docker.io/library/alpine@${own}`, own],
+      ['host:5000/app:1', `host:5000/app@${own}`, own],
+      [`app:1@${own}`, `app@${other}`, own],
+      ['built:1', `base@${own}`, null],
+    ] as const)
+      t.equal(findDigest(name, { RepoDigests: [`mirror/app@${other}`, pulled] }), expected, name);
+  },
+);

@@ -47,7 +47,7 @@ export const ATTEMPTS: readonly Mutant[] = [
     'src/cluster/state/health.ts',
     '({ tasks }) => tasks > 0',
     '({ tasks }) => tasks >= 0',
-    unit('bad handlers do not slow the work that succeeds on the node'),
+    unit('work that keeps running on a node is exempt'),
   ),
   mutant(
     'outage-earns-long-delays',

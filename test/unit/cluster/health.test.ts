@@ -287,6 +287,15 @@ t.test('bad handlers do not slow the work that succeeds on the node', async (t) 
     }
 });
 
+t.test('work that keeps running on a node is exempt from its breaker for all work', async (t) => {
+  const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
+  fleet.fate = (_, task) => failIf(task.options.maxAttempts === 1);
+  fleet.submit(10, on('n1')).submit(1, on('n0')).run(1);
+  fleet.submit(100, (i) => ({ ...run(`h${i}`), maxAttempts: 1 })).run(100_000);
+  t.ok(fleet.state.counts.pending > 50, 'the breaker has tripped');
+  t.same(fleet.submit(9).run(1).loads(), [10, 10]);
+});
+
 t.test('the only node that could run a task is not slowed', async (t) => {
   for (const only of [on('large'), { resources: { memoryMiB: 1e5 } }]) {
     const fleet = new Fleet(2);

@@ -1,6 +1,6 @@
 /** Workflows and arrays on real managers and workers. */
 import { execFile } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
+import { chmodSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { containing } from '../pattern.js';
@@ -212,6 +212,53 @@ t.test('failures, skips, keys and retries, from the command line', async (t) => 
   t.match(await cli('retry --state cancelled --label case=hint'), {
     code: 0,
     stderr: '2 tasks tried again, 0 rejected\n',
+  });
+});
+
+t.test('the examples that translate pipelines of other systems', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+  let runs = 0;
+  const run = async (name: string, ...parameters: string[]) => {
+    const id = `p${++runs}`;
+    const file = join(packageRoot(), `examples/pipelines/${name}.yaml`);
+    const flags = parameters.flatMap((each) => ['--param', each]);
+    const { code, stdout } = await cluster.cli('run', '--id', id, '--file', file, ...flags);
+    const { skipped } = (await cluster.client.getWorkflow(id)).counts;
+    return { code, skipped, lines: stdout.trimEnd().split('\n').sort() };
+  };
+  // Programs may run as another user.
+  const shared = temporary(t);
+  chmodSync(shared, 0o777);
+  t.strictSame(await run('release', 'TAG=3.0.1', `SHARED=${shared}`), {
+    code: 0,
+    skipped: 0,
+    lines: [
+      'attest | signed 1188828957 18',
+      'draft | drafted 3.0.1',
+      'upload | uploaded app-3.0.1.whl',
+    ],
+  });
+  t.strictSame(readdirSync(shared), []);
+  t.strictSame(await run('checks', 'MERGE_REQUEST=12'), {
+    code: 0,
+    skipped: 1,
+    lines: [
+      'index | no index',
+      'lint | linted',
+      'release-notes | notes of 12',
+      ...['code', 'dependencies', 'secrets'].map((it, n) => `scan:${n} (${it}) | scanned ${it}`),
+      ...['1.13', '1.14', '1.15'].map((go, n) => `test:${n} (${go}) | tested with ${go}`),
+    ],
+  });
+  t.strictSame(await run('notify'), {
+    code: 1,
+    skipped: 0,
+    lines: ['bad-news | it went wrong', 'mail | p3 "state":"failed"'],
+  });
+  t.strictSame(await run('notify', 'EXIT_CODE=0'), {
+    code: 0,
+    skipped: 1,
+    lines: ['good-news | all is well', 'mail | p4 "state":"succeeded"'],
   });
 });
 

@@ -143,7 +143,7 @@ export class Workflow<
   }
 
   /**
-   * Adds an array that runs a handler once for each input. An empty one succeeds at once.
+   * Adds an array that runs a handler once for each input, which must be JSON. An empty one succeeds at once.
    *
    * @throws QuorateError invalidRequest after `submit()`.
    */

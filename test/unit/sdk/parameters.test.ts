@@ -77,6 +77,9 @@ t.test('the inputs have the type of the handler, and its schema checks each', as
   // @ts-expect-error a string is no number
   invalid.addEach('double', [1, 'two']);
   await t.rejects(invalid.submit(), { code: 'invalidInput' });
+  const bytes = client.workflow();
+  bytes.addEach('echo', [Uint8Array.of(1)]);
+  await t.rejects(bytes.submit(), { message: /input is an instance of Uint8Array/ });
 });
 
 t.test('a task knows its place, its parameters and its values of a matrix', async (t) => {
@@ -147,6 +150,10 @@ t.test('bad input names its field', async (t) => {
     [
       'tasks.0.run.input',
       { run: { type: 'handler', name: 'echo', input: 1 }, array: { inputs: [] } },
+    ],
+    [
+      'tasks.0.run.input',
+      { run: { type: 'handler', name: 'echo', input: 'x'.repeat(5000) }, array: { inputs: [] } },
     ],
     ['parameters.A', {}, { A: null }],
     ['parameters.A', {}, { A: '\0' }],

@@ -2,6 +2,7 @@
 import { closeSync, openSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
+import { decodeValue } from '../../../src/payload.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { writeResults } from '../../../src/worker/executors/results.js';
@@ -23,6 +24,8 @@ t.test('only a regular file with JSON becomes the value', async (t) => {
     ['rmdir $TMPDIR', null],
   ] as const)
     t.strictSame(await run(script), ['succeeded', value, null], script);
+  const { result } = await sh(`printf '"%5000s"' > $QUORATE_VALUE_FILE`).done;
+  t.equal(result.payload && decodeValue(result.payload), ' '.repeat(5000), 'a large one');
   t.strictSame(await run('echo 1 > $f; exit 3'), ['failed', null, 'exited with code 3']);
   for (const [script, reason] of [
     ['ln -s /etc/passwd $f', /is not a regular file/],

@@ -95,7 +95,7 @@ export const WORKFLOWS: readonly Mutant[] = [
     'retention-ends-retry',
     'the purge of a step ends the retries of its kept workflow',
     'cluster/commands/purge',
-    '(!isComplete(task) && slot?.isDeleted !== true)',
+    '(slot?.isDeleted !== true && !isComplete(task))',
     "task.status.state === 'pending'",
   ),
   wrongRule(

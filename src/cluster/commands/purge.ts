@@ -207,7 +207,7 @@ export class Needs {
     if (task?.options.kind !== 'workflow') return null;
     const parent = this.#findNeededParent(task);
     const isNeeded =
-      (!isComplete(task) && slot?.isDeleted !== true) ||
+      (slot?.isDeleted !== true && !isComplete(task)) ||
       state.graph.targets.has(id) ||
       parent !== null;
     const rerunsSuccesses = (parent ?? workflowOf(task))?.rerunsSuccesses === true;

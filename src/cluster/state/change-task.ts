@@ -80,7 +80,8 @@ export function changeTask(
   if (status.state === before) return;
   countStateChange(state, task, before);
   state.recorder.recordTask(task, before);
-  if (task.own.links !== null && !FINISHED.has(status.state)) state.graph.onChanged(task);
+  if (task.own.links !== null && status.state !== 'running' && !FINISHED.has(status.state))
+    state.graph.onChanged(task);
 }
 
 /** Changes the links of a task that has some. They do not change its size. */

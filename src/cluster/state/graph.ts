@@ -194,13 +194,12 @@ export class TaskGraph {
     this.refresh(node);
   }
 
-  /** Called when the state or the LinkState of an unfinished task has changed. */
+  /** Called when an unfinished task is assigned, is pending again, or has another LinkState. */
   onChanged(task: Task, findEnded: FindEnded = null): void {
     const node = this.nodes.get(task.id) as GraphNode;
-    const wasActive = node.isActive;
     this.#read(node, task, findEnded);
     const { parent } = node;
-    if (parent === null || (wasActive && node.isActive)) return;
+    if (parent === null) return;
     if (hasPlaces(parent)) this.#queueForPlace(parent, node);
     if (parent.record.retry !== null) this.refresh(parent.node as GraphNode);
     if (!node.isActive) this.refresh(node);

@@ -247,6 +247,17 @@ t.test(
   },
 );
 
+t.test('members are purged after their workflow, whose tombstone has no result', async (t) => {
+  const c = new Cluster();
+  c.register('n');
+  c.apply(workflow('w', [[':a', {}]]));
+  c.place();
+  c.report('w:a', 'succeeded');
+  c.one({ type: 'deleteTask', taskId: taskId('w'), retryWindowMs: 60_000 }, 'ok');
+  c.one({ type: 'purge', upTo: c.state.finishedSeq }, 'ok');
+  t.equal(c.state.counts.succeeded, 0);
+});
+
 t.test('a restart does not repeat the forced cancel of an exclusive member', async (t) => {
   const c = new Cluster();
   const array = { from: 1, to: 1 };

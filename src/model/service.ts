@@ -279,6 +279,8 @@ export interface ServiceStep {
     readonly isFailure?: true;
     /** The step counts on it to end at once, and is void if it has been assigned since. */
     readonly isPending?: true;
+    /** It was healthy when the step was planned. Any other is kept if it is healthy by then. */
+    readonly isHealthy?: true;
   }[];
   /** A healthy instance is stopped only if this many others are still healthy by then. */
   readonly minHealthy: number;

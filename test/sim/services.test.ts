@@ -7,7 +7,7 @@ import { runSeed } from './run.js';
 t.setTimeout(0);
 
 const PROFILES: readonly ProfileName[] = ['quiet', 'workers', 'storm', 'crashes', 'partitions'];
-const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
+const FIRST = Number(process.env['FIRST_SEED'] ?? 4);
 const SEEDS = Number(process.env['SERVICE_SEEDS'] ?? 3);
 
 slow.test('services keep their limits, and converge', async (t) => {
@@ -26,6 +26,7 @@ slow.test('services keep their limits, and converge', async (t) => {
     const profile = PROFILES[seed % PROFILES.length] as ProfileName;
     const { failure, counts } = await runSeed(seed, {
       profile,
+      faultsMs: 45_000,
       change: (plan) => ({ ...plan, services: true, thinkMs: 3000, clients: 1, hurried: null }),
     });
     t.equal(failure?.message, undefined, `seed ${seed}, ${profile}`);

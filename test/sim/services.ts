@@ -82,6 +82,20 @@ export function simulateServers(
   };
 }
 
+/** Cuts a worker off for longer than its lease, which the usual faults rarely do. */
+export function silenceWorker(world: World, random: SimRandom): void {
+  const { network, managers, scheduler } = world;
+  const { nodeId } = random.pick(world.workers);
+  world.note(`${nodeId} is cut off from all managers`);
+  for (const { endpoint } of managers) network.cutBoth(nodeId, endpoint);
+  scheduler.at(world.plan.timing.leaseMs * random.real(1.1, 1.8), null, 'heal', () => {
+    for (const { endpoint } of managers) {
+      network.healLink(nodeId, endpoint);
+      network.healLink(endpoint, nodeId);
+    }
+  });
+}
+
 /** Applies good and bad versions, and scales, restarts, rolls back and removes services. */
 export class ServiceWorkload {
   readonly #client: QuorateClient;

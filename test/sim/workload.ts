@@ -16,7 +16,7 @@ import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';
 import { TEAM } from './calls.js';
-import { ServiceWorkload } from './services.js';
+import { ServiceWorkload, silenceWorker } from './services.js';
 import { GraphWorkload } from './graphs.js';
 
 /** The input of the `work` handler that every worker has. */
@@ -308,6 +308,7 @@ export class Workload {
     this.process.at(random.exponential(900 / this.#world.plan.haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
       this.#operation('submit', () => services.operate());
+      if (random.chance(0.08)) silenceWorker(this.#world, random);
       this.#keepServices(services, random);
     });
   }

@@ -269,14 +269,14 @@ function stopInstances(context: ApplyContext, id: string, { stop, minHealthy }: 
   if (stop.length === 0) return;
   const { state } = context;
   let healthy = observeAll(state, id).filter((each) => each.state === 'healthy').length;
-  for (const { id: instanceId, reason, isFailure } of stop) {
+  for (const { id: instanceId, reason, isFailure, isHealthy } of stop) {
     const instance = state.services.instances.get(instanceId);
     if (instance === undefined) continue;
     const current = observe(state, instance).state;
     if (current === 'failed') continue;
     if (current === 'healthy') {
-      // Keep it if other instances have failed since the plan, or if this one has recovered.
-      if (healthy <= minHealthy || isFailure) continue;
+      // Keep it if other instances have failed since the plan, or if this one has begun to serve.
+      if (healthy <= minHealthy || !isHealthy) continue;
       healthy--;
     }
     if (isFailure) state.services.putInstance({ ...instance, failure: reason });

@@ -115,6 +115,7 @@ export class Plan {
       reason,
       ...(isFailure && { isFailure }),
       ...(each.state === 'pending' && { isPending: true }),
+      ...(each.state === 'healthy' && { isHealthy: true }),
     });
   }
 

@@ -237,7 +237,7 @@ class ReplicatedPlanner {
     );
     if (count <= 0 || (plan.starts.length > 0 && plan.isSingleWriter)) return;
     // Beside an instance on a lost node, an exclusive one would not be alone.
-    if (this.#isExclusive && plan.silent.some((each) => !plan.stops.has(each))) return;
+    if (this.#isExclusive && plan.silent.length > 0) return;
     const places = this.#place(plan.version, count, kept);
     const inherited = this.#inherited;
     for (const { instance } of due.slice(0, places.length)) {

@@ -19,12 +19,14 @@ t.test('a service shows no defaults, and its versions show the same differences'
   const changed = {
     ...api,
     resources: { memory: '2GiB' },
-    healthCheck: { interval: '1m' },
+    healthCheck: { http: '/', interval: '1m' },
     shutdownDelay: '3s',
   };
   const expected = [
     'resources.memory: (none) -> 2GiB',
-    'healthCheck.interval: 5s -> 1m',
+    'healthCheck.http: (none) -> /',
+    'healthCheck.port: (none) -> http',
+    'healthCheck.interval: (none) -> 1m',
     'shutdownDelay: 10s -> 3s',
   ];
   t.strictSame(await differences(c, { services: { api: changed } }), expected);

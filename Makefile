@@ -41,7 +41,7 @@ $(NODE_MODULES): package-lock.json
 
 setup: $(NODE_MODULES) ## install the locked dependencies
 
-$(DIST): $(NODE_MODULES) $(SOURCES)
+$(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)
 	@find dist -name '*.js' -not -path 'dist/src/dashboard/*' 2>/dev/null | while read -r js; do src=$${js#dist/}; [ -e "$${src%.js}.ts" ] || rm -f "$$js" "$$js.map" "$${js%.js}.d.ts"; done
 	@# One checker and rarer garbage collection halve the CPU time of the compiler.
 	GOGC=400 npx --no-install tsc --checkers 1 --incremental --tsBuildInfoFile dist/.tsbuildinfo
@@ -54,7 +54,7 @@ $(DASHBOARD): $(NODE_MODULES) $(DASHBOARD_SOURCES)
 	@npm run --silent dashboard
 	@touch $@
 
-build: $(DIST) $(DASHBOARD) ## compile to dist/
+build: $(DIST) ## compile to dist/
 
 demo: build ## hash node_modules on a cluster while its leader and a worker are killed
 	node dist/bench/demo/demo.js

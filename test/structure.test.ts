@@ -66,7 +66,7 @@ const ARROWS: Record<string, readonly string[]> = {
     'src',
   ],
   'src/opentelemetry': ['src/client', 'src/worker'],
-  'src/build': ['src/worker', 'src/model', 'src'],
+  'src/build': ['src/worker', 'src/protocol', 'src/model', 'src'],
   // What users import as `quorate`.
   'src/index.ts': ['src/client', 'src/worker', 'src/protocol'],
 };

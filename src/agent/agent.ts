@@ -1,17 +1,16 @@
 /** A manager in a thread and a worker beside it, for both `quorate agent` and `quorate/agent`. */
-import { join } from 'node:path';
-import { Worker as Thread } from 'node:worker_threads';
+import type { Worker as Thread } from 'node:worker_threads';
 import { getSocketPath } from '../client/unix-socket.js';
 import { systemClock } from '../clock.js';
 import type { Logger } from '../logger.js';
 import { ConfigError } from '../manager/shared/config.js';
-import { packageRoot } from '../package.js';
 import { systemRandom } from '../random.js';
 import { StoredIdentity } from '../worker/identity.js';
 import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
 import { Worker } from '../worker/worker.js';
 import { getAgentFolder } from './files.js';
 import type { ManagerInfo, ManagerMessage, ManagerSetup } from './messages.js';
+import { startManagerThread } from './start-thread.js';
 
 /** A manager that takes longer to stop is ended as if by a crash, which loses nothing. */
 export const MANAGER_STOP_MS = 15_000;
@@ -46,7 +45,7 @@ export class RunningAgent {
       this.#settleFailed = resolve;
     });
     // The application's flags, such as a loader for TypeScript, are not meant for this file.
-    const thread = new Thread(join(packageRoot(), 'dist/lib/manager-thread.cjs'), {
+    const thread = startManagerThread({
       workerData: setup.manager,
       execArgv: [],
       name: 'quorate-manager',

@@ -7,6 +7,7 @@ import { isBuiltin } from 'node:module';
 import { basename, join } from 'node:path';
 import { type BuildOptions, build, type Plugin, transform } from 'esbuild';
 import { packageRoot, packageVersion } from '../package.js';
+import { PAGE_ASSETS } from '../protocol/pages.js';
 import { THREADS } from '../worker/shared/assets.js';
 import { copyDeclarations } from './declarations.js';
 import { addDocstrings } from './docstrings.js';
@@ -28,24 +29,6 @@ const UNUSED = 'unused';
 const ABSENT = 'throw new Error("not part of this build");';
 const ABSENT_FUNCTION = `module.exports = () => { ${ABSENT} };`;
 const TABLE = 'dist/src/cli/lib/table.js';
-/**
- * Finds the installed package, which has the dashboard and the thread of an agent. A bundler may
- * have moved this code out of the package, and may have falsified `__filename`.
- */
-const FIND_PACKAGE = `() => {
-  const { dirname, resolve } = process.getBuiltinModule('path');
-  const loader = process.getBuiltinModule('module')['create'.concat('Require')];
-  for (const from of [typeof __filename === 'string' && __filename, process.argv[1], 'index.js']) {
-    try {
-      if (from && loader(resolve(from))('quorate/package.json').version === '${packageVersion()}')
-        return dirname(loader(resolve(from)).resolve('quorate/package.json'));
-    } catch {}
-  }
-  throw Object.assign(
-    new Error('quorate/agent needs the package quorate ${packageVersion()} at run time, for its manager and LevelDB: install it beside the bundle'),
-    { code: 'invalidConfig' },
-  );
-}`;
 /** Modules that an application's bundler would stumble over, and their replacements. */
 const REPLACED: Record<string, string> = {
   bufferutil: ABSENT,
@@ -56,7 +39,8 @@ const REPLACED: Record<string, string> = {
   'node_modules/dockerode/lib/buildkit.js': ABSENT,
   'node_modules/pino/lib/transport.js': ABSENT_FUNCTION,
   'dist/src/package.js': `
-    export const packageRoot = ${FIND_PACKAGE};
+    import { dirname } from 'node:path';
+    export const packageRoot = () => dirname(dirname(__dirname));
     export const packageVersion = () => '${packageVersion()}';`,
   // The bundler follows only the global `require`.
   [TABLE]: readFileSync(join(ROOT, TABLE), 'utf8').replace(/^const require = .*$/m, ''),
@@ -65,11 +49,13 @@ const REPLACED: Record<string, string> = {
 const replace = (modules: Record<string, string>): Plugin => ({
   name: 'replace',
   setup({ onResolve, onLoad }) {
-    onResolve({ filter: /^[^.]/ }, ({ path }) =>
-      isBuiltin(path) || path in modules
+    onResolve({ filter: /^[^.]/ }, ({ path, kind }) => {
+      if (isBuiltin(path) && kind === 'dynamic-import')
+        throw new Error(`import('${path}') would lose its named exports: import it statically`);
+      return isBuiltin(path) || path in modules
         ? { path, namespace: 'replaced', sideEffects: false }
-        : null,
-    );
+        : null;
+    });
     // A `require` of a built-in module would fail in an application that is bundled as ESM.
     onLoad({ filter: /./, namespace: 'replaced' }, ({ path }) => ({
       contents: modules[path] ?? `module.exports = process.getBuiltinModule('${path}');`,
@@ -88,8 +74,21 @@ const COMMON = {
   write: false,
   metafile: true,
   logLevel: 'warning',
+  // Fastify looks there for the names of plugins. Any other use of `require` makes webpack warn.
+  define: { 'require.cache': 'undefined' },
 } satisfies BuildOptions;
 const inputs = new Set<string>();
+
+/** The whole code of a thread, as a script. `path` is relative to src. */
+async function bundleThread(path: string, replaced: Record<string, string> = {}): Promise<string> {
+  const { outputFiles, metafile } = await build({
+    ...COMMON,
+    entryPoints: [`./dist/src/${path}`],
+    plugins: [replace({ ...REPLACED, ...replaced })],
+  });
+  for (const input of Object.keys(metafile.inputs)) inputs.add(input);
+  return `(async () => {'use strict';\n${outputFiles[0]?.text}})();`;
+}
 
 /** The replacement of src/worker/shared/assets.ts. */
 async function inlineAssets(): Promise<string> {
@@ -100,20 +99,45 @@ async function inlineAssets(): Promise<string> {
       // For the tests, which load the compiled files.
       copyFileSync(join(ROOT, 'src/worker', path), join(ROOT, 'dist/src/worker', path));
     }
-  for (const path of THREADS) {
-    const { outputFiles, metafile } = await build({
-      ...COMMON,
-      entryPoints: [`./dist/src/worker/${path}`],
-      plugins: [replace(REPLACED)],
-    });
-    for (const input of Object.keys(metafile.inputs)) inputs.add(input);
-    assets[path] = `(async () => {'use strict';\n${outputFiles[0]?.text}})();`;
-  }
+  for (const path of THREADS) assets[path] = await bundleThread(`worker/${path}`);
   return `
     import { Worker } from 'node:worker_threads';
     const assets = ${JSON.stringify(assets)};
     export const startThread = (path, options) => new Worker(assets[path], { ...options, eval: true });
     export const readScript = (path) => assets[path];`;
+}
+
+/** The replacement of src/agent/start-thread.ts. */
+async function inlineManagerThread(): Promise<string> {
+  const folder = join(ROOT, 'dist/src/dashboard');
+  const files = ['index.html', ...Object.keys(PAGE_ASSETS)].map((name) => [
+    name,
+    readFileSync(join(folder, name), 'utf8'),
+  ]);
+  const source = await bundleThread('agent/manager-thread.js', {
+    '@opentelemetry/api': '',
+    level: `module.exports = process.getBuiltinModule('module').createRequire(LEVEL)(LEVEL);`,
+    'dist/src/manager/api/http/dashboard-files.js': `
+      const files = new Map(${JSON.stringify(files)});
+      export const readAsset = (name) => Buffer.from(files.get(name));`,
+  });
+  // A bundler may have moved this code out of the package, and may have falsified `__filename`.
+  return `
+    import { resolve } from 'node:path';
+    import { Worker } from 'node:worker_threads';
+    function findLevel() {
+      const createLoader = process.getBuiltinModule('module')['create'.concat('Require')];
+      for (const from of [typeof __filename === 'string' && __filename, process.argv[1], 'index.js'])
+        try {
+          if (from) return createLoader(resolve(from)).resolve('level');
+        } catch {}
+      const message = 'an agent needs the package level at run time: install it beside the bundle';
+      throw Object.assign(new Error(message), { code: 'invalidConfig' });
+    }
+    export const startManagerThread = (options) => {
+      const header = 'const LEVEL = ' + JSON.stringify(findLevel()) + ';';
+      return new Worker(header + ${JSON.stringify(source)}, { ...options, eval: true });
+    };`;
 }
 
 function collectLicenses(): string {
@@ -151,19 +175,17 @@ const { outputFiles, metafile } = await build({
   entryPoints: Object.entries({
     ...ENTRIES,
     [COMMAND]: 'src/cli/main.js',
-    'manager-thread': 'src/agent/manager-thread.js',
     [UNUSED]: ENTRIES['testing'],
   }).map(([out, path]) => ({ out, in: `./dist/${path}` })),
   splitting: true,
   outdir: OUT,
   outExtension: { '.js': '.cjs' },
   external: ['@opentelemetry/api', 'level'],
-  // Fastify looks there for the names of plugins. Any other use of `require` makes webpack warn.
-  define: { 'require.cache': 'undefined' },
   plugins: [
     replace({
       ...REPLACED,
       'dist/src/worker/shared/assets.js': await inlineAssets(),
+      'dist/src/agent/start-thread.js': await inlineManagerThread(),
     }),
     {
       // prom-client needs the API only for exemplars, which are not used.

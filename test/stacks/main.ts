@@ -6,7 +6,15 @@ import assert from 'node:assert/strict';
 import { type ChildProcess, execFile } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import type { Readable } from 'node:stream';
@@ -88,25 +96,37 @@ function writeWebpack(entry: string, path: string): string {
   return 'node pack.cjs';
 }
 
+/** Makes a folder outside the project, in which `level` is the only package. */
+function linkLevel(name: string): string {
+  const folder = join(OUTSIDE, `with-level-${name}`);
+  mkdirSync(join(folder, 'node_modules'), { recursive: true });
+  symlinkSync(join(PROJECT, 'node_modules/level'), join(folder, 'node_modules/level'));
+  return folder;
+}
+
 const CHECKS: Record<string, () => Promise<unknown>> = {
   publint: () => run('publint run quorate.tgz --strict'),
   attw: () => run('attw quorate.tgz'),
   node: () => expectOk('node --no-addons app.mjs'),
   async agent() {
     await expectOk('node agent.mjs');
-    for (const format of ['cjs', 'esm']) {
-      const file = `out/agent.${format === 'cjs' ? 'cjs' : 'mjs'}`;
+    const bundle = 'esbuild --bundle --platform=node --minify --external:level agent.mjs';
+    await run(`${bundle} --outfile=$OUTSIDE/alone.cjs`);
+    await assert.rejects(run('-C $OUTSIDE node alone.cjs'), /needs the package level/);
+    const folder = linkLevel('esbuild');
+    for (const [format, file] of Object.entries({ cjs: 'agent.cjs', esm: 'agent.mjs' }))
       await expectOk(
-        `esbuild --bundle --platform=node --minify --external:level --format=${format} agent.mjs --outfile=${file}`,
-        `node ${file}`,
+        `${bundle} --format=${format} --outfile=${folder}/${file}`,
+        `-C $OUTSIDE node ${folder}/${file}`,
       );
-    }
-    await run('cp out/agent.cjs $OUTSIDE');
-    await assert.rejects(run('-C $OUTSIDE node agent.cjs'), /needs the package quorate/);
   },
   async 'agent-bundlers'() {
-    await expectOk('ncc build agent.mjs --no-cache -e level -o out/ncc', 'node out/ncc/index.mjs');
-    await expectOk(writeWebpack('./agent.mjs', join(PROJECT, 'out')), 'node out/main.js');
+    const folder = linkLevel('bundlers');
+    await expectOk(
+      `ncc build agent.mjs --no-cache -e level -o ${folder}/ncc`,
+      `-C $OUTSIDE node ${folder}/ncc/index.mjs`,
+    );
+    await expectOk(writeWebpack('./agent.mjs', folder), `-C $OUTSIDE node ${folder}/main.js`);
   },
   async esbuild() {
     const bundle = 'esbuild --bundle --platform=node';

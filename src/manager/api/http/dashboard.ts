@@ -1,14 +1,8 @@
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { FastifyInstance } from 'fastify';
-import { packageRoot } from '../../../package.js';
-import { QuorateError } from '../../../protocol/errors.js';
 import { PAGE_ASSETS, PAGES } from '../../../protocol/pages.js';
-
-/** The output of the build of src/dashboard. */
-const FOLDER = join(packageRoot(), 'dist/src/dashboard');
+import { readAsset } from './dashboard-files.js';
 
 const PAGE_PATHS = PAGES.flatMap(({ path, detail }) =>
   detail ? [`/${path}`, `/${path}/:id`] : [`/${path}`],
@@ -77,15 +71,4 @@ export function registerDashboard(
         return reply.header('content-encoding', 'gzip').send(zipped);
       },
     });
-}
-
-function readAsset(file: string): Buffer {
-  try {
-    return readFileSync(join(FOLDER, file));
-  } catch (error) {
-    throw new QuorateError(
-      'routeNotFound',
-      `this manager was built without its dashboard (${(error as Error).message}): run make build`,
-    );
-  }
 }

@@ -1,0 +1,17 @@
+/** In the thread of an agent, src/build/library.ts replaces this module with the files themselves. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { packageRoot } from '../../../package.js';
+import { QuorateError } from '../../../protocol/errors.js';
+
+/** Reads a file of the build of src/dashboard. */
+export function readAsset(file: string): Buffer {
+  try {
+    return readFileSync(join(packageRoot(), 'dist/src/dashboard', file));
+  } catch (error) {
+    throw new QuorateError(
+      'routeNotFound',
+      `this manager was built without its dashboard (${(error as Error).message}): run make build`,
+    );
+  }
+}

@@ -1,5 +1,12 @@
 /** What an agent keeps beside its manager's data. Short commands load this, so it imports little. */
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import {
+  readFileSync,
+  readlinkSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 
 /**
@@ -35,5 +42,35 @@ export function writeAccess(dataDir: string, access: AgentAccess): void {
     const path = join(getAgentFolder(dataDir), name);
     writeFileSync(`${path}.new`, `${access[name] ?? ''}\n`, { mode: 0o600, flush: true });
     renameSync(`${path}.new`, path);
+  }
+}
+
+/** Tells a process from a later one with the same id, at least on Linux. Throws if it has ended. */
+function identifyProcess(pid: number): string {
+  process.kill(pid, 0);
+  if (process.platform !== 'linux') return String(pid);
+  // The start time is field 22 in proc_pid_stat(5). Field 2, the name, may contain spaces.
+  const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
+    .replace(/^.*\) /s, '')
+    .split(' ');
+  return `${pid}-${fields[19]}-${readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').slice(0, 8)}`;
+}
+
+/** Records that this process serves the address. A link needs no space on a full disk. */
+export function markServing(dataDir: string): () => void {
+  const link = join(getAgentFolder(dataDir), 'process');
+  const unmark = (): void => rmSync(link, { force: true });
+  unmark();
+  symlinkSync(identifyProcess(process.pid), link);
+  return unmark;
+}
+
+/** Whether the agent of this directory serves its address now. */
+export function isServing(dataDir: string): boolean {
+  try {
+    const marked = readlinkSync(join(getAgentFolder(dataDir), 'process'));
+    return marked === identifyProcess(Number.parseInt(marked, 10));
+  } catch {
+    return false;
   }
 }

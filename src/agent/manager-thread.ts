@@ -7,7 +7,7 @@ import { readJoinToken } from '../manager/bootstrap/enter.js';
 import { openManager } from '../manager/open.js';
 import { parseManagerOptions } from '../manager/options.js';
 import { ConfigError } from '../manager/shared/config.js';
-import { getAgentFolder, writeAccess } from './files.js';
+import { getAgentFolder, markServing, writeAccess } from './files.js';
 import type { ManagerMessage, ManagerSetup } from './messages.js';
 import { lockDirectory, obtainToken, prepareEmptyDirectory } from './prepare.js';
 import { toAgentFlags } from './settings.js';
@@ -53,8 +53,10 @@ async function serve(): Promise<void> {
     if (token === null) return;
     const access = { address: config.at.api, token };
     writeAccess(directory, access);
+    const unmark = markServing(directory);
     post({ type: 'ready', info: { ...access, name: config.name, directory } });
     await stop;
+    unmark();
   } finally {
     await manager.stop();
   }

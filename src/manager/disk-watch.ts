@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { readdir, stat, statfs, truncate, unlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { RESERVE } from '../../storage/directory.js';
+import { DATABASE, RESERVE } from '../../storage/directory.js';
 import { atNextPeriod, type Clock, type Timer } from '../clock.js';
 import type { Logger } from '../logger.js';
 import {
@@ -25,8 +25,6 @@ const MIN_CHECK_INTERVAL_MS = 20;
 const LEVEL_HOLD_MS = 5000;
 /** The reserve file is created after this delay, so that short-lived managers never write one. */
 const RESERVE_AFTER_MS = 10_000;
-/** The directory is measured again when the free space has changed by this much. */
-const REMEASURE_BYTES = 8 << 20;
 /** Space is reclaimed below this share of free disk, before the alert fires. */
 const RECLAIM_BELOW = 0.2;
 /** Space is also reclaimed when the database takes more than this share of the disk. */
@@ -67,7 +65,6 @@ export class DiskWatch {
   readonly #maxReserveBytes: number;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #startedAt: number;
   #timer: Timer | null = null;
   #closed = false;
   /** The worst recent level, and when it was last seen. */
@@ -77,9 +74,8 @@ export class DiskWatch {
   #releasedBytes = 0;
   /** The largest size that the reserve file has had. It does not shrink with the data. */
   #reservedBytes = 0;
-  /** The last result of `usedBytes`, and the free space at that time. */
-  #measured = { freeBytes: 0, dataBytes: 0 };
-  #reserveFailed = false;
+  /** The reserve file does not grow before this time. */
+  #growAt: number;
   readonly #data: WatchedData;
   #reclaiming = false;
   #reclaimAt = 0;
@@ -98,7 +94,7 @@ export class DiskWatch {
     this.#maxReserveBytes = maxReserveBytes;
     this.#clock = clock;
     this.#logger = logger;
-    this.#startedAt = clock.nowMs();
+    this.#growAt = clock.nowMs() + RESERVE_AFTER_MS;
   }
 
   async start(): Promise<void> {
@@ -115,11 +111,7 @@ export class DiskWatch {
     let sum = 0;
     for (const entry of await readdir(this.#directory, { withFileTypes: true, recursive: true })) {
       if (!entry.isFile() || entry.name === RESERVE) continue;
-      // LevelDB may have deleted the file meanwhile.
-      sum += await stat(join(entry.parentPath, entry.name)).then(
-        ({ size }) => size,
-        () => 0,
-      );
+      sum += await getSize(join(entry.parentPath, entry.name));
     }
     return sum;
   }
@@ -191,19 +183,11 @@ export class DiskWatch {
       this.#level = level;
       this.#levelAt = this.#clock.nowMs();
     }
-    const { size } = await stat(this.#reserve).catch(() => ({ size: 0 }));
+    const size = await getSize(this.#reserve);
     this.#reservedBytes = Math.max(this.#reservedBytes, size);
-    if (Math.abs(space.freeBytes - this.#measured.freeBytes) > REMEASURE_BYTES)
-      this.#measured = { freeBytes: space.freeBytes, dataBytes: await this.usedBytes() };
-    const neededBytes = reserveBytes(
-      this.#measured.dataBytes,
-      space.sizeBytes,
-      this.#maxReserveBytes,
-    );
-    const bytes = Math.max(neededBytes, this.#reservedBytes);
     const keptBytes = Math.floor(this.#reservedBytes / 2);
     if (isAtLeast(level, 'out') && size > keptBytes) await this.#releaseReserve(size, keptBytes);
-    else if (size < bytes && !this.#reserveFailed) await this.#createReserve(space, bytes);
+    else if (this.#clock.nowMs() >= this.#growAt) await this.#growReserve(space, size);
   }
 
   async #releaseReserve(size: number, keptBytes: number): Promise<void> {
@@ -217,25 +201,44 @@ export class DiskWatch {
   }
 
   /** `fallocate` reserves the blocks without writing them. */
-  async #createReserve({ freeBytes, sizeBytes }: DiskSpace, bytes: number): Promise<void> {
-    if (
-      freeBytes < 2 * bytes + getDiskThresholds(sizeBytes).low ||
-      this.#clock.nowMs() - this.#startedAt < RESERVE_AFTER_MS
-    )
-      return;
+  async #growReserve({ freeBytes, sizeBytes }: DiskSpace, size: number): Promise<void> {
+    const { low } = getDiskThresholds(sizeBytes);
+    // Nothing may delay the next check of a disk that is filling up.
+    if (freeBytes < low) return;
+    const dataBytes = this.#data.compactor.totalBytes() + (await this.#getLogBytes());
+    const neededBytes = reserveBytes(dataBytes, sizeBytes, this.#maxReserveBytes);
+    const bytes = Math.max(neededBytes, this.#reservedBytes);
+    if (size >= bytes || freeBytes < 2 * bytes + low) return;
     try {
       await promisify(execFile)('fallocate', ['--length', String(bytes), this.#reserve]);
       this.#releasedBytes = 0;
     } catch (error) {
-      this.#reserveFailed = true;
-      await unlink(this.#reserve).catch(() => {});
+      // A file system that can keep a reserve has failed only for the moment.
+      this.#growAt = size > 0 ? this.#clock.nowMs() + RESERVE_AFTER_MS : Number.POSITIVE_INFINITY;
+      await (size > 0 ? truncate(this.#reserve, size) : unlink(this.#reserve)).catch(() => {});
       this.#logger.log(
         'info',
-        `no reserve file can be kept on the disk of ${this.#directory}: ${(error as Error).message.trim()}`,
+        `no reserve file of ${bytes} bytes can be kept on the disk of ${this.#directory}: ${(error as Error).message.trim()}`,
       );
     }
   }
+
+  /** The size of LevelDB's log, which has the writes that are in no table yet. */
+  async #getLogBytes(): Promise<number> {
+    const folder = join(this.#directory, DATABASE);
+    let sum = 0;
+    for (const name of await readdir(folder).catch(() => []))
+      if (name.endsWith('.log')) sum += await getSize(join(folder, name));
+    return sum;
+  }
 }
+
+/** 0 for a missing file: LevelDB may have deleted it meanwhile. */
+const getSize = (path: string): Promise<number> =>
+  stat(path).then(
+    ({ size }) => size,
+    () => 0,
+  );
 
 const LEVEL_TEXT: Record<DiskLevel, string> = {
   ample: 'enough free space again',

@@ -1,6 +1,6 @@
 /** How a cluster behaves when its disks fill up. Uses virtual time. */
 import { randomBytes } from 'node:crypto';
-import { existsSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
@@ -337,8 +337,9 @@ t.test('the reserve file begins small, grows with the data, and does not shrink'
   };
   const capMiB = reserveBytes(GB, disk.space?.sizeBytes ?? 0, 1 << 30) / 2 ** 20;
   t.equal(await getReserveMiB(), Math.min(32, capMiB));
-  writeFileSync(join(directory, 'data'), randomBytes(20 << 20), { flush: true });
+  mkdirSync(join(directory, 'db'));
+  writeFileSync(join(directory, 'db/000003.log'), new Uint8Array(20 << 20));
   t.equal(await getReserveMiB(), Math.min(64, capMiB));
-  rmSync(join(directory, 'data'));
+  rmSync(join(directory, 'db/000003.log'));
   t.equal(await getReserveMiB(), Math.min(64, capMiB));
 });

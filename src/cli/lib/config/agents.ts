@@ -1,7 +1,7 @@
 /** How commands find an agent on this machine, with its token. */
 import { mkdirSync, readdirSync, readlinkSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { type AgentAccess, readAccess } from '../../../agent/files.js';
+import { type AgentAccess, isServing, readAccess } from '../../../agent/files.js';
 import { configDirectory } from '../contexts.js';
 import { UsageError } from '../exit.js';
 
@@ -14,10 +14,14 @@ export const isDirectory = (managers: string): boolean => /^(\.{0,2}\/|\.$)/.tes
 /** Throws a UsageError if the directory has no agent that this user may use. */
 export function requireAccess(dataDir: string): AgentAccess {
   const access = readAccess(dataDir);
-  if (access !== null) return access;
-  throw new UsageError(
-    `${dataDir}: no agent has run in this directory, or you may not read it: run this as the user of the agent`,
-  );
+  if (access === null)
+    throw new UsageError(
+      `${dataDir}: no agent has run in this directory, or you may not read it: run this as the user of the agent`,
+    );
+  // Without TLS, the token would go to whoever listens on the port of a stopped agent.
+  if (access.address.startsWith('http://') && !isServing(dataDir))
+    throw new UsageError(`${dataDir}: its agent is not running: start it, and try again`);
+  return access;
 }
 
 /** Makes this process known to its user's commands. The returned function undoes that. */
@@ -35,9 +39,8 @@ export function registerAgent(dataDir: string): () => void {
 export function findRunningAgents(): string[] {
   try {
     return readdirSync(getFolder())
-      .filter(isRunning)
       .map((pid) => readlinkSync(join(getFolder(), pid)))
-      .filter((dataDir) => readAccess(dataDir) !== null);
+      .filter((dataDir, index, all) => all.indexOf(dataDir) === index && isServing(dataDir));
   } catch {
     return [];
   }

@@ -248,8 +248,8 @@ t.test('a scope covers dependencies, and every task of a workflow', async (t) =>
     await t.rejects(team.submit({ run, dependsOn }), NOT_FOUND);
     await t.rejects(team.submitWorkflow({ tasks: [{ id: 'a', run, dependsOn }] }), NOT_FOUND);
     await t.rejects(team.submitWorkflow({ tasks: [{ id: 'a', run }], dependsOn }), NOT_FOUND);
-    await team.upsertSchedule({ id: 'spy', every: '1h', task: { run, dependsOn } });
-    await t.rejects(team.runSchedule('spy'), NOT_FOUND);
+    const schedule = { id: 'spy', every: '1h', task: { run, dependsOn } };
+    await t.rejects(team.upsertSchedule(schedule), NOT_FOUND);
   }
   const tasks = [
     { id: 'own', run, dependsOn: ['other'] },

@@ -24,8 +24,8 @@ export const WORKFLOWS: readonly Mutant[] = [
     'purge-forgets-dependents',
     'a purge drops a result that a dependent still needs',
     'src/cluster/commands/purge.ts',
-    'graph.targets.size > 0 &&',
-    'graph.targets.size < 0 &&',
+    'targets.size > 0 &&',
+    'targets.size < 0 &&',
     unit('D2, D14: results outlive deletes'),
   ),
   wrongRule(

@@ -102,9 +102,11 @@ function clearSlots(
       if (slot.state !== 'empty' && slot.heldUntil <= nowMs)
         tombstones.set(offset, needs.keep(pack, offset, 0) ?? EMPTY);
       else if (needs.hasUnusedPayload(pack, offset)) {
-        const task = pack.getTask(offset);
-        const digest = digestTask(task);
-        tombstones.set(offset, { state: 'deleted', heldUntil: slot.heldUntil, task: digest });
+        const kept = pack.getTask(offset);
+        // Only a member's tombstone can have the whole spec. A second digest would change the hash.
+        const task = kept.own.links && !kept.own.links.isDigest ? digestTask(kept) : kept;
+        const rest = needs.isDependency(task.id) ? task : withoutOutcome(task);
+        tombstones.set(offset, { state: 'deleted', heldUntil: slot.heldUntil, task: rest });
       }
       continue;
     }
@@ -117,13 +119,11 @@ function clearSlots(
     const purged = pack.getTask(offset);
     const heldUntil = purged.submitted.at + retryWindowMs;
     if (heldUntil <= nowMs) continue;
-    const { state, original } = purged.status;
-    const task = createTask(digestSpec(purged), purged.submitted, 0, {
-      ...NEW_STATUS,
-      state,
-      original,
+    tombstones.set(offset, {
+      state: 'deleted',
+      heldUntil,
+      task: withoutOutcome(digestTask(purged)),
     });
-    tombstones.set(offset, { state: 'deleted', heldUntil, task });
   }
   if (tombstones.size === 0) return;
   // No task can come to depend on one whose outcome is forgotten.
@@ -163,9 +163,9 @@ export class Needs {
 
   /** The tombstone that keeps the task's outcome and result, or null if nothing needs them. */
   keep(pack: FinishedPack, offset: number, retryWindowMs: number): Tombstone | null {
-    const { graph, nowMs } = this.#context.state;
+    const { nowMs } = this.#context.state;
     const { ids, states, members } = pack.header;
-    const isDependency = graph.targets.size > 0 && graph.targets.has(ids[offset] as TaskId);
+    const isDependency = this.isDependency(ids[offset] as TaskId);
     // PERF: other tasks need no decoding.
     if (states[offset] === 'retried' || (!isDependency && !members.includes(offset))) return null;
     const task = pack.getTask(offset);
@@ -182,11 +182,19 @@ export class Needs {
     };
   }
 
-  /** Whether the slot has kept a payload for a workflow that cannot be retried any more. */
+  isDependency(id: TaskId): boolean {
+    const { targets } = this.#context.state.graph;
+    return targets.size > 0 && targets.has(id);
+  }
+
+  /** Whether the tombstone has kept an input or result as a payload, which nothing needs any more. */
   hasUnusedPayload(pack: FinishedPack, offset: number): boolean {
     if (pack.header.states[offset] !== 'deleted' || !pack.hasPayloads) return false;
     const task = pack.getTask(offset);
-    return typeof task.input !== 'string' && this.#findNeededParent(task) === null;
+    const hasUnusedResult =
+      task.status.result?.payload !== undefined && !this.isDependency(task.id);
+    const hasInput = typeof task.input !== 'string';
+    return (hasInput || hasUnusedResult) && this.#findNeededParent(task) === null;
   }
 
   #findNeededParent(task: Task): NeededWorkflow | null {
@@ -247,6 +255,12 @@ export function digestSpec(spec: TaskSpec): TaskSpec {
 
 const digestTask = (task: Task): Task =>
   createTask(digestSpec(task), task.submitted, task.queuedSeq, task.status);
+
+/** What recognizes a repeated submit. No task can come to depend on it. */
+function withoutOutcome(digest: Task): Task {
+  const { state, original } = digest.status;
+  return createTask(digest, digest.submitted, 0, { ...NEW_STATUS, state, original });
+}
 
 function hashRun({ run, input }: TaskSpec): number {
   if (run.type !== 'handler') return hashString(JSON.stringify(run));

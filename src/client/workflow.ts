@@ -149,7 +149,7 @@ export class Workflow<
    */
   addEach<Name extends NameOf<HandlerMap>>(
     name: Name,
-    inputs: readonly InputOf<HandlerMap, Name>[],
+    inputs: readonly Exclude<InputOf<HandlerMap, Name>, Uint8Array>[],
     options: Omit<WorkflowTaskOptions, 'array'> & {
       readonly array?: Omit<NonNullable<TaskRequest['array']>, 'from' | 'to' | 'inputs' | 'matrix'>;
     } = {},

@@ -246,6 +246,8 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
 async function usePythonWorker(): Promise<void> {
   const { id } = await client.submit('sleep', 3600);
   assert.equal(await client.run('add', [1, 2]), 3);
+  assert.equal(await client.run('add', Array(2000).fill(1)), 2000);
+  assert.equal(await client.run('add', new Uint8Array(5000).fill(2)), 10_000);
   await assert.rejects(client.run('add', 'text', { maxAttempts: 1 }), /TypeError/);
   await assert.rejects(client.run('sleep', 3600, { maxAttempts: 1, timeout: 50 }), {
     code: 'timedOut',

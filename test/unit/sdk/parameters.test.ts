@@ -5,6 +5,7 @@ import {
   defineHandlers,
   type HandlerContext,
   NonRetryableError,
+  type QuorateClient,
   type QuorateError,
   type TaskRequest,
 } from '../../../src/index.js';
@@ -77,6 +78,9 @@ t.test('the inputs have the type of the handler, and its schema checks each', as
   // @ts-expect-error a string is no number
   invalid.addEach('double', [1, 'two']);
   await t.rejects(invalid.submit(), { code: 'invalidInput' });
+  const typed = client as unknown as QuorateClient<{ size: (input: Uint8Array) => number }>;
+  // @ts-expect-error bytes are no JSON
+  typed.workflow().addEach('size', [Uint8Array.of(1)]);
   const bytes = client.workflow();
   bytes.addEach('echo', [Uint8Array.of(1)]);
   await t.rejects(bytes.submit(), { message: /input is an instance of Uint8Array/ });

@@ -102,7 +102,8 @@ export function sameInput(
 ): boolean {
   if (typeof a === 'string' || typeof b === 'string') return a === b;
   const read = (payload: typeof a) => ({ ...readPayload(state, payload, lookup) });
-  return a.checksum === b.checksum && sameJson(read(a), read(b));
+  // The sizes come first, so that a small payload cannot make every replica read a large one.
+  return a.storedBytes === b.storedBytes && a.checksum === b.checksum && sameJson(read(a), read(b));
 }
 
 /** Whether two submits are the same task, apart from their inputs. The sender and its context do not matter. */

@@ -1,5 +1,6 @@
 import { measureJson } from './json-size.js';
-import { findHolders } from '../../payload.js';
+import type { EncodedPayload } from '../../model/payload.js';
+import { decodeToJson, findHolders } from '../../payload.js';
 
 /**
  * A page ends when it reaches this size. A thousand of the largest tasks would be a gigabyte, and
@@ -12,6 +13,21 @@ export function measureView(view: unknown): number {
   let bytes = measureJson(view, Number.POSITIVE_INFINITY);
   for (const { payload } of findHolders(view)) bytes += payload?.length ?? 0;
   return bytes;
+}
+
+/** What a request may expand in order to compare inputs. As on a page, the last item may exceed it. */
+export class ExpansionBudget {
+  #bytes = 0;
+
+  get isSpent(): boolean {
+    return this.#bytes >= MAX_PAGE_BYTES;
+  }
+
+  /** Like `decodeToJson`. Charges the declared length, which bounds the work even if it is false. */
+  decode(run: { payload?: EncodedPayload }): void {
+    this.#bytes += measureView(run);
+    decodeToJson(run);
+  }
 }
 
 /** Returns the views of the first items: `limit` of them, or fewer if the page is full. */

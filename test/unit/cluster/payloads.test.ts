@@ -4,6 +4,7 @@
  */
 import t from '../../exact-tap.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
+import { sameInput, specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { payloadKey } from '../../../src/cluster/codec/records.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
@@ -11,6 +12,7 @@ import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
 import { BLANK_SPEC, Cluster, handler, submit } from './helpers.js';
 import { toStoredPayload, toTemplateInput } from '../../../src/cluster/codec/payload.js';
+import { withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
 import { NO_RESULT } from '../../../src/model/model.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import type { Command } from '../../../src/model/command.js';
@@ -180,4 +182,40 @@ t.test('a large result has a record until its task is retried or purged', async 
   t.same(viewOf(c, 'a').result?.value, new Uint8Array());
   c.wait(1e6).one({ type: 'purge', upTo: 2 }, 'ok');
   t.equal(storedPayloads(c), 0);
+});
+
+t.test(
+  'a payload of another size is not read for a comparison, whatever its checksum',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('a', large('a'));
+    const stored = toPayload(large('a').run.input);
+    c.leader.restart();
+    const forged = { ...toPayload(Uint8Array.of(1)), checksum: stored.checksum };
+    const context = { state: c.state, lookup: () => t.fail('the record is read') } as never;
+    t.equal(sameInput(context, c.task('a').input, forged), false);
+  },
+);
+
+t.test('the result of a purged task is freed once no dependent needs it', async (t) => {
+  const c = new Cluster();
+  c.register('n');
+  c.submit('a');
+  const submitDependent = (id: string) => {
+    const request = { run: handler, dependsOn: ['a'] };
+    const task = withLinks(specFromRequest(request, taskId(id)), request, null);
+    return c.apply({ type: 'submit', task })[0]?.code;
+  };
+  t.equal(submitDependent('b'), 'submitted');
+  c.place();
+  c.report('a', 'succeeded', { payload: toPayload(large('a')) });
+  const purge = (): number => {
+    c.one({ type: 'purge', upTo: c.state.finishedSeq, retryWindowMs: 60_000 }, 'ok');
+    return storedPayloads(c);
+  };
+  t.same([purge(), purge()], [1, 1]);
+  cancel(c, 'b');
+  t.equal(purge(), 0);
+  c.one(submit('a'), 'existing');
+  t.equal(submitDependent('c'), 'dependencyNotFound', 'it would get no result');
 });

@@ -5,8 +5,11 @@ import { brotliCompressSync, crc32 } from 'node:zlib';
 import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
+import { encodeValue } from '../../../src/payload.js';
+import type { SubmitResult } from '../../../src/protocol/schemas/tasks.js';
 import { defineHandlers, Worker } from '../../../src/worker/index.js';
 import { InProcessCluster } from './in-process.js';
+import { cli } from '../../e2e/cluster.js';
 import { until } from './process-helpers.js';
 
 t.setTimeout(120_000);
@@ -42,6 +45,7 @@ const LIES: readonly [EncodedPayload, RegExp][] = [
 const handlers = defineHandlers({
   echo: async (input: unknown) => input,
   reverse: async (input: Uint8Array) => Buffer.from(input).reverse(),
+  text: async () => Buffer.from('é\0"'),
   gather: async (_input: null, { results }) => {
     const [bytes, large] = await results();
     return [bytes?.value instanceof Uint8Array && bytes.value.length, large?.value];
@@ -100,6 +104,11 @@ t.test('callers of JSON send and get plain values, and bytes in base64', async (
   t.equal(large.code, 'bodyTooLarge');
 });
 
+t.test('quorate run writes a result of bytes as it is', async (t) => {
+  const { code, stdout } = await cli(t, ['run', '--handler', 'text'], { managers });
+  t.same([code, stdout], [0, 'é\0"']);
+});
+
 /** Two texts that differ, and have the same length and CRC-32. */
 function findCollision(): [string, string] {
   const seen = new Map<number, string>();
@@ -148,6 +157,19 @@ t.test('a repeated submit is compared by value, whatever its sender declares', a
   for (const form of forms)
     t.equal((await curl('/tasks', { id: 'j', run: runOf(form) })).existing, true);
   t.equal((await curl('/tasks', { id: 'j', run: runOf({ input: other }) })).code, 'taskConflict');
+});
+
+t.test('a batch compares values until its budget is spent, and then headers', async (t) => {
+  const text = 'x'.repeat(1e6);
+  const task = (payload: unknown) => ({ id: 'budget', run: runOf({ payload }, 'nobody') });
+  await curl('/tasks', task(describe(JSON.stringify({ a: 1, text }))));
+  const reordered = task(describe(JSON.stringify({ text, a: 1 })));
+  const recompressed = task(encodeValue({ a: 1, text }));
+  const { results } = await curl('/tasks', [...Array(5).fill(reordered), recompressed]);
+  t.same(
+    results.map(({ error, existing }: SubmitResult) => error?.code ?? existing),
+    [true, true, true, 'taskConflict', 'taskConflict', true],
+  );
 });
 
 t.test('an input that is not what it declares fails its task, and nothing else', async (t) => {

@@ -6,6 +6,9 @@ import { succeeded, VirtualCluster, type VirtualManager } from './helpers.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { UnaryTransport } from '../../../src/protocol/transport.js';
 import { randomBytes } from 'node:crypto';
+import type { FastifyReply } from 'fastify';
+import { silentLogger } from '../../../src/logger.js';
+import { Replies } from '../../../src/manager/api/http/replies.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import { decodeToValues, encodeValue } from '../../../src/payload.js';
 
@@ -151,7 +154,7 @@ t.test('a slow disk holds back commands, so that unwritten payloads stay bounded
   t.ok(peakBytes > 30e6 && peakBytes < 36e6, `${peakBytes} bytes`);
 });
 
-t.test('a purge frees the inputs of an array as soon as it cannot be retried', async (t) => {
+t.test('a purge frees the payloads of an array as soon as it cannot be retried', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const { leader } = sim;
   const stored = async (): Promise<number> => {
@@ -170,6 +173,18 @@ t.test('a purge frees the inputs of an array as soon as it cannot be retried', a
   await cancel('a');
   t.same([await purge(), await stored()], [{ purged: 3, more: false }, 0]);
   t.equal(await sim.codeOf(sim.submit(leader, { id: 'a:2' })), 'taskConflict', 'ids stay taken');
+
+  const { session } = await sim.wait(sim.register(leader, 'n'));
+  await sim.wait(sim.submit(leader, { id: 'b', array: { from: 1, to: 2 }, maxAttempts: 1 }));
+  await sim.until(() => leader.replica.state.counts.assigned === 2, 'both are assigned');
+  for (const [index, state] of ['succeeded', 'failed'].entries()) {
+    const taskId = `b:${index + 1}`;
+    const { epoch } = await sim.wait(sim.call(leader, 'getTask', { params: { id: taskId } }));
+    const item = { taskId, epoch, state, result: { payload: noise(100).payload } };
+    await sim.wait(sim.report(leader, 'n', session, [item as never]));
+  }
+  await sim.until(() => leader.replica.state.tasks.size === 0, 'the array has failed');
+  t.same([await stored(), await purge(), await stored()], [2, { purged: 3, more: false }, 0]);
 });
 
 t.test('the limit for payloads is named, and can be changed on its own', async (t) => {
@@ -236,4 +251,22 @@ t.test('concurrent runs take one request, and only a long task is polled', async
   void sim.report(leader, 'n', session, [succeeded('slow', 3, 3)]);
   t.equal(await sim.wait(slow as Promise<unknown>), 3);
   t.same(routes, ['submitTasks', 'submitTasks', 'getTask']);
+});
+
+t.test('responses that are ready together expand their payloads in turns', async (t) => {
+  const sim = await VirtualCluster.open();
+  const { replica, process } = sim.leader;
+  const replies = new Replies(silentLogger, process.clock, replica.work, 0);
+  const sent: string[] = [];
+  const send = (text: string) => sent.push(text);
+  const reply = { code: () => reply, header: () => reply, send } as unknown as FastifyReply;
+  const { input } = runOf(3);
+  for (const run of [{ ...runOf(0), input: null, payload: encodeValue(input) }, runOf(0)])
+    replies.send('getTask', 0, Promise.resolve({ run }), { headers: {} } as never, reply);
+  await sim.until(() => sent.length === 2, 'both are sent');
+  t.same(
+    sent.map((text) => JSON.parse(text).run),
+    [runOf(0), runOf(3)],
+    'the one without a payload does not wait',
+  );
 });

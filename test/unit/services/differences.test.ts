@@ -1,6 +1,8 @@
 /** What `apply` and the list of versions show: only what differs, as it would be typed. */
 import t from '../../exact-tap.js';
 import { formatDifference } from '../../../src/model/differences.js';
+import type { EncodedPayload } from '../../../src/model/payload.js';
+import { encodeValue } from '../../../src/payload.js';
 import { ServiceCluster } from './helpers.js';
 
 async function differences(c: ServiceCluster, body: object): Promise<string[]> {
@@ -80,4 +82,37 @@ t.test('a schedule shows the fields of its file, also those of a workflow', asyn
       'workflow.tasks.c.timeout: (none) -> 1h',
     ],
   );
+});
+
+t.test('payloads are shown as values within a budget per request, else as headers', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const runOf = (value: unknown) => ({ type: 'handler', name: 'h', payload: encodeValue(value) });
+  const text = 'x'.repeat(1e6);
+  /** Two schedules of three tasks. Returns the tasks whose `field` is shown. */
+  async function apply(field: string, ...numbers: number[]): Promise<string[]> {
+    const tasks = numbers.map((n, index) => ({ id: `t${index}`, run: runOf({ n, text }) }));
+    const schedule = { every: '1h', workflow: { tasks } };
+    const { changes } = await c.call('apply', {
+      body: { schedules: { a: schedule, b: schedule } },
+    });
+    const all = changes.flatMap(({ id, fields }) => fields.map((each) => `${id}.${each.field}`));
+    t.notOk(all.some((path) => path.endsWith('.data')));
+    return all
+      .filter((path) => path.endsWith(field))
+      .map((path) => path.replace(/\..*(t\d).*/, '$1'));
+  }
+  t.strictSame(await apply('payload.sha256', 1, 1, 1), ['bt2']);
+  t.strictSame(await apply('', 1, 1, 1), []);
+  t.strictSame(await apply('input.n', 1, 1, 2), ['at2', 'bt2'], 'equal ones cost nothing');
+  t.strictSame(await apply('payload.sha256', 3, 3, 3), ['bt0', 'bt1', 'bt2']);
+
+  const run = runOf(Uint8Array.of(1, 2));
+  t.strictSame(await differences(c, { schedules: { c: { every: '1h', task: { run } } } }), [
+    'every: (none) -> 1h',
+    'task.run.type: (none) -> handler',
+    'task.run.name: (none) -> h',
+    'task.run.payload.type: (none) -> bytes',
+    'task.run.payload.length: (none) -> 2',
+    `task.run.payload.sha256: (none) -> "${(run.payload as EncodedPayload).sha256}"`,
+  ]);
 });

@@ -168,6 +168,7 @@ class Page {
     const { filter, accepts, fingerprint } = this.options;
     const { readPayload } = this.#source;
     if (!matches(filter, task) || accepts?.(task) === false) return;
+    if (fingerprint !== undefined && !isRootFailure(task)) return;
     if (filter.text !== null) {
       this.#searchedBytes += expandedBytes(task);
       const { text } = filter;
@@ -176,7 +177,6 @@ class Page {
     }
     const view = taskView(task, readPayload);
     if (fingerprint !== undefined) {
-      if (!isRootFailure(task)) return;
       this.#searchedBytes += expandedBytes(task) + (task.status.result?.output.length ?? 0);
       if (getFingerprint(view) !== fingerprint) return;
     }

@@ -9,7 +9,7 @@ import { sameJson } from '../../../cluster/codec/json.js';
 import { findTask } from '../../../cluster/queries/views.js';
 import type { Json, StoredInput, TaskSpec } from '../../../model/model.js';
 import { parsePayload } from '../../../model/json-numbers.js';
-import { decodeToJson } from '../../../payload.js';
+import { ExpansionBudget } from '../../shared/page-size.js';
 
 /** The name of the caller in the event log. */
 export const getActor = (caller: Caller | null | undefined): string =>
@@ -58,28 +58,30 @@ export const unexpected = (outcome: Outcome | undefined): QuorateError =>
 
 /**
  * `apply` compares inputs as bytes. This compares them by value, and returns `existing` if the
- * submit differs only in compression or in the order of keys. No checksum decides it.
+ * submit differs only in compression or in the order of keys. Once the request's `budget` is spent,
+ * it compares only what the senders declared.
  */
 export async function resolveConflict(
   replica: Replica,
   { id, input }: TaskSpec,
   conflict: Extract<Outcome, { code: 'taskConflict' }>,
+  budget = new ExpansionBudget(),
 ): Promise<Outcome> {
   const revision = conflict.otherInputAt;
   if (revision === undefined) return conflict;
   await replica.work.resume('submit');
   if (replica.isReplacing) await replica.read();
   const task = findTask(replica.state, id, replica.finished);
-  return task?.submitted.revision === revision &&
-    sameJson(toValue(replica, task.input), toValue(replica, input))
+  const { isSpent } = budget;
+  /** Bytes and invalid payloads stay payloads, so they equal no JSON value. */
+  const toValue = (stored: StoredInput): Json => {
+    if (typeof stored === 'string') return { value: parsePayload(stored) as Json };
+    if (isSpent) return [stored.type, stored.length, stored.sha256];
+    const holder = { payload: { ...replica.readPayload(stored) } };
+    budget.decode(holder);
+    return holder;
+  };
+  return task?.submitted.revision === revision && sameJson(toValue(task.input), toValue(input))
     ? { code: 'existing', taskId: id, state: task.status.state, revision }
     : conflict;
-}
-
-/** Bytes and invalid payloads stay payloads, so they equal no JSON value. */
-function toValue(replica: Replica, input: StoredInput): Json {
-  if (typeof input === 'string') return { value: parsePayload(input) as Json };
-  const holder = { payload: { ...replica.readPayload(input) } };
-  decodeToJson(holder);
-  return holder;
 }

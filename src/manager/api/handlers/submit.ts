@@ -7,7 +7,7 @@ import { specFromRequest } from '../../../cluster/commands/spec.js';
 import { FINISHED, NO_RESULT, type ParameterValues, type TaskSpec } from '../../../model/model.js';
 import { findTask, resultView } from '../../../cluster/queries/views.js';
 import { canSee } from '../../../model/scope.js';
-import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
+import { ExpansionBudget, MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
 import type { CallContext } from '../api.js';
 import {
   type ErrorCode,
@@ -133,6 +133,7 @@ export async function submitMany(
   send();
   let failure: unknown = null;
   let committed = 0;
+  const budget = new ExpansionBudget();
   for (const batch of batches) {
     try {
       const outcomes = await batch.outcomes;
@@ -140,7 +141,7 @@ export async function submitMany(
         const command = batch.commands[index] as Submit;
         let outcome = outcomes[index] as Outcome;
         if (outcome.code === 'taskConflict')
-          outcome = await resolveConflict(deps.replica, command.task, outcome);
+          outcome = await resolveConflict(deps.replica, command.task, outcome, budget);
         const proposal = { replica: deps.replica, command, caller };
         results[batch.indexes[index] as number] = toResult(outcome, proposal);
       }

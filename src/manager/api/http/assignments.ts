@@ -5,7 +5,7 @@ import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
 import { serializeUpdate } from '../../leadership/assignment-update.js';
 import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
-import { decodeForCaller, type Replies } from './replies.js';
+import { needsDecoding, type Replies } from './replies.js';
 
 /** The streams of assignments to workers, as NDJSON. */
 export class AssignmentStreams {
@@ -60,8 +60,8 @@ export class AssignmentStreams {
       };
       this.#stops.add(stop);
       for await (const line of stream) {
+        if (needsDecoding(request, line)) await this.#replies.decode(line, 'worker');
         if (ended) break;
-        decodeForCaller(request, line);
         if (!raw.write(`${serializeUpdate(line)}\n`) && !(await drained(raw))) break;
       }
       if (!raw.writableEnded) raw.end();

@@ -5,9 +5,10 @@ import { type Problem, problem } from '../../../protocol/errors.js';
 import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.js';
 import { createHistogram } from '../../../metrics/page.js';
 import { LimitedLog } from '../../shared/log-limit.js';
+import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
 import { toProblem, sendProblem } from './errors.js';
 import { serializeResponse } from './result-text.js';
-import { decodeToJson } from '../../../payload.js';
+import { decodeToJson, findHolders } from '../../../payload.js';
 
 const REQUEST_BOUNDS_S = [0.005, 0.02, 0.1, 0.5, 2, 10];
 const JSON_TYPE = 'application/json; charset=utf-8';
@@ -23,10 +24,9 @@ export interface ResponseCounts {
 export const getRouteName = (request: FastifyRequest): string =>
   (request.routeOptions?.config as { name?: string } | undefined)?.name ?? 'other';
 
-/** Replaces the payloads of a response by JSON, unless the caller decodes them itself. */
-export function decodeForCaller(request: FastifyRequest, response: unknown): void {
-  if (request.headers[PAYLOADS_HEADER] !== '1') decodeToJson(response);
-}
+/** Whether the response has payloads that the caller does not decode itself. */
+export const needsDecoding = (request: FastifyRequest, response: unknown): boolean =>
+  request.headers[PAYLOADS_HEADER] !== '1' && findHolders(response).length > 0;
 
 /** Sends and counts all responses. Unexpected errors are also logged. */
 export class Replies {
@@ -41,11 +41,13 @@ export class Replies {
   );
   readonly log: LimitedLog;
   readonly #clock: Clock;
+  readonly #work: WorkQueue;
   readonly #maxBodyBytes: number;
 
-  constructor(logger: Logger, clock: Clock, maxBodyBytes: number) {
+  constructor(logger: Logger, clock: Clock, work: WorkQueue, maxBodyBytes: number) {
     this.log = new LimitedLog(logger, clock);
     this.#clock = clock;
+    this.#work = work;
     this.#maxBodyBytes = maxBodyBytes;
   }
 
@@ -57,6 +59,12 @@ export class Replies {
     else counts.failed += 1;
   }
 
+  /** Replaces payloads by JSON. Waits for its turn, as many responses can be ready at once. */
+  async decode(response: unknown, workClass: WorkClass): Promise<void> {
+    await this.#work.resume(workClass);
+    decodeToJson(response);
+  }
+
   /** Sends what `result` resolves to as JSON, or its rejection as a problem. */
   send(
     name: string,
@@ -66,10 +74,10 @@ export class Replies {
     reply: FastifyReply,
   ): void {
     result
-      .then((value) => {
+      .then(async (value) => {
+        if (needsDecoding(request, value)) await this.decode(value, 'request');
         // A long poll whose credentials became invalid has its response already.
         if (reply.sent) return;
-        decodeForCaller(request, value);
         this.count(name, 200);
         reply.code(200).header('content-type', JSON_TYPE).send(serializeResponse(name, value));
         this.#observeDuration(name, startedAt);

@@ -74,7 +74,7 @@ export interface HttpServer {
 /** Serves the API: host check, authorizer, body budget, work queue, parser, validation, handler. */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { handlers, limits, logger, clock } = options;
-  const replies = new Replies(logger, clock, limits.maxBodyBytes);
+  const replies = new Replies(logger, clock, options.work, limits.maxBodyBytes);
   const count = (name: string, status: number): void => replies.count(name, status);
   const connections = new Connections(count);
   const assignments = new AssignmentStreams(handlers.watchAssignments, replies, limits.maxWorkers);

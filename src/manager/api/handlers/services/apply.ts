@@ -40,7 +40,8 @@ import { type ParsedService, parseService, toDefinition } from './definition.js'
 import { diff, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
 import { describeRejection } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
-import { decodeToJson } from '../../../../payload.js';
+import { findHolders } from '../../../../payload.js';
+import { ExpansionBudget } from '../../../shared/page-size.js';
 
 type Change = ApplyResult['changes'][number];
 
@@ -64,6 +65,7 @@ export async function applyManifest(
   const { replica } = options;
   await replica.read();
   const loads = new Map<NodeEntry, NodeLoad>();
+  const budget = new ExpansionBudget();
   const items: Item[] = [];
   async function add<Value>(
     section: keyof Manifest,
@@ -93,7 +95,7 @@ export async function applyManifest(
     planService(options, id, value, caller, loads),
   );
   await add('schedules', manifest.schedules, (id, value) =>
-    planSchedule(options, { ...value, id }, caller),
+    planSchedule(options, { ...value, id }, caller, budget),
   );
   const changed = items.filter(({ change }) => change.action !== 'none');
   const commands = changed.map(({ command }) => withCaller(command, caller));
@@ -155,18 +157,23 @@ async function planSchedule(
   options: HandlersOptions,
   body: ScheduleBody,
   caller: Caller | null,
+  budget: ExpansionBudget,
 ): Promise<Item> {
   const { replica } = options;
   const { schedule } = await parseSchedule(options, body, caller);
   const command = toUpsertCommand(replica, schedule);
   const existing = replica.state.schedules.get(schedule.id);
   if (existing === undefined) {
-    const tasks = body.workflow?.tasks.map(({ id, ...task }) => [id, task] as const);
+    const copy = (task: { run: object }) => ({ ...task, run: { ...task.run } });
+    const tasks = body.workflow?.tasks.map(({ id, ...task }) => [id, copy(task)] as const);
     const workflow = tasks && { ...body.workflow, tasks: Object.fromEntries(tasks) };
-    const change = describe('schedule', body.id, null, { ...body, id: null, workflow });
-    return { change, command, rejection: null };
+    const fields = { ...body, id: null, task: body.task && copy(body.task), workflow };
+    replacePayloads([fields], budget);
+    return { change: describe('schedule', body.id, null, fields), command, rejection: null };
   }
-  const [before, after] = [existing, schedule].map((each) => toScheduleFields(replica, each));
+  const versions = [existing, schedule].map((each) => toScheduleFields(replica, each));
+  replacePayloads(versions, budget);
+  const [before, after] = versions;
   // The order of a workflow's tasks is shown only if nothing else differs.
   const getOrder = ({ task }: ScheduleSpec) => ({
     workflow: { order: workflowOf(task)?.members?.map(({ id }) => id.slice(1)) },
@@ -177,8 +184,34 @@ async function planSchedule(
   return { change, command, rejection: null };
 }
 
+interface ScheduleFields {
+  readonly [name: string]: unknown;
+  readonly task?: object | undefined;
+  readonly workflow?: { readonly run?: null; readonly tasks: Record<string, object> } | undefined;
+}
+
+/**
+ * Prepares the versions of a schedule for their diff. A payload of JSON that differs between them
+ * becomes its value, while the budget lasts. Of any other payload only the header remains.
+ */
+function replacePayloads(versions: readonly ScheduleFields[], budget: ExpansionBudget): void {
+  const tasks = versions.map(
+    ({ task, workflow }) => new Map(workflow ? Object.entries(workflow.tasks) : [['', task]]),
+  );
+  for (const id of new Set(tasks.flatMap((byId) => [...byId.keys()]))) {
+    const runs = findHolders(tasks.map((byId) => byId.get(id)));
+    const showsValues = !budget.isSpent && !isSame(runs[0]?.payload, runs[1]?.payload);
+    for (const run of runs) {
+      if (showsValues && run.payload?.type === 'json') budget.decode(run);
+      if (run.payload === undefined) continue;
+      const { type, length, sha256 } = run.payload;
+      Object.assign(run, { payload: { type, length, sha256 } });
+    }
+  }
+}
+
 /** A stored schedule with the names that its fields have in a file. */
-function toScheduleFields(replica: Replica, schedule: ScheduleSpec): object {
+function toScheduleFields(replica: Replica, schedule: ScheduleSpec): ScheduleFields {
   const { trigger, overlap, catchUp, startWithin, task } = schedule;
   const toFields = (spec: TaskSpec) => {
     const {
@@ -186,7 +219,6 @@ function toScheduleFields(replica: Replica, schedule: ScheduleSpec): object {
       tokenId: _token,
       ...view
     } = scheduledTaskView(spec, replica.readPayload);
-    decodeToJson(view);
     const {
       digest: _digest,
       uses: _uses,

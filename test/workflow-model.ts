@@ -284,7 +284,8 @@ export class Model {
     if (stop !== null && stop.reach !== 'failFast' && !stop.like && !isComplete)
       return this.#end(task, stop.outcome, stop.isOwn, false);
     const worst = (['failed', 'cancelled'] as const).find((each) => outcomes.includes(each));
-    return this.#end(task, worst ?? 'succeeded', true, true);
+    const hasRun = members.some(({ life }) => life.end?.hasRun);
+    return this.#end(task, worst ?? 'succeeded', true, hasRun);
   }
 
   // Rule 3: what a cancel and failFast stop.
@@ -338,7 +339,8 @@ export class Model {
       if (members) this.#stop(task, { reach: 'all', outcome: 'failed', isOwn: true });
       else this.#end(task, 'failed');
     };
-    if (shared?.hasRun && shared.outcome !== 'cancelled') {
+    const hasSameElements = life.joined?.definition.size === definition.size;
+    if (shared?.hasRun && shared.outcome !== 'cancelled' && hasSameElements) {
       const { outcome } = shared;
       if (members)
         this.#stop(task, { reach: 'force', outcome, isOwn: true, like: life.joined as Task });
@@ -346,7 +348,7 @@ export class Model {
     } else if (this.#isRefused(task)) fail();
     else if (replaces(task) && (life.isOvertaken || (newest?.submittedAt ?? 0) > task.submittedAt))
       this.#cancel(task, false);
-    else if (mustWait && rivals.some((rival) => this.#waitsFor(rival, task))) fail();
+    else if (mustWait && rivals.some((rival) => this.#awaited(rival, task).has(task))) fail();
     else if (newest !== undefined && !replaces(task)) life.joined = newest;
     else this.#takeKey(task);
     return true;
@@ -375,15 +377,15 @@ export class Model {
         life.isOvertaken = true;
   }
 
-  /** Whether `from` cannot end before `task` has started. */
-  #waitsFor(from: Task, task: Task): boolean {
+  /** What must end before `from` can. It includes `task` even if that only has to start. */
+  #awaited(from: Task, task?: Task): Set<Task> {
     const conditionsOf = (each: Task): Task[] => [
       ...this.#needs(each).map((need) => need.task),
       ...(each.life.joined ? [each.life.joined] : []),
       ...(each.life.hasKey
         ? this.#claimants(each).filter((other) => other.submittedAt < each.submittedAt)
         : []),
-      ...(each.parent === task ? [task] : each.parent ? conditionsOf(each.parent) : []),
+      ...(task && each.parent === task ? [task] : each.parent ? conditionsOf(each.parent) : []),
     ];
     const reached = new Set([from]);
     for (const each of reached)
@@ -391,7 +393,13 @@ export class Model {
         ? each.life.before
         : [...(each.members ?? []), ...conditionsOf(each)])
         reached.add(next);
-    return reached.has(task);
+    return reached;
+  }
+
+  /** A retry may close a cycle, which the steps that have joined a holder find by looking again. */
+  #recheckJoins(retried: Task): void {
+    for (const { life } of this.#awaited(retried))
+      if (life.joined?.life.end === null) life.joined = null;
   }
 
   // Rule 5: what a retry runs again.
@@ -417,13 +425,21 @@ export class Model {
       const { end, stop } = parent.life;
       if (end?.outcome === 'succeeded' && task.life.end?.outcome !== 'failed') return false;
       if (end === null ? stop !== null : !this.#reopenOnRequest(parent, dependents)) return false;
-      if (kindOf(parent) === 'workflow') this.#beginRetry(parent, 'none', false, task);
+      if (parent.definition.failFast && dependents) this.#beginRetry(parent, 'failed', false);
+      else if (kindOf(parent) === 'workflow') this.#beginRetry(parent, 'none', false, task);
     }
     this.#reopen(task, !dependents);
     task.life.graceSince = this.#clock;
     if (unique && parent === null) this.#takeKey(task, true);
+    if ([...this.#tasks.values()].some((each) => this.#isWaitingFor(each, task)))
+      this.#recheckJoins(task);
     return true;
   }
+
+  #isWaitingFor = (each: Task, task: Task): boolean =>
+    each.life.end
+      ? each.life.before.includes(task)
+      : each.life.joined === task || this.#needs(each).some((need) => need.task === task);
 
   #reopen(task: Task, mayKeepFollowers: boolean): void {
     task.life = Object.assign(new Life(), { keepsFollowers: mayKeepFollowers && isAllowed(task) });
@@ -446,12 +462,14 @@ export class Model {
   }
 
   /** Visits the next member. Returns false if it has to wait until a member has ended. */
-  #continueRetry({ life, members }: Task): boolean {
+  #continueRetry(workflow: Task): boolean {
+    const { life, members } = workflow;
     const { todo, selects, dependents, since } = life.retry as NonNullable<Life['retry']>;
     if (members?.some((each) => each.life.retry && !each.life.end)) return false;
     const [member] = todo;
     if (member === undefined) {
       life.retry = null;
+      this.#recheckJoins(workflow);
       return true;
     }
     const { end, isRunning, stop } = member.life;
@@ -466,8 +484,18 @@ export class Model {
     if (end === null && ((isOutdated && isRunning) || ((isOutdated || isSelected) && stop)))
       return false;
     todo.shift();
-    if (!isOutdated && !isSelected) return true;
-    if (end !== null) this.#reopen(member, !isOutdated && !dependents);
+    const needs = this.#needs(member).map(({ task }) => task);
+    if (isOutdated) member.life.joined = null;
+    if (!isOutdated && !isSelected) {
+      if (end !== null && needs.some(isOpen)) member.life.before = needs.filter(isOpen);
+      return true;
+    }
+    if (end !== null) {
+      this.#reopen(member, !isOutdated && !dependents);
+      const outside = needs.filter(({ parent }) => parent !== workflow);
+      if (outside.some(({ life }) => life.end && life.end.outcome !== 'succeeded'))
+        member.life.graceSince = this.#clock;
+    }
     this.#beginRetry(
       member,
       isOutdated || end?.outcome === 'skipped' ? 'all' : 'failed',

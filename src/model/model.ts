@@ -178,8 +178,8 @@ export interface LinkState {
   readonly isDelayed?: true | undefined;
   /** The root cause, if it has ended because of another task. */
   readonly causedBy?: TaskId | undefined;
-  /** It has ended as its members did, or as the holder of its key did. */
-  readonly hasRunElsewhere?: true | undefined;
+  /** Set if it has ended as its members or the holder of its key did: whether one of them ran. */
+  readonly hasRunElsewhere?: boolean | undefined;
 }
 
 /** How a task is related to others. */

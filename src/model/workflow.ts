@@ -121,11 +121,14 @@ export function isMet(on: Condition, { outcome, hasRun, isAllowed }: Ending): bo
 /** The task because of which this one ended, or null. */
 export const getCause = (task: Task): TaskId | null => task.own.links?.causedBy ?? null;
 
+/** Whether a finished task was not ended by a dependency, or by the stop of its workflow. */
+export const hasOwnEnding = (task: Task): boolean =>
+  getCause(task) === null || task.own.links?.hasRunElsewhere !== undefined;
+
 /** The task must be finished. */
 export function getEnding(task: Task): Ending {
   const { state, result, attempt, cancelRequested } = task.status;
   const cause = getCause(task);
-  const hasRunElsewhere = task.own.links?.hasRunElsewhere === true;
   const isSkipped =
     state === 'cancelled' &&
     result?.errors[0]?.code === ENDING_CODES.skipped &&
@@ -133,9 +136,8 @@ export function getEnding(task: Task): Ending {
   return {
     outcome: isSkipped ? 'skipped' : (state as FinishedState),
     cause: cause ?? task.id,
-    hasRun: attempt > 0 || hasRunElsewhere,
-    isAllowed:
-      state === 'failed' && task.options.allowFailure && (cause === null || hasRunElsewhere),
+    hasRun: attempt > 0 || task.own.links?.hasRunElsewhere === true,
+    isAllowed: state === 'failed' && task.options.allowFailure && hasOwnEnding(task),
   };
 }
 
@@ -172,6 +174,8 @@ export const NO_TALLY = {
   failed: 0,
   cancelled: 0,
   skipped: 0,
+  /** How many of them had begun. */
+  ran: 0,
   /** How many of the failures are allowed. */
   allowed: 0,
   /** The root cause of the first other failure or, if there is none, of the first cancel. */

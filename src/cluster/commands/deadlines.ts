@@ -1,7 +1,9 @@
+import { changeLinks } from '../state/change-task.js';
 import { nextDeadline } from '../state/deadlines.js';
 import type { ApplyContext } from '../state/state.js';
 import type { Deadline } from '../../model/command.js';
 import { invariant } from '../../model/invariant.js';
+import { isMet, needsSuccess } from '../../model/workflow.js';
 import { finishTask, lastAttempt, requestStop, withReason } from './tasks.js';
 
 /** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
@@ -26,8 +28,14 @@ export function failOverdueTasks(context: ApplyContext): void {
       due.id,
     );
     const reason = MISSED[missed.deadline];
-    if (task.status.state === 'pending') finishTask(context, task, 'failed', null, reason);
-    else {
+    if (task.status.state === 'pending') {
+      // An allowed failure would let the task's dependents run even if this dependency fails.
+      const unmet = (task.options.allowFailure ? state.graph.nodes.get(task.id) : null)?.edges.find(
+        ({ on, target: { end } }) => end === null || (needsSuccess(on) && !isMet(on, end)),
+      );
+      if (unmet !== undefined) changeLinks(context, task, { causedBy: unmet.target.id });
+      finishTask(context, task, 'failed', null, reason);
+    } else {
       const attempts = withReason(task, lastAttempt(task).reason ?? reason);
       requestStop(context, task, { deadlineMissed: true, attempts });
     }

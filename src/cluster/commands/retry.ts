@@ -1,4 +1,4 @@
-import { changeTask } from '../state/change-task.js';
+import { changeLinks, changeTask, findEnded } from '../state/change-task.js';
 import { withOptions, withStatus } from '../../model/spec.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findFinished, findRemains } from '../state/finished.js';
@@ -11,7 +11,8 @@ import { queueOf } from '../../model/queue.js';
 import { checkQueueSpace, isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { LinkState, Task, TaskSpec, WorkflowSpec } from '../../model/model.js';
 import { findAwaited } from '../queries/waits.js';
-import { EDGES_PER_STEP } from './members/steps.js';
+import { recheckJoins } from './members/keys.js';
+import { EDGES_PER_STEP, getSearchCost } from './members/steps.js';
 import { addTask, requeue } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
@@ -33,6 +34,9 @@ import {
 
 /** A retry writes a pack of finished tasks again. */
 const STEPS_PER_RETRY = 4;
+
+/** The work done so far, to which the checks add theirs. */
+type Cost = { steps: number };
 
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
@@ -109,56 +113,81 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
   const workflow = entry.spec as WorkflowSpec;
   if (retry.next >= workflowSize(workflow)) {
     graph.update(entry, { retry: null });
-    return 1 + entry.members.size / EDGES_PER_STEP;
+    return 1 + entry.members.size / EDGES_PER_STEP + recheckJoins(context, record.id);
   }
   const id = memberId(record.id, workflow, retry.next);
   const member = tasks.get(id) ?? findRemains(context, id);
-  const dependencies = member?.own.links?.dependsOn ?? [];
-  const reopened = dependencies.flatMap((each) => {
-    const task = tasks.get(dependencyId(each)) ?? findRemains(context, dependencyId(each));
-    return task?.own.links?.parent === record.id && task.queuedSeq > retry.afterSeq
-      ? task.own.links
-      : [];
-  });
+  const dependencies = (member?.own.links?.dependsOn ?? []).flatMap(
+    (each) => tasks.get(dependencyId(each)) ?? findRemains(context, dependencyId(each)) ?? [],
+  );
+  const reopened = dependencies.flatMap(({ own: { links }, queuedSeq }) =>
+    links?.parent === record.id && queuedSeq > retry.afterSeq ? links : [],
+  );
   // Whatever an outdated member has done, it did so before a dependency that now runs again.
   const isOutdated = retry.selects === 'all' || reopened.some((links) => !links.keepsFollowers);
   const wantsFailed = retry.selects === 'failed' || reopened.length > 0;
   let { next } = retry;
   let { notRetried } = record;
-  let cost = 1 + dependencies.length;
+  const cost = { steps: 1 + dependencies.length };
   const node = graph.nodes.get(id);
   const isStopping = node?.workflow?.record.stop != null;
   const mustWait =
     (isOutdated && node?.isActive === true) || ((isOutdated || wantsFailed) && isStopping);
   if (!mustWait) next++;
+  if (node?.joined && !mustWait && isOutdated)
+    changeLinks(context, member as TaskEntry, { joined: undefined });
   if (node !== undefined && !mustWait && (isOutdated || wantsFailed))
     retryMembers(context, id, isOutdated ? 'all' : 'failed', retry.dependents);
   if (node === undefined && member !== null) {
     const { outcome, isAllowed } = getEnding(member);
     const isUnsuccessful = outcome === 'skipped' ? reopened.length > 0 : outcome !== 'succeeded';
     if (isOutdated || (wantsFailed && isUnsuccessful)) {
-      cost += STEPS_PER_RETRY;
+      cost.steps += STEPS_PER_RETRY;
       const keepsFollowers = (isAllowed && !isOutdated && !retry.dependents) || undefined;
-      if (checkRetry(context, member) === null) {
-        reopen(context, member, { keepsFollowers });
+      const needsGrace = dependencies.some(
+        ({ own, status: { state } }) =>
+          own.links?.parent !== record.id && (state === 'failed' || state === 'cancelled'),
+      );
+      const retriedSeq = needsGrace ? context.state.finishedSeq : undefined;
+      if (checkRetry(context, member, cost) === null) {
+        reopen(context, member, { retriedSeq, keepsFollowers });
         retryMembers(context, id, isOutdated ? 'all' : selectMembers(member), retry.dependents);
       } else notRetried++;
     }
+    if (!tasks.has(id)) holdFollowers(context, member, dependencies, cost);
   }
   const waitsFor = mustWait || graph.workflows.get(id)?.record.retry != null ? id : null;
   graph.update(entry, { retry: { ...retry, next, waitsFor }, notRetried });
-  return cost;
+  return cost.steps;
+}
+
+/** Makes what follows a finished member wait for those of its dependencies that run again. */
+function holdFollowers(context: ApplyContext, member: Task, before: Task[], cost: Cost): void {
+  const { tasks, graph } = context.state;
+  const { id, queuedSeq } = member;
+  const ids = before.map((task) => task.id);
+  const waitsFor = ids.filter((each) => tasks.has(each) || graph.earlyEnds.has(each));
+  if (waitsFor.length === 0) return;
+  // In an ordered group, the retried task may be behind such a follower.
+  if (graph.targets.has(id) && waitsInOrderedGroup(context.state, waitsFor, cost)) return;
+  graph.removeEarlyEnd(id);
+  graph.addEarlyEnd({ id, queuedSeq, waitsFor }, (each) => findEnded(context, each));
+  graph.setEnd(id, member);
 }
 
 /** Reopens a task after its workflows. Returns null, or why nothing was changed. */
 function reopenOnRequest(context: ApplyContext, task: Task, dependents: boolean): Outcome | null {
   const { state } = context;
   const rejection =
-    checkKey(state, task) ?? checkRetry(context, task) ?? reopenParent(context, task, dependents);
+    checkKey(state, task) ??
+    checkRetry(context, task, { steps: 0 }) ??
+    reopenParent(context, task, dependents);
   if (rejection !== null) return rejection;
   const parent = task.own.links?.parent;
-  const names = parent && state.graph.workflows.get(parent)?.spec?.names;
-  if (parent && names)
+  const { names, failFast } = (parent && state.graph.workflows.get(parent)?.spec) || {};
+  // What failFast has cancelled has ended because of the task too, wherever it is in the graph.
+  if (parent && failFast && dependents) retryMembers(context, parent, 'failed', false);
+  else if (parent && names)
     retryMembers(
       context,
       parent,
@@ -168,6 +197,7 @@ function reopenOnRequest(context: ApplyContext, task: Task, dependents: boolean)
     );
   const keepsFollowers = (getEnding(task).isAllowed && !dependents) || undefined;
   reopen(context, task, { retriedSeq: state.finishedSeq, keepsFollowers });
+  if (state.graph.targets.has(task.id)) recheckJoins(context, task.id);
   return null;
 }
 
@@ -227,7 +257,7 @@ function checkKey({ uniqueKeys, nowMs }: ClusterState, task: Task): Outcome | nu
     : { code: 'uniqueConflict', taskId: task.id, key: unique.key, holder };
 }
 
-function checkLinks(context: ApplyContext, task: Task): Outcome | null {
+function checkLinks(context: ApplyContext, task: Task, cost: Cost): Outcome | null {
   const { revision: submittedRevision } = task.submitted;
   const { tasks } = context.state;
   const { id } = task;
@@ -240,11 +270,11 @@ function checkLinks(context: ApplyContext, task: Task): Outcome | null {
     if (found === null || found.submitted.revision > submittedRevision)
       return { code: 'dependencyNotFound', taskId: id, dependency };
   }
-  return checkOrder(context, task);
+  return checkOrder(context, task, cost);
 }
 
 /** A retried task must not wait, through an ordered group, for a task that waits for it. */
-function checkOrder(context: ApplyContext, spec: TaskSpec): Outcome | null {
+function checkOrder(context: ApplyContext, spec: TaskSpec, cost: Cost): Outcome | null {
   const { tasks, graph, queues } = context.state;
   if (graph.targets.size === 0) return null;
   const lineage: TaskSpec[] = [];
@@ -255,11 +285,13 @@ function checkOrder(context: ApplyContext, spec: TaskSpec): Outcome | null {
   }
   const awaited = lineage.find(({ id }) => graph.targets.has(id));
   if (awaited === undefined) return null;
-  // Other members of an awaited workflow were checked when they were retried.
+  // Other members of an awaited workflow were checked when they were retried, and so was an
+  // unfinished workflow.
   const dependencies = lineage
+    .filter(({ id }) => awaited === spec || !tasks.has(id))
     .flatMap((task) => task.own.links?.dependsOn.map(dependencyId) ?? [])
     .filter((id) => graph.nodes.get(id)?.parent?.record.id !== awaited.id);
-  if (!isInOrderedGroup(queues, spec) && !waitsInOrderedGroup(context.state, dependencies))
+  if (!isInOrderedGroup(queues, spec) && !waitsInOrderedGroup(context.state, dependencies, cost))
     return null;
   return rejected(
     spec.id,
@@ -268,17 +300,18 @@ function checkOrder(context: ApplyContext, spec: TaskSpec): Outcome | null {
 }
 
 /** Whether one of these tasks, or one that they wait for, is behind another in an ordered group. */
-function waitsInOrderedGroup(state: ClusterState, ids: TaskId[]): boolean {
+function waitsInOrderedGroup(state: ClusterState, ids: TaskId[], cost: Cost): boolean {
   const { tasks, queues } = state;
   if (ids.length === 0 || ![...queues.byName.values()].some(({ settings }) => settings.ordered))
     return false;
   const isBehind = (task: TaskEntry | undefined): boolean =>
     task !== undefined && isInOrderedGroup(queues, task) && task.previous !== null;
   const awaited = findAwaited(state, ids);
+  cost.steps += getSearchCost(awaited);
   return awaited === null || [...awaited.ends].some((id) => isBehind(tasks.get(id)));
 }
 
-function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
+function checkRetry(context: ApplyContext, finished: Task, cost: Cost): Outcome | null {
   const { state } = context;
   const { id } = finished;
   const { kind, serviceId } = finished.options;
@@ -295,7 +328,7 @@ function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
   const spaceError =
     checkTaskSpace(state, bytes, payloadBytes(finished)) ??
     (kind === 'job' ? checkQueueSpace(state.queues, queueOf(finished)) : null);
-  return spaceError ?? checkLinks(context, finished);
+  return spaceError ?? checkLinks(context, finished, cost);
 }
 
 function endBackoff(context: ApplyContext, task: TaskEntry): void {

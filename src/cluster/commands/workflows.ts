@@ -76,7 +76,9 @@ function step(context: ApplyContext, node: GraphNode, budget: number): number {
   else if (needsKeyStep(node)) return cost + resolveKey(context, task);
   else if (workflow !== null && isDone(node)) finishWorkflow(context, task, workflow.record);
   else if (stop?.shares !== undefined) {
-    const twin = findEnded(context, (stop.cause + id.slice(id.lastIndexOf(':'))) as TaskId);
+    const found = findEnded(context, (stop.cause + id.slice(id.lastIndexOf(':'))) as TaskId);
+    // Any task may have reused the id of a purged element.
+    const twin = found?.own.links?.parent === stop.cause ? found : null;
     return cost + finishLike(context, task, twin, stop.shares);
   } else if (getEndAt(node) <= nowMs) endTask(context, task, stop ?? findEnding(node));
   else changeLinks(context, task, { isDelayed: undefined });
@@ -160,7 +162,7 @@ function finishWorkflow(context: ApplyContext, task: TaskEntry, record: Workflow
     finishAs(context, task, stop, tally);
     return;
   }
-  changeLinks(context, task, { hasRunElsewhere: true });
+  changeLinks(context, task, { hasRunElsewhere: tally.ran > 0 });
   if (failed + cancelled === 0) {
     finishTask(context, task, 'succeeded', { ...NO_RESULT, value: tally }, '');
     return;

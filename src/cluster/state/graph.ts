@@ -7,6 +7,7 @@ import {
   type Ending,
   getEnding,
   getSurvivedLevel,
+  hasOwnEnding,
   isMet,
   needsFailure,
   NO_TALLY,
@@ -337,8 +338,9 @@ export class TaskGraph {
     const parent = this.workflows.get(task.own.links?.parent as TaskId);
     if (parent === undefined) return;
     const { record } = parent;
-    const { outcome, cause, isAllowed } = getEnding(task);
+    const { outcome, cause, hasRun, isAllowed } = getEnding(task);
     record[outcome]--;
+    if (hasRun) record.ran--;
     if (isAllowed) record.allowed--;
     this.update(parent, { causedBy: record.causedBy === cause ? null : record.causedBy });
   }
@@ -349,11 +351,11 @@ export class TaskGraph {
     if (target !== undefined) this.#changeEnd(target, finished && this.#toEnd(finished));
   }
 
-  /** The dependencies in `waitsFor` must have their targets, except during a restore. */
-  addEarlyEnd(earlyEnd: EarlyEnd): void {
+  /** Without `findEnded`, the dependencies must have their targets, except during a restore. */
+  addEarlyEnd(earlyEnd: EarlyEnd, findEnded: FindEnded = null): void {
     const { id, queuedSeq, waitsFor } = earlyEnd;
     const node = createNode(id, queuedSeq, true);
-    for (const dependency of waitsFor) this.#addDependency(node, dependency, 'finished', null);
+    for (const dependency of waitsFor) this.#addDependency(node, dependency, 'finished', findEnded);
     this.earlyEnds.set(id, node);
     this.dirtyEarlyEnds.set(id, earlyEnd);
     this.earlyEndBytes += earlyEndBytes(waitsFor.length);
@@ -494,6 +496,7 @@ export class TaskGraph {
     const { record } = parent;
     const { outcome, cause, hasRun, isAllowed } = getEnding(task);
     record[outcome]++;
+    if (hasRun) record.ran++;
     if (isAllowed) record.allowed++;
     const failures = record.failed - record.allowed;
     const isFailure = outcome === 'failed' && !isAllowed;
@@ -502,7 +505,12 @@ export class TaskGraph {
       : outcome === 'cancelled' && failures === 0 && record.causedBy === null;
     if (isCause) record.causedBy = cause;
     this.update(parent, { lastFinishedAt: task.status.finishedAt as ClusterTime });
-    if (isFailure && (hasRun || cause === id) && parent.spec?.failFast && record.stop === null) {
+    if (
+      isFailure &&
+      (hasRun || hasOwnEnding(task)) &&
+      parent.spec?.failFast &&
+      record.stop === null
+    ) {
       const reason = `task ${cause} has failed, and ${record.id} has failFast`;
       const stop: Stop = { outcome: 'cancelled', cause, reason, level: STOP_LEVELS.failFast };
       this.update(parent, { stop, retry: null });

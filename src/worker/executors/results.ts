@@ -41,6 +41,8 @@ export async function writeResults(
   descriptor: number,
 ): Promise<Record<string, string>> {
   const variables: Record<string, string> = {};
+  /** A name that is given twice must have neither value, or one step could speak for another. */
+  const seen = new Set<string>();
   let remaining = MAX_VARIABLE_BYTES;
   let omitted: string | undefined;
   for await (const page of readPages(readResults, decodeToJson)) {
@@ -50,10 +52,13 @@ export async function writeResults(
     );
     for (const [name, text] of page.flatMap((result) => toVariables(result, workflowId))) {
       const bytes = name.length + Buffer.byteLength(text);
-      if (bytes > remaining || text.includes('\0') || name in variables) omitted ??= name;
+      const fits = bytes <= remaining && !text.includes('\0') && !seen.has(name);
+      if (name.length <= remaining) seen.add(name);
+      remaining -= fits ? bytes : name.length;
+      if (fits) variables[name] = text;
       else {
-        variables[name] = text;
-        remaining -= bytes;
+        delete variables[name];
+        omitted ??= name;
       }
     }
   }

@@ -9,17 +9,23 @@ import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/wor
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { TaskSpec } from '../../../src/model/model.js';
+import { type OptionChanges, withOptions } from '../../../src/model/spec.js';
 import { getEnding } from '../../../src/model/workflow.js';
 import { SimRandom } from '../../sim/random.js';
 import { isQuick } from '../../slow.js';
-import { type Action, type Definition, Model, play } from '../../workflow-model.js';
+import { type Action, type Definition, Model, type On, play } from '../../workflow-model.js';
 import { handler, item, register, Replica } from './helpers.js';
 
 const NODE = nodeId('n');
 const SKIP_CODE = 78;
 
+const START_MS = 1e6;
+
+/** What the model does not know. */
+type Step = Definition & { readonly options?: OptionChanges; readonly inputs?: string[] };
+
 /** `prefix` is the id of its workflow, to which the ids of a template are relative. */
-function toSpec(definition: Definition, prefix = ''): TaskSpec {
+function toSpec(definition: Step, prefix = ''): TaskSpec {
   const {
     needs,
     steps,
@@ -58,9 +64,12 @@ function toSpec(definition: Definition, prefix = ''): TaskSpec {
     backoff,
     skipExitCodes: [SKIP_CODE],
   };
-  const spec = specFromRequest(options, id);
+  const spec = withOptions(specFromRequest(options, id), definition.options ?? {});
   if (size === undefined && needs.length === 0) return spec;
-  const array = { from: 0, to: (size ?? 0) - 1, ...(maxParallel && { maxParallel }) };
+  const elements = definition.inputs
+    ? { inputs: definition.inputs }
+    : { from: 0, to: (size ?? 0) - 1 };
+  const array = { ...elements, ...(maxParallel && { maxParallel }) };
   return withLinks(
     spec,
     {
@@ -76,16 +85,16 @@ function toSpec(definition: Definition, prefix = ''): TaskSpec {
 /** Two replicas. The second one restarts from time to time. */
 class Product {
   readonly replicas = [new Replica(), new Replica()] as const;
-  #at = 1e6;
+  #at = START_MS;
 
   constructor() {
-    this.#apply(register(NODE, { capacity: { slots: 1000 } }));
+    this.send(register(NODE, { capacity: { slots: 1000 } }));
   }
 
   /** Returns whether the action is accepted. */
   apply(action: Action): boolean {
     if (action.type === 'wait') this.#at += 100_000;
-    const outcome = this.#apply(this.#toCommand(action));
+    const outcome = this.send(this.#toCommand(action));
     if (outcome.code === 'assigned') return outcome.epochs[0] !== 0;
     return 'revision' in outcome && outcome.code !== 'existing';
   }
@@ -95,7 +104,7 @@ class Product {
     const seqs = ids.flatMap(
       (id) => (id.includes(':') && this.findKept(id)?.status.finishedSeq) || [],
     );
-    this.#apply({ type: 'purge', upTo: 0, seqs: seqs.sort((a, b) => a - b) });
+    this.send({ type: 'purge', upTo: 0, seqs: seqs.sort((a, b) => a - b) });
   }
 
   findKept(id: string) {
@@ -123,7 +132,7 @@ class Product {
     return Object.fromEntries(Object.keys(expected).map((id) => [id, stateOf(id)]));
   }
 
-  #apply(command: Command) {
+  send(command: Command) {
     const batch = { at: ++this.#at, commands: [command] };
     const [first, second] = this.replicas.map((replica) => replica.applyUnchecked(batch).outcomes);
     assert.deepEqual(second, first);
@@ -302,6 +311,214 @@ t.test('the model: a cleanup waits for all before it, and runs again after a ret
     after({ type: 'retry', id: 'w', dependents: false }),
     'waiting ready succeeded waiting waiting',
   );
+});
+
+/** Plays actions on the product and, unless they need what it does not know, on the model. */
+class Story {
+  readonly product = new Product();
+  readonly #model: Model | null;
+
+  constructor(hasModel = true) {
+    this.#model = hasModel ? new Model() : null;
+  }
+
+  do(action: Action): this {
+    assert.ok(this.product.apply(action), JSON.stringify(action));
+    this.#model?.apply(action);
+    this.product.replicas[1].restart();
+    return this;
+  }
+
+  submit = (definition: Step) => this.do({ type: 'submit', definition });
+  flow = (id: string, ...steps: Step[]) => this.submit({ id, needs: [], steps });
+  start = (id: string) => this.do({ type: 'start', id });
+  end = (id: string, outcome: 'succeeded' | 'failed' | 'backoff' = 'succeeded') =>
+    this.do({ type: 'report', id, outcome });
+  run = (id: string, outcome?: 'failed' | 'backoff') => this.start(id).end(id, outcome);
+  retry = (id: string, dependents = false) => this.do({ type: 'retry', id, dependents });
+  wait = () => this.do({ type: 'wait' });
+
+  expect(states: Model['states']): this {
+    for (const replica of this.product.replicas)
+      assert.deepEqual(this.product.getStates(replica, states), states);
+    const modelled = this.#model?.states ?? states;
+    for (const [id, state] of Object.entries(states))
+      assert.equal(modelled[id], state, `model: ${id}`);
+    return this;
+  }
+}
+
+const step = (id: string, needs: Record<string, On> = {}, more: Partial<Step> = {}): Step => ({
+  id,
+  needs: Object.entries(needs).map(([each, on]) => ({ id: each, on })),
+  ...more,
+});
+const SHARED = { unique: { key: 'k', onConflict: 'ignore' } } as const;
+const RETAINED = { options: { unique: { ...SHARED.unique, ttl: 3_600_000 } } };
+const LATE = { options: { startDeadline: START_MS + 1000 } };
+
+t.test('an array shares the end only of one with the same elements', async () => {
+  new Story()
+    .submit(step('h', {}, { ...SHARED, size: 1 }))
+    .submit(step('h:1'))
+    .run('h:1')
+    .flow('w', step('w:a', {}, { ...SHARED, size: 2 }))
+    .run('h:0')
+    .expect({ 'w:a:0': 'ready', 'w:a:1': 'ready' });
+  for (const [inputs, state] of [
+    [['x'], 'succeeded'],
+    [['y'], 'ready'],
+  ] as const)
+    new Story(false)
+      .submit(step('h', {}, { ...RETAINED, size: 1, inputs: ['x'] }))
+      .run('h:0')
+      .flow('w', step('w:a', {}, { ...RETAINED, size: 1, inputs: [...inputs] }))
+      .expect({ 'w:a:0': state });
+});
+
+t.test('an element takes nothing from a task that has reused the id of its twin', async () => {
+  const story = new Story(false).submit(step('h', {}, { ...RETAINED, size: 1 })).run('h:0');
+  story.product.purgeMembers(['h:0']);
+  story
+    .submit(step('h:0'))
+    .run('h:0', 'failed')
+    .flow('w', step('w:a', {}, { ...RETAINED, size: 1 }))
+    .expect({ 'w:a:0': 'succeeded' });
+});
+
+t.test('a deadline that passes behind a dependency is no allowed failure', async () => {
+  const create = () =>
+    new Story(false).flow(
+      'w',
+      step('w:test'),
+      step('w:scan', { 'w:test': 'succeeded' }, { ...LATE, allowFailure: true }),
+      step('w:publish', { 'w:scan': 'succeeded' }),
+    );
+  create().wait().run('w:test', 'failed').expect({ 'w:publish': 'failed' });
+  create().run('w:test').wait().expect({ 'w:scan': 'failed', 'w:publish': 'ready' });
+});
+
+t.test('what follows a kept step waits for a retry before that step', async () => {
+  const create = (options: OptionChanges, story = new Story()) =>
+    story
+      .flow(
+        'w',
+        step('w:a', {}, { allowFailure: true, options }),
+        step('w:b', { 'w:a': 'succeeded' }),
+        step('w:c', { 'w:b': 'succeeded' }),
+        step('w:d', { 'w:c': 'succeeded' }, { options }),
+      )
+      .run('w:a', 'failed')
+      .run('w:b')
+      .run('w:c');
+  create({})
+    .run('w:d', 'failed')
+    .retry('w')
+    .expect({ 'w:a': 'ready', 'w:c': 'succeeded', 'w:d': 'waiting' })
+    .run('w:a')
+    .expect({ 'w:d': 'ready' });
+  create({}).retry('w:a').expect({ 'w:d': 'waiting' });
+  // In an ordered group the retry is behind the follower, which must not wait for it.
+  create({ queue: 'q', group: 'g' }, withOrderedQueue()).retry('w:a').run('w:d').run('w:a');
+});
+
+function withOrderedQueue(): Story {
+  const story = new Story(false);
+  story.product.send({ type: 'upsertQueue', name: 'q', merge: false, settings: { ordered: true } });
+  return story;
+}
+
+t.test('a retry with its dependents reruns what failFast has cancelled', async () => {
+  const steps = [
+    step('w:0'),
+    step('w:1'),
+    step('w:join', { 'w:0': 'succeeded', 'w:1': 'succeeded' }),
+  ];
+  for (const members of [{ steps }, { size: 2 }])
+    new Story()
+      .submit(step('w', {}, { ...members, failFast: true }))
+      .start('w:0')
+      .run('w:1', 'failed')
+      .end('w:0', 'failed')
+      .expect({ w: 'failed', 'w:0': 'cancelled' })
+      .retry('w:1', true)
+      .expect({ w: 'waiting', 'w:0': 'ready', 'w:1': 'ready' });
+});
+
+t.test('an array has run only if one of its elements has', async () => {
+  const create = () =>
+    new Story(false).flow(
+      'w',
+      step('w:deploy', {}, { ...LATE, size: 2, allowFailure: true }),
+      step('w:rollback', { 'w:deploy': 'ranAndFailed' }),
+      step('w:next', { 'w:deploy': 'succeeded' }),
+    );
+  create().wait().expect({ 'w:rollback': 'skipped', 'w:next': 'ready' });
+  create().run('w:deploy:0').wait().expect({ 'w:rollback': 'ready', 'w:next': 'ready' });
+});
+
+t.test('a step forgets the holder that it joined when its dependency runs again', async () => {
+  new Story()
+    .submit(step('h', {}, SHARED))
+    .flow('w', step('w:d'), step('w:s', { 'w:d': 'finished' }, SHARED))
+    .run('w:d', 'failed')
+    .retry('w:d')
+    .run('h')
+    .run('w:d')
+    .expect({ 'w:s': 'ready' });
+});
+
+t.test('a retry of many elements does not search what their array waits for', async (t) => {
+  const story = withOrderedQueue()
+    .submit(step('a', {}, { size: 300 }))
+    .submit(step('b', { a: 'finished' }, { size: 30 }))
+    .submit(step('c', { b: 'finished' }));
+  for (let index = 0; index < 30; index++)
+    story.product.apply({ type: 'cancel', id: `b:${index}`, force: false });
+  const { nodes } = story.product.replicas[0].state.graph;
+  const get = nodes.get.bind(nodes);
+  let lookups = 0;
+  nodes.get = (id) => {
+    lookups++;
+    return get(id);
+  };
+  story.retry('b').expect({ 'b:29': 'waiting' });
+  t.ok(lookups < 2000, `${lookups} lookups`);
+});
+
+t.test('a workflow can be retried before a dependency of its step', async () => {
+  const create = () =>
+    new Story()
+      .submit(step('x'))
+      .flow('w', step('w:s', { x: 'succeeded' }))
+      .run('x', 'failed')
+      .retry('w');
+  create().retry('x').run('x').expect({ 'w:s': 'ready' });
+  create().wait().expect({ w: 'failed' });
+});
+
+t.test('a retry does not share a failure that a ttl has kept', async () => {
+  new Story(false)
+    .submit(step('h', {}, RETAINED))
+    .run('h', 'failed')
+    .flow('w', step('w:s', {}, RETAINED))
+    .expect({ 'w:s': 'failed' })
+    .retry('w')
+    .expect({ 'w:s': 'ready' });
+});
+
+t.test('a step fails if a retry makes the holder that it joined wait for it', async () => {
+  const behind = step('x:a', { w: 'succeeded' });
+  for (const x of [{ ...behind, id: 'x' }, step('x', {}, { steps: [behind] })])
+    new Story()
+      .flow('w', step('w:s', {}, SHARED))
+      .run('w:s', 'failed')
+      .submit(x)
+      .submit(step('h', { x: 'finished' }, SHARED))
+      .retry('w')
+      .expect({ 'w:s': 'waiting', h: 'ready' })
+      .retry('x')
+      .expect({ 'w:s': 'failed', x: 'failed', h: 'ready' });
 });
 
 t.test('random workflows run and end as the model says', async (t) => {

@@ -58,6 +58,8 @@ t.test('the values of steps that succeeded become variables with a prefix', asyn
   const results = [
     ['w:my-build', { version: '1.2', PATH: '/evil', 'a=b': [1], nul: '\0', Version: 'again' }],
     ['w:count', 3],
+    ['w:build', { linux_file: 'forged' }],
+    ['w:build-linux', { file: 'app' }],
     ['earlier', { LD_PRELOAD: 'x' }],
     ['w:array:0', { a: 1 }],
     ['w:failed', { a: 1 }, 'failed'],
@@ -69,7 +71,6 @@ t.test('the values of steps that succeeded become variables with a prefix', asyn
   const readResults = async () => ({ results, cursor: null }) as never;
   const assignment = { workflowId: 'w' } as Assignment;
   t.strictSame(await writeResults(assignment, { readResults, output }, descriptor), {
-    QUORATE_RESULT_MY_BUILD_VERSION: '1.2',
     QUORATE_RESULT_MY_BUILD_PATH: '/evil',
     QUORATE_RESULT_MY_BUILD_A_B: '[1]',
     QUORATE_RESULT_COUNT: '3',

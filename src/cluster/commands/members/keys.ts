@@ -1,19 +1,28 @@
 import type { TaskId } from '../../../model/ids.js';
 import type { FinishedState, Task, Unique } from '../../../model/model.js';
-import { type Ending, getEnding, STOP_LEVELS } from '../../../model/workflow.js';
+import { getEnding, STOP_LEVELS, workflowOf } from '../../../model/workflow.js';
 import { findAwaited } from '../../queries/waits.js';
 import { changeLinks, changeTask, findEnded } from '../../state/change-task.js';
 import { copyResult } from '../../state/payloads.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { replacesOthers, scopedKey } from '../../state/unique-keys.js';
-import { BYTES_PER_STEP, EDGES_PER_STEP, endTask, MAX_STEPS_PER_BATCH } from './steps.js';
+import { BYTES_PER_STEP, endTask, getSearchCost } from './steps.js';
 import { finishTask, setKeyClaim, stopWorkflow } from '../tasks.js';
 import { checkRival, findRival, replace, replaceRival, type Rival } from '../unique-keys.js';
 
 /* A member of a workflow looks at its unique key when its dependencies are met. */
 
-/** A holder that was cancelled or never ran has not done the work. */
-const canShare = ({ outcome, hasRun }: Ending): boolean => hasRun && outcome !== 'cancelled';
+/** Whether a finished holder has done the task's work. A retry does not accept an earlier failure. */
+function canShare(task: Task, holder: Task): boolean {
+  const { outcome, hasRun } = getEnding(holder);
+  if (outcome === 'failed' && (holder.status.finishedAt ?? 0) < task.status.retriedAt) return false;
+  return hasRun && outcome !== 'cancelled' && describeElements(task) === describeElements(holder);
+}
+
+function describeElements(task: Task): string {
+  const { uses, array, inputs, matrix } = workflowOf(task) ?? {};
+  return JSON.stringify([uses, array?.from, array?.to, inputs, matrix]);
+}
 
 /** Takes the key, joins its holder, or ends the task. Returns the cost in steps. */
 export function resolveKey(context: ApplyContext, task: TaskEntry): number {
@@ -21,7 +30,7 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   const unique = task.own.unique as Unique;
   const { joined } = task.own.links ?? {};
   const ended = joined === undefined ? null : findEnded(context, joined);
-  if (ended !== null && canShare(getEnding(ended))) return shareEnd(context, task, ended);
+  if (ended !== null && canShare(task, ended)) return shareEnd(context, task, ended);
   const later =
     replacesOthers(unique) && state.uniqueKeys.findLater(task, scopedKey(task, unique.key));
   const rival = findRival(state, task);
@@ -33,9 +42,7 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   else {
     const holder = rival && refusal && findEnded(context, rival.taskId);
     const isShared =
-      holder != null &&
-      holder.submitted.revision === rival?.revision &&
-      canShare(getEnding(holder));
+      holder != null && holder.submitted.revision === rival?.revision && canShare(task, holder);
     if (isShared) changeLinks(context, task, { joined: holder.id });
     else setKeyClaim(context, task, true);
   }
@@ -57,7 +64,20 @@ function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): num
     changeTask(context, task, { backoffUntil });
     setKeyClaim(context, task, true);
   }
-  return awaited === null ? MAX_STEPS_PER_BATCH : awaited.visits / EDGES_PER_STEP;
+  return getSearchCost(awaited);
+}
+
+/**
+ * Called after a retry, whose waits may close a cycle through a joined holder. The members for
+ * which the task waits look at their keys again, and so find it. Returns the cost in steps.
+ */
+export function recheckJoins(context: ApplyContext, id: TaskId): number {
+  const { tasks, graph } = context.state;
+  const awaited = findAwaited(context.state, [id]);
+  for (const each of awaited?.ends ?? [])
+    if (graph.nodes.get(each)?.joined?.target.end === null)
+      changeLinks(context, tasks.get(each) as TaskEntry, { joined: undefined });
+  return getSearchCost(awaited);
 }
 
 function refuse(context: ApplyContext, task: TaskEntry, holder: TaskId, detail: string): void {

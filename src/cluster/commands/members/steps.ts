@@ -18,6 +18,10 @@ export const MAX_STEPS_PER_BATCH = 1000;
 export const EDGES_PER_STEP = 32;
 export const BYTES_PER_STEP = 4096;
 
+/** The cost in steps of a call of `findAwaited`. */
+export const getSearchCost = (awaited: { readonly visits: number } | null): number =>
+  awaited === null ? MAX_STEPS_PER_BATCH : awaited.visits / EDGES_PER_STEP;
+
 /** Ends a pending task, or stops a workflow with all its members. */
 export function endTask(context: ApplyContext, task: TaskEntry, ending: ForcedEnding | Stop): void {
   const level = Math.max('level' in ending ? ending.level : 0, STOP_LEVELS.all);

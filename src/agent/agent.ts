@@ -1,9 +1,11 @@
 /** A manager in a thread and a worker beside it, for both `quorate agent` and `quorate/agent`. */
 import type { Worker as Thread } from 'node:worker_threads';
+import { QuorateClient } from '../client/quorate-client.js';
 import { getSocketPath } from '../client/unix-socket.js';
 import { systemClock } from '../clock.js';
 import type { Logger } from '../logger.js';
 import { ConfigError } from '../manager/shared/config.js';
+import type { NodeView } from '../protocol/schemas/nodes.js';
 import { systemRandom } from '../random.js';
 import { StoredIdentity } from '../worker/identity.js';
 import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
@@ -89,6 +91,21 @@ export class RunningAgent {
       await this.close();
       throw this.#error ?? error;
     }
+  }
+
+  /** Whether no other node could run this one's instances. False if the cluster does not respond. */
+  async isLastNode(): Promise<boolean> {
+    if (this.#worker === null || this.#error !== null) return false;
+    const { nodeId } = this.#worker;
+    const { address, token } = await this.serving;
+    const client = new QuorateClient({ managers: [address], token, requestTimeout: '1s' });
+    const nodes = await client.listNodes().catch(() => null);
+    await client.close();
+    const isOther = ({ id, state, capabilities: runs }: NodeView): boolean =>
+      id !== nodeId &&
+      state === 'ready' &&
+      (runs === null || runs.programs || runs.containers === true);
+    return nodes?.some(isOther) === false;
   }
 
   /** Stops the worker as `Worker.close` does, then the manager, and frees the directory. */

@@ -46,7 +46,7 @@ export function writeAccess(dataDir: string, access: AgentAccess): void {
 }
 
 /** Tells a process from a later one with the same id, at least on Linux. Throws if it has ended. */
-function identifyProcess(pid: number): string {
+export function identifyProcess(pid: number): string {
   process.kill(pid, 0);
   if (process.platform !== 'linux') return String(pid);
   // The start time is field 22 in proc_pid_stat(5). Field 2, the name, may contain spaces.
@@ -54,6 +54,15 @@ function identifyProcess(pid: number): string {
     .replace(/^.*\) /s, '')
     .split(' ');
   return `${pid}-${fields[19]}-${readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').slice(0, 8)}`;
+}
+
+/** Whether the process with this result of `identifyProcess` still runs. */
+export function isRunning(identity: string): boolean {
+  try {
+    return identity === identifyProcess(Number.parseInt(identity, 10));
+  } catch {
+    return false;
+  }
 }
 
 /** Records that this process serves the address. A link needs no space on a full disk. */
@@ -68,8 +77,7 @@ export function markServing(dataDir: string): () => void {
 /** Whether the agent of this directory serves its address now. */
 export function isServing(dataDir: string): boolean {
   try {
-    const marked = readlinkSync(join(getAgentFolder(dataDir), 'process'));
-    return marked === identifyProcess(Number.parseInt(marked, 10));
+    return isRunning(readlinkSync(join(getAgentFolder(dataDir), 'process')));
   } catch {
     return false;
   }

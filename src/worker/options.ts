@@ -173,6 +173,11 @@ export interface WorkerCloseOptions {
    * adopt. Default: false.
    */
   readonly keepContainers?: boolean;
+  /**
+   * No other node can run the instances of services, so they wait neither for a replacement nor for
+   * their `shutdownDelay`: they stop as soon as the tasks have ended. Default: false.
+   */
+  readonly isLastNode?: boolean;
 }
 
 /** Returns milliseconds. Throws a RangeError that names the option if the value is invalid. */

@@ -439,11 +439,16 @@ export class Worker {
    * elsewhere without losing an attempt. Rejects, and keeps running, if an option is invalid.
    */
   async close(options: WorkerCloseOptions = {}): Promise<void> {
-    checkOptions('close', options, { timeout: true, stopTimeout: true, keepContainers: true });
+    checkOptions('close', options, {
+      timeout: true,
+      stopTimeout: true,
+      keepContainers: true,
+      isLastNode: true,
+    });
     this.#stopping ??= this.#shutDown(
       parseDurationOption('timeout', options.timeout ?? 0),
       parseDurationOption('stopTimeout', options.stopTimeout ?? Number.POSITIVE_INFINITY),
-      options.keepContainers === true,
+      options,
     );
     return this.#stopping;
   }
@@ -463,13 +468,17 @@ export class Worker {
     return this.#attempts.stopTimeoutMs;
   }
 
-  async #shutDown(drainMs: number, graceMs: number, keepContainers: boolean): Promise<void> {
+  async #shutDown(
+    drainMs: number,
+    graceMs: number,
+    { keepContainers = false, isLastNode = false }: WorkerCloseOptions,
+  ): Promise<void> {
     // A container that is not adopted yet would be removed without its stop signal.
     if (this.#containers !== null) await this.#prepared?.catch(() => {});
     const isRestarting = keepContainers && this.#attempts.hasAdoptable;
     await Promise.all([
       this.#session.stopAssignments(LAST_ASSIGNMENTS_MS, isRestarting),
-      this.#attempts.close('shutdown', graceMs, drainMs, isRestarting),
+      this.#attempts.close('shutdown', graceMs, drainMs, isRestarting, isLastNode),
     ]);
     const timeout = new AbortController();
     await Promise.race([this.#outbox.drained(), pause(this.#clock, LAST_ACKS_MS, timeout.signal)]);

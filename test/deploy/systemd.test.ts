@@ -3,7 +3,7 @@
  * workers send to it.
  */
 import { spawn, spawnSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
@@ -35,6 +35,14 @@ t.test('the units and the user are what systemd expects', async (t) => {
     encoding: 'utf8',
   });
   t.match(users, { status: 0, stderr: /Creating user 'quorate'/ });
+});
+
+t.test('the units that run containers are ordered after the engine', async (t) => {
+  for (const name of ['worker', 'agent'])
+    t.match(
+      readFileSync(join(UNITS, `quorate-${name}.service`), 'utf8'),
+      /^After=docker\.service containerd\.service podman\.socket$/m,
+    );
 });
 
 /**

@@ -16,6 +16,8 @@ import { type AgentOptions, startAgent } from '../../src/agent/index.js';
 import { freePort } from '../../src/cli/lib/local/children.js';
 import { QuorateClient, type TaskRequest, Worker } from '../../src/index.js';
 import { silentLogger } from '../../src/logger.js';
+import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import { packageRoot } from '../package-root.js';
 import { sdkContract } from '../unit/sdk/contract.js';
 import { temporary, waitFor } from './cluster.js';
 import { BLOCKS, Terminal } from './pages.js';
@@ -209,7 +211,7 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
   const client = connect(t, readAccess(dataDir) as AgentAccess);
 
   t.comment('commands and the dashboard');
-  t.match(await terminal.run('quorate status --managers ./data'), /1 ready/);
+  t.match(await terminal.run('quorate status --managers data'), /1 ready/);
   await terminal.run('quorate login ./data');
   t.match(await terminal.run('quorate backup backup-file --json'), /backup-file/);
   const page = new URL((await terminal.run('quorate dashboard')).split('\n')[0] as string);
@@ -280,6 +282,98 @@ t.test('three embedded copies survive kill -9 of each in turn', async (t) => {
   const nodes = await client.listNodes();
   t.same(nodes.map(({ id }) => id).sort(), ['a0', 'a1', 'a2']);
 });
+
+/** Starts `quorate agent`. Returns a function that sends a signal, and waits for the end. */
+async function startCommand(terminal: Terminal, flags: string) {
+  const { pid } = JSON.parse(await terminal.run(`quorate agent --data-dir data --json ${flags}`));
+  return (signal: string) => {
+    process.kill(pid, signal);
+    return waitFor('the end of the agent', () => !existsSync(`/proc/${pid}`));
+  };
+}
+
+t.test('commands wait for an agent that starts, and the last node stops at once', async (t) => {
+  const terminal = new Terminal(t, { QUORATE_EXEC_USER: '' });
+  const port = await freePort(new Set(), null);
+  const starting = startCommand(terminal, `--listen 127.0.0.1:${port} --drain-timeout 1h`);
+  const registry = join(terminal.home, '.config/quorate/agents');
+  await waitFor('its registration', () => existsSync(registry) && readdirSync(registry).length > 0);
+  t.equal(await terminal.run('quorate run -- echo hello'), 'hello\n');
+  const stop = await starting;
+
+  const access = readAccess(join(terminal.home, 'data')) as AgentAccess;
+  const client = connect(t, access);
+  // A node that runs only handlers cannot take an instance.
+  const { address, token } = access;
+  const other = new Worker({
+    managers: [address],
+    token,
+    nodeId: 'other',
+    dataDir: null,
+    logger: silentLogger,
+    handlers: {},
+  });
+  t.teardown(() => other.close());
+  await other.start();
+  const web = {
+    command: ['sleep', '3600'],
+    ports: ['http'],
+    shutdownDelay: '1h',
+    update: { minHealthyTime: 0 },
+    healthCheck: { command: ['true'] },
+  };
+  await client.apply({ services: { web } });
+  await client.waitForService('web');
+  const { id } = await client.submit({ run: { type: 'exec', argv: ['sleep', '2'] } });
+  await waitFor('the task', async () => (await client.getTask(id)).state !== 'pending');
+  await stop('SIGTERM');
+  t.strictSame(readdirSync(registry), []);
+
+  await startCommand(terminal, `--listen 127.0.0.1:${port}`);
+  const { attempts } = await client.getTask(id);
+  t.strictSame(
+    attempts.map(({ outcome }) => outcome),
+    ['succeeded'],
+    'tasks are still drained',
+  );
+  await client.waitForService('web');
+});
+
+t.test(
+  'containers outlive the restart of its unit, but not the stop',
+  { skip: PrivateEngine.missing() ?? false },
+  async (t) => {
+    const unit = readFileSync(join(packageRoot(), 'deploy/systemd/quorate-agent.service'), 'utf8');
+    const signalOf = (name: string) => new RegExp(`^${name}=(.+)$`, 'm').exec(unit)?.[1] as string;
+    const engine = await PrivateEngine.start();
+    t.teardown(() => engine.close());
+    const terminal = new Terminal(t, { QUORATE_EXEC_USER: '' });
+    const flags = `--listen 127.0.0.1:${await freePort(new Set(), null)} --docker-host ${engine.socket}`;
+    let stop = await startCommand(terminal, flags);
+    const client = connect(t, readAccess(join(terminal.home, 'data')) as AgentAccess);
+    const web = {
+      image: IMAGE,
+      command: ['sleep', '3600'],
+      network: 'none',
+      stopTimeout: '1s',
+      update: { minHealthyTime: 0 },
+    };
+    await client.apply({ services: { web } });
+    await client.waitForService('web');
+    const container = engine.docker('ps', '-q');
+    t.match(container, /^\w+\s*$/);
+    for (const signal of [signalOf('RestartKillSignal'), 'SIGKILL']) {
+      await stop(signal);
+      t.equal(engine.docker('ps', '-q'), container, `it runs after ${signal}`);
+      stop = await startCommand(terminal, flags);
+      await terminal.run('quorate run -- true');
+      await client.waitForService('web');
+      t.equal(engine.docker('ps', '-aq'), container, 'it is adopted');
+    }
+    await stop(signalOf('KillSignal'));
+    t.equal(engine.docker('ps', '-aq'), '');
+  },
+);
 
 t.test('docs/agent.md grows one agent on loopback to three with TLS, under load', async (t) => {
   const addresses = await allocateAddresses();

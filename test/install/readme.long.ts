@@ -45,8 +45,6 @@ t.test('the examples of README.md print what it shows', async (t) => {
     // Empty variables count as not set.
     QUORATE_EXEC_USER: '',
     QUORATE_DATA_DIR: '',
-    // Only shortens the end of the test.
-    QUORATE_DRAIN_TIMEOUT: '0s',
     QUORATE_MAX_RESERVE_BYTES: '',
     ...Object.fromEntries(
       Object.entries(process.env).filter(([name]) =>

@@ -82,6 +82,8 @@ async function serve(
 ): Promise<void> {
   continueOnOutputError('the agent keeps running', 'own');
   const { options, file, drainTimeoutMs } = parseWorkerFlags(flags);
+  // First, so that commands wait for an agent that is still starting.
+  if (flags.dataDir !== undefined) registerAgent(flags.dataDir);
   // The token is needed only to join, so its file may be gone by the next start.
   const isOptional = flags.tokenFile !== undefined && readAccess(flags.dataDir ?? '') !== null;
   const { token } =
@@ -99,7 +101,6 @@ async function serve(
   });
   const service = serviceManager();
   service.status('is looking for its cluster');
-  let unregister = (): void => {};
   // From now on the worker may adopt containers, so a signal must stop it in an orderly way.
   agent.serving.then(onStarted, () => {});
   const started = agent.startWorker();
@@ -107,12 +108,6 @@ async function serve(
   const json = flags.json === true;
   if (typeof first !== 'string') {
     const { name, address, directory } = await agent.serving;
-    try {
-      unregister = registerAgent(directory);
-    } catch (error) {
-      const { message } = error as Error;
-      logger.log('warn', `commands find this agent only with --managers ${directory}: ${message}`);
-    }
     service.status(`serves ${address}`);
     announce(
       json,
@@ -124,8 +119,11 @@ async function serve(
   service.stopping();
   const graceMs = typeof first === 'string' ? 0 : first.stopTimeoutMs;
   stopWithin(drainTimeoutMs + graceMs + worker.STOP_EXTRA_MS + MANAGER_STOP_MS, 'the agent');
-  await agent.close({ timeout: drainTimeoutMs, keepContainers: isRestartSignal(String(reason)) });
-  unregister();
+  await agent.close({
+    timeout: drainTimeoutMs,
+    keepContainers: isRestartSignal(String(reason)),
+    isLastNode: await agent.isLastNode(),
+  });
   if (reason instanceof Error) {
     printStderr(formatError(reason));
     throw new ExitError(toExitCode(reason));

@@ -3,7 +3,13 @@ import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { systemClock } from '../../clock.js';
 import { readAccess } from '../../agent/files.js';
-import { findRunningAgents, isDirectory, requireAccess } from './config/agents.js';
+import {
+  findAgents,
+  findRunningAgents,
+  isDirectory,
+  requireAccess,
+  waitForAgent,
+} from './config/agents.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
 import { ListCommand } from './list-command.js';
@@ -41,7 +47,7 @@ export const createListCommand = (name: string, description: string): Command =>
   addClusterOptions(new ListCommand(name).description(description));
 
 function clusterOption(): Option {
-  const option = managersOption(currentContext()?.managers.join(',') ?? findRunningAgents()[0]);
+  const option = managersOption(currentContext()?.managers.join(',') ?? findAgents()[0]);
   option.description += ", or the path of an agent's data directory, such as ./data";
   return option;
 }
@@ -141,8 +147,9 @@ export async function withClient<T>(
   flags: ClusterFlags,
   work: (client: Client) => Promise<T>,
 ): Promise<T> {
-  const { managers, credentials } = resolveTarget(flags);
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
+  await waitForAgent(flags.managers, DEFAULT_MANAGERS, timeoutMs);
+  const { managers, credentials } = resolveTarget(flags);
   let hasResponded = false;
   const transport = createHttpTransport({
     ...credentials,

@@ -157,6 +157,10 @@ export class Attempts {
   #closed = false;
   /** Whether close() leaves adoptable attempts running. */
   #keepsAdoptable = false;
+  /** Whether close() drains tasks only, and does not wait for instances yet. */
+  #drainsOnlyTasks = false;
+  /** The upper limit of an instance's `shutdownDelay`. */
+  #maxDelayMs = Number.POSITIVE_INFINITY;
 
   constructor(options: AttemptsOptions) {
     this.leases = new Leases(options.clock);
@@ -267,7 +271,7 @@ export class Attempts {
     }
     if (run !== null) {
       const graceMs = Math.min(assignment.stopTimeout, this.#maxGraceMs);
-      if (run instanceof InstanceAttempt) run.unlistAndStop(reason, graceMs, this.#maxGraceMs);
+      if (run instanceof InstanceAttempt) run.unlistAndStop(reason, graceMs, this.#maxDelayMs);
       else run.stop(reason, graceMs);
       attempt.reading?.abort();
       return;
@@ -298,23 +302,28 @@ export class Attempts {
 
   /**
    * Starts no more attempts, waits up to `drainMs`, then stops the rest within `graceMs`. With
-   * `keepsAdoptable`, those that the next process can adopt keep running: call detach() last.
+   * `keepsAdoptable`, those that the next process can adopt keep running: call detach() last. For
+   * `isLastNode`, see WorkerCloseOptions.
    */
   async close(
     reason: 'shutdown' | 'superseded',
     graceMs: number,
     drainMs = 0,
     keepsAdoptable = false,
+    isLastNode = false,
   ): Promise<void> {
     this.#closed = true;
     this.#keepsAdoptable = keepsAdoptable;
+    this.#drainsOnlyTasks = isLastNode;
     for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
     if (drainMs > 0 && !this.#isIdle) {
       const timeout = new AbortController();
       await Promise.race([this.#idle(), pause(this.#clock, drainMs, timeout.signal)]);
       timeout.abort();
     }
+    this.#drainsOnlyTasks = false;
     this.#maxGraceMs = graceMs;
+    this.#maxDelayMs = isLastNode ? 0 : graceMs;
     for (const [epoch, attempt] of [...this.#byEpoch])
       if (!this.#isKept(attempt)) this.stop(epoch, reason);
     await this.#idle();
@@ -369,7 +378,10 @@ export class Attempts {
 
   /** Whether close() has nothing to wait for. */
   get #isIdle(): boolean {
-    for (const attempt of this.#byEpoch.values()) if (!this.#isKept(attempt)) return false;
+    for (const attempt of this.#byEpoch.values()) {
+      if (this.#drainsOnlyTasks && attempt.run instanceof InstanceAttempt) continue;
+      if (!this.#isKept(attempt)) return false;
+    }
     return true;
   }
 

@@ -1,8 +1,15 @@
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { getAgentFolder, markServing, writeAccess } from '../../../src/agent/files.js';
-import { requireAccess } from '../../../src/cli/lib/config/agents.js';
+import {
+  findAgents,
+  registerAgent,
+  requireAccess,
+  waitForAgent,
+} from '../../../src/cli/lib/config/agents.js';
+import { freePort } from '../../../src/cli/lib/local/children.js';
 import t from '../../exact-tap.js';
 
 t.test(
@@ -23,3 +30,28 @@ t.test(
     t.equal(requireAccess(dataDir).token, 'secret');
   },
 );
+
+t.test('a command waits for an agent that has not even registered itself yet', async (t) => {
+  const dataDir = mkdtempSync(join(tmpdir(), 'quorate-agents-'));
+  t.teardown(() => rmSync(dataDir, { recursive: true }));
+  process.env['XDG_CONFIG_HOME'] = dataDir;
+  mkdirSync(getAgentFolder(dataDir));
+  mkdirSync(join(dataDir, 'quorate/agents'), { recursive: true });
+  symlinkSync('/gone', join(dataDir, `quorate/agents/${process.pid}-1-00000000`));
+  t.strictSame(findAgents(), [], 'a killed agent does not count if its process id is reused');
+
+  const port = await freePort(new Set(), null);
+  const address = `http://127.0.0.1:${port}`;
+  let hasWaited = false;
+  const waiting = waitForAgent(address, address, 60_000).then(() => {
+    hasWaited = true;
+  });
+  registerAgent(dataDir);
+  const server = createServer((socket) => socket.destroy()).listen(port, '127.0.0.1');
+  t.teardown(() => server.close());
+  await waitForAgent('127.0.0.1:1', address, Number.POSITIVE_INFINITY);
+  await waitForAgent(dataDir, address, 200);
+  t.equal(hasWaited, false, 'the port is open, but there is no token yet');
+  markServing(dataDir);
+  await waiting;
+});

@@ -53,6 +53,19 @@ t.test('a queue shows its durations as texts', async (t) => {
   ]);
 });
 
+t.test('a rate limit shows its burst only if that is not the default', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const change = (limit: object) =>
+    differences(c, { queues: { mail: { rateLimit: { per: '1m', ...limit } } } });
+  t.strictSame(await change({ max: 10 }), [
+    'rateLimit.max: (none) -> 10',
+    'rateLimit.per: (none) -> 1m',
+  ]);
+  t.strictSame(await change({ max: 20 }), ['rateLimit.max: 10 -> 20']);
+  t.strictSame(await change({ max: 20, burst: 5 }), ['rateLimit.burst: (none) -> 5']);
+  t.strictSame(await change({ max: 20 }), ['rateLimit.burst: 5 -> (none)']);
+});
+
 t.test('a schedule shows the fields of its file, also those of a workflow', async (t) => {
   const c = await ServiceCluster.open([]);
   const run = (word: string) => ({ type: 'exec', argv: [word] });
@@ -77,7 +90,6 @@ t.test('a schedule shows the fields of its file, also those of a workflow', asyn
     [
       'workflow.tasks.a.run.argv: ["a"] -> ["z"]',
       'workflow.tasks.c.dependsOn: (none) -> ["a"]',
-      'workflow.tasks.c.run.type: (none) -> exec',
       'workflow.tasks.c.run.argv: (none) -> ["c"]',
       'workflow.tasks.c.timeout: (none) -> 1h',
     ],

@@ -1,15 +1,32 @@
 /** How commands find an agent on this machine, with its token. */
-import { mkdirSync, readdirSync, readlinkSync, rmSync, symlinkSync } from 'node:fs';
-import { join } from 'node:path';
-import { type AgentAccess, isServing, readAccess } from '../../../agent/files.js';
+import { once } from 'node:events';
+import { existsSync, mkdirSync, readdirSync, readlinkSync, rmSync, symlinkSync } from 'node:fs';
+import { connect } from 'node:net';
+import { join, resolve } from 'node:path';
+import {
+  type AgentAccess,
+  getAgentFolder,
+  identifyProcess,
+  isRunning,
+  isServing,
+  readAccess,
+} from '../../../agent/files.js';
+import { sleep, systemClock } from '../../../clock.js';
 import { configDirectory } from '../contexts.js';
 import { UsageError } from '../exit.js';
+import { printStderr } from '../output.js';
 
-/** For each `quorate agent` of this user, a link from its process id to its data directory. */
+/** How long a new process of `quorate agent` may take to register itself. */
+const REGISTRATION_MS = 1000;
+const POLL_MS = 50;
+
+/** For each `quorate agent` of this user, a link from its process to its data directory. */
 const getFolder = (): string => join(configDirectory(), 'agents');
 
 /** Whether the value of --managers is the data directory of an agent, and not addresses. */
-export const isDirectory = (managers: string): boolean => /^(\.{0,2}\/|\.$)/.test(managers);
+export const isDirectory = (managers: string): boolean =>
+  /^(\.{0,2}\/|\.$)/.test(managers) ||
+  (/^[^:]+$/.test(managers) && existsSync(getAgentFolder(managers)));
 
 /** Throws a UsageError if the directory has no agent that this user may use. */
 export function requireAccess(dataDir: string): AgentAccess {
@@ -24,32 +41,68 @@ export function requireAccess(dataDir: string): AgentAccess {
   return access;
 }
 
-/** Makes this process known to its user's commands. The returned function undoes that. */
-export function registerAgent(dataDir: string): () => void {
-  const link = join(getFolder(), String(process.pid));
-  mkdirSync(getFolder(), { recursive: true, mode: 0o700 });
-  for (const pid of readdirSync(getFolder()))
-    if (pid === String(process.pid) || !isRunning(pid))
-      rmSync(join(getFolder(), pid), { force: true });
-  symlinkSync(dataDir, link);
-  return () => rmSync(link, { force: true });
+/** Makes this process known to its user's commands, until it ends. Warns if that is impossible. */
+export function registerAgent(dataDir: string): void {
+  const link = join(getFolder(), identifyProcess(process.pid));
+  try {
+    mkdirSync(getFolder(), { recursive: true, mode: 0o700 });
+    for (const name of readdirSync(getFolder()))
+      if (join(getFolder(), name) === link || !isRunning(name))
+        rmSync(join(getFolder(), name), { force: true });
+    symlinkSync(resolve(dataDir), link);
+    process.once('exit', () => rmSync(link, { force: true }));
+  } catch (error) {
+    printStderr(
+      `commands find this agent only with --managers ${resolve(dataDir)}: ${(error as Error).message}`,
+    );
+  }
 }
 
-/** The data directories of this user's agents. Another user may listen on the port of a dead one. */
-export function findRunningAgents(): string[] {
+/** The data directories of this user's agents. Those that are still starting come last. */
+export function findAgents(): string[] {
   try {
     return readdirSync(getFolder())
-      .map((pid) => readlinkSync(join(getFolder(), pid)))
-      .filter((dataDir, index, all) => all.indexOf(dataDir) === index && isServing(dataDir));
+      .filter(isRunning)
+      .map((name) => readlinkSync(join(getFolder(), name)))
+      .sort((a, b) => Number(isServing(b)) - Number(isServing(a)));
   } catch {
     return [];
   }
 }
 
-function isRunning(pid: string): boolean {
-  try {
-    return process.kill(Number(pid), 0);
-  } catch {
-    return false;
+/** The agents that serve their address. Another user may listen on the port of any other. */
+export const findRunningAgents = (): string[] => findAgents().filter(isServing);
+
+/**
+ * Waits up to `timeoutMs` while the agent that `managers` may mean is starting, as it is in the
+ * script `quorate agent ... & quorate run ...`. `defaultAddress` may mean any agent.
+ */
+export async function waitForAgent(
+  managers: string,
+  defaultAddress: string,
+  timeoutMs: number,
+): Promise<void> {
+  // With TLS, a command can reach an agent that waits for a quorum, and report that.
+  const isStarting = (dataDir: string): boolean =>
+    !isServing(dataDir) && readAccess(dataDir)?.address.startsWith('https:') !== true;
+  for (let waitedMs = 0; waitedMs < timeoutMs; waitedMs += POLL_MS) {
+    const starting = findAgents().filter(isStarting);
+    const mustWait =
+      managers === defaultAddress
+        ? starting.length > 0 || (waitedMs < REGISTRATION_MS && !(await isListening(managers)))
+        : starting.includes(resolve(managers));
+    if (!mustWait) return;
+    await sleep(systemClock, POLL_MS);
   }
+}
+
+async function isListening(address: string): Promise<boolean> {
+  const { hostname, port } = new URL(address);
+  const socket = connect(Number(port), hostname);
+  return once(socket, 'connect')
+    .then(
+      () => true,
+      () => false,
+    )
+    .finally(() => socket.destroy());
 }

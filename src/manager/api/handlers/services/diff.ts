@@ -23,6 +23,8 @@ const isSection = (value: unknown): value is Record<string, unknown> =>
 /** What a diff knows about a field: its default, whether it is a duration, and its own fields. */
 export interface Shape {
   readonly default?: unknown;
+  /** If it is the name of a field beside this one, that field's value is the default. */
+  readonly defaultText?: string | undefined;
   readonly syntax?: string | undefined;
   readonly fields?: { readonly [name: string]: Shape } | undefined;
   /** For a section whose fields have names of the user's choice. */
@@ -42,8 +44,13 @@ export function diff(
   if (isSame(before, after)) return [];
   const field = path.join('.');
   if (isSection(before ?? {}) && isSection(after ?? {})) {
-    const [a, b] = [before, after].map((value) => new Map(Object.entries(value ?? {})));
     const shapes = new Map(Object.entries(shape.fields ?? {}));
+    const [a, b] = [before, after].map((value) => {
+      const values = new Map(Object.entries(value ?? {}));
+      for (const [name, { defaultText }] of shapes)
+        if (defaultText && values.get(name) === values.get(defaultText)) values.delete(name);
+      return values;
+    });
     const names = [...new Set([...(b?.keys() ?? []), ...(a?.keys() ?? [])])];
     const isNotable = (name: string): boolean =>
       (before != null && after != null) ||
@@ -81,7 +88,7 @@ const TASK_SHAPE: Shape = {
   fields: {
     ...TASK_ROWS,
     queue: { default: 'default' },
-    run: { fields: { ...PROGRAM_ROWS, ...CONTAINER_ROWS } },
+    run: { fields: { ...PROGRAM_ROWS, ...CONTAINER_ROWS, type: { default: 'exec' } } },
   },
 };
 export const SCHEDULE_SHAPE: Shape = {

@@ -3,6 +3,7 @@ import type {
   NodeEntry,
   NodeLoad,
   PlacementObserver,
+  QueueEntry,
   Requirements,
   TaskEntry,
 } from '../cluster/state/entries.js';
@@ -12,14 +13,17 @@ import { anyPlaceable } from '../cluster/state/queue.js';
 import { findQueue, isInOrderedGroup } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
+import { scopedKey } from '../cluster/state/unique-keys.js';
 import { getStopCause } from '../model/attempts.js';
 import type { Command } from '../model/command.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import { isJob } from '../model/kind.js';
 import type { TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
+import { countAllowed } from '../model/rate.js';
 import type { ClusterTime } from '../model/time.js';
 import { toWaiting, type WaitingTask } from './new-tasks.js';
+import { takesOneSlot } from './packing.js';
 import { QueueChanges, sumChanges } from './queue-changes.js';
 import { findReleasedTasks } from './released-tasks.js';
 import { nextChangeAt } from './timers.js';
@@ -37,6 +41,8 @@ interface BatchEffect {
   readonly tasks: TaskId[];
   /** The tasks with dependents or a workflow that it ends. */
   ending: ReadonlySet<TaskId>;
+  /** The unique keys that its submits take. */
+  readonly keys: Set<string>;
   /** The tasks that it submits or releases, less some that are assigned already. */
   arrivals: WaitingTask[];
   /** Resources that it takes from a node, or frees with -1. */
@@ -119,6 +125,7 @@ export class InFlight {
       queues: new QueueChanges(),
       tasks: [],
       ending: NO_IDS,
+      keys: new Set(),
       arrivals: [],
       uses: [],
     };
@@ -180,23 +187,37 @@ export class InFlight {
       return false;
     const successes: TaskEntry[] = [];
     const submits: WaitingTask[] = [];
+    /** For each arrival, how many of the batch's starts come before it. */
+    const positions: number[] = [];
+    let starts = 0;
+    let startsAtReport = 0;
     this.#queuedSeq = Math.max(this.#queuedSeq, state.queuedSeq);
     for (const command of effect.commands) {
       if (!readCommand(state, command, nowMs, successes)) return false;
-      if (command.type === 'submit')
-        submits.push(toWaiting(withQueueDefaults(state.queues, command.task), ++this.#queuedSeq));
+      if (command.type === 'assign') starts += command.pairs.length;
+      if (command.type === 'report') startsAtReport = starts;
+      if (command.type !== 'submit') continue;
+      if (!this.#takeKey(state, effect, command.task, nowMs)) return false;
+      submits.push(toWaiting(withQueueDefaults(state.queues, command.task), ++this.#queuedSeq));
+      positions.push(starts);
     }
     const ending = state.graph.nodes.size === 0 ? NO_IDS : new Set(successes.map(({ id }) => id));
     const isEnding = (id: TaskId): boolean =>
       ending.has(id) || this.#effects.some((each) => each.ending.has(id));
     const released = findReleasedTasks(state, successes, isEnding);
-    if (released === null) return false;
+    if (released === null || released.some((task) => isInOrderedGroup(state.queues, task)))
+      return false;
     const arrivals = submits.concat(released);
     if (!this.#knowsTurns(state, arrivals, successes.length)) return false;
     const hasRivals = state.queues.active.size > 1 || arrivals.length > 0;
-    if (!this.#knowsRates(state, hasRivals)) return false;
+    const maxStarts = successes.every(takesOneSlot)
+      ? successes.length + arrivals.length
+      : Number.POSITIVE_INFINITY;
+    if (!this.#knowsRates(state, hasRivals, maxStarts, nowMs)) return false;
     effect.ending = ending;
     effect.arrivals = arrivals;
+    for (const [i, task] of arrivals.entries())
+      effect.queues.arrive(task, positions[i] ?? startsAtReport);
     for (const task of successes) {
       const node = state.nodes.get(task.status.nodeId as NodeId) as NodeEntry;
       this.#use(node, task.schedulingClass, -1);
@@ -207,35 +228,56 @@ export class InFlight {
     return true;
   }
 
-  /** A start in flight is charged at a time that is not known yet, so its rate limit may be open. */
-  #knowsRates({ queues }: ClusterState, hasRivals: boolean): boolean {
+  /** Returns false if another task has the submit's unique key: only `apply` knows what follows. */
+  #takeKey(state: ClusterState, effect: BatchEffect, task: TaskSpec, nowMs: ClusterTime): boolean {
+    if (task.own.unique === null) return true;
+    const key = scopedKey(task, task.own.unique.key);
+    if (this.#effects.some(({ keys }) => keys.has(key))) return false;
+    effect.keys.add(key);
+    return state.uniqueKeys.getHolder(key, nowMs) === null;
+  }
+
+  /**
+   * A start in flight is charged at a time that is not known yet, so its rate limit may allow more
+   * than it seems. Returns false unless that is over `maxStarts` anyway.
+   */
+  #knowsRates(
+    { queues }: ClusterState,
+    hasRivals: boolean,
+    maxStarts: number,
+    nowMs: ClusterTime,
+  ): boolean {
+    const mayBind = (queue: QueueEntry, group: string | null): boolean => {
+      const { rateLimit } = group === null ? queue.settings : queue.settings.perGroup;
+      if (rateLimit === null || group === '') return false;
+      const change = sumChanges(this.queueChanges(), queue.name, group);
+      const used = group === null ? queue : queue.groups.get(group);
+      const allowed = countAllowed({ concurrency: null, rateLimit }, used, change, nowMs);
+      return change.starts > 0 && allowed <= maxStarts;
+    };
     for (const effect of this.#effects)
-      for (const [name, { total }] of effect.queues.byQueue) {
-        const settings = total.starts > 0 ? findQueue(queues, name)?.settings : undefined;
-        if (settings?.perGroup.rateLimit || (settings?.rateLimit && hasRivals)) return false;
+      for (const [name, { groups }] of effect.queues.byQueue) {
+        const queue = findQueue(queues, name);
+        if (queue === undefined) continue;
+        if (hasRivals && mayBind(queue, null)) return false;
+        for (const group of groups.keys()) if (mayBind(queue, group)) return false;
       }
     return true;
   }
 
   /**
-   * A queue or group that had no tasks gets its turn when one arrives, so that turn depends on the
+   * A queue that had no tasks gets its turn when one arrives, so that turn depends on the
    * starts and ends before it. Returns false if it could matter and some of those are in flight.
    */
   #knowsTurns(state: ClusterState, arrivals: readonly WaitingTask[], ends: number): boolean {
-    const [first] = arrivals;
-    if (first === undefined) return true;
-    const kinds = arrivals.filter(
-      (task, i) => i === 0 || !sharesTurn(task, arrivals[i - 1] as WaitingTask),
-    );
-    if (kinds.some((task) => isInOrderedGroup(state.queues, task))) return false;
-    if (kinds.length === 1 && !this.#hasWaiting(state)) return true;
+    if (arrivals.length === 0) return true;
+    const names = new Set(arrivals.map(schedulingQueueOf));
+    if (names.size === 1 && !this.#hasWaiting(state)) return true;
     const changes = this.queueChanges();
     const hasStarts = changes.some(({ starts }) => starts > 0);
-    return kinds.every((task) => {
-      const name = schedulingQueueOf(task);
-      const { active = 0, counts, groups } = findQueue(state.queues, name) ?? {};
+    return [...names].every((name) => {
+      const { active = 0, counts } = findQueue(state.queues, name) ?? {};
       const change = sumChanges(changes, name, null);
-      if (change.starts > 0 && (task.own.group !== '' || (groups?.size ?? 0) > 0)) return false;
       const keepsTasks = Math.max(counts?.pending ?? 0, change.starts) > 0;
       return keepsTasks || active > change.ends + ends || (active === 0 && !hasStarts);
     });
@@ -251,9 +293,6 @@ export class InFlight {
   }
 }
 
-const sharesTurn = (a: TaskSpec, b: TaskSpec): boolean =>
-  a.own.group === b.own.group && schedulingQueueOf(a) === schedulingQueueOf(b);
-
 /**
  * Returns whether the command is one of the few whose effect on the order is obvious. Adds the jobs
  * that it reports as succeeded to `successes`.
@@ -265,8 +304,8 @@ function readCommand(
   successes: TaskEntry[],
 ): boolean {
   if (command.type === 'submit') {
-    const { links, unique, delay, runAt } = command.task.own;
-    return links === null && unique === null && delay === 0 && runAt <= nowMs;
+    const { links, delay, runAt } = command.task.own;
+    return links === null && delay === 0 && runAt <= nowMs;
   }
   if (command.type !== 'report') return ['assign', 'tick', 'purge'].includes(command.type);
   const node = state.nodes.get(command.nodeId);

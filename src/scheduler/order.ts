@@ -6,11 +6,17 @@ import type {
   TaskEntry,
   TurnRank,
   GroupEntry,
+  GroupTurn,
 } from '../cluster/state/entries.js';
-import { newcomerTurn, ranksFirst, urgentFirst } from '../cluster/state/queues/groups.js';
+import {
+  newcomerTurn,
+  ranksFirst,
+  TURN_STEP,
+  urgentFirst,
+} from '../cluster/state/queues/groups.js';
 import { Heap, setHeapIndex } from '../cluster/state/heap.js';
 import { isPaused } from '../cluster/state/queues/paused.js';
-import { fairSlots, findQueue } from '../cluster/state/queues/queue-table.js';
+import { fairSlots, findQueue, isInOrderedGroup } from '../cluster/state/queues/queue-table.js';
 import { countAllowed } from '../model/rate.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import { ungroupedTasks } from '../cluster/state/walk.js';
@@ -25,7 +31,7 @@ import {
 import type { ClusterTime } from '../model/time.js';
 import type { InFlight } from './in-flight.js';
 import { groupByRequirements, inOrder, type WaitingTask } from './new-tasks.js';
-import { type QueueChanges, sumChanges, type UsageChange } from './queue-changes.js';
+import { foreseeTurns, type QueueChanges, sumChanges, type UsageChange } from './queue-changes.js';
 
 /** The task to place next. Valid until the order changes. */
 export interface NextTask {
@@ -67,6 +73,8 @@ interface PassQueue extends Contender {
   readonly settings: QueueSettings;
   slots: number;
   readonly groups: Map<string, PassGroup>;
+  /** Of the groups that batches in flight change. */
+  readonly turns: ReadonlyMap<string, GroupTurn>;
   readonly ready: Heap<PassGroup>;
   readonly cursors: Heap<LaneCursor>;
 }
@@ -112,7 +120,8 @@ export class TaskOrder {
     this.#changes = inFlight.queueChanges();
     this.#nowMs = nowMs;
     this.#freed = this.#findFreed();
-    this.#turn = this.#changes.reduce((turn, { starts }) => turn + starts, state.queues.turn);
+    const starts = this.#changes.reduce((sum, each) => sum + each.starts, 0);
+    this.#turn = state.queues.turn + TURN_STEP * starts;
   }
 
   /** Whether the queue may start another task in this pass. */
@@ -154,7 +163,17 @@ export class TaskOrder {
 
   /** Adds the tasks that batches in flight submit or release. Call once. */
   addArrivals(arrivals: WaitingTask[]): void {
-    for (const { requirements, tasks } of groupByRequirements(arrivals)) {
+    const seen = new Set<PassGroup>();
+    const isInTurn = (task: WaitingTask): boolean => {
+      if (!isInOrderedGroup(this.#state.queues, task)) return true;
+      const queue = this.#getQueue(schedulingQueueOf(task));
+      const group = this.#getGroup(queue, task.own.group);
+      if (seen.has(group)) return false;
+      seen.add(group);
+      const last = queue.entry?.groups.get(task.own.group)?.last;
+      return last == null || last.id === group.succeeded;
+    };
+    for (const { requirements, tasks } of groupByRequirements(arrivals.filter(isInTurn))) {
       const queue = this.#getQueue(schedulingQueueOf(requirements));
       if (queue.allowed <= 0) continue;
       for (const members of groupBy(tasks, (task) => task.own.group).values())
@@ -312,6 +331,7 @@ export class TaskOrder {
       settings,
       slots: (entry?.slots ?? 0) + change.slots,
       groups: new Map(),
+      turns: foreseeTurns(this.#changes, name, entry),
       ready: new Heap<PassGroup>(ranksFirst, setHeapIndex),
       cursors: new Heap(cursorFirst),
     };
@@ -345,8 +365,7 @@ export class TaskOrder {
     const limits = ordered ? { ...perGroup, concurrency: 1 } : perGroup;
     group = {
       priority: 0,
-      turn:
-        this.#getTurn(change) ?? (member?.due ? member.turn : (queue.entry?.round.newTurn ?? 0)),
+      turn: (queue.turns.get(name) ?? member)?.turn ?? 0,
       queuedSeq: 0,
       allowed: countAllowed(name === '' ? NO_LIMITS : limits, entry, change, this.#nowMs),
       heapIndex: -1,

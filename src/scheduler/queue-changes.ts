@@ -1,7 +1,8 @@
+import { countDue, takeGroupTurn } from '../cluster/state/queues/groups.js';
 import { fairSlots } from '../cluster/state/queues/queue-table.js';
 import type { TaskId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
-import type { GroupEntry, TaskEntry } from '../cluster/state/entries.js';
+import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../cluster/state/entries.js';
 import { schedulingQueueOf } from '../model/queue.js';
 
 /** The attempts of a queue or group that batches in flight start and end. */
@@ -23,16 +24,28 @@ const noChange = (): UsageChange => ({
   succeeded: null,
 });
 
+interface QueueChange {
+  readonly total: UsageChange;
+  /** Tasks without a group are under the group ''. */
+  readonly groups: Map<string, UsageChange>;
+  /** Each task that becomes due (1) or starts (-1). `position` orders them within the batch. */
+  readonly due: { readonly group: string; readonly sign: 1 | -1; readonly position: number }[];
+}
+
 /** What one batch in flight will change for the limits and turns of queues and groups. */
 export class QueueChanges {
   starts = 0;
   /** The groups in which attempts end. */
   readonly endedGroups: GroupEntry[] = [];
-  /** Tasks without a group are under the group ''. */
-  readonly byQueue = new Map<string, { total: UsageChange; groups: Map<string, UsageChange> }>();
+  readonly byQueue = new Map<string, QueueChange>();
+
+  /** The task becomes due after this many of the batch's starts. */
+  arrive(spec: TaskSpec, starts: number): void {
+    this.#getQueue(spec).due.push({ group: spec.own.group, sign: 1, position: starts + 0.5 });
+  }
 
   start(spec: TaskSpec): void {
-    this.starts++;
+    this.#getQueue(spec).due.push({ group: spec.own.group, sign: -1, position: ++this.starts });
     for (const change of this.#changesOf(spec)) {
       change.starts++;
       change.slots += fairSlots(spec.options.resources);
@@ -50,13 +63,18 @@ export class QueueChanges {
     }
   }
 
-  #changesOf(spec: TaskSpec): readonly UsageChange[] {
+  #getQueue(spec: TaskSpec): QueueChange {
     const name = schedulingQueueOf(spec);
     let queue = this.byQueue.get(name);
     if (queue === undefined) {
-      queue = { total: noChange(), groups: new Map() };
+      queue = { total: noChange(), groups: new Map(), due: [] };
       this.byQueue.set(name, queue);
     }
+    return queue;
+  }
+
+  #changesOf(spec: TaskSpec): readonly UsageChange[] {
+    const queue = this.#getQueue(spec);
     let group = queue.groups.get(spec.own.group);
     if (group === undefined) {
       group = noChange();
@@ -64,6 +82,31 @@ export class QueueChanges {
     }
     return [queue.total, group];
   }
+}
+
+/** The turns of the groups that these batches change: the rules of `apply`, run on copies. */
+export function foreseeTurns(
+  batches: readonly QueueChanges[],
+  name: string,
+  queue: QueueEntry | undefined,
+): Map<string, GroupTurn> {
+  const round = { turn: 0, newTurn: 0, busyGroups: 0, ...queue?.round };
+  const copies = new Map<string, GroupTurn>();
+  for (const { byQueue } of batches) {
+    const changes = byQueue.get(name)?.due.sort((a, b) => a.position - b.position) ?? [];
+    for (const { group, sign } of changes) {
+      let copy = copies.get(group);
+      if (copy === undefined) {
+        const applied = group === '' ? queue?.ungrouped : queue?.groups.get(group);
+        const { turn = 0, due = 0, isBusy = false } = applied ?? {};
+        copy = { turn, due, isBusy };
+        copies.set(group, copy);
+      }
+      countDue(round, copy, sign);
+      if (sign === -1) takeGroupTurn(round, copy);
+    }
+  }
+  return copies;
 }
 
 /** The change of a queue, or of one of its groups, by all these batches in order. */

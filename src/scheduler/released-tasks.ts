@@ -1,6 +1,7 @@
 import type { Edge, GraphNode, WorkflowEntry } from '../cluster/state/graph.js';
 import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
+import { scopedKey } from '../cluster/state/unique-keys.js';
 import type { TaskId } from '../model/ids.js';
 import { isJob } from '../model/kind.js';
 import type { Task } from '../model/model.js';
@@ -15,7 +16,7 @@ const MAX_EDGES = 4096;
  * simply follow the success of other jobs.
  */
 export function findReleasedTasks(
-  { graph, tasks, nowMs }: ClusterState,
+  { graph, tasks, uniqueKeys, nowMs }: ClusterState,
   successes: readonly Task[],
   isEnding: (id: TaskId) => boolean,
 ): Task[] | null {
@@ -31,8 +32,14 @@ export function findReleasedTasks(
   };
   const parents = new Set<WorkflowEntry>();
   const dependents = new Set<GraphNode>();
+  /** Whether other tasks may be waiting for the task's unique key, or have joined it. */
+  const sharesKey = (task: Task): boolean =>
+    task.own.unique !== null &&
+    (task.options.scheduleId !== '' ||
+      graph.targets.has(task.id) ||
+      uniqueKeys.getWaiter(scopedKey(task, task.own.unique.key)) !== null);
+  if (successes.some(sharesKey)) return null;
   for (const { id, own } of successes) {
-    if (own.unique !== null) return null;
     const parent = own.links === null ? null : graph.nodes.get(id)?.parent;
     if (parent != null) parents.add(parent);
     if (graph.targets.size === 0) continue;

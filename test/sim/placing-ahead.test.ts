@@ -16,6 +16,14 @@ import { bare, handler, item, register } from '../unit/cluster/helpers.js';
 import { drawQueueSettings } from './queue-settings.js';
 import { SimRandom } from './random.js';
 
+/** Only commands that can be foreseen, so that many arrivals and starts are in flight at once. */
+function drawGroupedTask(random: SimRandom, id: string, queue: string): TaskSpec {
+  const group = random.pick(['', 'x', 'x', 'y', 'y', 'z', id]);
+  const priority = random.pick([0, 0, 0, 0, 1]);
+  const keyed = random.chance(0.3) && { unique: { key: id } };
+  return specFromRequest({ run: handler, queue, group, priority, ...keyed }, taskId(id));
+}
+
 function drawTask(random: SimRandom, id: string, earlier: readonly string[]): TaskSpec {
   const onConflict = random.pick(['ignore', 'replace', 'coalesce', 'reject'] as const);
   const spec = specFromRequest(
@@ -53,8 +61,11 @@ function drawWorkflow(random: SimRandom, id: string): TaskSpec {
   return toWorkflowTask(own, members, { dependsOn: [] }, spec);
 }
 
-/** Returns how many tasks were placed ahead, and how many of them were still blocked. */
-function simulate(seed: number): { ahead: number; released: number } {
+/**
+ * Returns how many tasks were placed ahead, how many of them were still blocked, and how many were
+ * left to a later pass. With `groupedQueue`, all tasks are plain ones of that queue.
+ */
+function simulate(seed: number, groupedQueue?: string) {
   const random = new SimRandom(seed, 'placing ahead');
   const [leader, twin] = [bare(), bare()];
   const scheduler = new Scheduler(leader.state).attach();
@@ -62,7 +73,7 @@ function simulate(seed: number): { ahead: number; released: number } {
   const batches: { at: number; commands: Command[]; isWrong: boolean }[] = [];
   const reported = new Set<number>();
   const ids: string[] = [];
-  const counts = { ahead: 0, released: 0 };
+  const counts = { ahead: 0, released: 0, late: 0 };
   let at = 1_000_000;
 
   const drawCommand = (): Command => {
@@ -70,10 +81,13 @@ function simulate(seed: number): { ahead: number; released: number } {
     const task = [...node.assigned.values()].find(({ status }) => !reported.has(status.epoch));
     if (task !== undefined && random.chance(0.75)) {
       reported.add(task.status.epoch);
-      const items = [item(task.id, task.status.epoch, random.chance(0.1) ? 'failed' : 'succeeded')];
+      const fails = groupedQueue === undefined && random.chance(0.1);
+      const items = [item(task.id, task.status.epoch, fails ? 'failed' : 'succeeded')];
       return { type: 'report', nodeId: node.id, session: node.session, items };
     }
     if (leader.state.counts.pending > 15) return { type: 'tick' };
+    if (groupedQueue !== undefined)
+      return { type: 'submit', task: drawGroupedTask(random, `t${ids.push('')}`, groupedQueue) };
     if (ids.length > 0 && random.chance(0.04))
       return { type: 'cancel', taskId: taskId(random.pick(ids.slice(-8))), reason: '' };
     const id = `t${ids.length}`;
@@ -108,6 +122,7 @@ function simulate(seed: number): { ahead: number; released: number } {
     ).length;
   };
 
+  const rateLimit = { max: 100, per: 1000, burst: 100 };
   const settings = { ...drawQueueSettings(random), maxPending: null };
   for (const { applyAt } of [leader, twin])
     applyAt(
@@ -115,6 +130,8 @@ function simulate(seed: number): { ahead: number; released: number } {
       register('m', { capacity: { slots: 1 } }),
       register('n', { capacity: { slots: 3 } }),
       { type: 'upsertQueue', name: 'c', settings, merge: false },
+      { type: 'upsertQueue', name: 'ordered', settings: { ordered: true }, merge: true },
+      { type: 'upsertQueue', name: 'rated', settings: { perGroup: { rateLimit } }, merge: true },
     );
   for (let step = 0; step < 150; step++) {
     at += random.pick([0, 5, 20]);
@@ -124,6 +141,7 @@ function simulate(seed: number): { ahead: number; released: number } {
       leader.applyAt(batch.at, ...batch.commands);
       inFlight.remove(batch.commands);
       const pairs = scheduler.plan(100, at);
+      counts.late += pairs.length;
       if (pairs.length > 0) propose([{ type: 'assign', pairs }]);
     }
   }
@@ -134,4 +152,12 @@ t.test('placing ahead starts the same tasks in the same order', async (t) => {
   const seeds = Array.from({ length: Number(process.env.SEEDS ?? 30) }, (_, i) => simulate(i + 1));
   const sum = (field: 'ahead' | 'released') => seeds.reduce((sum, each) => sum + each[field], 0);
   t.ok(sum('ahead') > 300 && sum('released') > 30, `${sum('ahead')}, ${sum('released')} released`);
+});
+
+t.test('a steady stream of grouped tasks costs one commit each, in the same order', async (t) => {
+  for (const queue of ['a', 'ordered', 'rated'])
+    for (let seed = 1; seed <= Number(process.env.SEEDS ?? 6); seed++) {
+      const { ahead, late } = simulate(seed, queue);
+      t.ok(ahead > 50 && late < ahead / 20, `${queue}, seed ${seed}: ${ahead} ahead, ${late} late`);
+    }
 });

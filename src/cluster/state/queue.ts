@@ -187,7 +187,8 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     return true;
   }
   if (schedulingClass.placeable++ === 0) queues.active.add(schedulingClass);
-  countDue(task, 1);
+  const { round, ungrouped } = schedulingClass.queueEntry;
+  countDue(round, lane?.group ?? ungrouped, 1);
   queues.observer?.classChanged(schedulingClass);
   if (lane !== null) {
     task.queued = 'grouped';
@@ -228,7 +229,8 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     return;
   }
   if (--schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
-  countDue(task, -1);
+  const { round, ungrouped } = schedulingClass.queueEntry;
+  countDue(round, lane?.group ?? ungrouped, -1);
   queues.observer?.classChanged(schedulingClass);
   if (lane !== null) {
     lane.due.remove(task.heapIndex);

@@ -1,7 +1,15 @@
 import type { Task } from '../../../model/model.js';
 import type { RateBucket } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
-import type { GroupEntry, Lane, QueueEntry, Queues, TaskEntry, TurnRank } from '../entries.js';
+import type {
+  GroupEntry,
+  GroupTurn,
+  Lane,
+  QueueEntry,
+  Queues,
+  TaskEntry,
+  TurnRank,
+} from '../entries.js';
 import { Heap, setHeapIndex } from '../heap.js';
 import { rateOpensAt } from '../../../model/rate.js';
 import { groupBytes, LANE_BYTES } from '../sizes.js';
@@ -23,12 +31,10 @@ export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
  * What a start adds to the turns. A group that had no due task gets a turn from nearly this many
  * rounds ago. That turn advances by at least 1 per start, so busy groups keep one start in as many.
  */
-const TURN_STEP = 4;
+export const TURN_STEP = 4;
 
 /** Called when a task of the group becomes due (1) or stops waiting (-1). */
-export function countDue(task: TaskEntry, sign: 1 | -1): void {
-  const { round, ungrouped } = task.schedulingClass.queueEntry;
-  const group = task.lane?.group ?? ungrouped;
+export function countDue(round: QueueEntry['round'], group: GroupTurn, sign: 1 | -1): void {
   if (group.due === 0) group.turn = round.newTurn;
   group.due += sign;
   if (group.due > 0 || !group.isBusy) return;
@@ -39,10 +45,12 @@ export function countDue(task: TaskEntry, sign: 1 | -1): void {
 /** Sends the queue and the group of a task that has started to the end of their lines. */
 export function takeTurn(queues: Queues, task: TaskEntry): void {
   const queue = task.schedulingClass.queueEntry;
-  const { round } = queue;
-  const group = task.lane?.group ?? queue.ungrouped;
   queues.turn += TURN_STEP;
   queue.turn = queues.turn;
+  takeGroupTurn(queue.round, task.lane?.group ?? queue.ungrouped);
+}
+
+export function takeGroupTurn(round: QueueEntry['round'], group: GroupTurn): void {
   round.turn += TURN_STEP;
   group.turn = round.turn;
   if (group.due > 0 && !group.isBusy) round.busyGroups++;

@@ -490,7 +490,7 @@ export interface FailureStreak {
   firstEpoch: Epoch;
   readonly firstFailedAt: ClusterTime;
   lastFailedAt: ClusterTime;
-  /** How many different tasks failed. 0 marks work that goes well here while other work fails. */
+  /** How many different tasks failed. */
   tasks: number;
   /** How many of those tasks then succeeded elsewhere, minus those that failed elsewhere too. */
   confirmed: number;
@@ -520,6 +520,8 @@ export interface Node extends NodeSpec {
   /** When the tasks of a draining node are stopped; 0 for never, and once that has happened. */
   drainDeadline: ClusterTime;
   streaks: readonly FailureStreak[];
+  /** Kinds of work that went well here last time. The failures of other work do not slow them. */
+  goodWork: readonly string[];
   incarnation: string;
   session: Session;
   readonly registeredAt: ClusterTime;

@@ -1,3 +1,4 @@
+import { attemptLimit } from '../../model/attempts.js';
 import { isJob } from '../../model/kind.js';
 import type { FailureStreak } from '../../model/model.js';
 import {
@@ -48,23 +49,24 @@ const MIN_ROUNDS = 2;
 /** The rounds needed without enough confirmations, as for tasks that are never retried. */
 const MIN_UNCONFIRMED_ROUNDS = 4;
 const MAX_STREAKS_PER_NODE = 64;
+const MAX_GOOD_WORK = 32;
 
 /** Called before a successful attempt ends. */
 export function recordSuccess(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  // PERF: a healthy cluster has no failure streaks.
+  if (context.state.health.streaks > 0 && isJob(task.options)) weighSuccess(context, task, node);
+  addGoodWork(context, task, node);
+}
+
+function weighSuccess(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
   const { state } = context;
-  // PERF: a healthy cluster has no failure streaks, so it returns here.
-  if (state.health.streaks === 0 || !isJob(task.options)) return;
-  const ended = findStreaks(node, task).filter(
-    ({ tasks, firstEpoch }) => tasks > 0 && task.status.epoch > firstEpoch,
-  );
+  const ended = findStreaks(node, task).filter(({ firstEpoch }) => task.status.epoch > firstEpoch);
   // An outage is over, so the other nodes need not prove that one by one.
   if (ended.some(isSuspect) && failsOnMostNodes(state, task))
     for (const { work } of ended)
       for (const [other, streak] of state.health.suspects.get(work) ?? [])
         if (other !== node && !isDegraded(streak)) endStreaks(context, other, streak);
-  const failsOtherWork = isSuspect(findStreak(node, ALL_WORK));
   endStreaks(context, node, ...ended);
-  if (failsOtherWork) exempt(context, task, node);
   for (const [other, streak] of findRelatedStreaks(context, task, node)) {
     const confirms = hasFailedIn(streak, task, other);
     if (!confirms && streak.roundEpoch > 0) continue;
@@ -81,18 +83,23 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
   if (!isJob(task.options) || !hasOtherNode(state, task, node)) return false;
   if (findTripped(node, task).length === 0) weakenEvidence(context, task, node);
   const work = describeWork(task);
+  if (node.goodWork.includes(work)) {
+    // If good work is lost too, the whole node may have broken. Trying each kind costs too much.
+    const keepsOthers =
+      task.status.attempt < attemptLimit(task) || !isSuspect(findStreak(node, ALL_WORK));
+    setGoodWork(context, node, keepsOthers ? node.goodWork.filter((each) => each !== work) : []);
+  }
   const isOver = (streak: FailureStreak): boolean =>
-    (streak.tasks === 0 && streak.work === work) ||
     state.nowMs - streak.lastFailedAt >= STREAK_TTL_MS;
   endStreaks(context, node, ...node.streaks.filter(isOver));
   for (const each of [work, ALL_WORK]) {
-    const streak = findStreak(node, each) ?? addStreak(context, task, node, each, 1);
+    const streak = findStreak(node, each) ?? addStreak(context, task, node, each);
     if (streak !== null) extendStreak(context, task, node, streak);
   }
   if (isSuspect(findStreak(node, ALL_WORK)))
     for (const other of node.assigned.values())
       if (assignedAt(other) + OUTLASTS_MS <= assignedAt(task) && other.status.stuckAt === 0)
-        exempt(context, other, node);
+        addGoodWork(context, other, node);
   return findTripped(node, task).some(isDegraded);
 }
 
@@ -174,9 +181,8 @@ function extendStreak(
 const shouldTrip = ({ tasks, work, firstFailedAt }: FailureStreak, node: NodeEntry): boolean =>
   tasks >= TRIP_TASKS &&
   (work !== ALL_WORK ||
-    node.streaks.filter(
-      (each) => each.work !== ALL_WORK && each.tasks > 0 && each.lastFailedAt >= firstFailedAt,
-    ).length > 1);
+    node.streaks.filter((each) => each.work !== ALL_WORK && each.lastFailedAt >= firstFailedAt)
+      .length > 1);
 
 function isProven(streak: FailureStreak, task: TaskEntry, node: NodeEntry): boolean {
   const hasEvidence =
@@ -216,8 +222,7 @@ function findRelatedStreaks(
     const node = state.nodes.get(nodeId);
     if (node === undefined || node === reporter) continue;
     for (const streak of findStreaks(node, task))
-      if (streak.tasks > 0 && !related.some(([, known]) => known === streak))
-        related.push([node, streak]);
+      if (!related.some(([, known]) => known === streak)) related.push([node, streak]);
   }
   return related.filter(([node]) => node !== reporter).sort(([a], [b]) => a.session - b.session);
 }
@@ -230,9 +235,19 @@ const hasFailedIn = ({ firstEpoch }: FailureStreak, task: TaskEntry, node: NodeE
 const assignedAt = ({ status }: TaskEntry): number => status.attempts.at(-1)?.assignedAt ?? 0;
 
 /** Exempts the task's work from the node's breaker for all work, until such a task fails there. */
-function exempt(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  if (!isJob(task.options) || findStreak(node, describeWork(task)) !== undefined) return;
-  if (addStreak(context, task, node, describeWork(task), 0) !== null) rankAgain(context, node);
+function addGoodWork(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  const { goodWork, streaks } = node;
+  // PERF: with more kinds than fit, each success would write the node's record.
+  if (!isJob(task.options) || (goodWork.length >= MAX_GOOD_WORK && streaks.length === 0)) return;
+  const work = describeWork(task);
+  if (!goodWork.includes(work) && findStreak(node, work) === undefined)
+    setGoodWork(context, node, [...goodWork, work].slice(-MAX_GOOD_WORK));
+}
+
+function setGoodWork(context: ApplyContext, node: NodeEntry, goodWork: readonly string[]): void {
+  node.goodWork = goodWork;
+  save(context, node);
+  if (isSuspect(findStreak(node, ALL_WORK))) rankAgain(context, node);
 }
 
 /** Returns null if there is no space for it. */
@@ -241,12 +256,10 @@ function addStreak(
   task: TaskEntry,
   node: NodeEntry,
   work: string,
-  tasks: 0 | 1,
 ): FailureStreak | null {
   const { state } = context;
   if (node.streaks.length >= MAX_STREAKS_PER_NODE && work !== ALL_WORK) {
-    const oldest = node.streaks.find((each) => each.tasks > 0 && each.work !== ALL_WORK);
-    if (oldest === undefined) return null;
+    const oldest = node.streaks.find((each) => each.work !== ALL_WORK) as FailureStreak;
     endStreaks(context, node, oldest);
   }
   if (checkNodeSpace(state, STREAK_BYTES) !== null) return null;
@@ -255,7 +268,7 @@ function addStreak(
     firstEpoch: task.status.epoch,
     firstFailedAt: state.nowMs,
     lastFailedAt: state.nowMs,
-    tasks,
+    tasks: 1,
     confirmed: 0,
     rounds: 0,
     roundEpoch: 0,

@@ -123,6 +123,7 @@ function addNode(
       draining: false,
       drainDeadline: 0,
       streaks: [],
+      goodWork: [],
       incarnation,
       session: state.session,
       registeredAt: state.nowMs,

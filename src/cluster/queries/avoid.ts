@@ -56,7 +56,7 @@ export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntr
 }
 
 function getProbeWait(
-  { queues }: ClusterState,
+  state: ClusterState,
   task: Task | TaskSpec,
   node: NodeEntry,
   streak: FailureStreak,
@@ -64,13 +64,16 @@ function getProbeWait(
   // On a degraded node, a failure costs none of several attempts.
   const isLast =
     'status' in task && task.status.attempt + 1 >= attemptLimit(task) && !isDegraded(streak);
+  // A task that has failed here keeps its last attempt for a better node, however busy that is.
+  if (isLast && avoidsNode(task, node) && !failsOnMostNodes(state, task))
+    return Number.POSITIVE_INFINITY;
   const kind =
     task.options.maxAttempts === 1 ? 'singleAttempt' : isLast ? 'lastAttempt' : 'spareAttempts';
   // Work that runs elsewhere and has not failed here goes first, or a few bad handlers would take
   // all probes, and keep the node from the good ones.
   const isPromising =
     findStreak(node, describeWork(task)) === undefined &&
-    (queues.byName.get(queueOf(task))?.active ?? 0) > 0;
+    (state.queues.byName.get(queueOf(task))?.active ?? 0) > 0;
   return PROBE_WAITS[kind](streak.delayMs) >> (isPromising ? 1 : 0);
 }
 

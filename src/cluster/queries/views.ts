@@ -177,7 +177,7 @@ export function scheduledTaskView(
   };
 }
 
-export interface NodeSnapshot extends Omit<Node, 'queues' | 'draining' | 'streaks'> {
+export interface NodeSnapshot extends Omit<Node, 'queues' | 'draining' | 'streaks' | 'goodWork'> {
   degraded: string[];
   stuckTasks: number;
   used: Resources;

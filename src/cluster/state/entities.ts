@@ -64,7 +64,7 @@ export const NODES = collection<Node>({
   // The resources in use are not stored: they follow from the tasks.
   toStored(node) {
     const { id, queues, state, draining, drainDeadline, streaks, incarnation, session } = node;
-    const { registeredAt, updatedAt, revision } = node;
+    const { goodWork, registeredAt, updatedAt, revision } = node;
     return {
       id,
       ...pickFields(NODE_SPEC, node),
@@ -73,6 +73,7 @@ export const NODES = collection<Node>({
       draining,
       drainDeadline,
       streaks,
+      goodWork,
       incarnation,
       session,
       registeredAt,

@@ -238,6 +238,7 @@ const BLANK_NODE: NodeEntry = {
   draining: false,
   drainDeadline: 0,
   streaks: [],
+  goodWork: [],
   usedHandlers: null,
   incarnation: '',
   session: 0 as Session,

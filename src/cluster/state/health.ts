@@ -39,7 +39,7 @@ export function findStreaks(node: NodeEntry, task: Requirements): readonly Failu
 /** The streaks that let the node take such tasks only as probes. */
 export function findTripped(node: NodeEntry, task: Requirements): readonly FailureStreak[] {
   const streaks = findStreaks(node, task);
-  return streaks.every(({ tasks }) => tasks > 0) && streaks.some(isSuspect)
+  return streaks.some(isSuspect) && !node.goodWork.includes(describeWork(task))
     ? streaks.filter(isSuspect)
     : NO_STREAKS;
 }

@@ -277,13 +277,51 @@ t.test('a fast failure earns a node no more work than a success', async (t) => {
 t.test('bad handlers do not slow the work that succeeds on the node', async (t) => {
   const all = ['n0', 'n1', 'n2', 'n3'];
   for (const handlers of [1, 3, 20])
-    for (const where of handlers < 20 ? [['n0'], all] : [all]) {
+    for (const where of [['n0'], all]) {
       const fleet = new Fleet(4);
       fleet.fate = (node, task) => failIf(where.includes(node) && task.options.queue === 'bad');
       fleet.submit(400).run(3000);
       fleet.submit(200, (i) => ({ ...run(`h${i % handlers}`), queue: 'bad', maxAttempts: 1 }));
       for (let i = 0; i < 4; i++)
         t.same(fleet.run(20_000).loads(), [10, 10, 10, 10], `${handlers} handlers on ${where}`);
+    }
+});
+
+t.test('a task keeps its last attempt for a healthy node, although all are busy', async (t) => {
+  for (const handlers of [1, 100]) {
+    const fleet = Object.assign(new Fleet(4), { runMs: 1_800_000 });
+    fleet.fate = (node) => failIf(node === 'n0');
+    fleet.submit(35, (i) => run(`h${i % handlers}`)).run(1e9);
+    t.equal(fleet.state.counts.succeeded, 35, `${handlers} handlers`);
+  }
+});
+
+t.test('work that has succeeded on a node is not slowed when it returns', async (t) => {
+  for (const [handlers, maxAttempts, hasWorked] of [
+    [3, 1, false],
+    [90, 1, false],
+    [20, 3, true],
+  ] as const) {
+    const fleet = new Fleet(4);
+    const bad = (i: number): Options => ({ ...run(`h${i % handlers}`), maxAttempts });
+    fleet.submit(40).run();
+    if (hasWorked) fleet.submit(160, bad).run();
+    fleet.fate = (node, task) => failIf(node === 'n0' && task.options.priority < 0);
+    fleet.submit(500, (i) => ({ ...bad(i), priority: -1 })).run(70_000);
+    t.same(fleet.restart().loads(), [0, 10, 10, 10]);
+    t.same(fleet.submit(10, { maxAttempts: 1 }).run(1).loads(), [10, 10, 10, 10], `${handlers}`);
+  }
+});
+
+t.test('a node that breaks after it has run all handlers fails few tasks', async (t) => {
+  for (const handlers of [5, 30, 100])
+    for (const maxAttempts of [1, 2]) {
+      const fleet = new Fleet(4);
+      const options = (i: number): Options => ({ ...run(`h${(7 * i) % handlers}`), maxAttempts });
+      fleet.submit(200, options).run();
+      fleet.fate = (node) => failIf(node === 'n0');
+      const { failed } = fleet.submit(300, options).run().state.counts;
+      t.ok(failed <= (maxAttempts === 1 ? 30 : 0), `${handlers} handlers: ${failed} fail`);
     }
 });
 

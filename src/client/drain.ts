@@ -1,6 +1,9 @@
 import { type Clock, sleep } from '../clock.js';
+import type { TaskTemplate } from '../model/model.js';
+import { findSingleWriterMount } from '../model/service.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
+import type { ServiceView } from '../protocol/schemas/services.js';
 import type { TaskView } from '../protocol/schemas/tasks.js';
 
 export interface DrainOptions {
@@ -14,8 +17,9 @@ export interface DrainOptions {
 
 interface DrainSource {
   getNode(id: string): Promise<NodeView>;
+  getService(id: string): Promise<ServiceView>;
   listTasks(filter: {
-    kind: 'all';
+    kind: 'all' | 'instance';
     nodeId: string;
     state: 'assigned' | 'running';
   }): AsyncIterable<TaskView>;
@@ -23,7 +27,7 @@ interface DrainSource {
 
 const POLL_MS = 250;
 
-/** Rejects with `drainIncomplete` if the node is undrained, or only stuck tasks are left. */
+/** Rejects with `drainIncomplete` if the node is undrained, or would never become empty. */
 export async function waitUntilDrained(
   source: DrainSource,
   clock: Clock,
@@ -34,13 +38,30 @@ export async function waitUntilDrained(
   for (let shown = 0; node.tasks > 0; ) {
     if (node.state === 'ready')
       throw new QuorateError('drainIncomplete', `node ${node.id} was undrained: drain it again`);
-    if (node.tasks !== shown) onProgress?.(node);
+    if (node.tasks !== shown) {
+      onProgress?.(node);
+      const obstacle = await findWriter(source, node);
+      if (obstacle !== null) throw new QuorateError('drainIncomplete', obstacle);
+    }
     shown = node.tasks;
     if (node.drainDeadline === 0 && node.stuckTasks === node.tasks) await rejectStuck(source, node);
     await sleep(clock, POLL_MS);
     node = await source.getNode(node.id);
   }
   return node;
+}
+
+/** Names a single writer that stays on the node, because its drain has no deadline; or null. */
+export async function findWriter(source: DrainSource, node: NodeView): Promise<string | null> {
+  if (node.drainDeadline !== 0) return null;
+  for await (const task of source.listTasks({ kind: 'instance', nodeId: node.id, state: 'running' })) {
+    const mount = findSingleWriterMount(task as Pick<TaskTemplate, 'run'>);
+    if (mount === undefined) continue;
+    const { mode, instances } = await source.getService(task.serviceId as string);
+    if (mode !== 'global' && instances.some(({ id, state }) => id === task.id && state !== 'stopping'))
+      return `instance ${task.id} writes to ${mount.source}, and does not move from node ${node.id}: give the drain a deadline, or run quorate services scale ${task.serviceId} 0`;
+  }
+  return null;
 }
 
 async function rejectStuck(source: DrainSource, { id: nodeId }: NodeView): Promise<void> {

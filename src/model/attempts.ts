@@ -29,7 +29,7 @@ export const MAX_POSTPONE_MS = 365 * 86_400_000;
 
 /** What a worker can add to an outcome, about the next attempt. */
 export interface RetryHints {
-  /** With `failed`: none of the task's code ran, and another node may accept it. */
+  /** With `failed` or `released`: none of its code ran, and another node may accept it. */
   readonly rejected?: boolean;
   /** With `released`: the task, or its whole queue, must wait for `delay` milliseconds. */
   readonly postpone?: { readonly delay: number; readonly queue: boolean };

@@ -250,7 +250,7 @@ export interface Instance extends InstancePlacement {
   readonly id: TaskId;
   readonly serviceId: string;
   readonly createdAt: ClusterTime;
-  /** That of its version when it was created, or else the first that it has reported; or null. */
+  /** That of its version when it was created, until it reports another; or null. */
   readonly imageDigest: string | null;
   readonly status: RecordedStatus | null;
   /** Why it is being stopped as a failure, or null. */
@@ -303,6 +303,10 @@ export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
 
 export const isSingleWriter = ({ template }: ServiceVersion): boolean =>
   findSingleWriterMount(template.task) !== undefined;
+
+/** Whether its instances must stay on `dataNodeIds`. Those of a global service never move anyway. */
+export const isBoundToData = (version: ServiceVersion): boolean =>
+  version.settings.replicas !== null && isSingleWriter(version);
 
 /**
  * The version that is kept at strength during an update, and restored if the update fails; or null.

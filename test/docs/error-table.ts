@@ -182,8 +182,8 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   drainIncomplete: [
     'api',
-    'While a client waited for a drain, only stuck tasks were left, or the node was undrained',
-    'Stop the worker, or use `quorate cancel --force`',
+    'While a client waited for a drain, only stuck tasks were left, a single writer stayed, or the node was undrained',
+    'Stop the worker, use `quorate cancel --force`, or give a `--deadline`',
   ],
   nodeConflict: [
     'api',

@@ -136,6 +136,10 @@ t.test(
       await waitFor('the report', async () => (await client.getService('kept')).failureCount > 0);
       await untilState('kept', 'healthy');
       t.match(await readLog(id), /restarted in place: exited with code 3/);
+      await stopWorker('w1', 'SIGTERM');
+      await startWorker('w1', '--device', 'fpga=a,b');
+      await waitFor('the joint', async () => /the worker restarted/.test(await readLog(id)));
+      t.match(await readLog(id), /restarted in place/, 'the log of earlier containers stays');
       await removeAll();
     });
 
@@ -222,16 +226,18 @@ t.test(
       await removeAll();
     });
 
+    let image = '';
+    const release = (name: string): void => {
+      const base = engine.docker('create', IMAGE);
+      engine.docker('commit', '--change', `ENV RELEASE=${name}`, base, image);
+      engine.docker('rm', base);
+      engine.docker('push', image);
+    };
+
     await t.test('a version keeps its image if the tag moves', { skip: NO_REGISTRY }, async (t) => {
       const registry = await engine.startRegistry({ a: 'secret' });
       engine.docker('login', '-u', 'a', '-p', 'secret', registry);
-      const image = `${registry}/app:latest`;
-      const release = (name: string): void => {
-        const base = engine.docker('create', IMAGE);
-        engine.docker('commit', '--change', `ENV RELEASE=${name}`, base, image);
-        engine.docker('rm', base);
-        engine.docker('push', image);
-      };
+      image = `${registry}/app:latest`;
       release('first');
       await client.upsertService(
         'app',
@@ -242,6 +248,28 @@ t.test(
       await client.scaleService('app', 2);
       const { instances } = await client.waitForService('app');
       t.same(await Promise.all(instances.map(({ id }) => readLog(id))), ['first\n', 'first\n']);
+      await removeAll();
+    });
+
+    await t.test('also if it exits while nobody watches', { skip: NO_REGISTRY }, async (t) => {
+      release('first');
+      const script = `echo $RELEASE >> /data/log; ${IDLE}`;
+      await client.upsertService('app', sh('w1', script, { image, pull: 'always', ...mount('app') }));
+      await client.waitForService('app');
+      await t.rejects(client.drain('w1', { wait: true }), {
+        code: 'drainIncomplete',
+        message: /instance app:\d+ writes to .*app, and does not move/,
+      });
+      await client.undrain('w1');
+      await stopWorker('w1', 'SIGTERM');
+      await cluster.killLeader();
+      engine.docker('kill', listRunning().trim());
+      release('second');
+      const started = startWorker('w1');
+      await waitFor('a restart in place', () => read('app', 'log').split('\n').length > 2);
+      t.equal(read('app', 'log'), 'first\nfirst\n');
+      await cluster.restart(1);
+      await started;
       await removeAll();
     });
 

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import { waitUntilDrained } from '../../client/drain.js';
+import { findWriter, waitUntilDrained } from '../../client/drain.js';
 import { systemClock } from '../../clock.js';
 import type { Client } from '../../client/client.js';
 import { NODE_ORDERS, type NodeOrder } from '../../model/node-order.js';
@@ -72,7 +72,7 @@ function drain(): Command {
       '--deadline <duration>',
       'after this time, stop the remaining tasks and run them elsewhere',
     )
-    .option('--wait', 'return when the nodes are empty; fail if only stuck tasks are left')
+    .option('--wait', 'return when the nodes are empty; fail if a task would stay for ever')
     .action(
       async (nodeIds: string[], own: { deadline?: string; wait?: boolean }, self: Command) => {
         const flags = mergeFlags(self);
@@ -87,6 +87,8 @@ function drain(): Command {
             const node = await client.drain(nodeId, { deadline });
             if (flags.json !== true) print(`${nodeId} gets no new tasks`);
             else if (own.wait !== true) printJson(node);
+            const obstacle = own.wait === true ? null : await findWriter(client, node);
+            if (obstacle !== null) printStderr(obstacle);
           });
           if (own.wait !== true) return;
           await forEachId(requested, async (nodeId) => {

@@ -37,7 +37,7 @@ export abstract class NodeClient<Name extends string, Run extends AnyRun> extend
    * Assigns no new tasks to the node, and returns it. Needs the role operate.
    *
    * @throws QuorateError nodeNotFound; with `wait`, drainIncomplete if only stuck tasks are left
-   * after any deadline, or if the node is undrained.
+   * after any deadline, if a single writer stays for want of one, or if the node is undrained.
    */
   async drain(id: string, options: DrainOptions = {}): Promise<NodeView> {
     checkOptions('drain', options, { deadline: true, wait: true, onProgress: true });

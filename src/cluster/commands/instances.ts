@@ -5,6 +5,7 @@ import {
   type Instance,
   type InstanceFailure,
   type InstanceStatus,
+  isRollingOut,
   isSingleWriter,
   type Service,
 } from '../../model/service.js';
@@ -34,7 +35,7 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   const wasHealthy = health === 'healthy' || last?.wasHealthy === true;
   services.putInstance({
     ...instance,
-    imageDigest: instance.imageDigest ?? imageDigest,
+    imageDigest: imageDigest ?? instance.imageDigest,
     status: { health, message, host, ports, restarts, epoch, since, wasHealthy },
   });
   const before = services.byId.get(instance.serviceId) as Service;
@@ -71,7 +72,7 @@ function withRun(service: Service, { version }: Instance, nodeId: NodeId): Servi
 }
 
 const withProgress = (service: Service, progressAt: ClusterTime): Service =>
-  service.rollout.state === 'progressing' && progressAt > service.rollout.progressAt
+  isRollingOut(service) && progressAt > service.rollout.progressAt
     ? { ...service, rollout: { ...service.rollout, progressAt } }
     : service;
 

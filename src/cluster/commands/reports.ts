@@ -177,10 +177,10 @@ function addRejection(
 function applyRelease(
   context: ApplyContext,
   task: TaskEntry,
-  { result, postpone }: FinalItem,
+  { result, postpone, rejected }: FinalItem,
 ): void {
   const { queues, nowMs } = context.state;
-  if (task.options.kind === 'instance') onInstanceReleased(context, task);
+  if (task.options.kind === 'instance' && !rejected) onInstanceReleased(context, task);
   // A postponed instance would keep its service below strength, so it is only released.
   if (postpone !== undefined && isJob(task.options)) {
     if (postpone.queue) holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);

@@ -2,13 +2,13 @@ import type { NodeId } from '../../model/ids.js';
 import {
   findFallback,
   getVersion,
-  isSingleWriter,
+  isBoundToData,
   type Rollout,
   type RolloutFailure,
   type Service,
   type ServiceVersion,
 } from '../../model/service.js';
-import { isAvailable, observeAll, runsTheSame } from '../queries/services.js';
+import { hasWorked, isExempt, type ObservedInstance, observeAll, runsTheSame } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
 
 /* How a service goes from one version to another. */
@@ -26,20 +26,41 @@ export function beginRollout({ state }: ApplyContext, id: string): Rollout {
   const before = services.byId.get(id);
   const all = before?.replicas === null ? observeAll(state, id) : [];
   const broken = new Set(all.map(({ nodeId }) => nodeId as NodeId));
-  // An instance in a crash loop can be healthy for a moment.
   for (const each of all)
-    if (each.state === 'healthy')
-      if (each.instance.restarts === 0 || isAvailable(before as Service, each, nowMs))
-        broken.delete(each.nodeId as NodeId);
+    if (hasWorked(before as Service, each, nowMs)) broken.delete(each.nodeId as NodeId);
+  // What an unfinished update has done to a node does not count against the node.
+  const isUpdating = before?.stableVersion != null && before.stableVersion !== before.version;
   return {
     state: 'progressing',
     startedAt: nowMs,
     failures: 0,
     failure: null,
     progressAt: nowMs,
-    brokenNodeIds: [...broken].sort(),
+    brokenNodeIds: [...broken].filter((each) => !isUpdating || isExempt(state, before, each)).sort(),
   };
 }
+
+/** A mount that stops being shared has its data where it was used, above all where it serves. */
+function findDataNodes(service: Service, target: ServiceVersion, all: ObservedInstance[]) {
+  if (!isBoundToData(target)) return service.dataNodeIds;
+  const users = all.filter(({ instance, state, nodeId }) => {
+    const version = getVersion(service, instance.version);
+    if (state === 'pending' || nodeId === null || isBoundToData(version)) return false;
+    return getWrittenSources(version).some((each) => getWrittenSources(target).includes(each));
+  });
+  const stable = users.filter(({ instance }) => instance.version === service.stableVersion);
+  const rank = (id: NodeId): number => {
+    const there = stable.filter(({ nodeId }) => nodeId === id);
+    return Number(there.length > 0) + Number(there.some(({ state }) => state === 'healthy'));
+  };
+  const nodeIds = new Set([...service.dataNodeIds, ...users.map(({ nodeId }) => nodeId as NodeId)]);
+  return [...nodeIds].sort((a, b) => rank(b) - rank(a));
+}
+
+const getWrittenSources = ({ template: { task } }: ServiceVersion): string[] =>
+  (task.run.type === 'container' ? (task.run.mounts ?? []) : [])
+    .filter(({ readOnly }) => !readOnly)
+    .map(({ source }) => source);
 
 /** Makes `target` the desired version. The instances of `twin`, which runs the same, become its own. */
 export function switchVersion(
@@ -50,25 +71,18 @@ export function switchVersion(
 ): Service {
   const { state } = context;
   const version = target.number;
-  const isBound = isSingleWriter(target) && target.settings.replicas !== null;
-  const dataNodeIds = new Set(service.dataNodeIds);
   const all = observeAll(state, service.id).sort((a, b) =>
     a.instance.id < b.instance.id ? -1 : 1,
   );
-  for (const { instance, nodeId, state: current } of all) {
-    // A mount that stops being shared has its data where it was used.
-    const { run } = getVersion(service, instance.version).template.task;
-    const hasMounts = run.type === 'container' && (run.mounts?.length ?? 0) > 0;
-    if (isBound && hasMounts && current === 'healthy') dataNodeIds.add(nodeId as NodeId);
+  for (const { instance } of all)
     if (instance.version === twin?.number) state.services.putInstance({ ...instance, version });
-  }
   const isProven = twin?.number === service.stableVersion;
   const isAtRest = isProven && twin.number === service.version;
   return {
     ...service,
     version,
     stableVersion: isProven ? version : service.stableVersion,
-    dataNodeIds: [...dataNodeIds],
+    dataNodeIds: findDataNodes(service, target, all),
     rollout: { ...beginRollout(context, service.id), ...(isAtRest && { state: 'complete' }) },
   };
 }
@@ -114,9 +128,12 @@ export function failRollout(
       instance.version !== service.stableVersion && state !== 'pending' && state !== 'failed',
   );
   const target = findFallback(mayHaveRun ? { ...service, hasUnstableRun: true } : service);
+  const rollout = { ...service.rollout, failure, progressAt: context.state.nowMs };
+  // Replicas that the update has added go with it, because they may be what does not fit.
+  const replicas = target?.settings.replicas || service.replicas;
   putService(context, {
-    ...(target === null ? service : restoreVersion(context, service, target)),
-    rollout: { ...service.rollout, state: target === null ? 'failed' : 'rollingBack', failure },
+    ...(target === null ? service : restoreVersion(context, { ...service, replicas }, target)),
+    rollout: { ...rollout, state: target === null ? 'failed' : 'rollingBack' },
   });
 }
 

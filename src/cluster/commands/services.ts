@@ -1,5 +1,5 @@
 import type { Outcome, CommandOf } from '../../model/command.js';
-import type { TaskId } from '../../model/ids.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
 import {
   getVersion,
   type InstancePlacement,
@@ -10,7 +10,7 @@ import {
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
-import { findRollbackTarget, isSame, observe, observeAll } from '../queries/services.js';
+import { findRollbackTarget, hasWorked, isSame, observe, observeAll } from '../queries/services.js';
 import { findFinished, findSlot } from '../state/finished.js';
 import { serviceBytes } from '../state/services/services.js';
 import { specBytes } from '../state/sizes.js';
@@ -234,6 +234,12 @@ export function reconcileService(
   );
   if (assigned !== undefined)
     return { code: 'stale', reason: `instance ${assigned.id} has been assigned` };
+  // A node on which an old instance has recovered has a say in the rollout after all.
+  const before = services.byId.get(id) as Service;
+  const brokenNodeIds = new Set(before.rollout.brokenNodeIds);
+  for (const each of brokenNodeIds.size > 0 ? observeAll(state, id) : [])
+    if (each.instance.version !== before.version && hasWorked(before, each, state.nowMs))
+      brokenNodeIds.delete(each.nodeId as NodeId);
   stopInstances(context, id, step);
   const service = services.byId.get(id) as Service;
   for (const failed of step.forget) {
@@ -248,6 +254,7 @@ export function reconcileService(
   const { version, servedVersions } = service;
   const changed = {
     ...service,
+    rollout: { ...service.rollout, brokenNodeIds: [...brokenNodeIds] },
     failures: service.failures.slice(-MAX_FAILURES),
     servedVersions: step.hasServed
       ? [...servedVersions.filter((each) => each !== version), version]

@@ -144,6 +144,15 @@ export const isAvailable = (
   nowMs: number,
 ): boolean => state === 'healthy' && nowMs - (instance.status?.since ?? 0) >= update.minHealthyTime;
 
+/** Whether it has served on its node. An instance in a crash loop can be healthy for a moment. */
+export function hasWorked({ update }: Service, { instance }: ObservedInstance, nowMs: number) {
+  const { status, restarts, createdAt, failedAt } = instance;
+  if (!status?.wasHealthy) return false;
+  const { health, since } = status;
+  const healthyMs = health === 'unhealthy' ? since - createdAt : (failedAt || nowMs) - since;
+  return restarts === 0 || healthyMs >= update.minHealthyTime;
+}
+
 /** An instance that fails after it was healthy for this long is no part of a crash loop. */
 const STABLE_MS = 120_000;
 

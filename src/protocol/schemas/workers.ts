@@ -104,7 +104,7 @@ export const ReportItemSchema = Type.Union([
     /** released: the worker gave up the attempt, as in a shutdown. It does not count. */
     state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
     result: Type.Optional(ReportedResultSchema),
-    /** With `failed`: none of the task's code ran, and another node may accept it. */
+    /** With `failed` or `released`: none of its code ran, and another node may accept it. */
     rejected: Type.Optional(Type.Boolean()),
     /** For an exclusive attempt. expired: stopped for want of a lease. held: it may still run. */
     lease: Type.Optional(Type.Enum(['expired', 'held'])),

@@ -1,6 +1,7 @@
 import {
   awaitsAdoption,
   findEligibleNodes,
+  hasWorked,
   isExempt,
   isLeaving,
   type ObservedInstance,
@@ -48,12 +49,20 @@ export function planGlobal(plan: Plan): boolean {
     const failed = instances.find((each) => each.state === 'failed' && plan.isCurrent(each));
     if (isUpdated) updated++;
     else if (!isExempt(state, service, nodeId)) isComplete = false;
-    for (const each of extra) plan.stop(each, 'its node has another instance');
+    // An update that was interrupted leaves two old instances, which use up the surge.
+    const [, ...doubles] = plan
+      .active(instances)
+      .filter((each) => !plan.isCurrent(each) && each.state === 'healthy')
+      .sort((a, b) => a.instance.createdAt - b.instance.createdAt);
+    for (const each of [...extra, ...doubles]) plan.stop(each, 'its node has another instance');
     for (const each of plan.active(instances)) {
       if (plan.isCurrent(each)) continue;
       const kind = each.state === 'healthy' || each.state === 'unhealthy' ? each.state : null;
       if (!isUpdated && (kind !== null || plan.isFallback(each))) {
         if (kind !== null && lacking[kind] >= maxUnavailable) continue;
+        // Only time shows whether it has recovered. Then its node counts as lacking once it stops.
+        const isInDoubt = kind === 'healthy' && isExempt(state, service, nodeId);
+        if (isInDoubt && !hasWorked(service, each, plan.context.nowMs)) continue;
         if (!plan.room().fitsInstead(each)) continue;
         if (kind !== null) lacking[kind]++;
       }

@@ -1,6 +1,6 @@
 import type { ObservedInstance } from '../../cluster/queries/services.js';
 import { formatExactDuration } from '../../model/durations.js';
-import type { Service, ServiceStep } from '../../model/service.js';
+import { isRollingOut, type Service, type ServiceStep } from '../../model/service.js';
 import { planGlobal } from './global.js';
 import { findObstacle } from './obstacles.js';
 import { Plan } from './plan.js';
@@ -35,7 +35,7 @@ export function planService(context: ServiceContext, service: Service): ServiceS
     isDone = isAtGoal && hasRun && rollout.state !== 'complete' && rollout.state !== 'rolledBack';
     if (!isDone && isOverdue(plan)) {
       isDone = isNoWorse(plan);
-      if (!isDone) failure = giveUp(plan);
+      if (!isDone && rollout.state === 'progressing') failure = giveUp(plan);
     }
   }
   const hasServed =
@@ -66,19 +66,21 @@ function replaceUnhealthy(plan: Plan): ObservedInstance | undefined {
   const { replicas, update } = plan.service;
   const since = ({ instance }: ObservedInstance): number => instance.status?.since ?? 0;
   const active = plan.active();
-  const [next, ...later] = active
+  const unhealthy = active
     .filter(({ state }) => state === 'unhealthy')
     .sort((a, b) => since(a) - since(b) || (a.instance.id < b.instance.id ? -1 : 1));
+  const next = unhealthy.find((each) => plan.isReplaceable(each)) ?? unhealthy[0];
   if (next === undefined) return undefined;
   const serving = active.filter((each) => plan.isServing(each) && !plan.isMoving(each)).length;
-  const isReplaced = replicas !== null && serving + later.length >= replicas;
+  const isReplaced = replicas !== null && serving + unhealthy.length > replicas;
   // A replacement that keeps failing holds the others back only while all may have the same cause.
-  const waitsForCrashLoop = serving === 0 && later.length > 0;
+  const waitsForCrashLoop = serving === 0 && unhealthy.length > 1;
   const isUnderWay = (each: ObservedInstance): boolean => {
     const { failure, restarts } = each.instance;
     if (each.state === 'unhealthy' && !plan.stops.has(each)) return false;
     if (plan.isServing(each) || (failure === null && restarts === 0)) return false;
     if (plan.lacksRoom(each) && !plan.room().fits(each.nodeId)) return false;
+    if (['unknown', 'failed'].includes(each.state) && !plan.isReplaceable(each)) return false;
     return restarts <= 1 || waitsForCrashLoop;
   };
   const isDue = plan.context.nowMs - since(next) >= update.healthyDeadline;
@@ -92,7 +94,7 @@ function isOverdue(plan: Plan): boolean {
   const { state, nowMs, outageEndedAt, pausedAt } = plan.context;
   const { rollout, update, replicas } = plan.service;
   const since = Math.max(rollout.progressAt, outageEndedAt, pausedAt);
-  if (rollout.state !== 'progressing' || replicas === 0 || nowMs - since < update.progressDeadline)
+  if (!isRollingOut(plan.service) || replicas === 0 || nowMs - since < update.progressDeadline)
     return false;
   return !plan.all.some((each) => {
     const { id, status, restarts } = each.instance;
@@ -102,10 +104,11 @@ function isOverdue(plan: Plan): boolean {
   });
 }
 
-/** Whether only added replicas are missing, which a rollback would not bring either. */
+/** Whether only replicas are missing that a rollback would not bring, or has failed to bring. */
 function isNoWorse(plan: Plan): boolean {
   const live = plan.live();
-  const before = plan.fallback?.settings.replicas || Number.POSITIVE_INFINITY;
+  const isRollback = plan.service.rollout.state === 'rollingBack';
+  const before = isRollback ? 1 : plan.fallback?.settings.replicas || Number.POSITIVE_INFINITY;
   return (
     live.every((each) => plan.isCurrent(each)) &&
     live.filter((each) => plan.isAvailable(each)).length >= before

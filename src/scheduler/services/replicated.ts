@@ -39,6 +39,8 @@ class ReplicatedPlanner {
   readonly #avoided = new Set<NodeId | null>();
   /** The `restarts` that the next instances inherit. */
   readonly #inherited: number[] = [];
+  /** PERF: where pending instances could go instead is looked up once for each version. */
+  readonly #alternatives = new Map<ServiceVersion, { spread: Spread; hasRoom: boolean }>();
 
   constructor(plan: Plan, replicas: number, unhealthy?: ObservedInstance) {
     const { fallback, spec, service, context } = plan;
@@ -198,10 +200,9 @@ class ReplicatedPlanner {
   /** Replaces lost instances by the old version. Pending ones of the new version give way. */
   #startFallback(fallback: ServiceVersion): void {
     const plan = this.#plan;
-    const waiting = plan
-      .active()
-      .filter((each) => each.state === 'pending' && plan.isCurrent(each));
-    const placed = this.#counted().filter((each) => !waiting.includes(each));
+    const isWaiting = (each: ObservedInstance) => each.state === 'pending' && plan.isCurrent(each);
+    const waiting = plan.active().filter(isWaiting);
+    const placed = this.#counted().filter((each) => !isWaiting(each));
     const failed = plan.all.filter((each) => each.state === 'failed' && plan.isFallback(each));
     const due = failed.filter((each) => plan.isDue(each));
     const intact = placed.filter((each) => each !== this.#unhealthy && !each.instance.failure);
@@ -311,12 +312,16 @@ class ReplicatedPlanner {
     if (findHold(state, state.tasks.get(id) as TaskEntry, nowMs) !== null) return false;
     if (nowMs - createdAt < (nodeId === null ? PATIENCE_MS : NODE_PATIENCE_MS)) return false;
     if (nodeId === null ? zone === null : !plan.isSingleWriter) return nodeId !== null;
-    const spread = this.#count([], version);
-    // A single writer is always pinned to a node, so it is placed again only if another has room.
-    if (plan.isSingleWriter)
-      spread.exclude(new Set([...dataNodeIds, ...plan.live().map((other) => other.nodeId)]));
-    if (zone !== null && !spread.feasibleZones.includes(zone)) return true;
-    return spread.findNode(new Set()) !== null;
+    let found = this.#alternatives.get(version);
+    if (found === undefined) {
+      const spread = this.#count([], version);
+      // A single writer is always pinned to a node, so it is placed again only if another has room.
+      if (plan.isSingleWriter)
+        spread.exclude(new Set([...dataNodeIds, ...plan.live().map((other) => other.nodeId)]));
+      found = { spread, hasRoom: spread.findNode(new Set()) !== null };
+      this.#alternatives.set(version, found);
+    }
+    return found.hasRoom || (zone !== null && !found.spread.feasibleZones.includes(zone));
   }
 }
 

@@ -24,6 +24,8 @@ export interface InstanceResources {
   /** Where others reach it. */
   readonly address: string;
   readonly ports: readonly PortBinding[];
+  /** It has been restarted in place. */
+  readonly isRestart?: true;
 }
 
 /** The devices and secrets that an attempt has while it runs. */

@@ -162,7 +162,7 @@ export class InstanceAttempt implements RunningAttempt {
   async #runToEnd(): Promise<ExecutionOutcome> {
     const { clock } = this.#host;
     // An adopted container reaches its executor before any stop can, because only that can stop it.
-    const resources = this.#keepResources() ?? (await this.#takeResources());
+    let resources = this.#keepResources() ?? (await this.#takeResources());
     if (this.#stopReason !== null)
       return createOutcome(stoppedState(this.#stopReason), {
         error: `${formatStopReason(this.#stopReason, 0)} before it was started`,
@@ -177,6 +177,8 @@ export class InstanceAttempt implements RunningAttempt {
       const reason = outcome.result.error ?? 'it ended with exit code 0';
       if (!(await this.#shouldRestart(reason, backoffMs))) return outcome;
       this.#restarts++;
+      const instance = resources.instance as InstanceResources;
+      resources = { ...resources, instance: { ...instance, isRestart: true } };
       const notice = `\n[quorate: no manager responds, so it is restarted in place: ${reason}]\n`;
       this.#launch.hooks.output.write('stderr', Buffer.from(notice));
     }

@@ -656,13 +656,20 @@ export class Attempts {
 
   /** `holdsLease`: the attempt is exclusive, and its code may still run. */
   #report(assignment: Assignment, outcome: ExecutionOutcome, holdsLease = false): void {
+    const result = toReportedResult(outcome.result);
+    // An instance that never started must not bind its service to this node.
+    const isUnused =
+      assignment.instance !== undefined &&
+      outcome.state === 'released' &&
+      (result.exitCode ?? result.signal ?? null) === null;
+    const hints = isUnused ? { ...outcome, rejected: true } : outcome;
     this.#outbox.end(
       {
         taskId: assignment.taskId,
         epoch: assignment.epoch,
         state: outcome.state,
-        result: toReportedResult(outcome.result),
-        ...pickHints(holdsLease ? { lease: 'held' } : outcome),
+        result,
+        ...pickHints(holdsLease ? { lease: 'held' } : hints),
       },
       outcome.bytes,
       this.#events.prepare(assignment, outcome),

@@ -161,7 +161,8 @@ export class RolloutChecker {
     if (version !== before.service.version && target !== undefined && (isAutomatic || isManual)) {
       if (!isDeepStrictEqual(getDefinition(service), getDefinition(target)))
         fail('rollbacks', `${id} has returned to version ${version} without its settings`);
-      const expected = replicas && Math.max(target.replicas ?? 0, before.service.replicas ?? 0);
+      const kept = isAutomatic && target.replicas ? 0 : before.service.replicas;
+      const expected = replicas && Math.max(target.replicas ?? 0, kept ?? 0);
       if (replicas !== expected)
         fail('rollbacks', `${id} has ${replicas} replicas after a rollback, not ${expected}`);
       const newer = [...this.#data.versions].filter((each) => each !== version);

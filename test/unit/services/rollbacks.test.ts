@@ -93,6 +93,7 @@ t.test('a rollback neither undoes scale nor leaves fewer replicas than before', 
   for (const [before, inFile, scaled, expected] of [
     [3, 1, null, 3],
     [0, 2, null, 2],
+    [2, 4, null, 2],
     [2, 2, 4, 4],
     [3, 2, 1, 1],
     [3, 2, 2, 2],

@@ -47,6 +47,8 @@ export interface AttemptContext {
   /** Deterministic, so that the engine rejects a second container for the same attempt. */
   readonly containerName: string;
   readonly isAdoptable: boolean;
+  /** Its instance was restarted in place, so the log of this container is not all its output. */
+  readonly isRestart: boolean;
   nodeId(): string;
   /** Environment variables that the task can override. */
   readonly defaults: { readonly [name: string]: string };
@@ -242,7 +244,7 @@ export class ContainerAttempt implements RunningAttempt {
 
   /** Drives the container from its current state to its exit. Throws the engine's errors. */
   async #continue(): Promise<ExecutionOutcome> {
-    const { docker } = this.#context;
+    const { docker, isRestart } = this.#context;
     let state: ContainerState['Status'] = 'created';
     if (this.#id !== null) {
       state = (await docker.inspect(this.#id)).State.Status;
@@ -253,7 +255,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (id === null || (state === 'created' && this.#stopReason !== null))
       return this.#stoppedOutcome();
     const { copied } =
-      state === 'created' ? await this.#output.attach(id) : { copied: this.#output.resume(id) };
+      state === 'created' ? await this.#output.attach(id) : { copied: this.#output.resume(id, isRestart) };
     if (state === 'created') {
       const error = await this.#guard(id);
       if (error !== null) return exclusiveUnsupported(error);
@@ -291,12 +293,7 @@ export class ContainerAttempt implements RunningAttempt {
     const { docker } = this.#context;
     const { onStarted } = this.#hooks;
     if (onStarted === undefined) return;
-    const { Image } = await docker.inspect(id);
-    const image = await docker.inspectImage(Image).catch((error: unknown) => {
-      // An image can be deleted by force while its container runs.
-      if (error instanceof DockerApiError) return {};
-      throw error;
-    });
+    const image = await docker.inspectImage((await docker.inspect(id)).Image);
     onStarted({
       exec: (argv, signal) => docker.exec(id, argv, signal),
       imageDigest: findDigest(this.#run.image, image),

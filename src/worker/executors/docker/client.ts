@@ -168,8 +168,12 @@ export class DockerClient {
     ) as Promise<ContainerDetails>;
   }
 
+  /** Has no details if the image was deleted by force while a container uses it. */
   inspectImage(id: string): Promise<ImageDetails> {
-    return this.#request((docker) => docker.getImage(id).inspect()) as Promise<ImageDetails>;
+    return this.#request((docker) => docker.getImage(id).inspect()).catch((error: unknown) => {
+      if (error instanceof DockerApiError) return {};
+      throw error;
+    }) as Promise<ImageDetails>;
   }
 
   async rename(id: string, name: string): Promise<void> {

@@ -61,9 +61,9 @@ export class ContainerOutput {
   }
 
   /** For a container that ran without a reader. Resolves at the end, and never rejects. */
-  resume(id: string): Promise<void> {
+  resume(id: string, isPartial = false): Promise<void> {
     const signal = this.#restart();
-    return this.#markFailure(this.#resume(id, signal), signal);
+    return this.#markFailure(this.#resume(id, isPartial, signal), signal);
   }
 
   /** Marks a gap if the engine's buffer may have been full for too long after this exit. */
@@ -100,10 +100,11 @@ export class ContainerOutput {
     });
   }
 
-  async #resume(id: string, signal: AbortSignal): Promise<void> {
+  async #resume(id: string, isPartial: boolean, signal: AbortSignal): Promise<void> {
     if (this.#copiedUntil !== null)
       return this.#bridgeGap(id, 'the connection to the container engine was lost', signal);
     const isComplete =
+      !isPartial &&
       (await this.#readWholeLog(id, 'check', signal)) &&
       (await this.#readWholeLog(id, 'follow', signal)) &&
       // Read the log once more, because following it can miss the last lines before the exit.
@@ -112,7 +113,7 @@ export class ContainerOutput {
       this.markGap("the engine's log does not show whether the last line ended with a line feed");
     if (isComplete) return;
     this.#copiedUntil ??= this.#output.resumeStored();
-    return this.#bridgeGap(id, "the worker restarted, and the engine's log is full", signal);
+    return this.#bridgeGap(id, "the worker restarted, and the engine's log is incomplete", signal);
   }
 
   /** Skips what was copied before. Returns false as soon as the log may have been rotated. */

@@ -20,6 +20,7 @@ import {
   NO_ATTEMPT_RESOURCES,
   toEnvironment,
 } from '../../resources/attempt-resources.js';
+import { findDigest } from './image.js';
 import { ContainerReaper } from './reaper.js';
 import type { ContainerPolicy } from './policy.js';
 
@@ -133,6 +134,7 @@ export class ContainerExecutor implements Executor {
       labels: this.#createLabels(assignment, run, resources),
       containerName: this.#containerName(assignment),
       isAdoptable: this.#outlivesWorker(assignment),
+      isRestart: resources.instance?.isRestart === true,
       waitForEngine: () => this.#waitForEngine(),
       defaults: { ...inherited, ...(this.#options.hasGpus() ? toGpuVariables([], inherited) : {}) },
       variables: toEnvironment(resources, inherited),
@@ -268,15 +270,19 @@ export class ContainerExecutor implements Executor {
       if (assignment.leaseDuration !== undefined) return null;
       // With this name, the reaper of the earlier process does not remove it.
       await this.#docker.rename(Id, this.#containerName(assignment)).catch(() => {});
-      const { Env } = (await this.#docker.inspect(Id)).Config;
-      const env = Object.fromEntries(Env.map((each) => each.split(/=(.*)/s, 2)));
+      const { Config, Image } = await this.#docker.inspect(Id);
+      const { instance, run } = assignment as Assignment & { run: ContainerRun };
+      // A restart in place must run the same image, wherever its tag points by then.
+      const imageDigest =
+        instance?.imageDigest ?? findDigest(run.image, await this.#docker.inspectImage(Image));
+      const env = Object.fromEntries(Config.Env.map((each) => each.split(/=(.*)/s, 2)));
       // These values must be masked in its output, even if the files have changed since.
       const secrets = Object.fromEntries(
         (assignment.secrets ?? []).map((name) => [name, env[name]]),
       );
       this.#recoveredIds.set(assignment.epoch, Id);
       return {
-        assignment: { ...assignment, run: { ...(assignment.run as ContainerRun), env } },
+        assignment: { ...assignment, run: { ...run, env }, ...(instance && { instance: { ...instance, imageDigest } }) },
         ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000),
         resources: { ...resources, secrets },
       };

@@ -1,0 +1,160 @@
+/** The rules of docs/services.md where two troubles meet. */
+import t from '../../exact-tap.js';
+import type { NodeEntry } from '../../../src/cluster/state/state.js';
+import type { NodeId } from '../../../src/model/ids.js';
+import type { Service } from '../../../src/model/service.js';
+import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
+import { planService } from '../../../src/scheduler/services/reconcile.js';
+import { type FakeWorker, idsOf, nodesOf, ServiceCluster } from './helpers.js';
+
+const DATA = { source: '/srv/db', target: '/data' };
+const WRITER = { image: 'db', mounts: [DATA] };
+const SHARED = { image: 'db', mounts: [{ ...DATA, shared: true }] };
+const GLOBAL = { mode: 'global', update: { maxSurge: 0, minHealthyTime: 500 } } as const;
+const inZone = (zone: string): ServiceDefinition => ({
+  constraints: [{ label: 'zone', operator: 'in', values: [zone] }],
+});
+const isRolledBack = ({ rollout }: ServiceView): boolean => rollout.state === 'rolledBack';
+const drain = (c: ServiceCluster, id: string) => c.call('drainNode', { params: { id }, body: {} });
+const idOn = ({ instances }: ServiceView, node: string): string =>
+  instances.find(({ nodeId }) => nodeId === node)?.id as string;
+
+for (const hasCrashed of [false, true])
+  t.test(`a bad global update in an outage costs one node (crashed: ${hasCrashed})`, async (t) => {
+    const c = await ServiceCluster.open(['a', 'a', 'a']);
+    const first = idsOf(await c.deploy('api', GLOBAL));
+    for (const id of hasCrashed ? first : []) await c.crash(id);
+    const ids = idsOf(await c.settle('api'));
+    for (const id of ids) await c.setHealth(id, 'unhealthy');
+    await c.apply('api', { ...GLOBAL, command: ['slow'] });
+    await c.elapse(1000);
+    for (const id of ids) await c.setHealth(id, 'healthy');
+    await c.elapse(3000);
+    t.equal((await c.listed('api')).length, 2);
+  });
+
+t.test('a node that one bad global update has emptied counts for the next', async (t) => {
+  const c = await ServiceCluster.open(['a', 'a', 'a']);
+  await c.deploy('api', GLOBAL);
+  for (const name of ['2', '3', '4']) {
+    await c.apply('api', { ...GLOBAL, command: ['slow', name] });
+    await c.elapse(1000);
+  }
+  t.equal((await c.listed('api')).length, 2);
+});
+
+t.test('a global update that interrupts another gets the surge back', async (t) => {
+  const c = await ServiceCluster.open(['a', 'a']);
+  await c.deploy('api', { mode: 'global' });
+  await c.apply('api', { mode: 'global', command: ['serve', '2'] });
+  await c.until('api', ({ counts }) => counts.healthy === 3);
+  t.equal((await c.deploy('api', { mode: 'global', command: ['serve', '3'] })).version, 3);
+});
+
+t.test('a writer stays where its mount was last used, also while that was shared', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b']);
+  await c.deploy('db', { ...WRITER, ...inZone('a') });
+  await c.deploy('db', { image: 'db', ...inZone('b') });
+  t.strictSame(nodesOf(await c.deploy('db', WRITER)), ['w1'], 'nothing else has used it');
+  await c.deploy('db', { ...SHARED, ...inZone('b') });
+  t.strictSame(nodesOf(await c.deploy('db', WRITER)), ['w2']);
+});
+
+t.test('a mount that stops being shared binds an instance that does not serve', async (t) => {
+  for (const trouble of ['unhealthy', 'restarting', 'crash']) {
+    const c = await ServiceCluster.open(['a', 'b']);
+    const [id = ''] = idsOf(await c.deploy('db', { ...SHARED, ...inZone('b') }));
+    await c.call('pause', { body: {} });
+    await (trouble === 'crash' ? c.crash(id) : c.setHealth(id, trouble));
+    await c.apply('db', { ...WRITER, update: { minHealthyTime: 500 } });
+    await c.call('resume', { body: {} });
+    t.strictSame(nodesOf(await c.settle('db')), ['w2'], trouble);
+  }
+});
+
+t.test('a mount that has none of the data binds no node', async (t) => {
+  for (const mount of [
+    { ...DATA, readOnly: true },
+    { source: '/tmp', target: '/tmp', shared: true },
+  ]) {
+    const c = await ServiceCluster.open(['a', 'b']);
+    await c.deploy('db', { image: 'db', mounts: [mount], ...inZone('a') });
+    t.strictSame(nodesOf(await c.deploy('db', { ...WRITER, ...inZone('b') })), ['w2']);
+  }
+});
+
+t.test('a release binds a writer to its node only if it may have run', async (t) => {
+  for (const rejected of [true, false]) {
+    const c = await ServiceCluster.open(['a']);
+    const worker = c.workers.get('w1') as FakeWorker;
+    c.kill('w1');
+    await c.apply('db', WRITER);
+    const [taskId = ''] = idsOf(await c.until('db', (view) => view.instances[0]?.nodeId === 'w1'));
+    const { epoch } = await c.call('getTask', { params: { id: taskId } });
+    await c.report(worker, [{ taskId, epoch, state: 'released', rejected }]);
+    t.strictSame(c.state.services.byId.get('db')?.dataNodeIds, rejected ? [] : ['w1']);
+  }
+});
+
+t.test('an instance that cannot be replaced holds no unhealthy one back', async (t) => {
+  for (const trouble of ['unhealthy', 'crashed', 'lost']) {
+    const c = await ServiceCluster.open(['a', 'a']);
+    const update = { healthyDeadline: '2s' };
+    await c.crash(idOn(await c.deploy('db', { ...WRITER, replicas: 2, update }), 'w1'));
+    const view = await c.settle('db');
+    if (trouble === 'lost') c.kill('w1');
+    else await drain(c, 'w1');
+    if (trouble === 'unhealthy') await c.setHealth(idOn(view, 'w1'), 'unhealthy');
+    if (trouble === 'crashed') await c.crash(idOn(view, 'w1'));
+    await c.elapse(trouble === 'lost' ? 12_000 : 500);
+    await c.setHealth(idOn(view, 'w2'), 'unhealthy');
+    await c.elapse(4000);
+    t.strictSame(nodesOf(await c.get('db')), ['w2'], trouble);
+  }
+});
+
+t.test('a rollback does not keep the replicas for which the update had no room', async (t) => {
+  for (const name of ['crash', 'serve']) {
+    const c = await ServiceCluster.open(['a'], 4);
+    const ids = idsOf(await c.deploy('api', { replicas: 2 }));
+    const update = { progressDeadline: '3s', minHealthyTime: 500 };
+    await c.apply('api', { command: [name, '2'], replicas: 9, update });
+    t.strictSame(idsOf(await c.until('api', isRolledBack)), ids);
+  }
+});
+
+t.test('a rollback that lacks room ends at its deadline', async (t) => {
+  const c = await ServiceCluster.open(['a'], 2);
+  await c.deploy('api', { update: { progressDeadline: '3s' } });
+  await c.apply('api', { command: ['crash'] });
+  await c.scale('api', 3);
+  t.match(await c.until('api', isRolledBack), { state: 'degraded', counts: { available: 2 } });
+});
+
+t.test('the work of a pass does not grow with the instances that wait for a zone', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b'], 1);
+  await c.deploy('api', { spreadBy: 'zone' });
+  await c.sim.wait(c.sim.submit(c.sim.leader));
+  await c.scale('api', 50);
+  await c.elapse(6000);
+  const { assigned } = c.state.nodes.get('w1' as NodeId) as NodeEntry;
+  const walks = t.capture(assigned, 'values', assigned.values);
+  const { state } = c;
+  const context = { state, nowMs: c.sim.leader.replica.clusterMs(), outageEndedAt: 0, pausedAt: 0 };
+  const service = state.services.byId.get('api') as Service;
+  planService({ ...context, isConnected: () => true, loads: new Map() }, service);
+  t.equal(walks.calls.length, 1);
+});
+
+t.test('an instance that is restarted in place with another image is replaced', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  c.digest = `sha256:${'a'.repeat(64)}`;
+  const [taskId] = idsOf(await c.deploy('api', { image: 'web' }));
+  const worker = c.workers.get('w1') as FakeWorker;
+  const [epoch] = worker.attempts.keys();
+  const imageDigest = `sha256:${'b'.repeat(64)}`;
+  const instance = { health: 'healthy', message: null, host: 'w1', ports: {}, imageDigest };
+  await c.report(worker, [{ taskId, epoch, state: 'running', progress: null, instance }]);
+  await c.elapse(500);
+  t.not(idsOf(await c.settle('api'))[0], taskId);
+});

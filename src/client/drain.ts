@@ -54,11 +54,18 @@ export async function waitUntilDrained(
 /** Names a single writer that stays on the node, because its drain has no deadline; or null. */
 export async function findWriter(source: DrainSource, node: NodeView): Promise<string | null> {
   if (node.drainDeadline !== 0) return null;
-  for await (const task of source.listTasks({ kind: 'instance', nodeId: node.id, state: 'running' })) {
+  for await (const task of source.listTasks({
+    kind: 'instance',
+    nodeId: node.id,
+    state: 'running',
+  })) {
     const mount = findSingleWriterMount(task as Pick<TaskTemplate, 'run'>);
     if (mount === undefined) continue;
     const { mode, instances } = await source.getService(task.serviceId as string);
-    if (mode !== 'global' && instances.some(({ id, state }) => id === task.id && state !== 'stopping'))
+    if (
+      mode !== 'global' &&
+      instances.some(({ id, state }) => id === task.id && state !== 'stopping')
+    )
       return `instance ${task.id} writes to ${mount.source}, and does not move from node ${node.id}: give the drain a deadline, or run quorate services scale ${task.serviceId} 0`;
   }
   return null;

@@ -254,7 +254,10 @@ t.test(
     await t.test('also if it exits while nobody watches', { skip: NO_REGISTRY }, async (t) => {
       release('first');
       const script = `echo $RELEASE >> /data/log; ${IDLE}`;
-      await client.upsertService('app', sh('w1', script, { image, pull: 'always', ...mount('app') }));
+      await client.upsertService(
+        'app',
+        sh('w1', script, { image, pull: 'always', ...mount('app') }),
+      );
       await client.waitForService('app');
       await t.rejects(client.drain('w1', { wait: true }), {
         code: 'drainIncomplete',

@@ -8,7 +8,13 @@ import {
   type Service,
   type ServiceVersion,
 } from '../../model/service.js';
-import { hasWorked, isExempt, type ObservedInstance, observeAll, runsTheSame } from '../queries/services.js';
+import {
+  hasWorked,
+  isExempt,
+  type ObservedInstance,
+  observeAll,
+  runsTheSame,
+} from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
 
 /* How a service goes from one version to another. */
@@ -36,7 +42,9 @@ export function beginRollout({ state }: ApplyContext, id: string): Rollout {
     failures: 0,
     failure: null,
     progressAt: nowMs,
-    brokenNodeIds: [...broken].filter((each) => !isUpdating || isExempt(state, before, each)).sort(),
+    brokenNodeIds: [...broken]
+      .filter((each) => !isUpdating || isExempt(state, before, each))
+      .sort(),
   };
 }
 

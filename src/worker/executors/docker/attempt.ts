@@ -255,7 +255,9 @@ export class ContainerAttempt implements RunningAttempt {
     if (id === null || (state === 'created' && this.#stopReason !== null))
       return this.#stoppedOutcome();
     const { copied } =
-      state === 'created' ? await this.#output.attach(id) : { copied: this.#output.resume(id, isRestart) };
+      state === 'created'
+        ? await this.#output.attach(id)
+        : { copied: this.#output.resume(id, isRestart) };
     if (state === 'created') {
       const error = await this.#guard(id);
       if (error !== null) return exclusiveUnsupported(error);

@@ -282,7 +282,11 @@ export class ContainerExecutor implements Executor {
       );
       this.#recoveredIds.set(assignment.epoch, Id);
       return {
-        assignment: { ...assignment, run: { ...run, env }, ...(instance && { instance: { ...instance, imageDigest } }) },
+        assignment: {
+          ...assignment,
+          run: { ...run, env },
+          ...(instance && { instance: { ...instance, imageDigest } }),
+        },
         ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000),
         resources: { ...resources, secrets },
       };

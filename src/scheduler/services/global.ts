@@ -54,11 +54,15 @@ export function planGlobal(plan: Plan): boolean {
       .active(instances)
       .filter((each) => !plan.isCurrent(each) && each.state === 'healthy')
       .sort((a, b) => a.instance.createdAt - b.instance.createdAt);
-    for (const each of [...extra, ...doubles]) plan.stop(each, 'its node has another instance');
+    for (const each of [...extra, ...doubles.filter((one) => plan.room().fitsInstead(one))])
+      plan.stop(each, 'its node has another instance');
     for (const each of plan.active(instances)) {
       if (plan.isCurrent(each)) continue;
       const kind = each.state === 'healthy' || each.state === 'unhealthy' ? each.state : null;
-      if (!isUpdated && (kind !== null || plan.isFallback(each))) {
+      const isStandIn =
+        plan.isFallback(each) &&
+        (each.state !== 'pending' || plan.room(plan.versionOf(each)).fits(nodeId));
+      if (!isUpdated && (kind !== null || isStandIn)) {
         if (kind !== null && lacking[kind] >= maxUnavailable) continue;
         // Only time shows whether it has recovered. Then its node counts as lacking once it stops.
         const isInDoubt = kind === 'healthy' && isExempt(state, service, nodeId);

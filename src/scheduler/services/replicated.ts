@@ -60,8 +60,9 @@ class ReplicatedPlanner {
     this.#desired = this.#isExclusive ? Math.min(1, replicas) : replicas;
     this.#isHopeless =
       canFallBack && replicas > 0 && !fitsSomeNode(context.state, service.id, spec);
-    const before = this.#isHopeless && !isExclusive(fallback as ServiceVersion);
-    this.#strength = Math.max(this.#desired, (before && fallback?.settings.replicas) || 0);
+    const old = this.#isHopeless && !isExclusive(fallback as ServiceVersion) ? fallback : null;
+    const before = old && (old.settings.replicas ?? this.#count([], old).nodeCount);
+    this.#strength = Math.max(this.#desired, before ?? 0);
   }
 
   run(): boolean {

@@ -51,6 +51,30 @@ t.test('a global update that interrupts another gets the surge back', async (t) 
   t.equal((await c.deploy('api', { mode: 'global', command: ['serve', '3'] })).version, 3);
 });
 
+t.test('a node that has never had room does not roll a global update back', async (t) => {
+  const c = await ServiceCluster.open(['a', 'a'], 2);
+  await c.deploy('filler', { resources: { slots: 2 } });
+  await c.apply('api', GLOBAL);
+  await c.elapse(2000);
+  await c.apply('api', { ...GLOBAL, command: ['serve', '2'] });
+  const view = await c.until('api', ({ rollout }) => rollout.state !== 'progressing');
+  t.strictSame([view.version, view.rollout.state], [2, 'complete']);
+});
+
+t.test('a change of mode that fits nowhere stops nothing', async (t) => {
+  for (const [before, after] of [
+    [GLOBAL, { replicas: 1 }],
+    [GLOBAL, { exclusive: true }],
+    [{ replicas: 4 }, GLOBAL],
+  ] as const) {
+    const c = await ServiceCluster.open(['a', 'a']);
+    const ids = idsOf(await c.deploy('api', before));
+    await c.apply('api', { ...after, resources: { memory: '256GiB' } });
+    await c.elapse(2000);
+    t.strictSame(await c.listed('api'), ids);
+  }
+});
+
 t.test('a writer stays where its mount was last used, also while that was shared', async (t) => {
   const c = await ServiceCluster.open(['a', 'b']);
   await c.deploy('db', { ...WRITER, ...inZone('a') });

@@ -82,7 +82,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   const failSecond = ['sh', '-c', 'echo $QUORATE_ARRAY_INDEX; [ $QUORATE_ARRAY_INDEX != 2 ]'];
   t.match(await cli('run --id a --array 1-3 --max-parallel 2 --', ...failSecond), {
     code: 1,
-    stderr: /a:2 failed on w1/,
+    stderr: /a:2 failed on w1 after [^:]+: .*code/,
   });
   t.match((await cli('workflows a --state failed')).stdout, /\nID .*\na:2 +failed .*\n$/);
   t.match((await cli('workflows p --graph')).stdout, /^p:frames +array +3 succeeded /m);

@@ -1,15 +1,17 @@
 import { type Mutant, mutant, sim, unit } from './mutant.js';
 
 /** A rule of workflows that was once wrong, and that the reference model finds. */
-const wrongRule = (id: string, bug: string, file: string, from: string, to: string): Mutant =>
-  mutant(
-    `rule-${id}`,
-    bug,
-    `src/${file}.ts`,
-    from,
-    to,
-    unit('random workflows run and end as the model'),
-  );
+const wrongRule = (
+  id: string,
+  bug: string,
+  file: string,
+  from: string,
+  to: string,
+  test = 'random workflows run and end as the model',
+): Mutant => mutant(`rule-${id}`, bug, `src/${file}.ts`, from, to, unit(test));
+
+/** The test that names the seeds for the rules that few seeds reach. */
+const RARE = 'rare situations end as the model says';
 
 export const WORKFLOWS: readonly Mutant[] = [
   mutant(
@@ -48,6 +50,7 @@ export const WORKFLOWS: readonly Mutant[] = [
     'cluster/commands/members/keys',
     "hasRun && outcome !== 'cancelled'",
     "hasRun || outcome === 'cancelled'",
+    RARE,
   ),
   wrongRule(
     'early-cleanup',
@@ -83,6 +86,7 @@ export const WORKFLOWS: readonly Mutant[] = [
     'cluster/state/graph',
     "? 'aborted' : null;",
     "? 'aborted' : 'skipped';",
+    RARE,
   ),
   wrongRule(
     'rollback-without-run',
@@ -90,6 +94,7 @@ export const WORKFLOWS: readonly Mutant[] = [
     'model/workflow',
     "(on === 'failed' || hasRun)",
     'true',
+    RARE,
   ),
   wrongRule(
     'retention-ends-retry',

@@ -41,11 +41,13 @@ function formatMember(task: WorkflowTask): string {
     startedAt === null || finishedAt === null
       ? ''
       : ` after ${formatDuration(finishedAt - startedAt)}`;
+  const hasFailed = task.state === 'failed' && causedBy === null && task.error !== null;
+  const reason = hasFailed ? `: ${task.error?.split(/\p{Cc}/u)[0]}` : '';
   const why =
     causedBy === null
       ? `${nodeId === null ? '' : ` on ${nodeId}`}${took}`
       : ` because of ${causedBy}`;
-  return `${formatMemberId(task)} ${formatMemberState(task)}${why}${joined === null ? '' : ` as ${joined} did`}`;
+  return `${formatMemberId(task)} ${formatMemberState(task)}${why}${joined === null ? reason : ` as ${joined} did`}`;
 }
 
 interface FollowOptions {

@@ -55,7 +55,7 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
   const spaceError =
     checkTaskSpace(state, bytes, payloadBytes(spec)) ??
     checkQueueSpace(state.queues, queueOf(spec));
-  const rival = findRival(state, spec);
+  const rival = findRival(context, spec);
   // A pending task that is replaced makes room in its queue.
   const makesRoom = rival?.state === 'pending' && spaceError?.code === 'queueFull';
   const refusal = (rival && checkRival(spec, rival)) ?? (makesRoom ? null : spaceError);
@@ -67,7 +67,7 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
 /** Adds a task with dependencies, an array, or a workflow with all its members; or nothing. */
 function submitLinked(context: ApplyContext, requested: TaskSpec): Outcome {
   const { state, index } = context;
-  const rival = findRival(state, requested);
+  const rival = findRival(context, requested);
   const refusal = rival && checkRival(requested, rival);
   if (refusal !== null) return refusal;
   const specs = planLinkedTasks(context, requested, (spec) => checkDeadlines(context, spec));

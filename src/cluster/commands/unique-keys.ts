@@ -5,8 +5,8 @@ import { findOutOfScope } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
 import { workflowOf } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
-import { changeTask } from '../state/change-task.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
+import { changeTask, findEnded } from '../state/change-task.js';
+import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { cancel, type CarriedOver } from './tasks.js';
 
@@ -26,10 +26,8 @@ export interface Rival {
 }
 
 /** Returns null if `spec` has no unique key, or the key is free. */
-export function findRival(
-  { tasks, uniqueKeys, nowMs }: ClusterState,
-  spec: TaskSpec,
-): Rival | null {
+export function findRival(context: ApplyContext, spec: TaskSpec): Rival | null {
+  const { tasks, uniqueKeys, nowMs } = context.state;
   if (spec.own.unique === null) return null;
   const key = scopedKey(spec, spec.own.unique.key);
   const holder = uniqueKeys.getHolder(key, nowMs);
@@ -39,14 +37,9 @@ export function findRival(
     kind === spec.options.kind && handler === handlerOf(spec.run);
   if (retained !== null) {
     const { state, submittedRevision: revision, kind, handler } = retained;
-    return {
-      taskId: holderId,
-      state,
-      revision,
-      task: null,
-      holderId,
-      isAlike: isLike(kind, handler),
-    };
+    const ended = kind === 'workflow' ? findEnded(context, holderId) : null;
+    const isAlike = isLike(kind, handler) && (ended === null || isAlikeWorkflow(spec, ended));
+    return { taskId: holderId, state, revision, task: null, holderId, isAlike };
   }
   const task = tasks.get(uniqueKeys.getWaiter(key) ?? holderId) as TaskEntry;
   const isAlike =

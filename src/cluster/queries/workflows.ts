@@ -119,7 +119,7 @@ export function* listMembers(reader: Reader, owner: Task, from: number) {
 /** The WorkflowTask (src/protocol) of a member. */
 export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
   const isUnexpanded = task === null && state.graph.findReservation(id) !== null;
-  const last = task?.status.attempts.at(-1);
+  const last = task?.status.attempts.findLast((each) => each.assignedAt >= task.status.retriedAt);
   return {
     id,
     state: isUnexpanded ? ('pending' as const) : (task?.status.state ?? null),
@@ -131,6 +131,7 @@ export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
     handler: task && handlerOf(workflowOf(task)?.uses[0]?.run ?? task.run),
     dependsOn: (task?.own.links?.dependsOn ?? []).map(dependencyView),
     causedBy: task && getCause(task),
+    error: task?.status.result?.error?.slice(0, 200) ?? null,
     attempt: task?.status.attempt ?? 0,
     nodeId: task?.status.nodeId ?? null,
     startedAt: toDate(state, last?.startedAt ?? last?.assignedAt),

@@ -130,6 +130,7 @@ export const WorkflowTaskSchema = Type.Object({
   handler: Nullable(Type.String()),
   dependsOn: Type.Array(DependencyViewSchema),
   causedBy: CausedBy,
+  error: Nullable(Type.String({ description: 'The first 200 characters of its error' })),
   attempt: Type.Integer(),
   nodeId: Nullable(Type.String()),
   startedAt: Nullable(Type.Number({ description: 'Of its last attempt' })),

@@ -376,6 +376,13 @@ t.test('an array shares the end only of one with the same elements', async () =>
       .expect({ 'w:a:0': state });
 });
 
+t.test('a retained key of a workflow is no more alike than it was before its end', async (t) => {
+  const { product } = new Story(false).submit(step('h', {}, { ...RETAINED, size: 1 })).run('h:0');
+  const steps = [step('w:a')];
+  const task = toSpec(step('w', {}, { ...SHARED, steps }));
+  t.equal(product.send({ type: 'submit', task }).code, 'uniqueConflict');
+});
+
 t.test('an element takes nothing from a task that has reused the id of its twin', async () => {
   const story = new Story(false).submit(step('h', {}, { ...RETAINED, size: 1 })).run('h:0');
   story.product.purgeMembers(['h:0']);
@@ -519,6 +526,11 @@ t.test('a step fails if a retry makes the holder that it joined wait for it', as
       .expect({ 'w:s': 'waiting', h: 'ready' })
       .retry('x')
       .expect({ 'w:s': 'failed', x: 'failed', h: 'ready' });
+});
+
+/** Each is the first seed that finds one of the mutants `rule-*`, which the first 25 miss. */
+t.test('rare situations end as the model says', async () => {
+  for (const seed of [28, 98, 100]) compare(seed);
 });
 
 t.test('random workflows run and end as the model says', async (t) => {

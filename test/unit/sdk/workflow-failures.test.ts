@@ -356,3 +356,27 @@ t.test('a schedule cannot depend on a task that does not exist', async (t) => {
   await client.submit(toTask({ id: 'setup' }));
   t.equal((await client.upsertSchedule({ id: 's', every: '1h', task })).id, 's');
 });
+
+t.test('a step shows its error, and no start from before its retry', async (t) => {
+  const { client, failing, submit, outcomeOf } = await start(t);
+  const describe = async (): Promise<unknown[]> => {
+    const steps: unknown[] = [];
+    for await (const { state, error, startedAt } of client.workflowTasks('w'))
+      steps.push([state === 'failed' && error, startedAt !== null]);
+    return steps;
+  };
+  failing.add('w:a');
+  await submit('w', [{ id: 'a' }, { id: 'alarm', dependsOn: [on('a', 'failed')] }]);
+  t.equal(await outcomeOf('w'), 'failed failed succeeded');
+  t.strictSame(await describe(), [
+    [(await client.getTask('w:a')).result?.error, true],
+    [false, true],
+  ]);
+  failing.clear();
+  await client.retry('w');
+  t.equal(await outcomeOf('w'), 'succeeded succeeded skipped');
+  t.strictSame(await describe(), [
+    [false, true],
+    [false, false],
+  ]);
+});

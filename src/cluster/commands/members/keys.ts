@@ -33,7 +33,7 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   if (ended !== null && canShare(task, ended)) return shareEnd(context, task, ended);
   const later =
     replacesOthers(unique) && state.uniqueKeys.findLater(task, scopedKey(task, unique.key));
-  const rival = findRival(state, task);
+  const rival = findRival(context, task);
   // A retried task may find its own key, which its `ttl` has kept.
   const refusal = rival === null || rival.taskId === task.id ? null : checkRival(task, rival);
   if (rival !== null && refusal?.code === 'uniqueConflict') refuse(context, task, rival.taskId, '');

@@ -121,7 +121,7 @@ export const WORKFLOWS: readonly Mutant[] = [
     'retry-ignores-key',
     'the retry of a replaced array runs beside the holder of its key',
     'cluster/commands/retry',
-    'checkKey(state, task) ?? checkRetry',
-    '(task.own.links?.lacksKey ? null : checkKey(state, task)) ?? checkRetry',
+    'checkKey(state, task) ??',
+    '(task.own.links?.lacksKey ? null : checkKey(state, task)) ??',
   ),
 ];

@@ -88,6 +88,10 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.#changedNodes.add(node);
   }
 
+  instanceAssigned(): void {
+    this.#exclusionsVersion = -1;
+  }
+
   queueOpened(name: string | null): void {
     this.classes.unhold(name);
   }

@@ -21,7 +21,7 @@ import {
   STREAK_TTL_MS,
   streakDueAt,
 } from '../state/health.js';
-import { STREAK_BYTES } from '../state/sizes.js';
+import { goodWorkBytes, STREAK_BYTES } from '../state/sizes.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
 import { checkNodeSpace } from '../state/usage.js';
 
@@ -107,8 +107,13 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
 export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
   if (!isProbe(context.state, task, node)) return;
   for (const streak of findTripped(node, task)) {
-    // The last probe is still running, so the node may be working again.
-    const isPromising = streak.lastFailedAt < streak.lastProbeAt;
+    // While the last probe is still running, the node may be working again.
+    const isLastProbe = (each: TaskEntry): boolean =>
+      assignedAt(each) === streak.lastProbeAt &&
+      each.status.stuckAt === 0 &&
+      findTripped(node, each).includes(streak);
+    const isPromising =
+      streak.lastFailedAt < streak.lastProbeAt && [...node.assigned.values()].some(isLastProbe);
     awaitProbe(context, node, streak, isPromising ? streak.delayMs >> 2 : streak.delayMs);
   }
 }
@@ -244,7 +249,11 @@ function addGoodWork(context: ApplyContext, task: TaskEntry, node: NodeEntry): v
     setGoodWork(context, node, [...goodWork, work].slice(-MAX_GOOD_WORK));
 }
 
+/** Does nothing if there is no space for it. */
 function setGoodWork(context: ApplyContext, node: NodeEntry, goodWork: readonly string[]): void {
+  const addedBytes = goodWorkBytes(goodWork) - goodWorkBytes(node.goodWork);
+  if (checkNodeSpace(context.state, addedBytes) !== null) return;
+  context.state.usage.nodeBytes += addedBytes;
   node.goodWork = goodWork;
   save(context, node);
   if (isSuspect(findStreak(node, ALL_WORK))) rankAgain(context, node);

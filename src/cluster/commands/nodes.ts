@@ -37,7 +37,8 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   )
     return { code: 'sessionSuperseded', nodeId: command.nodeId };
   const spec: NodeSpec & Pick<Node, 'queues'> = normalizeSpec(command);
-  const existingBytes = existing === undefined ? 0 : nodeBytes(existing);
+  // A registration replaces the spec, and keeps `goodWork`.
+  const existingBytes = existing === undefined ? 0 : nodeBytes({ ...existing, goodWork: [] });
   const applyToken = (): void => {
     const token = state.access.nodeOwners.get(command.nodeId)?.token;
     spec.labels = sortedStrings(token?.labels ?? command.labels);

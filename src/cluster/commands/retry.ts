@@ -6,7 +6,8 @@ import { dequeue } from '../state/queue.js';
 import type { WorkflowEntry } from '../state/graph.js';
 import type { ClusterState, TaskEntry, ApplyContext } from '../state/state.js';
 import type { Deadline, Outcome } from '../../model/command.js';
-import type { TaskId } from '../../model/ids.js';
+import { scheduleId, type TaskId } from '../../model/ids.js';
+import { isRunOf } from '../../model/schedule.js';
 import { queueOf } from '../../model/queue.js';
 import { checkQueueSpace, isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { LinkState, Task, TaskSpec, WorkflowSpec } from '../../model/model.js';
@@ -180,6 +181,7 @@ function reopenOnRequest(context: ApplyContext, task: Task, dependents: boolean)
   const { state } = context;
   const rejection =
     checkKey(state, task) ??
+    checkOverlap(state, task) ??
     checkRetry(context, task, { steps: 0 }) ??
     reopenParent(context, task, dependents);
   if (rejection !== null) return rejection;
@@ -255,6 +257,15 @@ function checkKey({ uniqueKeys, nowMs }: ClusterState, task: Task): Outcome | nu
   return holder === task.id
     ? null
     : { code: 'uniqueConflict', taskId: task.id, key: unique.key, holder };
+}
+
+/** A run follows the present `overlap` of its schedule, although it may lack the key for that. */
+function checkOverlap({ schedules }: ClusterState, task: Task): Outcome | null {
+  const schedule = schedules.get(scheduleId(task.options.scheduleId));
+  if (schedule === undefined || !isRunOf(schedule, task)) return null;
+  const key = schedule.task.own.unique?.key;
+  const holder = schedules.findOverlapping(schedule)[0]?.id;
+  return key && holder ? { code: 'uniqueConflict', taskId: task.id, key, holder } : null;
 }
 
 function checkLinks(context: ApplyContext, task: Task, cost: Cost): Outcome | null {

@@ -201,12 +201,9 @@ export function triggerSchedule(
  * submitted under another `overlap` or to another queue. The oldest comes first.
  */
 function findKeylessRuns({ schedules }: ClusterState, schedule: Schedule): Task[] {
-  if (schedule.overlap === 'allow') return [];
   const keyOf = (spec: TaskSpec) => spec.own.unique && scopedKey(spec, spec.own.unique.key);
   const key = keyOf(schedule.task);
-  return [...(schedules.runs.get(schedule.id) ?? [])]
-    .filter((task) => isRunOf(schedule, task) && keyOf(task) !== key)
-    .sort((a, b) => a.queuedSeq - b.queuedSeq);
+  return schedules.findOverlapping(schedule).filter((task) => keyOf(task) !== key);
 }
 
 /** Cancels such runs if the schedule replaces its runs. Returns whether any is still unfinished. */

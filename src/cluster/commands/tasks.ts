@@ -239,6 +239,10 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
   addQueueUsage(state.queues, task, 1);
   chargeRateLimits(state.queues, task, state.nowMs);
   state.queues.observer?.nodeChanged(node);
+  if (task.options.kind === 'instance') {
+    state.queues.observer?.instanceAssigned();
+    context.placeable = true;
+  }
   context.events.push({
     type: 'assigned',
     kind: task.options.kind,

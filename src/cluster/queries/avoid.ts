@@ -9,7 +9,7 @@ import {
 } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { Requirements } from '../state/entries.js';
-import { canEverFit, isSuitable } from '../state/fit.js';
+import { canPlace, isSuitable, NO_LOAD } from '../state/fit.js';
 import {
   type Candidates,
   describeWork,
@@ -20,6 +20,7 @@ import {
 } from '../state/health.js';
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
+import { getInstanceLoad } from './services.js';
 
 /*
  * Decides which nodes a task avoids because they keep failing or have rejected it
@@ -99,7 +100,7 @@ export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
 
 export const hasOtherNode = (state: ClusterState, task: Task, node: NodeEntry): boolean =>
   getCandidates(state, task).some((nodes) =>
-    some(nodes, (other) => other !== node && canEverFit(other, task)),
+    some(nodes, (other) => other !== node && couldRun(state, other, task)),
   );
 
 /** Whether most of the nodes for such tasks keep failing them, which points to a shared cause. */
@@ -126,8 +127,12 @@ const hasNodeBelow = (state: ClusterState, task: AnyTask, penalty: number): bool
   getCandidates(state, task).some(
     (nodes) =>
       (getPenalty(task, anyOf(nodes)) & ~HAS_REJECTED) < penalty &&
-      some(nodes, (node) => canEverFit(node, task) && getPenalty(task, node) < penalty),
+      some(nodes, (node) => getPenalty(task, node) < penalty && couldRun(state, node, task)),
   );
+
+/** Whether the task fits once the node's jobs have ended. Its instances stay. */
+const couldRun = ({ services }: ClusterState, node: NodeEntry, task: AnyTask): boolean =>
+  canPlace(node, task, services.instances.size > 0 ? getInstanceLoad(node) : NO_LOAD);
 
 const withResources = ({ run, options }: Requirements, resources: Resources): Requirements => ({
   run,

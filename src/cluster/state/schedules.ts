@@ -82,6 +82,14 @@ export class Schedules {
     this.put({ ...(this.get(id) as Schedule), ...changes });
   }
 
+  /** The unfinished runs that a new one must not overlap, oldest first. */
+  findOverlapping(schedule: Schedule): Task[] {
+    if (schedule.overlap === 'allow') return [];
+    return [...(this.runs.get(schedule.id) ?? [])]
+      .filter((task) => isRunOf(schedule, task))
+      .sort((a, b) => a.queuedSeq - b.queuedSeq);
+  }
+
   /** Called for every new or restored task. */
   onAdded(task: Task): void {
     const { scheduleId } = task.options;

@@ -235,6 +235,8 @@ export const scheduleBytes = ({ id, trigger, task, catchUp }: ScheduleSpec): num
   valueBytes(trigger) +
   templateBytes(task);
 
+export const goodWorkBytes = (goodWork: Node['goodWork']): number => valueBytes(goodWork);
+
 export function nodeBytes({
   queues,
   labels,
@@ -242,11 +244,13 @@ export function nodeBytes({
   devices,
   secrets,
   metrics,
-}: NodeSpec & Pick<Node, 'queues'>): number {
+  goodWork = [],
+}: NodeSpec & Partial<Pick<Node, 'queues' | 'goodWork'>>): number {
   const indexed = Object.keys(labels).length + (capabilities?.handlers.length ?? 0);
   return (
     NODE_BYTES +
     valueBytes(queues) +
+    goodWorkBytes(goodWork) +
     indexed * ENTRY_BYTES +
     valueBytes(capabilities?.concurrency) +
     valueBytes([labels, capabilities?.handlers, devices, secrets, metrics])

@@ -2,16 +2,19 @@
 import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
 import { isQuick } from '../../slow.js';
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import { specFromRequest, type SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { describeTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
+import { checkNodeSpace, getNodeLimit } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
-import { nodeId } from '../../../src/model/ids.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
+import { DEFAULT_UPDATE, type Service } from '../../../src/model/service.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
+import { planService } from '../../../src/scheduler/services/reconcile.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { item, register, Replica, submit } from './helpers.js';
 
-type Fate = 'ok' | 'fail' | 'reject';
+type Fate = 'ok' | 'fail' | 'failForGood' | 'reject';
 const START = 1_000_000;
 const HANDLERS = ['work', 'other', ...Array.from({ length: 100 }, (_, i) => `h${i}`)];
 type Options = Partial<SpecRequest>;
@@ -34,7 +37,7 @@ class Fleet {
 
   constructor(nodes: number, variant: (index: number) => string = () => '', slots = 10) {
     for (let i = 0; i < nodes; i++) {
-      const capabilities = { programs: false, handlers: HANDLERS, variant: variant(i) };
+      const capabilities = { programs: true, handlers: HANDLERS, variant: variant(i) };
       const labels = { host: `n${i}` };
       this.apply(register(`n${i}`, { capacity: { slots }, capabilities, labels }));
     }
@@ -52,6 +55,36 @@ class Fleet {
     const get = typeof options === 'function' ? options : () => options;
     const first = this.state.queuedSeq + 1;
     this.apply(...Array.from({ length: count }, (_, i) => submit(`t${first + i}`, get(i))));
+    return this;
+  }
+
+  /** Starts a service whose instance takes all slots of the node, once its tasks have ended. */
+  fill(host: string): this {
+    const { run, options } = specFromRequest(
+      { run: { type: 'exec', argv: ['serve'] }, resources: { slots: 10 }, ...on(host) },
+      taskId(''),
+    );
+    const { resources, constraints } = options;
+    const task = { id: taskId(''), run, resources, constraints };
+    const id = 'web';
+    this.apply({
+      type: 'upsertService',
+      settings: { id, queue: id, replicas: 1, spreadBy: null, update: DEFAULT_UPDATE, route: null },
+      template: { task, ports: [], healthCheck: null, shutdownDelay: 0 },
+      tokenId: '',
+    });
+    const service = this.state.services.byId.get(id) as Service;
+    const context = {
+      state: this.state,
+      nowMs: this.at,
+      outageEndedAt: 0,
+      pausedAt: 0,
+      isConnected: () => true,
+      loads: new Map(),
+    };
+    const step = planService(context, service);
+    assert.ok(step);
+    this.apply({ type: 'reconcileService', id, revision: service.revision, step });
     return this;
   }
 
@@ -85,11 +118,12 @@ class Fleet {
       const node = this.state.nodes.get(nodeId);
       const task = node?.assigned.get(taskId);
       assert.ok(node && task, 'a new plan fits');
+      if (task.options.kind === 'instance') continue;
       this.starts[nodeId] = (this.starts[nodeId] ?? 0) + 1;
       const fate = this.fate(nodeId, task, this.at - START);
       const rejected = fate === 'reject';
       const end = item(taskId, task.status.epoch, fate === 'ok' ? 'succeeded' : 'failed', {
-        nonRetryable: rejected,
+        nonRetryable: rejected || fate === 'failForGood',
       });
       const items = [{ ...end, rejected }];
       const report = { type: 'report', nodeId, session: node.session, items } as const;
@@ -351,6 +385,49 @@ t.test('the only node that could run a task is not slowed', async (t) => {
   fleet.fate = () => 'ok';
   fleet.apply({ type: 'setDraining', nodeId: nodeId('n1'), draining: true });
   t.same(fleet.run(1).loads(), [10, 10], 'nor one that has become the only one');
+});
+
+t.test('a node that instances fill is no alternative to a tripped one', async (t) => {
+  const first = new Fleet(2).fill('n1').run(1);
+  first.fate = () => 'fail';
+  first.submit(100, { maxAttempts: 1 }).run(300);
+  t.equal(first.state.counts.failed, 100, 'filled from the start');
+
+  for (const maxAttempts of [1, 2]) {
+    const fleet = new Fleet(2);
+    fleet.fate = (node) => failIf(node === 'n0');
+    fleet.submit(10, on('n1')).run(1);
+    fleet.submit(maxAttempts === 1 ? 100 : 5, { maxAttempts, priority: -1 }).run(19_000);
+    const { pending } = fleet.state.counts;
+    fleet.fate = () => 'ok';
+    const loads = fleet.fill('n1').run(1100).loads();
+    t.same(loads, [Math.min(pending, 10), 1], `filled later, ${maxAttempts} attempts`);
+    t.ok(pending >= 5);
+  }
+});
+
+t.test('only a probe that still runs shortens the delay', async (t) => {
+  const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
+  fleet.fate = (node) => failIf(node === 'n0');
+  fleet.submit(600, { maxAttempts: 1 }).run(20_000);
+  fleet.fate = () => 'failForGood';
+  fleet.starts['n0'] = 0;
+  t.equal(fleet.run(60_000).starts['n0'], 5, 'one probe in 12.8 s');
+  fleet.fate = () => 'ok';
+  t.same(fleet.run(30_000).loads(), [10, 10]);
+});
+
+t.test('the work that went well on a node counts towards the limit of the nodes', async (t) => {
+  const fleet = new Fleet(1);
+  const empty = fleet.state.usage.nodeBytes;
+  const used = fleet.submit(1).run().state.usage.nodeBytes;
+  t.equal(used - empty, 32 + 'handler work'.length);
+  const { labels, capabilities } = fleet.state.nodes.get(nodeId('n0')) ?? assert.fail();
+  fleet.apply(register('n0', { labels, capabilities }));
+  t.same([fleet.state.usage.nodeBytes, fleet.restart().state.usage.nodeBytes], [used, used]);
+  fleet.state.usage.nodeBytes = getNodeLimit(fleet.state);
+  fleet.submit(1, run('other')).run();
+  t.equal(checkNodeSpace(fleet.state, 1)?.usedBytes, getNodeLimit(fleet.state), 'and no further');
 });
 
 t.test('the cluster is at full speed within seconds after an outage', async (t) => {

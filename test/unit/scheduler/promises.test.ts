@@ -109,3 +109,19 @@ t.test('a changed overlap applies to the runs that have begun', async (t) => {
     );
   }
 });
+
+t.test('a changed overlap applies to the retry of an earlier run', async (t) => {
+  for (const overlap of ['skip', 'replace'] as const) {
+    const { cluster, client } = await start(t, 4);
+    const schedule = (input: Partial<Input>, options: object) =>
+      client.schedule('s', 'work', input, { every: '1h', maxAttempts: 1, ...options });
+    await schedule({ ms: 1000, fails: true }, { overlap: 'allow' });
+    const { taskId } = await client.runSchedule('s');
+    await cluster.advance('2s');
+    await schedule({ ms: 5000 }, { overlap });
+    await client.runSchedule('s');
+    await t.rejects(client.retry(taskId), { code: 'uniqueConflict' }, overlap);
+    await cluster.advance('6s');
+    await t.resolves(client.retry(taskId));
+  }
+});

@@ -79,7 +79,8 @@ t.test(
 
     const printed: Record<string, string> = {};
     for (const { page, heading, text } of blocksIn('ts', 'js').filter(
-      ({ text }) => !/^\/\/ \w+\.ts\n/.test(text),
+      // Named files are programs. Three copies need three machines, which agent.test.ts imitates.
+      ({ text, heading }) => !/^\/\/ \w+\.m?ts\n/.test(text) && heading !== 'Three copies',
     ))
       await t.test(`${page}, ${heading}`, async () => {
         write('fragment.js', transformSync(text, { loader: 'ts' }).code);

@@ -123,7 +123,9 @@ export async function checkResults(
   context: HandlerContext,
 ): Promise<void> {
   const results = await context.results();
-  const [actual, expected] = [results.map(({ id }) => id), checker.expectResults(context.taskId)];
+  const deleted = results.filter(({ state }) => state === null).map(({ id }) => id);
+  const actual = results.map(({ id }) => id);
+  const expected = checker.expectResults(context.taskId, deleted);
   if (actual.join() !== expected.join())
     fail('results', `${context.taskId} gets the results of ${actual}, and not of ${expected}`);
   const workflow = context.taskId.split(':')[0];

@@ -41,7 +41,8 @@ export class Scheduler {
     if (!(delayMs >= 0))
       throw new RangeError(`a delay must be 0 or more, got ${delayMs} for ${label}`);
     const event: Scheduled = {
-      timeMs: this.nowMs + delayMs,
+      // A delay that is lost in rounding would let its owner wait again and again at the same time.
+      timeMs: this.nowMs + (delayMs > 0 ? Math.max(delayMs, 1e-6) : 0),
       order: this.#order++,
       owner,
       label,

@@ -127,10 +127,12 @@ export class WorkflowChecker {
   }
 
   /** The ids whose results a task gets, in order. */
-  expectResults(id: string): string[] {
+  expectResults(id: string, deleted: readonly string[]): string[] {
     const task = this.#models.get(id) as Model;
     const owner = /:\d+$/.test(id) ? (task.parent as Model) : task;
-    const leaves = (each: Model): string[] => each.members?.flatMap(leaves) ?? [each.id];
+    // A deleted array is one result, because nothing says which elements it had.
+    const leaves = (each: Model): string[] =>
+      each.members === null || deleted.includes(each.id) ? [each.id] : each.members.flatMap(leaves);
     this.stats.results++;
     return owner.dependsOn.flatMap((each) => leaves(this.#models.get(each.id) as Model));
   }

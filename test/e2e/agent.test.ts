@@ -19,7 +19,7 @@ import { silentLogger } from '../../src/logger.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { packageRoot } from '../package-root.js';
 import { sdkContract } from '../unit/sdk/contract.js';
-import { temporary, waitFor } from './cluster.js';
+import { temporary, WAIT_MS, waitFor } from './cluster.js';
 import { BLOCKS, Terminal } from './pages.js';
 
 t.setTimeout(600_000);
@@ -323,7 +323,7 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
     healthCheck: { command: ['true'] },
   };
   await client.apply({ services: { web } });
-  await client.waitForService('web');
+  await client.waitForService('web', { timeout: WAIT_MS });
   const { id } = await client.submit({ run: { type: 'exec', argv: ['sleep', '2'] } });
   await waitFor('the task', async () => (await client.getTask(id)).state !== 'pending');
   await stop('SIGTERM');
@@ -336,7 +336,10 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
     ['succeeded'],
     'tasks are still drained',
   );
-  await client.waitForService('web');
+  // Not `waitForService`: the drain may have added an instance, which then takes an hour to stop.
+  await waitFor('a healthy instance', async () =>
+    (await client.getService('web')).instances.some(({ state }) => state === 'healthy'),
+  );
 });
 
 t.test(
@@ -359,7 +362,7 @@ t.test(
       update: { minHealthyTime: 0 },
     };
     await client.apply({ services: { web } });
-    await client.waitForService('web');
+    await client.waitForService('web', { timeout: WAIT_MS });
     const container = engine.docker('ps', '-q');
     t.match(container, /^\w+\s*$/);
     for (const signal of [signalOf('RestartKillSignal'), 'SIGKILL']) {
@@ -367,7 +370,7 @@ t.test(
       t.equal(engine.docker('ps', '-q'), container, `it runs after ${signal}`);
       stop = await startCommand(terminal, flags);
       await terminal.run('quorate run -- true');
-      await client.waitForService('web');
+      await client.waitForService('web', { timeout: WAIT_MS });
       t.equal(engine.docker('ps', '-aq'), container, 'it is adopted');
     }
     await stop(signalOf('KillSignal'));

@@ -20,7 +20,7 @@ import { type FetchOptions, fetchWith } from './http.js';
 export const CLI = join(packageRoot(), 'dist/bin/quorate.js');
 const HANDLERS = join(import.meta.dirname, 'handlers.js');
 /** Only catches hangs. It is long enough that a slow machine does not reach it. */
-const WAIT_MS = 90_000;
+export const WAIT_MS = 90_000;
 const POLL_MS = 25;
 
 /** The violated guarantees, each with the affected ids. A test expects {}. */

@@ -58,9 +58,18 @@ t.test(
       mkdirSync(at(name), { recursive: true });
       return { mounts: [{ source: at(name), target: '/data' }] };
     };
-    const getInstance = async (id: string) => (await client.getService(id)).instances[0];
+    let seen = '';
+    const getInstance = async (id: string) => {
+      const { instances } = await client.getService(id);
+      seen = JSON.stringify(instances);
+      return instances[0];
+    };
     const untilState = (id: string, state: string) =>
-      waitFor(`${id} to be ${state}`, async () => (await getInstance(id))?.state === state);
+      waitFor(
+        `${id} to be ${state}`,
+        async () => (await getInstance(id))?.state === state,
+        () => seen,
+      );
     const untilWaiting = (id: string, message: RegExp) =>
       waitFor(`${id} to wait`, async () => message.test((await getInstance(id))?.message ?? ''));
     const listRunning = (): string => engine.docker('ps', '-q');
@@ -81,7 +90,8 @@ t.test(
 
     await t.test('a container outlives its worker, with all that it has', async (t) => {
       const script = `echo start $A $QUORATE_DEVICE_FPGA >> /data/log
-      until [ -e /data/crash ]; do [ -e /data/talk ] && echo $TOKEN; sleep 0.1; done; exit 3`;
+      until [ -e /data/crash ]; do [ -e /data/talk ] && echo $TOKEN; sleep 0.1; done
+      rm /data/crash; exit 3`;
       await client.upsertService(
         'kept',
         sh('w1', script, {
@@ -129,10 +139,9 @@ t.test(
       await cluster.killLeader();
       writeFileSync(at('kept', 'crash'), '');
       await waitFor('a restart in place', () => read('kept', 'log').split('\n').length > 2);
-      rmSync(at('kept', 'crash'));
       await waitFor('it to run', () => listRunning() !== '');
       await cluster.restart(1);
-      t.match(read('kept', 'log'), /^(start b=c a\n)+$/, 'with its variables');
+      t.equal(read('kept', 'log'), 'start b=c a\n'.repeat(2), 'with its variables');
       await waitFor('the report', async () => (await client.getService('kept')).failureCount > 0);
       await untilState('kept', 'healthy');
       t.match(await readLog(id), /restarted in place: exited with code 3/);

@@ -36,6 +36,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/resources',
   'e2e/restore-drill',
   'e2e/scheduling',
+  'e2e/service-config',
   'e2e/sdk',
   'e2e/services',
   'e2e/sizes',

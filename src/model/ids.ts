@@ -30,6 +30,9 @@ export function parseWorkerId(incarnation: string): string | null {
   return dot > 0 ? incarnation.slice(0, dot) : null;
 }
 
+/** In a constraint, this label stands for the id of the node. */
+export const NODE_ID_LABEL = 'node.id';
+
 /** No `_`: the kind becomes part of an environment variable's name, where `_` replaces `-`. */
 export const DEVICE_KIND_PATTERN = '^[a-z][a-z0-9-]{0,62}$';
 /** `0`, `GPU-8f6e...`, `/dev/ttyUSB0` */

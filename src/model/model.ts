@@ -460,6 +460,15 @@ export interface Capabilities {
   readonly concurrency?: { readonly [handler: string]: number };
   /** Workers with the same variant probably accept the same tasks. */
   readonly variant?: string;
+  /** What tasks may use there. A missing list allows anything. */
+  readonly allows?: {
+    /** Static ports below 1024. */
+    readonly ports?: readonly number[];
+    /** Directories, networks and users, for containers. */
+    readonly mounts?: readonly string[];
+    readonly networks?: readonly string[];
+    readonly users?: readonly string[];
+  };
 }
 
 /** What a worker declares about its node when it registers. */

@@ -1,4 +1,7 @@
-/** The parameters of a workflow and the values of a matrix (docs/workflows.md#parameters). */
+/**
+ * What is filled into a run: the parameters of a workflow and the values of a matrix
+ * (docs/workflows.md#parameters), and the references of a service (docs/services.md#references).
+ */
 import { stringifyJson } from './json-numbers.js';
 import type { Matrix, ParameterValues } from './model.js';
 
@@ -25,20 +28,39 @@ export type FillableRun = { readonly image?: string; readonly env?: ParameterVal
   readonly [Field in (typeof COMMAND_FIELDS)[number]]?: readonly string[] | null;
 };
 
-/** Fills in the image, commands and variables of a run, and adds the values as variables. */
-export function fillRun<Run extends FillableRun>(run: Run, values: ParameterValues): Run {
-  const fill = (text: string): string => fillText(text, values);
+/** Converts the words of a run's commands, and the values of its variables. */
+export function mapRunTexts<Run extends FillableRun>(
+  run: Run,
+  fill: (text: string) => string,
+): Run {
   const env = Object.entries(run.env ?? {}).map(([name, text]) => [name, fill(text)]);
   const commands = COMMAND_FIELDS.flatMap((field) =>
     run[field] == null ? [] : [[field, run[field].map(fill)]],
   );
+  return { ...run, ...Object.fromEntries(commands), env: Object.fromEntries(env) };
+}
+
+/** Fills in the image, commands and variables of a run, and adds the values as variables. */
+export function fillRun<Run extends FillableRun>(run: Run, values: ParameterValues): Run {
+  const filled = mapRunTexts(run, (text) => fillText(text, values));
   return {
-    ...run,
-    ...Object.fromEntries(commands),
-    ...(run.image !== undefined && { image: fill(run.image) }),
-    env: { ...values, ...Object.fromEntries(env) },
+    ...filled,
+    ...(run.image !== undefined && { image: fillText(run.image, values) }),
+    env: { ...values, ...filled.env },
   };
 }
+
+/** A reference of a service, such as `${ports.http}`, or its escape `$${ports.http}`. */
+export const SERVICE_REFERENCE = /\$?\$\{((?:ports|services|files)\.[\w.-]*)\}/g;
+
+/** Replaces the references of a service. One for which `resolve` has no value stays as it is. */
+export const fillReferences = (
+  text: string,
+  resolve: (name: string) => string | undefined,
+): string =>
+  text.replace(SERVICE_REFERENCE, (reference, name: string) =>
+    reference.startsWith('$$') ? reference.slice(1) : (resolve(name) ?? reference),
+  );
 
 /** The values of the element with this index. The last name changes fastest. */
 export function getCombination(matrix: Matrix, index: number): ParameterValues {

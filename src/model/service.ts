@@ -1,6 +1,6 @@
 import { withOptions } from './spec.js';
 import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
-import type { Constraint, Mount, TaskSpec, TaskTemplate } from './model.js';
+import type { Constraint, Mount, ParameterValues, TaskSpec, TaskTemplate } from './model.js';
 import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
 import { SERVICE_ROWS } from './options/service.js';
@@ -11,11 +11,42 @@ export const SERVICE_ID_PATTERN = '^[A-Za-z0-9][A-Za-z0-9-]{0,62}$';
 /** No `_`: the name becomes part of an environment variable's name, where `_` replaces `-`. */
 export const PORT_NAME_PATTERN = '^[a-z][a-z0-9-]{0,31}$';
 
-/** The worker picks a free port of its machine. */
+/** A port of the node. Unless it is static, the worker picks a free one. */
 export interface Port {
   readonly name: string;
-  /** Where a container listens; null for the number that the worker has picked. */
+  /** Where a container listens; null for the number of the node's port. */
   readonly containerPort: number | null;
+  readonly static?: number;
+  /** Absent for TCP. */
+  readonly protocol?: 'udp';
+}
+
+/** The port that checks and routes use unless they name another. */
+export const findDefaultPort = (ports: readonly Port[]): Port | undefined =>
+  ports.find(({ protocol }) => protocol === undefined);
+
+/** Lower ports need the permission of the worker. */
+export const FIRST_UNPRIVILEGED_PORT = 1024;
+
+/**
+ * For placement, a static port is a device of which each node has one. Its kind, such as `tcp/80`,
+ * is not valid for other devices.
+ */
+export const toPortKind = (port: number, protocol = 'tcp'): string => `${protocol}/${port}`;
+export const parsePortKind = (kind: string): number | null =>
+  kind[3] === '/' ? Number(kind.slice(4)) : null;
+
+/** A file that an instance finds at `target`: a text, or a secret of its worker. */
+export type InstanceFile = { readonly target: string } & (
+  | { readonly content: string; readonly secret?: never }
+  | { readonly secret: string; readonly content?: never }
+);
+
+/** What the worker adds to the run of a service. */
+export interface RunConfig {
+  /** The secret of each variable. Without it, each secret is a variable of the same name. */
+  readonly secretEnv?: ParameterValues;
+  readonly files?: readonly InstanceFile[];
 }
 
 /** Durations are milliseconds. `port` is the name of a Port. */
@@ -42,17 +73,17 @@ interface CheckTiming {
 }
 
 /** What instances are made from. A change of it replaces them. */
-export interface InstanceTemplate {
+export interface InstanceTemplate extends RunConfig {
   readonly task: TaskTemplate;
   readonly ports: readonly Port[];
-  /** null: the check of its image, else TCP on its first port, else none. */
+  /** null: the check of its image, else TCP on its default port, else none. */
   readonly healthCheck: HealthCheck | null;
   /** Milliseconds between unlisting an instance and signalling it. */
   readonly shutdownDelay: number;
 }
 
 /** What a worker needs, beside the task, to run an instance. */
-export interface InstanceOptions extends Omit<InstanceTemplate, 'task'> {
+export interface InstanceOptions extends Omit<InstanceTemplate, 'task' | keyof RunConfig> {
   readonly service: string;
   readonly version: number;
   /** It is unhealthy unless it becomes healthy within this many milliseconds of its start. */
@@ -335,7 +366,11 @@ export function toInstanceSpec(
   const constraints: Constraint[] = [...spec.options.constraints];
   if (nodeId === null && zone && spreadBy !== null)
     constraints.push({ label: spreadBy, operator: 'in', values: [zone] });
+  const ports = template.ports.flatMap((port) =>
+    port.static === undefined ? [] : [[toPortKind(port.static, port.protocol), 1]],
+  );
   return withOptions(spec, {
+    ...(ports.length > 0 && { devices: { ...spec.options.devices, ...Object.fromEntries(ports) } }),
     kind: 'instance',
     serviceId,
     pinnedNodeId: nodeId,

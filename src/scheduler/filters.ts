@@ -3,6 +3,7 @@ import {
   findQuarantinedTask,
   countDevices,
   type CheckCode,
+  getLabel,
   NODE_CHECKS,
   satisfies,
 } from '../cluster/state/fit.js';
@@ -11,6 +12,7 @@ import type { ClusterTime } from '../model/time.js';
 import type { Constraint, DeviceCounts, Resources, Task } from '../model/model.js';
 import type { NodeEntry } from '../cluster/state/state.js';
 import type { QuarantinePlan } from './quarantine.js';
+import { parsePortKind } from '../model/service.js';
 import { findOutOfScope } from '../model/scope.js';
 import { invariant } from '../model/invariant.js';
 
@@ -155,6 +157,11 @@ function describeDevices(node: NodeEntry, kind: string, needed: number): Reason 
   const offered = countDevices(node, kind);
   const free = Math.max(0, offered - (node.usedDevices.get(kind) ?? 0));
   if (needed <= free) return [];
+  const port = parsePortKind(kind);
+  if (port !== null)
+    return offered === 0
+      ? { code: 'devicesInsufficient', detail: `its worker needs --allow-port ${port}` }
+      : { code: 'devicesBusy', detail: `another instance has the port ${kind}` };
   if (needed > offered)
     return {
       code: 'devicesInsufficient',
@@ -186,8 +193,10 @@ export function formatConstraint({ label, operator, values }: Constraint): strin
   }
 }
 
-const formatLabel = ({ labels }: NodeEntry, label: string): string =>
-  Object.hasOwn(labels, label) ? `has ${label}=${labels[label]}` : `has no label ${label}`;
+function formatLabel(node: NodeEntry, label: string): string {
+  const value = getLabel(node, label);
+  return value === undefined ? `has no label ${label}` : `has ${label}=${value}`;
+}
 
 /** Why a quarantine, or a reservation for one, keeps the task off the node; or null. */
 export function findQuarantineObstacle(

@@ -15,6 +15,7 @@ import { findNodes, indexedPairs, narrowestSelector, selectNode } from '../clust
 import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
+import { NODE_ID_LABEL } from '../model/ids.js';
 import { type Constraint, NO_DEVICES, NODE_SPEC } from '../model/model.js';
 import { Branch } from './max-tree.js';
 import {
@@ -275,9 +276,12 @@ export class NodeIndex {
     const { requirements } = scope;
     const { constraints, devices, pinnedNodeId } = requirements.options;
     const { labels } = this.#state;
-    for (const { label } of constraints) if (labels.has(label)) this.#groupBy(label);
+    for (const { label } of constraints)
+      if (labels.has(label) && label !== NODE_ID_LABEL) this.#groupBy(label);
     const isExact = ({ label, operator }: Constraint): boolean =>
-      this.#labels.get(label) !== 'presence' || operator === 'exists' || operator === 'notExists';
+      (label !== NODE_ID_LABEL && this.#labels.get(label) !== 'presence') ||
+      operator === 'exists' ||
+      operator === 'notExists';
     const inexact = constraints.filter((constraint) => !isExact(constraint));
     const selector =
       pinnedNodeId === null

@@ -1,4 +1,7 @@
+import { existsSync, realpathSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
+import { resolve } from 'node:path';
+import type { Capabilities } from '../model/model.js';
 import { describeHandlers, type HandlerInfo } from './executors/handler/describe.js';
 import { isLoopback } from '../client/loopback.js';
 import type { Clock } from '../clock.js';
@@ -143,6 +146,24 @@ export function getThreadCount({ threads = availableParallelism() }: WorkerOptio
   if (!Number.isInteger(threads) || threads < 1)
     throw new RangeError(`threads: expected a whole number from 1, got ${threads}`);
   return threads;
+}
+
+/** What the worker allows, so that the managers place no instance that it would refuse. */
+export function listAllowed({
+  containers,
+  allowPorts = [],
+}: WorkerOptions): NonNullable<Capabilities['allows']> {
+  const { mounts, networks, users } = typeof containers === 'object' ? containers : ALLOW_ALL;
+  const toPaths = (path: string) => [
+    resolve(path),
+    existsSync(path) ? realpathSync(path) : resolve(path),
+  ];
+  return {
+    ...(allowPorts && { ports: allowPorts }),
+    ...(mounts && { mounts: [...new Set(mounts.flatMap(toPaths))] }),
+    ...(networks && { networks }),
+    ...(users && { users }),
+  };
 }
 
 /** Returns null if tasks may not run containers here. */

@@ -76,6 +76,8 @@ export interface WorkerOptions {
   readonly bindAddress?: string;
   /** The first and the last port for the instances of services. Default: `[20000, 32000]`. */
   readonly portRange?: readonly [first: number, last: number];
+  /** The static ports below 1024 that services may have, or null for any. Default: none. */
+  readonly allowPorts?: readonly number[] | null;
   /**
    * Leaves the process to the application, as `startAgent` does: the worker listens to no signal,
    * sets no exit code, and calls `onBlocked` instead of ending the process after `maxBlock`.
@@ -142,6 +144,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     advertise: true,
     bindAddress: true,
     portRange: true,
+    allowPorts: true,
     embedded: true,
     connection: true,
     clock: true,
@@ -159,6 +162,8 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     throw new RangeError(`bindAddress: expected an IP address, got ${bindAddress}`);
   if (portRange !== undefined && !isPortRange(portRange))
     throw new RangeError(`portRange: expected the first and the last port, got ${portRange}`);
+  if (options.allowPorts?.some((port) => !isPortRange([port, 1023])))
+    throw new RangeError(`allowPorts: expected ports below 1024, got ${options.allowPorts}`);
   checkOptions('Worker capacity', capacity, { slots: true, cpuMillis: true, memoryMiB: true });
 }
 

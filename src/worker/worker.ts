@@ -16,7 +16,12 @@ import type { CodeOwner } from './executors/handler/code-owner.js';
 import { DeviceClaims } from './resources/claims.js';
 import { ownLimits } from './resources/cgroups.js';
 import { Devices } from './resources/devices.js';
-import { createContainerExecutor, createExecutors, getThreadCount } from './create-executors.js';
+import {
+  createContainerExecutor,
+  createExecutors,
+  getThreadCount,
+  listAllowed,
+} from './create-executors.js';
 import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './task/events.js';
 import { installFaultHandlers } from './executors/handler/faults.js';
 import { findGpus, resolveGpuIds } from './resources/gpus.js';
@@ -569,9 +574,11 @@ function resolveCapacity(configured: Partial<Resources> | undefined, slots: numb
 
 function toCapabilities(
   { names, concurrency, schemas }: HandlerInfo,
-  { containers, labels }: WorkerOptions,
+  options: WorkerOptions,
 ): Omit<Capabilities, 'programs'> {
+  const { containers, labels } = options;
   return {
+    allows: listAllowed(options),
     handlers: [...names],
     variant: fingerprint([schemas, containers, labels?.['version']]),
     ...(Object.keys(concurrency).length > 0 && { concurrency }),

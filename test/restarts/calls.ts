@@ -191,7 +191,15 @@ export class Draw {
       healthyDeadline: this.one(3000, 60_000),
       progressDeadline: this.one(1000, 60_000),
     },
-    ...this.some({ ports: () => ['http'], queue: this.queue, shutdownDelay: this.duration }, 0.3),
+    ...this.some(
+      {
+        ports: () => [this.one('http', { name: 'http', static: 8080 })],
+        files: () => [{ target: '/a', content: this.one('1', '2') }],
+        queue: this.queue,
+        shutdownDelay: this.duration,
+      },
+      0.3,
+    ),
   });
 
   /** A report about the attempt. Forgets it if that is its end. */

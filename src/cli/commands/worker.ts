@@ -48,6 +48,7 @@ export interface Flags {
   allowMount?: string[];
   allowUser?: string[];
   allowNetwork?: string[];
+  allowPort?: string[];
   execUser?: string;
   maxProcesses?: string;
   dockerHost?: string;
@@ -140,6 +141,11 @@ export const createCommand = (): Command =>
     .option(
       '--allow-network <name>',
       "a network that containers may use, beside none and the engine's own; may be repeated",
+      collect,
+    )
+    .option(
+      '--allow-port <port>',
+      'a static port below 1024 that services may have; may be repeated',
       collect,
     )
     .option(
@@ -285,7 +291,11 @@ const USER = /^[\w.-]+(:[\w.-]+)?$/;
 function parseAllowFlags(
   flags: Omit<Flags, 'managers'>,
   local: boolean,
-): { readonly exec: boolean; readonly containers: false | ContainerPolicy } {
+): {
+  readonly exec: boolean;
+  readonly containers: false | ContainerPolicy;
+  readonly allowPorts: number[] | null;
+} {
   // A worker that is an instance itself would take other instances along when it is replaced.
   const { allow = findOwnInstance() === null ? undefined : ['handlers'] } = flags;
   const { allowMount, allowUser, allowNetwork } = flags;
@@ -329,7 +339,9 @@ function parseAllowFlags(
     users: allowUser ?? otherwise,
     networks: allowNetwork ?? otherwise,
   };
-  return { exec: allow?.includes('exec') ?? local, containers: containers && rules };
+  const allowPorts =
+    flags.allowPort?.map((port) => parseInteger(port, '--allow-port', 1, 1023)) ?? otherwise;
+  return { exec: allow?.includes('exec') ?? local, containers: containers && rules, allowPorts };
 }
 
 /** For `quorate config check`. */

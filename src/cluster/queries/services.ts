@@ -7,13 +7,14 @@ import {
   type Instance,
   type InstanceState,
   isAdoptable,
+  parsePortKind,
   type ServiceVersion,
   type Service,
   toInstanceSpec,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { NodeLoad, Requirements } from '../state/entries.js';
-import { addUsage, canPlace, createLoad, isSuitable } from '../state/fit.js';
+import type { NodeLoad } from '../state/entries.js';
+import { addUsage, canPlace, countDevices, createLoad, isSuitable } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /** An instance with what follows from its task. */
@@ -77,8 +78,47 @@ export const isLeaving = (node: NodeEntry | undefined): boolean =>
   node === undefined || node.state !== 'ready' || node.stopping;
 
 /** The nodes that may get new instances, if they have room. */
-export const findEligibleNodes = ({ nodes }: ClusterState, needed: Requirements): NodeEntry[] =>
-  [...nodes.values()].filter((node) => !isLeaving(node) && isSuitable(node, needed));
+export const findEligibleNodes = ({ nodes }: ClusterState, spec: TaskSpec): NodeEntry[] =>
+  [...nodes.values()].filter(
+    (node) => !isLeaving(node) && isSuitable(node, spec) && findMissingFlag(node, spec) === null,
+  );
+
+/**
+ * The flag without which the node's worker refuses the instance, such as `--allow-port 80`; or
+ * null. The worker has the last word on mounts, because only it can follow links.
+ */
+export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): string | null {
+  for (const kind in options.devices)
+    if (parsePortKind(kind) !== null && countDevices(node, kind) === 0)
+      return `--allow-port ${parsePortKind(kind)}`;
+  if (run.type !== 'container') return null;
+  const { mounts: directories, networks, users } = node.capabilities?.allows ?? {};
+  const { mounts = [], network, user } = run;
+  if (
+    network &&
+    network !== 'none' &&
+    network !== 'bridge' &&
+    networks?.includes(network) === false
+  )
+    return `--allow-network ${network}`;
+  if (user && users?.includes(user) === false) return `--allow-user ${user}`;
+  const refused = mounts.find(({ source }) =>
+    directories?.every((each) => !isWithin(source, each)),
+  );
+  return refused === undefined ? null : `--allow-mount ${refused.source}`;
+}
+
+/** Whether a path is a directory or lies below it, without a look at links. */
+export function isWithin(path: string, directory: string): boolean {
+  const split = (text: string): string[] =>
+    text.split('/').reduce<string[]>((names, name) => {
+      if (name === '..') names.pop();
+      else if (name !== '' && name !== '.') names.push(name);
+      return names;
+    }, []);
+  const names = split(path);
+  return split(directory).every((name, index) => names[index] === name);
+}
 
 /** How many instances the service should have. PERF: O(nodes) for a global one. */
 export function countDesired(state: ClusterState, service: Service): number {

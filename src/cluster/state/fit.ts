@@ -7,11 +7,14 @@ import {
   NO_SECRETS,
   type Task,
 } from '../../model/model.js';
+import { NODE_ID_LABEL } from '../../model/ids.js';
+import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../model/service.js';
 import { findOutOfScope } from '../../model/scope.js';
 
-type Labelled = Pick<NodeEntry, 'labels'>;
+type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
 
-export function getLabel({ labels }: Labelled, label: string): string | undefined {
+export function getLabel({ id, labels }: Labelled, label: string): string | undefined {
+  if (label === NODE_ID_LABEL) return id;
   // A label may be called `constructor`.
   return Object.hasOwn(labels, label) ? labels[label] : undefined;
 }
@@ -38,8 +41,17 @@ export function satisfiesAll(node: Labelled, constraints: readonly Constraint[])
 }
 
 /** How many devices of this kind the node offers. A kind may be called `constructor`. */
-export const countDevices = ({ devices }: Pick<NodeEntry, 'devices'>, kind: string): number =>
-  Object.hasOwn(devices, kind) ? (devices[kind] as readonly string[]).length : 0;
+export function countDevices(
+  { devices, capabilities }: Pick<NodeEntry, 'devices'> & Partial<Pick<NodeEntry, 'capabilities'>>,
+  kind: string,
+): number {
+  if (Object.hasOwn(devices, kind)) return (devices[kind] as readonly string[]).length;
+  const port = parsePortKind(kind);
+  if (port === null) return 0;
+  return Number(
+    port >= FIRST_UNPRIVILEGED_PORT || (capabilities?.allows?.ports?.includes(port) ?? true),
+  );
+}
 
 /** PERF: shared by loads until they count a device. Never changed. */
 const NO_COUNTS = new Map<string, number>();

@@ -1,6 +1,6 @@
 import type { RunKind, LabelIndex, NodeEntry } from './entries.js';
 import type { Constraint } from '../../model/model.js';
-import type { NodeId } from '../../model/ids.js';
+import { NODE_ID_LABEL, type NodeId } from '../../model/ids.js';
 
 /** Adds a node to the label index, which finds candidates without a scan of all nodes. */
 export function addLabels(index: LabelIndex, node: NodeEntry): void {
@@ -18,8 +18,7 @@ function add(index: LabelIndex, label: string, value: string, node: NodeEntry): 
   else nodes.add(node);
 }
 
-/** The index also has the id and the handlers of a node, under keys that are no valid labels. */
-const NODE_ID = '\0id';
+/** The index also has the handlers of a node, under a key that is no valid label. */
 const HANDLER = '\0handler';
 const ANY_HANDLER = '\0any';
 
@@ -29,7 +28,7 @@ export function indexedPairs({
   labels,
   capabilities,
 }: NodeEntry): [label: string, value: string][] {
-  const pairs: [string, string][] = [...Object.entries(labels), [NODE_ID, id]];
+  const pairs: [string, string][] = [...Object.entries(labels), [NODE_ID_LABEL, id]];
   for (const name of capabilities === null ? [ANY_HANDLER] : capabilities.handlers)
     pairs.push([HANDLER, name]);
   return pairs;
@@ -49,7 +48,7 @@ function select(index: LabelIndex, label: string, values: readonly string[]): La
 }
 
 export const selectNode = (index: LabelIndex, id: NodeId): LabelSelector =>
-  select(index, NODE_ID, [id]);
+  select(index, NODE_ID_LABEL, [id]);
 
 export const findNodes = (index: LabelIndex, { label, values }: LabelSelector): NodeEntry[] =>
   values.flatMap((value) => [...(index.get(label)?.get(value) ?? [])]);

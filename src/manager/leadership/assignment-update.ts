@@ -73,16 +73,26 @@ function withParents(
   return { ...placed, run: { ...run, env } };
 }
 
-function withInstance(assignment: Assignment, { id }: TaskSpec, services: Services): Assignment {
+function withInstance(
+  { devices: _withPorts, ...assignment }: Assignment,
+  { id }: TaskSpec,
+  services: Services,
+): Assignment {
   const { serviceId, version, imageDigest } = services.instances.get(id) as Instance;
   const service = services.byId.get(serviceId) as Service;
-  const { task: _, ...options } = getVersion(service, version).template;
+  const { task, ports, healthCheck, shutdownDelay, ...config } = getVersion(
+    service,
+    version,
+  ).template;
+  const options = { ports, healthCheck, shutdownDelay };
   const { healthyDeadline } = service.update;
   return {
     ...assignment,
+    ...(task.devices && { devices: task.devices }),
+    config,
     // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
     // during the delay. The worker needs the timeout without it.
-    stopTimeout: assignment.stopTimeout - options.shutdownDelay,
+    stopTimeout: assignment.stopTimeout - shutdownDelay,
     instance: { ...options, service: serviceId, version, healthyDeadline, imageDigest },
   };
 }

@@ -24,7 +24,7 @@ const SIGNAL = text({
 });
 
 /** The names that a process can have. Some shells drop names such as `a.b`. */
-const VARIABLE_PATTERN = '^[^=\\x00-\\x1f\\x7f]{1,256}$';
+export const VARIABLE_PATTERN = '^[^=\\x00-\\x1f\\x7f]{1,256}$';
 
 const env = option(
   {

@@ -15,7 +15,8 @@ export const UPDATE_ROWS = {
   maxSurge: option(INSTANCES, {
     default: 1,
     description: 'How many instances may exist beyond `replicas`, without those on draining nodes',
-    defaultText: '1, or 0 if it is exclusive or has a writable mount that is not shared',
+    defaultText:
+      '1, or 0 if it is exclusive, or has a static port or a writable mount that is not shared',
   }),
   maxUnavailable: option(INSTANCES, {
     default: 0,

@@ -56,7 +56,7 @@ export const RESOURCES = object({
 });
 
 export const CONSTRAINT = object({
-  label: option(LABEL, { description: 'A label of nodes' }),
+  label: option(LABEL, { description: 'A label of nodes, or node.id for their ids' }),
   operator: option(oneOf('in', 'notIn', 'exists', 'notExists'), {
     description: 'A node without the label is in no set of values',
   }),
@@ -93,6 +93,10 @@ const BACKOFF = object({
     placeholder: 'share',
   }),
 });
+
+/** The default cap scales with the delay, so that a long backoff grows like a short one. */
+export const getDefaultMaxDelay = (delay: number): number =>
+  Math.max(BACKOFF.fields.maxDelay.default, 60 * delay);
 
 export const MAX_KEY_CHARS = 256;
 const UNIQUE = object({
@@ -144,10 +148,9 @@ export const TASK_ROWS = {
     description: 'How often it runs again after its node was lost, unless it has only one attempt',
   }),
   backoff: option(
-    // The default cap scales with the delay, so that a long backoff grows like a short one.
     adjust(BACKOFF, (backoff, { maxDelay }) =>
       maxDelay === undefined
-        ? { ...backoff, maxDelay: Math.max(backoff.maxDelay, 60 * backoff.delay) }
+        ? { ...backoff, maxDelay: getDefaultMaxDelay(backoff.delay) }
         : backoff,
     ),
     { default: {}, description: 'The waits between its attempts', traits: ['queueDefault'] },

@@ -2,6 +2,10 @@ import { type Static, Type } from 'typebox';
 import { DeviceIds, Id, Nullable, QueuePatterns, ResourcesSchema, closed } from './common.js';
 import { AttemptOutcomeSchema } from './tasks.js';
 
+const Allowed = Type.Unsafe<readonly string[]>(
+  Type.Array(Type.String({ maxLength: 4096 }), { maxItems: 10_000 }),
+);
+
 /** The types of tasks that a worker can run. */
 export const CapabilitiesSchema = Type.Object({
   programs: Type.Boolean(),
@@ -17,6 +21,17 @@ export const CapabilitiesSchema = Type.Object({
   variant: Type.Optional(
     Type.String({ maxLength: 64, description: 'The same for workers that accept the same tasks' }),
   ),
+  allows: Type.Optional(
+    Type.Partial(
+      Type.Object({
+        ports: Type.Unsafe<readonly number[]>(Type.Array(Type.Integer(), { maxItems: 1024 })),
+        mounts: Allowed,
+        networks: Allowed,
+        users: Allowed,
+      }),
+      { description: 'Static ports below 1024, and what containers may use. Missing: any' },
+    ),
+  ),
 });
 
 export const NodeViewSchema = Type.Object({
@@ -27,7 +42,7 @@ export const NodeViewSchema = Type.Object({
   capabilities: Nullable(CapabilitiesSchema),
   capacity: ResourcesSchema,
   used: ResourcesSchema,
-  /** The ids of its devices, by kind, and how many of each are in use. */
+  /** The ids of its devices, by kind, and how many of each are in use, with static ports as `tcp/80`. */
   devices: DeviceIds,
   usedDevices: Type.Record(Type.String(), Type.Integer()),
   /** The names of its secrets. */

@@ -13,7 +13,8 @@ import {
 import { MAX_IMAGE_CHARS } from '../image-name.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
-import { Id, Label, Nullable, closed } from './common.js';
+import { VARIABLE_PATTERN } from '../../model/options/run.js';
+import { Id, Label, Nullable, SecretName, closed } from './common.js';
 import {
   CHECK_ROWS,
   INSTANCE_ROWS,
@@ -24,6 +25,7 @@ import {
 import { requestFields } from './options.js';
 
 const MAX_PORTS = 16;
+const MAX_FILES = 32;
 
 const Optional = <Fields extends Record<string, TSchema>>(fields: Fields, description: string) =>
   Type.Partial(Type.Object(fields), { ...closed, description });
@@ -50,6 +52,33 @@ export const ServiceDefinitionSchema = Optional(
     ...requestFields(INSTANCE_RUN_ROWS),
     ...requestFields(INSTANCE_ROWS),
     ...requestFields(SERVICE_ROWS),
+    env: Type.Unsafe<Readonly<Record<string, string | { readonly secret: string }>>>(
+      Type.Record(
+        Type.String({ pattern: VARIABLE_PATTERN }),
+        Type.Union([Type.String(), Type.Object({ secret: SecretName }, closed)]),
+        {
+          maxProperties: 1024,
+          ...closed,
+          description: 'Environment variables: texts, which may have references, or secrets',
+        },
+      ),
+    ),
+    files: Type.Array(
+      Type.Object(
+        {
+          target: Type.String({
+            maxLength: 1024,
+            description: 'Its path in the container or, for a program, below QUORATE_FILES_DIR',
+          }),
+          content: Type.Optional(
+            Type.String({ description: 'Its text, which may have references' }),
+          ),
+          secret: Type.Optional(SecretName),
+        },
+        closed,
+      ),
+      { maxItems: MAX_FILES, description: 'Read-only files, each with a content or a secret' },
+    ),
     command: Words('The program and its arguments, or the command of the container'),
     replicas: Count(0, MAX_REPLICAS, 'How many instances. Default: as many as now, at first 1'),
     mode: Type.Enum(['replicated', 'global'], {
@@ -66,11 +95,20 @@ export const ServiceDefinitionSchema = Optional(
     ports: Type.Array(
       Type.Union([
         PortName,
-        Type.Object({ name: PortName, containerPort: Type.Optional(PortNumber) }, closed),
+        Type.Object(
+          {
+            name: PortName,
+            containerPort: Type.Optional(PortNumber),
+            static: Type.Optional(PortNumber),
+            protocol: Type.Optional(Type.Enum(['tcp', 'udp'])),
+          },
+          closed,
+        ),
       ]),
       {
         maxItems: MAX_PORTS,
-        description: 'The worker picks a free port for each name: http is QUORATE_PORT_HTTP',
+        description:
+          'Unless a port is static, the worker picks a free one. http is QUORATE_PORT_HTTP',
       },
     ),
     healthCheck: Optional(
@@ -82,7 +120,10 @@ export const ServiceDefinitionSchema = Optional(
         tcp: Type.Literal(true, { description: 'The port must accept a connection' }),
         command: Words('Must end with exit code 0. Runs in the container, if there is one'),
         disable: Type.Literal(true, { description: "No check, not even the image's" }),
-        port: Type.String({ pattern: PORT_NAME_PATTERN, description: 'Default: the first port' }),
+        port: Type.String({
+          pattern: PORT_NAME_PATTERN,
+          description: 'Default: the first TCP port',
+        }),
         ...requestFields(CHECK_ROWS),
       },
       SERVICE_ROWS.healthCheck.description,

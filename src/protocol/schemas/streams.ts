@@ -76,7 +76,12 @@ export const AssignmentSchema = Type.Object({
         service: Type.String(),
         version: Type.Integer(),
         ports: Type.Array(
-          Type.Object({ name: Type.String(), containerPort: Nullable(Type.Integer()) }),
+          Type.Object({
+            name: Type.String(),
+            containerPort: Nullable(Type.Integer()),
+            static: Type.Optional(Type.Integer()),
+            protocol: Type.Optional(Type.Literal('udp')),
+          }),
         ),
         healthCheck: Nullable(Type.Record(Type.String(), Type.Unknown())),
         healthyDeadline: Type.Integer(),
@@ -85,6 +90,11 @@ export const AssignmentSchema = Type.Object({
       },
       { description: 'Set if it is an instance of a service. Durations are milliseconds' },
     ),
+  ),
+  config: Type.Optional(
+    Type.Record(Type.String(), Type.Unknown(), {
+      description: 'For the run of a service: its files, and the secrets of its variables',
+    }),
   ),
 } satisfies Record<keyof Assignment, TSchema>);
 

@@ -1,4 +1,4 @@
-import type { InstanceOptions } from '../../model/service.js';
+import type { InstanceOptions, RunConfig } from '../../model/service.js';
 import { InstanceStatusSchema } from './services.js';
 import type { DependencyTraces } from '../handlers.js';
 import { type Static, Type } from 'typebox';
@@ -179,6 +179,8 @@ export interface Assignment extends RunOptions {
   readonly dependencyTraces?: DependencyTraces;
   /** Missing unless it is an instance of a service. */
   readonly instance?: InstanceOptions;
+  /** Missing unless its run is that of a service, whose references the worker resolves. */
+  readonly config?: RunConfig;
 }
 /**
  * A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision)

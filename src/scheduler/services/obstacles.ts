@@ -1,5 +1,6 @@
 import {
   findEligibleNodes,
+  findMissingFlag,
   isLeaving,
   type ObservedInstance,
   observeAll,
@@ -25,15 +26,21 @@ const MAX_EXPLAINED_NODES = 100;
 export const describeNodeShortage = ({ source }: Mount): string =>
   `each instance writes to ${source}, so it needs a matching node of its own: add a node, or give the mount shared: true`;
 
+function listReasons(node: NodeEntry, spec: TaskSpec): string[] {
+  const reasons = new Set(findObstacles(node, spec).map(({ detail }) => detail));
+  const flag = findMissingFlag(node, spec);
+  return [...(flag === null ? reasons : reasons.add(`its worker needs ${flag}`))];
+}
+
 /** Why an instance cannot start on the node that comes closest, among `nodes`. */
 export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue: string): string {
   const [closest] = [...nodes]
     .filter((node) => !isLeaving(node) && inScope(node.queues, queue))
     .slice(0, MAX_EXPLAINED_NODES)
-    .map((node) => ({ id: node.id, reasons: findObstacles(node, spec) }))
+    .map((node) => ({ id: node.id, reasons: listReasons(node, spec) }))
     .sort((a, b) => a.reasons.length - b.reasons.length || (a.id < b.id ? -1 : 1));
   if (closest === undefined) return 'no node is ready: start a worker';
-  const details = closest.reasons.map(({ detail }) => detail).join('; ');
+  const details = closest.reasons.join('; ');
   return `on ${closest.id}, ${details || 'the room is being freed'}`;
 }
 
@@ -92,6 +99,6 @@ export function findObstacle(
     return `instance ${pending.id} cannot start during a pause: quorate resume`;
   const node = pending.nodeId === null ? undefined : state.nodes.get(pending.nodeId);
   const advice =
-    update.maxUnavailable === 0 && isReplaceable() ? ', or set update.maxUnavailable to 1' : '';
+    update.maxUnavailable === 0 && isReplaceable() ? ', or set update.maxSurge to 0' : '';
   return `no room for instance ${pending.id}: ${explain(node ? [node] : null)}. Add a node, or ask for less${advice}`;
 }

@@ -1,4 +1,6 @@
 import type { MonotonicTime } from '../../model/time.js';
+import { fillReferences } from '../../model/parameters.js';
+import type { RunConfig } from '../../model/service.js';
 import { toGpuVariables } from './gpus.js';
 
 /** The executor must see to it that nothing of the attempt runs after `expiresAt`. */
@@ -13,6 +15,8 @@ export interface PortBinding {
   readonly name: string;
   readonly port: number;
   readonly hostPort: number;
+  /** Absent for TCP. */
+  readonly protocol?: 'udp' | undefined;
   /** The IP address at which a container engine publishes it, or null if none does. */
   readonly bindAddress: string | null;
 }
@@ -34,6 +38,8 @@ export interface AttemptResources {
   readonly devices: { readonly [kind: string]: readonly string[] };
   /** The values by name. Only the attempt gets them. */
   readonly secrets: { readonly [name: string]: string };
+  /** The contents of the files that an earlier process has given it, or else of its secret files, by target. */
+  readonly files?: ReadonlyMap<string, string>;
   /** Only for an exclusive attempt. */
   readonly lease?: AttemptLease;
   /** Only for an instance of a service. */
@@ -52,8 +58,11 @@ const toUpperName = (name: string): string => name.toUpperCase().replaceAll('-',
 export function toEnvironment(
   { devices, secrets, instance }: AttemptResources,
   inherited: NodeJS.ProcessEnv = {},
+  { secretEnv }: RunConfig = {},
 ): Record<string, string> {
-  const variables: Record<string, string> = { ...secrets };
+  const variables: Record<string, string> = secretEnv === undefined ? { ...secrets } : {};
+  for (const [name, secret] of Object.entries(secretEnv ?? {}))
+    variables[name] = secrets[secret] as string;
   for (const [kind, ids] of Object.entries(devices))
     variables[deviceVariable(kind)] = ids.join(',');
   if (instance !== undefined) {
@@ -65,4 +74,25 @@ export function toEnvironment(
   if (devices['gpu'] !== undefined)
     Object.assign(variables, toGpuVariables(devices['gpu'], inherited));
   return variables;
+}
+
+/** Where an attempt finds its files. It is empty in a container, which has them at their targets. */
+export const FILES_VARIABLE = 'QUORATE_FILES_DIR';
+
+export interface ResolvedFile {
+  readonly target: string;
+  readonly content: string;
+}
+
+/** Returns the files of a service's run, and the function that fills in its references. */
+export function resolveConfig(config: RunConfig, resources: AttemptResources, filesDir: string) {
+  const values = new Map([['files.dir', filesDir]]);
+  for (const { name, port } of resources.instance?.ports ?? [])
+    values.set(`ports.${name}`, String(port));
+  const fill = (text: string): string => fillReferences(text, (name) => values.get(name));
+  const files: ResolvedFile[] = (config.files ?? []).map(({ target, content = '' }) => ({
+    target,
+    content: resources.files?.get(target) ?? fill(content),
+  }));
+  return { fill, files };
 }

@@ -51,7 +51,10 @@ export class Secrets {
 
   /** Throws if a secret cannot be read. The error has its name and the reason, never its value. */
   read(names: readonly string[]): AttemptResources['secrets'] {
-    return Object.fromEntries(names.map((name) => [name, this.#value(name)]));
+    // Editors and `echo` end the last line.
+    return Object.fromEntries(
+      names.map((name) => [name, this.readFile(name).replace(/\r?\n$/, '')]),
+    );
   }
 
   close(): void {
@@ -59,7 +62,8 @@ export class Secrets {
     this.#timer?.cancel();
   }
 
-  #value(name: string): string {
+  /** The exact text of a secret's file. Throws like `read`. */
+  readFile(name: string): string {
     const fail = (reason: string): never => {
       throw new Error(`the secret ${name} cannot be read: ${reason}`);
     };
@@ -78,8 +82,7 @@ export class Secrets {
     if (bytes.length > MAX_SECRET_BYTES)
       fail(`it has ${bytes.length} bytes, and at most ${MAX_SECRET_BYTES} are allowed`);
     if (!isUtf8(bytes) || bytes.includes(0)) fail('it is not text: store it as base64');
-    // Editors and `echo` end the last line.
-    return bytes.toString().replace(/\r?\n$/, '');
+    return bytes.toString();
   }
 
   async #scan(): Promise<void> {

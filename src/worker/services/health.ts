@@ -2,7 +2,7 @@ import { pause } from '../../client/retry.js';
 import type { Clock } from '../../clock.js';
 import type { Endpoint } from '../../endpoint.js';
 import { SERVICE_ROWS } from '../../model/options/service.js';
-import type { HealthCheck, InstanceOptions } from '../../model/service.js';
+import { findDefaultPort, type HealthCheck, type InstanceOptions } from '../../model/service.js';
 import type { CommandRunner, StartedContainer } from '../executors/executor.js';
 import { checkHttp, checkTcp } from './checks.js';
 
@@ -26,9 +26,9 @@ export interface CheckTarget {
 /** A starting instance is checked at least this often, so that a rollout does not wait for it. */
 const STARTING_INTERVAL_MS = 500;
 
-/** The service's own check, else its image's, else TCP on its first port. */
+/** The service's own check, else its image's, else TCP on its first TCP port. */
 function chooseCheck({ options, imageCheck }: CheckTarget): HealthCheck & { startPeriod?: number } {
-  const port = options.ports[0]?.name;
+  const port = findDefaultPort(options.ports)?.name;
   const timing = SERVICE_ROWS.healthCheck.default;
   const fallback: HealthCheck =
     port === undefined ? { type: 'none' } : { ...timing, type: 'tcp', port };

@@ -25,7 +25,7 @@ import type {
 import type { Writer } from '../resources/directories.js';
 import { type DirectoryLocks, toWriter } from './directory-locks.js';
 import { watchHealth } from './health.js';
-import type { PortPool } from './ports.js';
+import { type PortPool, waitUntilFree } from './ports.js';
 
 /** What all instances of a worker share. */
 export interface InstanceHost {
@@ -201,11 +201,19 @@ export class InstanceAttempt implements RunningAttempt {
     const address = await host.getAddress();
     this.#address = address;
     const ports: PortBinding[] = [];
-    for (const { name, containerPort } of options.ports) {
+    for (const port of options.ports) {
+      const { name, containerPort, protocol } = port;
       const bindAddress = this.#isPublished ? await host.getBindAddress(address) : null;
-      const hostPort = await host.ports.take();
+      await waitUntilFree(port, bindAddress ?? address, host.clock, this.#activity.signal);
+      const hostPort = port.static ? host.ports.keep(port.static) : await host.ports.take(protocol);
       this.#ports[name] = hostPort;
-      ports.push({ name, bindAddress, hostPort, port: containerPort ?? hostPort });
+      ports.push({
+        name,
+        bindAddress,
+        hostPort,
+        port: containerPort ?? hostPort,
+        ...(protocol && { protocol }),
+      });
     }
     await host.directories.acquire(this.#writer, this.#activity.signal, (reason) =>
       this.#setHealth('waiting', reason),

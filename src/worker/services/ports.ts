@@ -1,11 +1,18 @@
 import { createSocket } from 'node:dgram';
 import { lookup } from 'node:dns/promises';
 import { once } from 'node:events';
-import { createServer } from 'node:net';
+import { createServer, isIPv6 } from 'node:net';
+import { pause } from '../../client/retry.js';
+import type { Clock } from '../../clock.js';
+import { type Port, toPortKind } from '../../model/service.js';
 import type { Random } from '../../random.js';
 
 /** Nomad's range. It lies below the ports that Linux gives to outgoing connections. */
 const DEFAULT_RANGE = [20_000, 32_000] as const;
+
+/** How often, and at which interval, a static port is tried. An engine closes ports with a delay. */
+const STATIC_TRIES = 20;
+const STATIC_RETRY_MS = 250;
 
 /** Hands out free ports in turn, so that a proxy with an old list does not reach a new instance. */
 export class PortPool {
@@ -20,7 +27,7 @@ export class PortPool {
   }
 
   /** Rejects if no port of the range is free. */
-  async take(): Promise<number> {
+  async take(protocol?: Port['protocol']): Promise<number> {
     // Several workers on one machine begin at different ports.
     this.#next ??= this.#random.uint32();
     const [first, last] = this.#range;
@@ -29,13 +36,13 @@ export class PortPool {
       const port = first + (this.#next++ % count);
       if (this.#inUse.has(port)) continue;
       this.#inUse.add(port);
-      if (await canListen(port)) return port;
+      if ((await tryListen(port, protocol)) === null) return port;
       this.#inUse.delete(port);
     }
     throw new Error(`no port from ${first} to ${last} is free: widen the worker's --port-range`);
   }
 
-  /** For a container that an earlier process of the worker has started. */
+  /** For a static port, or a container that an earlier process of the worker has started. */
   keep(port: number): number {
     this.#inUse.add(port);
     return port;
@@ -46,12 +53,36 @@ export class PortPool {
   }
 }
 
-function canListen(port: number): Promise<boolean> {
+/** Returns the code of the error, or null if the port was free. */
+function tryListen(
+  port: number,
+  protocol: Port['protocol'],
+  host?: string,
+): Promise<string | null> {
   return new Promise((resolve) => {
-    const server = createServer((socket) => socket.destroy());
-    server.once('error', () => resolve(false));
-    server.listen(port, () => server.close(() => resolve(true)));
+    const socket =
+      protocol === 'udp'
+        ? createSocket(isIPv6(host ?? '') ? 'udp6' : 'udp4').bind(port, host)
+        : createServer((connection) => connection.destroy()).listen(port, host);
+    const close = (code: string | null) => socket.close(() => resolve(code));
+    socket.once('error', ({ code = '' }: NodeJS.ErrnoException) => close(code));
+    socket.once('listening', () => close(null));
   });
+}
+
+/** Rejects if another process keeps the port, which would pass the checks in the instance's place. */
+export async function waitUntilFree(
+  { static: port, protocol }: Port,
+  host: string,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<void> {
+  for (let tries = 1; port !== undefined && !signal.aborted; tries++) {
+    if ((await tryListen(port, protocol, host)) !== 'EADDRINUSE') return;
+    if (tries === STATIC_TRIES)
+      throw new Error(`another process has the port ${toPortKind(port, protocol)} of this node`);
+    await pause(clock, STATIC_RETRY_MS, signal);
+  }
 }
 
 /** The IP address of this machine that others reach under its advertised name or address. */

@@ -97,7 +97,7 @@ export interface AttemptsOptions {
   readonly logger: Logger;
   readonly devices: Devices;
   /** Returns null if this worker has no secrets. */
-  readonly secrets: () => Pick<Secrets, 'read'> | null;
+  readonly secrets: () => Pick<Secrets, 'read' | 'readFile'> | null;
   /** Called when the worker offers other devices than before. */
   readonly onDevicesChanged: () => void;
   readonly resultSource: () => ResultSource;
@@ -146,7 +146,7 @@ export class Attempts {
   readonly #byTask = new TransientMap<string, Attempt>();
   readonly #rateGuard = new RateGuard();
   readonly #devices: Devices;
-  readonly #secrets: () => Pick<Secrets, 'read'> | null;
+  readonly #secrets: () => Pick<Secrets, 'read' | 'readFile'> | null;
   readonly #onDevicesChanged: () => void;
   readonly #resultSource: () => ResultSource;
   readonly #instanceHost: InstanceHost;
@@ -574,16 +574,21 @@ export class Attempts {
 
   /** Reads the attempt's secrets. Returns a failure if one is missing, otherwise null. */
   #readSecrets(attempt: Attempt): ExecutionOutcome | null {
-    const { secrets } = attempt.assignment;
+    const { secrets, config } = attempt.assignment;
     if (secrets === undefined || secrets.length === 0) return null;
-    const source = attempt.isAdopted ? { read: () => attempt.resources.secrets } : this.#secrets();
-    if (source === null)
+    const source = this.#secrets();
+    if (source === null && !attempt.isAdopted)
       return codedFailure(
         'secretMissing',
         `the task needs ${secrets.join(', ')}, and this worker has no secrets`,
       );
     try {
-      attempt.resources = { ...attempt.resources, secrets: source.read(secrets) };
+      if (source !== null && !attempt.isAdopted) {
+        const files = new Map<string, string>();
+        for (const { target, secret } of config?.files ?? [])
+          if (secret !== undefined) files.set(target, source.readFile(secret));
+        attempt.resources = { ...attempt.resources, secrets: source.read(secrets), files };
+      }
       attempt.mask = new SecretMask(attempt.resources.secrets);
       return null;
     } catch (error) {

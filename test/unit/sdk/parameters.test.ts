@@ -91,7 +91,6 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
   const parameters = { BRANCH: 'main', OS: 'any' };
   const flow = client.workflow('w', { parameters });
   const matrix = { OS: ['linux', 'mac'], NODE: ['20', '22', '24'] };
-  // biome-ignore lint/suspicious/noTemplateCurlyInString: a reference to a parameter
   const one = flow.add('where', undefined, { id: 'one', unique: 'deploy-${BRANCH}' });
   const test = flow.add('where', undefined, { id: 'test', array: { matrix } });
   const all = flow.add('values', undefined, { dependsOn: [test] });

@@ -47,11 +47,11 @@ t.test('an update without room says so, and goes on when there is some', async (
   await c.deploy('api', { replicas: 2 });
   const body = { services: { api: { command: ['serve', '2'] } } };
   const { changes } = await c.call('apply', { body, query: { dryRun: 'true' } });
-  t.match(changes, [{ fit: { fits: false, detail: /no room.*maxUnavailable/ } }]);
+  t.match(changes, [{ fit: { fits: false, detail: /no room.*maxSurge to 0/ } }]);
   t.equal((await c.get('api')).version, 1, 'a dry run changes nothing');
   await c.call('apply', { body });
   await c.elapse(3000);
-  t.match(await c.get('api'), { blocked: /no room.*maxUnavailable/, counts: { healthy: 2 } });
+  t.match(await c.get('api'), { blocked: /no room.*maxSurge to 0/, counts: { healthy: 2 } });
   const view = await c.deploy('api', { ...body.services.api, update: { maxUnavailable: 1 } });
   t.match(view, { blocked: null, counts: { updated: 2, total: 2 } });
 });

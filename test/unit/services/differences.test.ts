@@ -27,7 +27,6 @@ t.test('a service shows no defaults, and its versions show the same differences'
   const expected = [
     'resources.memory: (none) -> 2GiB',
     'healthCheck.http: (none) -> /',
-    'healthCheck.port: (none) -> http',
     'healthCheck.interval: (none) -> 1m',
     'shutdownDelay: 10s -> 3s',
   ];
@@ -37,6 +36,34 @@ t.test('a service shows no defaults, and its versions show the same differences'
     versions.map(({ changes }) => changes.map(formatDifference)),
     [[], expected],
   );
+});
+
+t.test('a default that follows from other fields is not shown', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const change = (api: object) => differences(c, { services: { api: { command: ['x'], ...api } } });
+  await change({});
+  const ports = [{ name: 'a', static: 8080 }, 'b'];
+  t.strictSame(await change({ ports, healthCheck: { tcp: true } }), [
+    'ports: (none) -> [{"name":"a","static":8080},"b"]',
+    'healthCheck.tcp: (none) -> true',
+  ]);
+  t.strictSame(
+    await change({ ports, healthCheck: { tcp: true, port: 'b' }, update: { maxSurge: 2 } }),
+    ['healthCheck.port: a -> b', 'update.maxSurge: 0 -> 2'],
+  );
+  const backoff = (delay: string) => ({ backoff: { delay } });
+  const apply = (delay: string) =>
+    differences(c, {
+      queues: { q: { defaults: backoff(delay) } },
+      schedules: {
+        s: { every: '1h', task: { run: { type: 'handler', name: 'h' }, ...backoff(delay) } },
+      },
+    });
+  t.notMatch((await apply('2m')).join(), /maxDelay/);
+  t.strictSame(await apply('3m'), [
+    'defaults.backoff.delay: 2m -> 3m',
+    'task.backoff.delay: 2m -> 3m',
+  ]);
 });
 
 t.test('a queue shows its durations as texts', async (t) => {

@@ -7,6 +7,7 @@ import {
   forEachId,
   withClient,
 } from '../../lib/command.js';
+import type { DefinitionFile } from '../../lib/config/definition-file.js';
 import { EXIT, ExitError, UsageError } from '../../lib/exit.js';
 import { print, printJson, printStderr } from '../../lib/output.js';
 import { sanitize } from '../../lib/text.js';
@@ -43,7 +44,8 @@ export const command = (): Command =>
 async function apply(path: string, flags: Flags): Promise<void> {
   const timeoutMs = parseRolloutFlags(flags);
   const { DefinitionFile } = await import('../../lib/config/definition-file.js');
-  const file = new DefinitionFile(path);
+  const { ManifestSchema } = await import('../../../protocol/schemas/services.js');
+  const file = new DefinitionFile(path, { variables: process.env, schema: ManifestSchema });
   const dryRun = flags.dryRun === true;
   await withClient(flags, async (client) => {
     const { changes } = await client.apply(file.content, { dryRun }).catch((error: unknown) => {
@@ -51,7 +53,7 @@ async function apply(path: string, flags: Flags): Promise<void> {
     });
     for (const change of changes)
       if (flags.json === true) printJson(change);
-      else for (const line of formatChange(change)) print(sanitize(line));
+      else for (const line of formatChange(change, file)) print(sanitize(line));
     if (dryRun) {
       printStderr('dry run: nothing was changed');
       if (changes.some(({ fit }) => fit?.fits === false)) throw new ExitError(EXIT.failed);
@@ -68,8 +70,12 @@ async function apply(path: string, flags: Flags): Promise<void> {
 
 const MARKS = { create: '+', update: '~', none: '=' } as const;
 
-function formatChange(change: ApplyResult['changes'][number]): string[] {
-  const { kind, id, action, fields, replacesInstances, fit } = change;
+function formatChange(change: ApplyResult['changes'][number], file: DefinitionFile): string[] {
+  const { kind, id, action, replacesInstances, fit } = change;
+  const fields = change.fields.map((each) => ({
+    ...each,
+    field: file.formatField([`${kind}s`, id], each.field),
+  }));
   const remark =
     action === 'none'
       ? ' (unchanged)'

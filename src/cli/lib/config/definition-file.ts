@@ -1,7 +1,10 @@
 /** The one reader of the files that define workflows, services, queues and schedules. */
-import { readFileSync } from 'node:fs';
+import { isUtf8 } from 'node:buffer';
+import { readFileSync, statSync } from 'node:fs';
+import { dirname, resolve } from 'node:path';
 import { type FieldPath, formatFieldProblem, QuorateError } from '../../../protocol/errors.js';
 import { UsageError } from '../exit.js';
+import { fillVariables, findDeferred, toFieldType } from './variables.js';
 import { isMap, isScalar, YamlFile } from './yaml.js';
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -15,6 +18,10 @@ const DATA_FIELDS = ['input', 'devices'];
 const SECTIONS = ['services', 'queues', 'schedules'];
 /** A line that a shell would only split at its spaces. `A=1 program` would set a variable. */
 const PLAIN_WORDS = /^(?!\S*=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
+/** Within a word, a variable never adds a word. */
+const VARIABLE = /\$\{[\w.:+?/@=,-]+\}/g;
+/** The manager has a lower limit. This one keeps a wrong path from filling the memory. */
+const MAX_SOURCE_BYTES = 1 << 20;
 const COMMAND_EXAMPLE = '[program, argument, ...]';
 
 const isFields = (value: unknown): value is Fields =>
@@ -25,15 +32,23 @@ const mapFields = (value: unknown, convert: (field: unknown, key: string) => unk
     ? Object.fromEntries(Object.entries(value).map(([key, field]) => [key, convert(field, key)]))
     : value;
 
+/** What the file of `apply` needs beyond that of a workflow. */
+interface ManifestContext {
+  readonly variables: NodeJS.ProcessEnv;
+  readonly schema: object;
+}
+
 /** A file in YAML or JSON. Only its commands are checked here; the manager checks the rest. */
 export class DefinitionFile {
   /** The content as the API takes it. */
   readonly content: Fields;
   readonly #name: string;
   readonly #yaml: YamlFile;
+  readonly #manifest: ManifestContext | undefined;
 
   /** `-` is stdin. Throws UsageError. */
-  constructor(path: string) {
+  constructor(path: string, manifest?: ManifestContext) {
+    this.#manifest = manifest;
     this.#name = path === '-' ? 'stdin' : path;
     this.#yaml = new YamlFile(
       readText(path),
@@ -42,11 +57,55 @@ export class DefinitionFile {
     const content = this.#yaml.toJson();
     if (!isFields(content))
       throw this.errorAt([], 'expected the tasks of a workflow, or services, queues or schedules');
-    this.content = mapFields(content, (section, name) =>
+    const converted = mapFields(content, (section, name) =>
       SECTIONS.includes(name)
         ? mapFields(section, (each, id) => this.#convertDefinition(each, [name, id]))
         : this.#convertField(section, [], name),
     ) as Fields;
+    this.content = manifest
+      ? (this.#fill(converted, [], converted, manifest) as Fields)
+      : converted;
+  }
+
+  /** The name that a field of `content` has in the file, such as `run` for `command`. */
+  formatField(section: FieldPath, field: string): string {
+    return this.#find([...section, ...field.split('.')])
+      .written.slice(section.length)
+      .join('.');
+  }
+
+  /** Fills in variables after the file was parsed, so that no value can change its structure. */
+  #fill(value: unknown, path: FieldPath, root: Fields, manifest: ManifestContext): unknown {
+    const fill = (each: unknown, key: string | number) =>
+      this.#fill(each, [...path, key], root, manifest);
+    if (Array.isArray(value)) return value.map(fill);
+    if (isFields(value)) {
+      const filled = mapFields(value, fill) as Fields;
+      const isFile = path.length === 4 && path[0] === 'services' && path[2] === 'files';
+      return isFile && 'source' in filled ? this.#readSource(filled, [...path, 'source']) : filled;
+    }
+    if (typeof value !== 'string' || !value.includes('$')) return value;
+    const fail = (reason: string): never => {
+      throw this.errorAt(path, reason);
+    };
+    const scope = { variables: manifest.variables, isDeferred: findDeferred(root, path), fail };
+    return toFieldType(fillVariables(value, scope), manifest.schema, path);
+  }
+
+  /** Replaces the `source` of a service's file by its text, into which no variables are filled. */
+  #readSource({ source, ...file }: Fields, path: FieldPath): Fields {
+    try {
+      if ('content' in file || 'secret' in file)
+        throw new Error('give only one of source, content and secret');
+      const absolute = resolve(dirname(this.#name), String(source));
+      const stats = statSync(absolute);
+      const bytes = stats.isFile() && stats.size <= MAX_SOURCE_BYTES && readFileSync(absolute);
+      if (!bytes || !isUtf8(bytes))
+        throw new Error(`${source} is not a small text file: use an image or a mount`);
+      return { ...file, content: bytes.toString() };
+    } catch (error) {
+      throw this.errorAt(path, (error as Error).message);
+    }
   }
 
   /** The error for a field of `content`: `FILE:LINE: FIELD: reason`. */
@@ -120,6 +179,7 @@ export class DefinitionFile {
       const { node } = this.#find([...parent.slice(0, -1), 'run', 'type']);
       return isScalar(node) && node.value === 'handler' ? field : this.#toTexts(field, path);
     }
+    if (key === 'content' && parent[2] === 'files') return this.#toText(field, path);
     if (TEXT_MAPS.includes(key))
       return mapFields(field, (text, name) => this.#toText(text, [...path, name]));
     if (!COMMAND_FIELDS.includes(key) || isFields(field)) return this.#convert(field, path);
@@ -132,7 +192,8 @@ export class DefinitionFile {
     const line = String(this.#toText(command, path)).trim();
     if (line === '' || command === null)
       throw this.errorAt(path, `it has no command: write ${COMMAND_EXAMPLE}`);
-    if (PLAIN_WORDS.test(line)) return line.split(/\s+/);
+    if (PLAIN_WORDS.test(this.#manifest ? line.replace(VARIABLE, '_') : line))
+      return line.split(/\s+/);
     throw this.errorAt(
       path,
       `no shell reads this line: write [sh, -c, ${JSON.stringify(line)}], or its words as ${COMMAND_EXAMPLE}`,
@@ -168,6 +229,7 @@ export function formatFileSchema(schema: object): string {
     const widened = mapFields(value, (field, name) =>
       COMMAND_FIELDS.includes(name) ? { anyOf: [field, command] } : field,
     );
+    if ('target' in value && 'content' in value) return { source: { type: 'string' }, ...value };
     return 'replicas' in value ? { run: command, ...(widened as Fields) } : widened;
   };
   const $schema = 'http://json-schema.org/draft-07/schema#';

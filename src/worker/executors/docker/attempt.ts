@@ -4,7 +4,7 @@ import type { Clock, Timer } from '../../../clock.js';
 import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { PortBinding } from '../../resources/attempt-resources.js';
+import type { PortBinding, ResolvedFile } from '../../resources/attempt-resources.js';
 import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
 import { jitter, systemRandom } from '../../../random.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
@@ -34,7 +34,7 @@ import { ImagePullError, pullImage } from './pull.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
 import { toWorkflowVariables, writeResults } from '../results.js';
 import { succeedWith } from '../value-file.js';
-import { copyFiles, fetchValueFile, openResultsFile } from './results-archive.js';
+import { copyFiles, fetchValueFile, openResultsFile, putFiles } from './results-archive.js';
 
 /** What an attempt needs from its executor. */
 export interface AttemptContext {
@@ -57,6 +57,9 @@ export interface AttemptContext {
   /** Environment variables for its devices and secrets. */
   readonly variables: { readonly [name: string]: string };
   readonly ports: readonly PortBinding[];
+  readonly files: readonly ResolvedFile[];
+  /** Fills in the references of a service. */
+  fill(text: string): string;
   /** null unless the attempt is exclusive. */
   readonly watchdog: Watchdog | null;
   /** Resolves when the engine responds again. */
@@ -284,7 +287,9 @@ export class ContainerAttempt implements RunningAttempt {
       if (results !== null)
         this.#resultVariables = await writeResults(this.#assignment, this.#hooks, results.fd);
       this.#id ??= await this.#create();
-      if (this.#id !== null && this.#assignment.instance === undefined)
+      if (this.#id === null) return;
+      await putFiles(this.#context.docker, this.#id, this.#context.files);
+      if (this.#assignment.instance === undefined)
         await copyFiles(this.#context.docker, this.#id, results);
     } finally {
       await results?.close();
@@ -297,7 +302,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (onStarted === undefined) return;
     const image = await docker.inspectImage((await docker.inspect(id)).Image);
     onStarted({
-      exec: (argv, signal) => docker.exec(id, argv, signal),
+      exec: (argv, signal) => docker.exec(id, argv.map(this.#context.fill), signal),
       imageDigest: findDigest(this.#run.image, image),
       healthCheck: findHealthCheck(image),
     });
@@ -400,10 +405,11 @@ export class ContainerAttempt implements RunningAttempt {
     const memory =
       Math.max(memoryMiB || this.#context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
     const bindings: Record<string, object[]> = {};
-    for (const { port, bindAddress, hostPort } of this.#context.ports) {
+    for (const { port, protocol = 'tcp', bindAddress, hostPort } of this.#context.ports) {
       if (bindAddress === null) continue;
       const binding = { HostIp: bindAddress, HostPort: String(hostPort) };
-      bindings[`${port}/tcp`] = [...(bindings[`${port}/tcp`] ?? []), binding];
+      const key = `${port}/${protocol}`;
+      bindings[key] = [...(bindings[key] ?? []), binding];
     }
     return {
       Image: run.image,

@@ -1,6 +1,7 @@
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { ContainerRun } from '../../../model/model.js';
+import { mapRunTexts } from '../../../model/parameters.js';
 import { isAdoptable } from '../../../model/service.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
@@ -17,10 +18,13 @@ import { type AttemptContext, ContainerAttempt } from './attempt.js';
 import { DockerClient, DockerUnavailableError, type ContainerSummary } from './client.js';
 import {
   type AttemptResources,
+  FILES_VARIABLE,
   NO_ATTEMPT_RESOURCES,
+  resolveConfig,
   toEnvironment,
 } from '../../resources/attempt-resources.js';
 import { findDigest } from './image.js';
+import { fetchValueFile } from './results-archive.js';
 import { ContainerReaper } from './reaper.js';
 import type { ContainerPolicy } from './policy.js';
 
@@ -109,7 +113,7 @@ export class ContainerExecutor implements Executor {
     hooks: ExecutorHooks,
     resources: AttemptResources = NO_ATTEMPT_RESOURCES,
   ): RunningAttempt {
-    const { run, epoch } = assignment;
+    const { run, epoch, config } = assignment;
     if (run.type !== 'container')
       return {
         stop() {},
@@ -124,7 +128,11 @@ export class ContainerExecutor implements Executor {
       Object.entries(process.env).filter(([name]) => GPU_VARIABLES.includes(name)),
     ) as Record<string, string>;
     const { lease } = resources;
-    const attempt = new ContainerAttempt(assignment, run, existingId, hooks, {
+    const { fill, files } = resolveConfig(config ?? {}, resources, '');
+    const resolved = config === undefined ? run : mapRunTexts(run, fill);
+    const attempt = new ContainerAttempt(assignment, resolved, existingId, hooks, {
+      fill,
+      files,
       docker: this.#docker,
       policy,
       limits,
@@ -137,7 +145,10 @@ export class ContainerExecutor implements Executor {
       isRestart: resources.instance?.isRestart === true,
       waitForEngine: () => this.#waitForEngine(),
       defaults: { ...inherited, ...(this.#options.hasGpus() ? toGpuVariables([], inherited) : {}) },
-      variables: toEnvironment(resources, inherited),
+      variables: {
+        ...toEnvironment(resources, inherited, config),
+        ...(files.length > 0 && { [FILES_VARIABLE]: '' }),
+      },
       ports: resources.instance?.ports ?? [],
       watchdog: lease === undefined ? null : new Watchdog(assignment, lease, clock),
     });
@@ -171,13 +182,14 @@ export class ContainerExecutor implements Executor {
     return `quorate-${assignment.epoch}.${owner}`;
   }
 
-  /** They have no variables or secrets, because monitoring tools export labels. */
+  /** They have no variables, secrets or contents of files, because monitoring tools export labels. */
   #createLabels(
     assignment: Assignment,
     { env: _, ...run }: ContainerRun,
     { devices, instance }: AttemptResources,
   ): Record<string, string> {
     const { key, cluster, nodeId } = this.#options.worker;
+    const { config } = assignment;
     return {
       [WORKER]: key,
       'quorate.cluster': cluster?.id ?? '',
@@ -186,6 +198,10 @@ export class ContainerExecutor implements Executor {
       [EPOCH]: String(assignment.epoch),
       [ASSIGNMENT]: JSON.stringify({
         ...assignment,
+        config: config && {
+          ...config,
+          files: config.files?.map(({ content: _, ...file }) => file),
+        },
         // Only an instance may be started again from this.
         run: instance === undefined ? { type: run.type, image: run.image } : run,
       }),
@@ -271,15 +287,25 @@ export class ContainerExecutor implements Executor {
       // With this name, the reaper of the earlier process does not remove it.
       await this.#docker.rename(Id, this.#containerName(assignment)).catch(() => {});
       const { Config, Image } = await this.#docker.inspect(Id);
-      const { instance, run } = assignment as Assignment & { run: ContainerRun };
+      const { instance, run, config } = assignment as Assignment & { run: ContainerRun };
       // A restart in place must run the same image, wherever its tag points by then.
       const imageDigest =
         instance?.imageDigest ?? findDigest(run.image, await this.#docker.inspectImage(Image));
       const env = Object.fromEntries(Config.Env.map((each) => each.split(/=(.*)/s, 2)));
       // These values must be masked in its output, even if the files have changed since.
+      const secretEnv =
+        config?.secretEnv ??
+        Object.fromEntries((assignment.secrets ?? []).map((name) => [name, name]));
       const secrets = Object.fromEntries(
-        (assignment.secrets ?? []).map((name) => [name, env[name]]),
+        Object.entries(secretEnv).map(([name, secret]) => [secret, env[name]]),
       );
+      const files = new Map<string, string>();
+      for (const { target, secret } of config?.files ?? []) {
+        const file = await fetchValueFile(this.#docker, Id, target);
+        const content = typeof file === 'string' ? '' : Buffer.from(file).toString();
+        files.set(target, content);
+        if (secret !== undefined) secrets[secret] ??= content.trimEnd();
+      }
       this.#recoveredIds.set(assignment.epoch, Id);
       return {
         assignment: {
@@ -288,7 +314,7 @@ export class ContainerExecutor implements Executor {
           ...(instance && { instance: { ...instance, imageDigest } }),
         },
         ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000),
-        resources: { ...resources, secrets },
+        resources: { ...resources, secrets, files },
       };
     } catch (error) {
       if (error instanceof DockerUnavailableError) throw error;

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import type { Readable } from 'node:stream';
+import type { ResolvedFile } from '../../resources/attempt-resources.js';
 import { RESULTS_FILE } from '../results.js';
 import { checkValueFile, NO_VALUE, VALUE_FILE, type ValueFile } from '../value-file.js';
 import type { DockerClient } from './client.js';
@@ -14,6 +15,21 @@ export async function openResultsFile(): Promise<FileHandle> {
   return open(join(directory, RESULTS_FILE), 'wx+').finally(() =>
     rm(directory, { recursive: true }),
   );
+}
+
+/** Puts files that any user can read into a created container. */
+export async function putFiles(
+  docker: DockerClient,
+  id: string,
+  files: readonly ResolvedFile[],
+): Promise<void> {
+  if (files.length === 0) return;
+  const { default: tar } = await import('tar-stream');
+  const archive = tar.pack();
+  for (const { target, content } of files)
+    archive.entry({ name: target.slice(1), mode: 0o444 }, content);
+  archive.finalize();
+  await docker.extract(id, archive);
 }
 
 /** Puts the results, and a value file that any user can write, into a created container's root. */
@@ -38,8 +54,12 @@ export async function copyFiles(
   await docker.extract(id, archive);
 }
 
-/** Reads the value file of a container that has exited. Throws the engine's errors. */
-export async function fetchValueFile(docker: DockerClient, id: string): Promise<ValueFile> {
+/** Reads a small file of a container, by default its value file. Throws the engine's errors. */
+export async function fetchValueFile(
+  docker: DockerClient,
+  id: string,
+  path = `/${VALUE_FILE}`,
+): Promise<ValueFile> {
   const { default: tar } = await import('tar-stream');
   const readFirstEntry = (archive: Readable) =>
     new Promise<ValueFile>((resolve, reject) => {
@@ -49,5 +69,5 @@ export async function fetchValueFile(docker: DockerClient, id: string): Promise<
       entries.on('error', reject).on('finish', () => resolve(NO_VALUE));
       archive.on('error', (error) => entries.destroy(error)).pipe(entries);
     });
-  return (await docker.readArchive(id, `/${VALUE_FILE}`, readFirstEntry)) ?? NO_VALUE;
+  return (await docker.readArchive(id, path, readFirstEntry)) ?? NO_VALUE;
 }

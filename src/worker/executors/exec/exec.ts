@@ -3,6 +3,8 @@ import { userInfo } from 'node:os';
 import { isAbsolute, join } from 'node:path';
 import type { Clock, Timer } from '../../../clock.js';
 import { PROGRAM_OPTIONS, type ProgramOptions } from '../../../model/model.js';
+import { mapRunTexts } from '../../../model/parameters.js';
+import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import {
@@ -23,7 +25,9 @@ import { toTraceVariables } from '../trace-variables.js';
 import { exclusiveUnsupported, LEASE_VARIABLE, Watchdog } from '../watchdog.js';
 import {
   type AttemptResources,
+  FILES_VARIABLE,
   NO_ATTEMPT_RESOURCES,
+  resolveConfig,
   toEnvironment,
 } from '../../resources/attempt-resources.js';
 import type {
@@ -112,16 +116,14 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       { output, readResults, onStarted }: ExecutorHooks,
       allocated: AttemptResources = NO_ATTEMPT_RESOURCES,
     ): RunningAttempt {
-      const { run } = assignment;
+      const { run, config } = assignment;
       if (run.type !== 'exec')
         return finishedAttempt(failure(`exec executor: cannot run a task of type ${run.type}`));
       const settings = { ...PROGRAM_OPTIONS, ...run };
       const { lease } = allocated;
       const watchdog = lease === undefined ? null : new Watchdog(assignment, lease, options.clock);
       const variables = {
-        ...(options.hasGpus?.() === true ? toGpuVariables([], base) : null),
-        ...run.env,
-        ...(allocated === NO_ATTEMPT_RESOURCES ? null : toEnvironment(allocated, base)),
+        ...(allocated === NO_ATTEMPT_RESOURCES ? null : toEnvironment(allocated, base, config)),
         ...toTraceVariables(assignment),
         QUORATE_TASK_ID: assignment.taskId,
         QUORATE_EPOCH: String(assignment.epoch),
@@ -130,8 +132,8 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         ...(watchdog && { [LEASE_VARIABLE]: watchdog.marker }),
       };
       if (
-        [...run.argv, ...Object.entries(variables).flat(), run.cwd ?? ''].some((text) =>
-          text.includes('\0'),
+        [...run.argv, ...Object.entries({ ...run.env, ...variables }).flat(), run.cwd ?? ''].some(
+          (text) => text.includes('\0'),
         )
       )
         return finishedAttempt(
@@ -147,6 +149,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       let group: AttemptCgroup | null;
       let scratch: string;
       let resultsFile: number | undefined;
+      let resolved = run;
       try {
         const key = allocated.isCheck ? -assignment.epoch : assignment.epoch;
         group = options.limits?.create(key, resources) ?? null;
@@ -161,6 +164,12 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         scratch = scratches.create((path) => {
           if (readResults !== undefined)
             resultsFile = openSync(join(path, RESULTS_FILE), 'wx', 0o444);
+          if (config === undefined) return;
+          const directory = join(path, 'files');
+          const { fill, files } = resolveConfig(config, allocated, directory);
+          scratches.writeFiles(directory, files);
+          resolved = mapRunTexts(run, fill);
+          if (files.length > 0) Object.assign(variables, { [FILES_VARIABLE]: directory });
         });
       } catch (error) {
         if (resultsFile !== undefined) closeSync(resultsFile);
@@ -174,12 +183,14 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       const login =
         user === null ? null : { ...loginVariables(user.name), HOME: user.home ?? scratch };
       const program = {
-        argv: run.argv,
+        argv: resolved.argv,
         environment: {
           HOME: scratch,
           ...base,
           ...login,
           TMPDIR: scratch,
+          ...(options.hasGpus?.() === true ? toGpuVariables([], base) : null),
+          ...resolved.env,
           ...variables,
           ...toWorkflowVariables(assignment, scratch),
         },
@@ -189,6 +200,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         oomScoreAdj: oomScoreAdjFor(resources.memoryMiB),
         mergeOutput: settings.mergeOutput,
         groups: group?.directories ?? [],
+        bindsLowPorts: allocated.instance?.ports.some(({ port }) => port < FIRST_UNPRIVILEGED_PORT),
       } satisfies Program;
       const prepared =
         readResults &&

@@ -17,6 +17,8 @@ export interface Program {
   readonly mergeOutput: boolean;
   /** Directories of the control groups that the program joins before it starts. */
   readonly groups: readonly string[];
+  /** With a `user`: it keeps CAP_NET_BIND_SERVICE. Only a supervisor can arrange that. */
+  readonly bindsLowPorts?: boolean | undefined;
 }
 
 export type OutputStream = 'stdout' | 'stderr';

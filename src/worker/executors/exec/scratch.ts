@@ -1,13 +1,14 @@
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { lchownSync, mkdtempSync, rmdirSync } from 'node:fs';
+import { lchownSync, mkdirSync, mkdtempSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs';
 import { lstat, readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import type { Logger } from '../../../logger.js';
 import { maskDescriptors } from './descriptors.js';
 import type { ExecUser } from './exec-user.js';
+import type { ResolvedFile } from '../../resources/attempt-resources.js';
 import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.js';
 
 /**
@@ -49,6 +50,18 @@ export class ScratchDirectories {
       throw error;
     }
     return path;
+  }
+
+  /** Writes files that only the program's user can read. Call it from the `fill` of `create`. */
+  writeFiles(directory: string, files: readonly ResolvedFile[]): void {
+    for (const { target, content } of files) {
+      const path = join(directory, join('/', target));
+      mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
+      writeFileSync(path, content, { mode: 0o400 });
+    }
+    if (this.#user === null || files.length === 0) return;
+    for (const name of ['', ...readdirSync(directory, { recursive: true, encoding: 'utf8' })])
+      lchownSync(join(directory, name), this.#user.uid, this.#user.gid);
   }
 
   /** Never rejects: a failure is logged. */

@@ -13,7 +13,8 @@
 # A command is a line:
 #   run LENGTH    LENGTH bytes of fields follow, each ended by NUL: the working directory or empty;
 #                 the scratch directory; "UID GID GROUPS..." or empty; oom_score_adj; 1 if stderr
-#                 goes to stdout; the number of control groups; their directories; the number of
+#                 goes to stdout; the numbers of prctl and capset if it may bind ports below 1024,
+#                 or empty; the number of control groups; their directories; the number of
 #                 variables; NAME=VALUE...; the program; its arguments
 #   stop NUMBER   sends this signal to every process of the attempt, but later to those that read
 #                 from another one (tee, gzip)
@@ -213,14 +214,23 @@ sub switch_user {
   return $< == $uid && $> == $uid && $( == $gid && $) == $gid;
 }
 
+# Lets the next exec keep CAP_NET_BIND_SERVICE (10) and no other, as an ambient capability
+# (capabilities(7)). The saved user id is still root's, so it is still permitted. Returns success.
+sub keep_bind_capability {
+  my ($prctl, $capset) = split ' ', $_[0];
+  return 1 unless $capset && $^O eq 'linux';
+  my ($header, $sets) = (pack('Li', 0x20080522, 0), pack 'L6', (1 << 10) x 3, (0) x 3);
+  return syscall($capset + 0, $header, $sets) == 0 && syscall($prctl + 0, 47, 2, 10, 0, 0) == 0;
+}
+
 # Replaces this process with the program. Returns the step that failed, with its error in $!.
 sub exec_program {
-  my ($groups, $oom_score_adj, $directory, @argv) = @_;
+  my ($groups, $oom_score_adj, $bind_calls, $directory, @argv) = @_;
   write_file('/proc/self/oom_score_adj', $oom_score_adj);
   for (@$groups) { join_group($_) or return 'group' }
   # The worker's directory can be below one that the user may not enter.
   chdir '/' if defined $uid;
-  switch_user() or return 'user';
+  switch_user() && keep_bind_capability($bind_calls) or return 'user';
   $directory eq '' or chdir $directory or return 'chdir';
   exec { $argv[0] } @argv or return 'exec';
 }
@@ -247,7 +257,7 @@ sub clean_up_and_exit {
 }
 
 sub run {
-  (my $directory, $scratch, my ($user, $oom_score_adj, $merge, $groups, @rest)) =
+  (my $directory, $scratch, my ($user, $oom_score_adj, $merge, $bind_calls, $groups, @rest)) =
     split /\0/, $_[0], -1;
   ($uid, $gid, @gids) = split ' ', $user;
   pop @rest;
@@ -271,7 +281,7 @@ sub run {
     open STDERR, '>&', $merge ? $stdout : $stderr;
     # Perl ignores SIGFPE.
     $SIG{$_} = 'DEFAULT' for 'PIPE', 'CHLD', 'FPE';
-    my $step = exec_program(\@groups, $oom_score_adj, $directory, @rest);
+    my $step = exec_program(\@groups, $oom_score_adj, $bind_calls, $directory, @rest);
     my @failure = ($step, $! + 0);
     push @failure, describe_program($rest[0]) if $step eq 'exec';
     syswrite $responses, "failed @failure\n";

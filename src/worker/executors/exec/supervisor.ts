@@ -18,16 +18,16 @@ const ORPHANS_GRACE_S = 5;
 /** How long to wait for `ready` from a new supervisor. */
 const READY_MS = 10_000;
 
-/** The Linux syscall number of prctl(2), which makes the supervisor a subreaper. */
-const PRCTL: { readonly [arch: string]: number } = {
-  x64: 157,
-  arm64: 167,
-  arm: 172,
-  ia32: 172,
-  ppc64: 171,
-  s390x: 172,
-  riscv64: 167,
-  loong64: 167,
+/** The Linux syscall numbers of prctl(2), which makes the supervisor a subreaper, and capset(2). */
+const SYSCALLS: { readonly [arch: string]: readonly [prctl: number, capset: number] } = {
+  x64: [157, 126],
+  arm64: [167, 91],
+  arm: [172, 185],
+  ia32: [172, 185],
+  ppc64: [171, 184],
+  s390x: [172, 185],
+  riscv64: [167, 91],
+  loong64: [167, 91],
 };
 
 /** Shares all mounts but /proc with the host, so that tasks can mount and no disk is kept busy. */
@@ -149,8 +149,10 @@ export class Supervisor implements ProcessLauncher {
     this.#setRef(true);
     const { argv, environment, cwd, scratch, user, oomScoreAdj, mergeOutput, groups } = program;
     const ids = user === null ? '' : [user.uid, user.gid, ...user.groups].join(' ');
+    const calls =
+      program.bindsLowPorts && user !== null ? (SYSCALLS[process.arch]?.join(' ') ?? '') : '';
     const variables = Object.entries(environment).map(([name, value]) => `${name}=${value}`);
-    const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, groups.length, ...groups, variables.length, ...variables, ...argv].join('\0')}\0`;
+    const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, calls, groups.length, ...groups, variables.length, ...variables, ...argv].join('\0')}\0`;
     this.#stdin.write(`run ${Buffer.byteLength(body)}\n${body}`);
   }
 
@@ -257,7 +259,7 @@ export class Supervisor implements ProcessLauncher {
 
 function buildCommand({ namespace, maxOpenFiles }: SupervisorOptions): string[] {
   const linux = process.platform === 'linux';
-  const prctl = namespace || !linux ? 0 : PRCTL[process.arch];
+  const prctl = namespace || !linux ? 0 : SYSCALLS[process.arch]?.[0];
   if (prctl === undefined)
     throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
   const wrapper = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;

@@ -1,3 +1,4 @@
+import { parsePortKind } from '../../../../model/service.js';
 import { countDevices, canEverFit } from '../../../../cluster/state/fit.js';
 import { isDegraded } from '../../../../cluster/state/health.js';
 import { isPaused } from '../../../../cluster/state/queues/paused.js';
@@ -149,6 +150,7 @@ export function utilizationPercent(
   for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
     if (capacity[name] > 0) largest = Math.max(largest, used[name] / capacity[name]);
   for (const [kind, count] of usedDevices)
-    largest = Math.max(largest, count / Math.max(1, countDevices(node, kind)));
+    if (parsePortKind(kind) === null)
+      largest = Math.max(largest, count / Math.max(1, countDevices(node, kind)));
   return Math.min(100, Math.round(largest * 100));
 }

@@ -36,8 +36,8 @@ import { withCaller, requireSuccess } from '../outcomes.js';
 import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
 import { parseSchedule, toUpsertCommand } from '../schedules.js';
-import { type ParsedService, parseService, toDefinition } from './definition.js';
-import { diff, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
+import { type ParsedService, parseService } from './definition.js';
+import { diff, diffServices, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
 import { describeRejection } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
 import { findHolders } from '../../../../payload.js';
@@ -129,9 +129,8 @@ export async function applyManifest(
   return { changes, revision };
 }
 
-function describe(kind: Change['kind'], id: string, before: unknown, after: unknown): Change {
-  const shape = { service: SERVICE_SHAPE, schedule: SCHEDULE_SHAPE, queue: QUEUE_PATCH }[kind];
-  const fields = diff(before, after, shape);
+function describe(kind: 'schedule' | 'queue', id: string, before: unknown, after: unknown): Change {
+  const fields = diff(before, after, kind === 'queue' ? QUEUE_PATCH : SCHEDULE_SHAPE);
   const action = before === null ? 'create' : fields.length > 0 ? 'update' : 'none';
   return { kind, id, action, fields };
 }
@@ -263,19 +262,17 @@ function planService(
   const current = existing && getVersion(existing);
   const replacesInstances = current !== undefined && !isSame(current.template, parsed.template);
   const acceptsRollback = !replacesInstances && existing?.rollout.state === 'rolledBack';
-  const change =
-    current === undefined || existing?.isRemoving
-      ? describe('service', id, null, definition)
-      : describe(
-          'service',
-          id,
-          { ...toDefinition(current), ...(acceptsRollback && { rollout: 'rolledBack' }) },
-          { ...toDefinition(parsed), ...(acceptsRollback && { rollout: 'complete' }) },
-        );
+  const rollouts = acceptsRollback ? [{ rollout: 'rolledBack' }, { rollout: 'complete' }] : [];
+  const isNew = current === undefined || existing?.isRemoving;
+  const fields = isNew
+    ? diff(null, definition, SERVICE_SHAPE)
+    : diffServices([current, parsed], ...rollouts);
   return {
     change: {
-      ...change,
-      ...(replacesInstances && change.action === 'none' ? { action: 'update' } : null),
+      kind: 'service',
+      id,
+      action: isNew ? 'create' : replacesInstances || fields.length > 0 ? 'update' : 'none',
+      fields,
       replacesInstances,
       fit: checkFit(state, parsed, replacesInstances, loads),
     },
@@ -335,7 +332,7 @@ function checkFit(
     return {
       fits: false,
       detail:
-        'there is no room for a new instance beside the old ones: add a node, or set update.maxUnavailable to 1',
+        'there is no room for a new instance beside the old ones: add a node, or set update.maxSurge to 0',
     };
   return { fits: true, detail: `${desired} of ${desired} instances fit` };
 }

@@ -4,6 +4,7 @@ import type { TaskId } from '../../../../model/ids.js';
 import { type Mount, TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
 import { inScope } from '../../../../model/scope.js';
 import {
+  findDefaultPort,
   findSingleWriterMount,
   type HealthCheck,
   type InstanceTemplate,
@@ -30,6 +31,7 @@ import {
 } from '../../../../model/options/service.js';
 import { CONTAINER_ROWS } from '../../../../model/options/run.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
+import { checkReferences, parseRunConfig, toConfigFields } from './run-config.js';
 
 /* Converts between the definition of a service in a request, and what is stored. */
 
@@ -64,19 +66,38 @@ export function parseService(
   }
   if (spreadBy !== null && definition.mode === 'global')
     throw fieldError(['spreadBy'], 'a global service runs on every matching node: remove it');
-  const defaultDelayMs =
-    ports.length > 0 && !definition.exclusive ? SERVICE_ROWS.shutdownDelay.default : 0;
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
-  const task = parseTask(replica, id, queue, definition, caller);
+  const { config, ...variables } = parseRunConfig(definition);
+  checkReferences(definition, ports);
+  const task = parseTask(replica, id, queue, { ...definition, ...variables }, caller);
   const update = parseUpdate(definition, options.update, findSingleWriterMount(task));
   return {
     settings: { id, queue, replicas, spreadBy, update, route },
     template: {
+      ...config,
       task,
       ports,
       healthCheck: parseHealthCheck(definition, options.healthCheck, ports),
-      shutdownDelay: options.shutdownDelay ?? defaultDelayMs,
+      shutdownDelay: options.shutdownDelay ?? getDefaultDelayMs(definition),
     },
+  };
+}
+
+const getDefaultDelayMs = ({ ports = [], exclusive }: ServiceDefinition): number =>
+  ports.length > 0 && !exclusive ? SERVICE_ROWS.shutdownDelay.default : 0;
+
+/** For each field whose default depends on other fields: whether it has that default. */
+export function findDerived(service: ParsedService): Record<string, boolean> {
+  const { healthCheck, ports, shutdownDelay, task } = service.template;
+  const { maxSurge, maxUnavailable } = service.settings.update;
+  const definition = { ...toDefinition(service), update: {} };
+  const update = parseUpdate(definition, undefined, findSingleWriterMount(task));
+  return {
+    'healthCheck.port':
+      !(healthCheck && 'port' in healthCheck) || healthCheck.port === findDefaultPort(ports)?.name,
+    'update.maxSurge': maxSurge === update.maxSurge,
+    'update.maxUnavailable': maxUnavailable === Number(maxSurge === 0),
+    shutdownDelay: shutdownDelay === getDefaultDelayMs(definition),
   };
 }
 
@@ -117,7 +138,7 @@ function parseReplicas({ mode, replicas, exclusive }: ServiceDefinition, existin
 }
 
 function parseUpdate(
-  { update = {}, exclusive }: ServiceDefinition,
+  { update = {}, exclusive, ports }: ServiceDefinition,
   parsed = SERVICE_ROWS.update.default,
   singleWriterMount?: Mount,
 ): ServiceSettings['update'] {
@@ -131,8 +152,11 @@ function parseUpdate(
       ['update', 'maxSurge'],
       'an exclusive instance stops before its replacement starts: remove it',
     );
+  // A replacement needs the static ports of its predecessor, unless another node is free.
+  const isStatic = ports?.some((port) => typeof port !== 'string' && port.static !== undefined);
+  const stopsFirst = exclusive || singleWriterMount || (isStatic && update.maxUnavailable !== 0);
   const {
-    maxSurge = exclusive || singleWriterMount ? 0 : parsed.maxSurge,
+    maxSurge = stopsFirst ? 0 : parsed.maxSurge,
     maxUnavailable = maxSurge === 0 ? 1 : parsed.maxUnavailable,
   } = update;
   if (maxSurge + maxUnavailable === 0)
@@ -146,28 +170,39 @@ function parseUpdate(
 function parsePorts({ ports = [], image, network }: ServiceDefinition): Port[] {
   if (ports.length > 0 && network === 'none')
     throw fieldError(['ports'], 'a container without a network has none: remove ports or network');
-  const parsed = ports.map((port) =>
-    typeof port === 'string'
-      ? { name: port, containerPort: null }
-      : { name: port.name, containerPort: port.containerPort ?? null },
-  );
-  for (const [index, { name, containerPort }] of parsed.entries()) {
+  const parsed = ports.map((port): Port => {
+    if (typeof port === 'string') return { name: port, containerPort: null };
+    const { protocol, containerPort = null, ...rest } = port;
+    return { ...rest, containerPort, ...(protocol === 'udp' && { protocol }) };
+  });
+  for (const [index, port] of parsed.entries()) {
     const earlier = parsed.slice(0, index);
-    if (earlier.some((port) => port.name === name))
-      throw fieldError(['ports', index], `two ports are named ${name}: rename one`);
-    if (containerPort === null) continue;
-    const field = ['ports', index, 'containerPort'];
-    if (image === undefined || network === 'host')
-      throw fieldError(field, 'only a container with a network of its own has one: remove it');
-    if (earlier.some((port) => port.containerPort === containerPort))
-      throw fieldError(field, `two ports have the number ${containerPort}: remove one`);
+    if (earlier.some(({ name }) => name === port.name))
+      throw fieldError(['ports', index], `two ports are named ${port.name}: rename one`);
+    if (port.containerPort !== null && (image === undefined || network === 'host'))
+      throw fieldError(
+        ['ports', index, 'containerPort'],
+        'only a container with a network of its own has one: remove it',
+      );
+    for (const field of ['containerPort', 'static'] as const)
+      if (
+        port[field] &&
+        earlier.some((each) => each[field] === port[field] && each.protocol === port.protocol)
+      )
+        throw fieldError(
+          ['ports', index, field],
+          `two ports have the number ${port[field]}: remove one`,
+        );
   }
   return parsed;
 }
 
-/** Returns the name of the port, by default the first. */
+/** Returns the name of a TCP port, by default the first. */
 function requirePort(ports: readonly Port[], name: string | undefined, section: string): string {
-  const port = name === undefined ? ports[0] : ports.find((each) => each.name === name);
+  const port =
+    name === undefined ? findDefaultPort(ports) : ports.find((each) => each.name === name);
+  if (port?.protocol === 'udp')
+    throw fieldError([section, 'port'], `${name} is a UDP port: name a TCP port`);
   if (port !== undefined) return port.name;
   throw name === undefined
     ? fieldError([section], 'it needs a port: add one, as in ports: [http]')
@@ -216,7 +251,7 @@ const pick = (from: object, names: readonly string[]): object =>
 
 function parseRun(definition: ServiceDefinition): TaskRequest['run'] {
   const { image } = definition;
-  const options: ServiceDefinition = pick(definition, RUN_FIELDS);
+  const options: Omit<ServiceDefinition, 'env'> = pick(definition, RUN_FIELDS);
   const [rows, advice] =
     image === undefined
       ? [INSTANCE_PROGRAM_ROWS, 'it is for containers: add an image, or remove it']
@@ -262,7 +297,7 @@ function parseTask(
   if (size > MAX_TEMPLATE_BYTES)
     throw new QuorateError(
       'bodyTooLarge',
-      `it has about ${size} bytes, and at most ${MAX_TEMPLATE_BYTES} are allowed: put the data into a file`,
+      `it has about ${size} bytes, and at most ${MAX_TEMPLATE_BYTES} are allowed: move the data to files`,
     );
   const spec = toTaskSpec(replica, request, '' as TaskId, null);
   return {
@@ -283,6 +318,11 @@ function toCheckDefinition(check: HealthCheck): ServiceDefinition['healthCheck']
   };
 }
 
+function toPortDefinition({ containerPort, ...rest }: Port): object | string {
+  const port = { ...rest, ...(containerPort !== null && { containerPort }) };
+  return Object.keys(port).length > 1 ? port : port.name;
+}
+
 const formatMemory = (mib: number): string =>
   mib > 0 && mib % 1024 === 0 ? `${mib / 1024}GiB` : `${mib}MiB`;
 
@@ -300,7 +340,7 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
       memory: formatMemory(resources.memoryMiB),
       slots: resources.slots,
     },
-    ports: ports.length > 0 ? ports.map((port) => (port.containerPort ? port : port.name)) : null,
+    ports: ports.length > 0 ? ports.map(toPortDefinition) : null,
     healthCheck: healthCheck && toCheckDefinition(healthCheck),
     spreadBy,
     update,
@@ -309,6 +349,7 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
     queue,
     stopTimeout: TASK_OPTIONS.stopTimeout,
     ...pick(task, TASK_FIELDS),
+    ...toConfigFields(template),
   };
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value != null));
 }

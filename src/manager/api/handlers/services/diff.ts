@@ -8,9 +8,10 @@ import {
   INSTANCE_RUN_ROWS,
   SERVICE_ROWS,
 } from '../../../../model/options/service.js';
-import { TASK_ROWS } from '../../../../model/options/task.js';
+import { getDefaultMaxDelay, TASK_ROWS } from '../../../../model/options/task.js';
 import { RawNumber } from '../../../../model/json-numbers.js';
 import type { ApplyResult } from '../../../../protocol/schemas/services.js';
+import { findDerived, type ParsedService, toDefinition } from './definition.js';
 
 type Field = ApplyResult['changes'][number]['fields'][number];
 
@@ -29,11 +30,14 @@ export interface Shape {
   readonly fields?: { readonly [name: string]: Shape } | undefined;
   /** For a section whose fields have names of the user's choice. */
   readonly each?: Shape;
+  /** For a list that is compared item by item: the field that names an item. */
+  readonly key?: string;
 }
 
 /**
  * The fields that differ, by their paths, and with durations as they are typed. A section that is
- * added or removed is shown without its defaults. Values of `env` are hidden: a diff ends up in logs.
+ * added or removed is shown without its defaults. Values of `env` and the contents of files
+ * are hidden: a diff ends up in logs.
  */
 export function diff(
   before: unknown,
@@ -43,12 +47,27 @@ export function diff(
 ): Field[] {
   if (isSame(before, after)) return [];
   const field = path.join('.');
+  if (shape.key !== undefined) {
+    const toEntry = ({ [shape.key as string]: key, ...rest }: Record<string, unknown>) => [
+      key,
+      rest,
+    ];
+    const [a, b] = [before, after].map((list) =>
+      Object.fromEntries(((list ?? []) as []).map(toEntry)),
+    );
+    return diff(a, b, {}, path);
+  }
   if (isSection(before ?? {}) && isSection(after ?? {})) {
     const shapes = new Map(Object.entries(shape.fields ?? {}));
     const [a, b] = [before, after].map((value) => {
       const values = new Map(Object.entries(value ?? {}));
       for (const [name, { defaultText }] of shapes)
         if (defaultText && values.get(name) === values.get(defaultText)) values.delete(name);
+      if (
+        shapes.has('maxDelay') &&
+        values.get('maxDelay') === getDefaultMaxDelay(values.get('delay') as number)
+      )
+        values.delete('maxDelay');
       return values;
     });
     const names = [...new Set([...(b?.keys() ?? []), ...(a?.keys() ?? [])])];
@@ -70,11 +89,24 @@ export function diff(
   return [{ field, before: show(before), after: show(after) }];
 }
 
+/** Without the fields that follow from others in both versions. `extras` are compared too. */
+export function diffServices(versions: readonly ParsedService[], ...extras: object[]): Field[] {
+  const [before, after] = versions.map((each, index) => ({
+    ...toDefinition(each),
+    ...extras[index],
+  }));
+  const derived = versions.map(findDerived);
+  return diff(before, after, SERVICE_SHAPE).filter(
+    ({ field }) => !derived.every((each) => each[field]),
+  );
+}
+
 export const SERVICE_SHAPE: Shape = {
   fields: {
     ...INSTANCE_RUN_ROWS,
     ...INSTANCE_ROWS,
     ...SERVICE_ROWS,
+    files: { key: 'target' },
     // A service has defaults of its own for these.
     shutdownDelay: { syntax: 'duration' },
     stopTimeout: { syntax: 'duration' },
@@ -101,7 +133,7 @@ export const SCHEDULE_SHAPE: Shape = {
 
 /** An array is shown whole, so an `env` can lie deep within a field, as in the tasks of a workflow. */
 function hideEnv(value: unknown, path: readonly string[]): unknown {
-  if (path.at(-2) === 'env') return HIDDEN;
+  if (path.at(-2) === 'env' || (path[0] === 'files' && path[2] === 'content')) return HIDDEN;
   if (Array.isArray(value)) return value.map((each) => hideEnv(each, []));
   if (!isSection(value)) return value;
   return Object.fromEntries(

@@ -1,7 +1,7 @@
 import { findRollbackTarget } from '../../../../cluster/queries/services.js';
 import type { Command } from '../../../../model/command.js';
 import { inScope } from '../../../../model/scope.js';
-import { getVersion, type Service, toRule } from '../../../../model/service.js';
+import { findDefaultPort, getVersion, type Service, toRule } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { formatEndpoint } from '../../../shared/config.js';
 import { randomString } from '../../../../random.js';
@@ -124,12 +124,12 @@ export function serviceHandlers(options: HandlersOptions) {
         const { port: named, host: _host, pathPrefix: _prefix, ...router } = route ?? {};
         const servers = endpoints.flatMap(({ version, host, ports }) => {
           // An older version may have other ports.
-          const [first] = getVersion(service, version).template.ports;
+          const first = findDefaultPort(getVersion(service, version).template.ports);
           const port =
             new Map(Object.entries(ports)).get(named ?? '') ?? (first && ports[first.name]);
           return port === undefined ? [] : [{ url: `http://${formatEndpoint({ host, port })}` }];
         });
-        if (servers.length === 0 && getVersion(service).template.ports.length === 0) continue;
+        if (servers.length === 0 && !findDefaultPort(getVersion(service).template.ports)) continue;
         services[id] = { loadBalancer: { servers } };
         if (route !== null) routers[id] = { ...router, rule: toRule(route), service: id };
       }

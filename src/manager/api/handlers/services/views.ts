@@ -27,7 +27,7 @@ import { findObstacle } from '../../../../scheduler/services/obstacles.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
-import { diff, SERVICE_SHAPE } from './diff.js';
+import { diff, diffServices } from './diff.js';
 
 const toDate = ({ state }: Replica, at: number): number => toWallTime(state.clockSegments, at);
 
@@ -84,10 +84,10 @@ const describeRun = ({ template: { task } }: ServiceVersion): string =>
   task.run.type === 'exec' ? task.run.argv.join(' ') : (task.run as { image: string }).image;
 
 function diffVersions(...versions: [ServiceVersion, ServiceVersion]) {
-  const [before, after] = versions.map((each) => ({ ...toDefinition(each), replicas: null }));
+  const fields = diffServices(versions, { replicas: null }, { replicas: null });
   const digests = versions.map(({ imageDigest }) => ({ imageDigest }));
   const isPinned = digests.every(({ imageDigest }) => imageDigest !== null);
-  return [...diff(before, after, SERVICE_SHAPE), ...(isPinned ? diff(digests[0], digests[1]) : [])];
+  return [...fields, ...(isPinned ? diff(digests[0], digests[1]) : [])];
 }
 
 export function toView(replica: Replica, service: Service, caller: Caller | null): ServiceView {
@@ -95,8 +95,12 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
   const { template, tokenId } = getVersion(service);
   const definition = toDefinition({ settings: service, template });
   // As for tasks, only the submitter and admins see the values.
-  if (definition.env && caller !== null && caller.role !== 'admin' && caller.token !== tokenId)
-    definition.env = Object.fromEntries(Object.keys(definition.env).map((name) => [name, HIDDEN]));
+  if (caller !== null && caller.role !== 'admin' && caller.token !== tokenId) {
+    const { env, files } = definition;
+    if (env) definition.env = Object.fromEntries(Object.keys(env).map((name) => [name, HIDDEN]));
+    if (files)
+      definition.files = files.map((file) => (file.secret ? file : { ...file, content: HIDDEN }));
+  }
   return {
     ...toSummary(replica, service, all),
     definition,

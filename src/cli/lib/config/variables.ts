@@ -1,0 +1,124 @@
+/** Fills variables into the file of `apply`, with the syntax of Compose (docs/services.md#variables). */
+import { SERVICE_REFERENCE } from '../../../model/parameters.js';
+import type { FieldPath } from '../../../protocol/errors.js';
+
+type Variables = { readonly [name: string]: string | undefined };
+
+/** What one text may use. */
+export interface Scope {
+  readonly variables: Variables;
+  /** Whether the cluster fills in this name later, as it does for a parameter or a reference. */
+  isDeferred(name: string): boolean;
+  fail(reason: string): never;
+}
+
+/** `${NAME}` without an operator, after an optional `$` that escapes it. */
+const PLAIN = /\$?\$\{([\w.-]+)\}/y;
+/** `${NAME`, and then its end or an operator. */
+const OPENING = /\$\{([A-Za-z_]\w*)(\}|:?[-+?])/y;
+const MAX_NESTING = 32;
+
+function matchAt(pattern: RegExp, text: string, index: number): RegExpExecArray | null {
+  pattern.lastIndex = index;
+  return pattern.exec(text);
+}
+
+/** The result is not read again: a value stays as it is, whatever it contains. */
+export function fillVariables(text: string, scope: Scope, depth = 0): string {
+  if (depth > MAX_NESTING) scope.fail(`its variables nest deeper than ${MAX_NESTING} levels`);
+  let result = '';
+  let done = 0;
+  for (let at = text.indexOf('$'); at >= 0; at = text.indexOf('$', done)) {
+    const [value, end] = readExpression(text, at, scope, depth);
+    result += text.slice(done, at) + value;
+    done = end;
+  }
+  return result + text.slice(done);
+}
+
+/** Returns the value of what begins with the `$` at `at`, and where it ends. */
+function readExpression(text: string, at: number, scope: Scope, depth: number): [string, number] {
+  const plain = matchAt(PLAIN, text, at);
+  if (plain !== null && scope.isDeferred(plain[1] as string)) return [plain[0], PLAIN.lastIndex];
+  if (text[at + 1] !== '{') return ['$', at + (text[at + 1] === '$' ? 2 : 1)];
+  const [opening = '', name = '', operator = ''] = matchAt(OPENING, text, at) ?? [];
+  const start = at + opening.length;
+  const end = operator === '}' ? start : findEnd(text, start);
+  if (opening === '' || end === 0)
+    scope.fail(
+      plain !== null && isReference(plain[1] as string)
+        ? `${plain[0]} works only in the commands, env and files of a service`
+        : 'expected ${NAME} or ${NAME:-default}: write $${ for a ${ that must stay',
+    );
+  if (scope.isDeferred(name))
+    scope.fail(`${name} is a parameter, and takes no ${operator}: write \${${name}}`);
+  const value = Object.hasOwn(scope.variables, name) ? scope.variables[name] : undefined;
+  const isSet = value !== undefined && !(value === '' && operator.startsWith(':'));
+  const fillOperand = (): string => fillVariables(text.slice(start, end - 1), scope, depth + 1);
+  if (operator.endsWith('+')) return [isSet ? fillOperand() : '', end];
+  if (isSet) return [escapeDeferred(value, scope), end];
+  if (operator.endsWith('-')) return [fillOperand(), end];
+  const advice =
+    (operator !== '}' && fillOperand()) ||
+    `set it, or write \${${name}:-default}, or $\${${name}} for a shell`;
+  return scope.fail(`the variable ${name} is ${value === '' ? 'empty' : 'not set'}: ${advice}`);
+}
+
+/** The index after the brace that closes an expression, or 0. If none balances, the last one does. */
+function findEnd(text: string, start: number): number {
+  for (let index = start, open = 1; index < text.length; index++) {
+    if (text[index] === '{') open++;
+    else if (text[index] === '}' && --open === 0) return index + 1;
+  }
+  const last = text.lastIndexOf('}');
+  return last < start ? 0 : last + 1;
+}
+
+/** Keeps the cluster from filling in what a value happens to contain. */
+const escapeDeferred = (value: string, scope: Scope): string =>
+  value.replace(/\$\{([\w.-]+)\}/g, (all, name: string) =>
+    scope.isDeferred(name) ? `$${all}` : all,
+  );
+
+const isReference = (name: string): boolean => `\${${name}}`.search(SERVICE_REFERENCE) === 0;
+
+/** The fields of a service, and of a task's run, into which the cluster fills its own names. */
+const SERVICE_TEXTS = /^(command|entrypoint|env|files\.\d+\.content|healthCheck\.command)(\.|$)/;
+
+/** Returns the test for the names that the cluster fills into the field at `path` of `content`. */
+export function findDeferred(content: object, path: FieldPath): Scope['isDeferred'] {
+  if (path[0] === 'services')
+    return (name) => SERVICE_TEXTS.test(path.slice(2).join('.')) && isReference(name);
+  const names: string[] = [];
+  type Section = { readonly [key: string]: Section | undefined };
+  let section = content as Section | undefined;
+  for (const key of path.slice(0, Math.max(0, path.indexOf('run', 2)))) {
+    section = section?.[key];
+    for (const declared of [section?.['parameters'], section?.['array']?.['matrix']])
+      names.push(...Object.keys(declared ?? {}));
+  }
+  return (name) => names.includes(name);
+}
+
+interface Schema {
+  readonly type?: string;
+  readonly anyOf?: readonly Schema[];
+  readonly items?: Schema;
+  readonly properties?: { readonly [name: string]: Schema };
+  readonly patternProperties?: { readonly [pattern: string]: Schema };
+}
+
+/** A variable gives a text. Converts it if the field at `path` takes a number or a boolean. */
+export function toFieldType(text: string, root: Schema, path: FieldPath): unknown {
+  const expand = (schema?: Schema): Schema[] =>
+    schema?.anyOf?.flatMap(expand) ?? (schema ? [schema] : []);
+  let schemas = [root];
+  for (const key of path)
+    schemas = schemas.flatMap(({ items, properties, patternProperties = {} }) =>
+      expand(items ?? properties?.[key] ?? Object.values(patternProperties)[0]),
+    );
+  const takes = (...types: string[]): boolean =>
+    schemas.some(({ type = '' }) => types.includes(type));
+  if (/^-?\d+(\.\d+)?$/.test(text) && takes('integer', 'number')) return Number(text);
+  return /^(true|false)$/.test(text) && takes('boolean') ? text === 'true' : text;
+}

@@ -1,0 +1,91 @@
+/** The secret variables, files and references in the definition of a service. */
+import { isWithin } from '../../../../cluster/queries/services.js';
+import { sortedKeys } from '../../../../model/options/types.js';
+import { fillReferences } from '../../../../model/parameters.js';
+import type { InstanceFile, InstanceTemplate, Port, RunConfig } from '../../../../model/service.js';
+import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
+import { didYouMean } from '../../../../protocol/nearest.js';
+import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
+
+const MAX_FILES_BYTES = 128 << 10;
+/** Names without control characters, none of which is `.` or `..`. */
+const TARGET = /^\/?(?:(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,255}(?:\/(?!$)|$))+$/u;
+
+/** Divides a definition's variables into texts and secrets. `secrets` has all that a node needs. */
+export function parseRunConfig(definition: ServiceDefinition) {
+  const files = parseFiles(definition);
+  const env = new Map<string, string>();
+  const secretEnv = new Map(definition.secrets?.map((name) => [name, name]));
+  for (const [name, value] of Object.entries(definition.env ?? {}))
+    if (typeof value === 'string') env.set(name, value);
+    else secretEnv.set(name, value.secret);
+  const secrets = [...secretEnv.values(), ...files.flatMap(({ secret }) => secret ?? [])];
+  const config: RunConfig = {
+    ...(secrets.some((name) => secretEnv.get(name) !== name) ||
+    secretEnv.size > new Set(secrets).size
+      ? { secretEnv: sortedKeys(Object.fromEntries(secretEnv)) }
+      : null),
+    ...(files.length > 0 && { files }),
+  };
+  return { env: Object.fromEntries(env), secrets: [...new Set(secrets)], config };
+}
+
+/** The fields of a definition from which `parseRunConfig` has made these. */
+export function toConfigFields({ task, secretEnv, files }: InstanceTemplate): object {
+  if (secretEnv === undefined) return { files };
+  const pairs = Object.entries(secretEnv);
+  const secrets = pairs.flatMap(([name, secret]) => (name === secret ? name : []));
+  const renamed = pairs.flatMap(([name, secret]) => (name === secret ? [] : [[name, { secret }]]));
+  const env = { ...(task.run as { env?: object }).env, ...Object.fromEntries(renamed) };
+  return { files, env, secrets: secrets.length > 0 ? secrets : null };
+}
+
+function parseFiles({ files = [], image, mounts = [] }: ServiceDefinition): InstanceFile[] {
+  let bytes = 0;
+  const parsed = files.map(({ target, content, secret }, index): InstanceFile => {
+    const fail = (reason: string, ...field: string[]): never => {
+      throw fieldError(['files', index, ...field], reason);
+    };
+    if (!TARGET.test(target) || (image !== undefined && !target.startsWith('/')))
+      fail('expected the path of a file, without . and .., such as /etc/shop.toml', 'target');
+    const other = [...files.slice(0, index), ...mounts].find(
+      (each) => isWithin(target, each.target) || isWithin(each.target, target),
+    );
+    if (other !== undefined) fail(`it overlaps ${other.target}: choose another path`, 'target');
+    if ((content === undefined) === (secret === undefined))
+      fail('give one of content and secret or, in a file, source');
+    bytes += Buffer.byteLength(content ?? '');
+    if (bytes > MAX_FILES_BYTES)
+      fail(
+        `the files of a service may have ${MAX_FILES_BYTES} bytes in all: use an image or a mount`,
+      );
+    return content === undefined ? { target, secret: secret as string } : { target, content };
+  });
+  return parsed.sort((a, b) => (a.target < b.target ? -1 : 1));
+}
+
+/** Calls `visit` for each reference in the fields that can have some. */
+function forEachReference(
+  { command, entrypoint, env, files, healthCheck }: ServiceDefinition,
+  visit: (name: string, path: FieldPath) => undefined,
+): void {
+  const walk = (value: unknown, path: FieldPath): void => {
+    if (typeof value === 'string') fillReferences(value, (name) => visit(name, path));
+    else if (Array.isArray(value))
+      for (const [index, each] of value.entries()) walk(each, [...path, index]);
+    else for (const [key, each] of Object.entries(value ?? {})) walk(each, [...path, key]);
+  };
+  walk({ command, entrypoint, env, files, healthCheck: { command: healthCheck?.command } }, []);
+}
+
+/** Throws for a reference that an instance could not resolve. */
+export function checkReferences(definition: ServiceDefinition, ports: readonly Port[]): void {
+  const known = ['files.dir', ...ports.map(({ name }) => `ports.${name}`)];
+  forEachReference(definition, (name, path) => {
+    if (known.includes(name)) return;
+    throw fieldError(
+      path,
+      `there is no \${${name}}${didYouMean(name, known) || `: write $\${${name}} to keep the text`}`,
+    );
+  });
+}

@@ -1,0 +1,173 @@
+/** Static ports, references, secrets and files, with real programs and containers. */
+import { createSocket } from 'node:dgram';
+import { once } from 'node:events';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { join } from 'node:path';
+import t from '../exact-tap.js';
+import { type Child, freePort } from '../../src/cli/lib/local/children.js';
+import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import { temporary, TestCluster, waitFor } from './cluster.js';
+
+t.setTimeout(0);
+
+/** Responds over TCP and UDP with what it was given. Its argument is the path of a file. */
+const SERVER = `
+const { readFileSync } = require('node:fs');
+const { PORT, PASSWORD, DB, KEY, KEPT, QUORATE_FILES_DIR } = process.env;
+const [conf, key] = [process.argv[1], QUORATE_FILES_DIR + '/key'].map((path) => readFileSync(path, 'utf8'));
+const text = JSON.stringify({ PASSWORD, DB, KEY, KEPT, conf, key });
+const udp = require('node:dgram').createSocket('udp4');
+udp.on('message', (_, from) => udp.send(text, from.port, from.address));
+udp.bind(PORT, () => require('node:http').createServer((_, response) => response.end(text)).listen(PORT));
+`;
+
+function writeSecrets(folder: string): string {
+  const directory = join(folder, 'secrets');
+  mkdirSync(directory);
+  writeFileSync(join(directory, 'DB'), 'db-password\n', { mode: 0o600 });
+  writeFileSync(join(directory, 'KEY'), 'private-key\n', { mode: 0o600 });
+  return directory;
+}
+
+t.test('programs', { timeout: 0 }, async (t) => {
+  const folder = temporary(t);
+  const isRoot = process.getuid?.() === 0;
+  const lowPort = 512 + (process.pid % 500);
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    workers: ['w1'],
+    workerArgs: [
+      ...['--secrets', writeSecrets(folder), '--allow-port', String(lowPort)],
+      ...(isRoot ? ['--exec-user', '65534'] : []),
+    ],
+  });
+  const port = await freePort(new Set(), null);
+  const apply = (conf: string, ...flags: string[]) => {
+    writeFileSync(join(folder, 'a.conf'), conf);
+    writeFileSync(
+      join(folder, 'f.yaml'),
+      `services:
+  a:
+    run: [${process.execPath}, -e, ${JSON.stringify(SERVER)}, '\${files.dir}/etc/a.conf']
+    ports: [{ name: dns, static: ${port}, protocol: udp }, { name: http, static: '\${UNSET:-${port}}' }]
+    env: { PORT: '\${ports.http}', PASSWORD: { secret: DB }, KEPT: '$\${ports.http} $\${A} $B' }
+    files: [{ target: /etc/a.conf, source: ./a.conf }, { target: key, secret: KEY }]
+    constraints: [{ label: node.id, operator: in, values: [w1] }]
+    shutdownDelay: 0s
+    update: { minHealthyTime: 0s, maxFailures: 0 }
+`,
+    );
+    return cluster.cli('apply', join(folder, 'f.yaml'), ...flags);
+  };
+  const expected = { PASSWORD: 'db-password', KEPT: '${ports.http} ${A} $B', key: 'private-key\n' };
+  const ask = async () =>
+    (await fetch(`http://127.0.0.1:${port}/`, { headers: { connection: 'close' } })).json();
+
+  await t.test('a program gets its ports, secrets and files, also after an update', async (t) => {
+    t.match(await apply('port ${ports.http}'), { code: 0, stdout: /^ {4}run: \[/m });
+    t.same(await ask(), { ...expected, conf: `port ${port}` });
+    t.match(await apply('two'), { code: 0, stdout: /replaces its instances/ });
+    t.same(await ask(), { ...expected, conf: 'two' });
+    const socket = createSocket('udp4');
+    t.teardown(() => void socket.close());
+    socket.send('?', port, '127.0.0.1');
+    const [message] = await once(socket, 'message', { signal: AbortSignal.timeout(30_000) });
+    t.same(JSON.parse(String(message)), { ...expected, conf: 'two' });
+    t.match(await apply('${ports.sql}'), { code: 2, stderr: /f\.yaml:6: .*no \$\{ports\.sql\}/ });
+  });
+
+  await t.test('another process on the port does not pass for the instance', async (t) => {
+    const server = createServer((socket) => socket.destroy()).listen(0);
+    t.teardown(() => void server.close());
+    await once(server, 'listening');
+    const ports = [{ name: 'http', static: (server.address() as { port: number }).port }];
+    await cluster.client.upsertService('b', {
+      command: ['sleep', '600'],
+      ports,
+      update: { maxFailures: 0 },
+    });
+    await t.rejects(cluster.client.waitForService('b'), {
+      message: /another process has the port/,
+    });
+    await cluster.client.removeService('b');
+  });
+
+  await t.test('a low port brings one capability', { skip: !isRoot && 'needs root' }, async (t) => {
+    const script = `require('node:http').createServer((_, response) =>
+      response.end(require('node:fs').readFileSync('/proc/self/status'))).listen(process.argv[1])`;
+    const command = [process.execPath, '-e', script, '${ports.http}'];
+    const low = (port: number) => ({
+      command,
+      ports: [{ name: 'http', static: port }],
+      shutdownDelay: 0,
+      update: { minHealthyTime: 0 },
+    });
+    await cluster.client.upsertService('low', low(lowPort));
+    await cluster.client.waitForService('low');
+    const status = await (await fetch(`http://127.0.0.1:${lowPort}/`)).text();
+    t.match(status, /^Uid:(\t65534){4}$.*^CapPrm:\t0+400$.*^CapAmb:\t0+400$/ms);
+    t.match(await cluster.client.apply({ services: { c: low(80) } }, { dryRun: true }), {
+      changes: [{ fit: { fits: false, detail: /--allow-port 80$/ } }],
+    });
+  });
+});
+
+t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
+  const secrets = writeSecrets(temporary(t));
+  const engine = await PrivateEngine.start({ hasBridge: true });
+  t.teardown(() => engine.close());
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    managerArgs: ['--lease', '2m'],
+    workers: ['w1'],
+    workerArgs: ['--docker-host', engine.socket, '--secrets', secrets],
+  });
+  const { client, local } = cluster;
+  const port = await freePort(new Set(), null);
+  await client.upsertService('a', {
+    image: IMAGE,
+    user: '1000',
+    command: ['sh', '-c', 'while :; do sleep 0.1; done', '${ports.http}'],
+    ports: [
+      { name: 'http', static: port },
+      { name: 'dns', static: port, containerPort: 53, protocol: 'udp' },
+    ],
+    env: { PASSWORD: { secret: 'DB' } },
+    files: [
+      { target: '/etc/new/a.conf', content: 'listen ${ports.http}' },
+      { target: '/run/secrets/key', secret: 'KEY' },
+    ],
+    healthCheck: { command: ['sh', '-c', `[ \${ports.http} = ${port} ]`] },
+    shutdownDelay: 0,
+    stopTimeout: 0,
+    update: { minHealthyTime: 0 },
+  });
+  await client.waitForService('a');
+  const findContainer = (): string => engine.docker('ps', '-q');
+  const look = (): string =>
+    engine.docker(
+      'exec',
+      findContainer(),
+      'sh',
+      '-c',
+      'cat /run/secrets/key /etc/new/a.conf; echo ,$PASSWORD,$DB,$KEY',
+    );
+  const expected = `private-key\nlisten ${port},db-password,,`;
+  t.equal(look(), expected);
+  const first = findContainer();
+  t.same(
+    engine.docker('port', first).split('\n').sort(),
+    [`53/udp -> 127.0.0.1:${port}`, `${port}/tcp -> 127.0.0.1:${port}`].sort(),
+  );
+  t.notMatch(engine.docker('inspect', '-f', '{{.Config.Labels}}', first), /listen|-key|db-pass/);
+
+  rmSync(join(secrets, 'KEY'));
+  await local.stopOne(local.workers.get('w1') as Child, 120_000, 'SIGTERM');
+  await local.startWorker('w1').ready;
+  await cluster.killLeader();
+  engine.docker('kill', first);
+  await waitFor('a restart in place', () => !['', first].includes(findContainer()));
+  t.equal(look(), expected, 'an adopted container is restarted with its files');
+  await cluster.restart(1);
+});

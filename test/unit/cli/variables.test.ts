@@ -1,0 +1,161 @@
+/** Variables and `source` in the file of `apply`. The first table has the results of Compose 5.5.1. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t from '../../exact-tap.js';
+import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
+import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
+
+const folder = t.testdir({ 'a.conf': 'port ${ports.http}, ${S}, $$\n' });
+
+function read(lines: string[], more: NodeJS.ProcessEnv = {}): DefinitionFile {
+  const path = join(folder, 'f.yaml');
+  writeFileSync(path, lines.join('\n'));
+  const variables = { S: 's', E: '', N: '${S}', ...more };
+  return new DefinitionFile(path, { variables, schema: ManifestSchema });
+}
+const readService = (fields: string[], variables?: NodeJS.ProcessEnv): unknown =>
+  Object.values(
+    read(['services:', '  a:', ...fields.map((each) => `    ${each}`)], variables).content[
+      'services'
+    ] as object,
+  )[0];
+
+t.test('defaults and escapes are those of Compose', async (t) => {
+  for (const [text, V] of Object.entries({
+    '${S:-${U:-x}}': 's',
+    '${U:-${U:-x}}y': 'xy',
+    '${E:-d}': 'd',
+    '${E-d}': '',
+    '${U-d}': 'd',
+    '${S:+r}': 'r',
+    '${E+r}': 'r',
+    '${E:+r}': '',
+    '${U+r}': '',
+    '${E?boom}': '',
+    $$: '$',
+    $$S: '$S',
+    '$${S}': '${S}',
+    '$$${S}': '$s',
+    '5$': '5$',
+    '${N}': '${S}',
+    '${U:-a}b}': 'ab}',
+    '${U:-{a}}': '{a}',
+    '${S:-{a}}': 's',
+    '${U:-$${S}}': '${S}',
+    '${S:-${U?no}}': 's',
+    '${U:-{}x': '{x',
+    '${S:-a}{b}': 's{b}',
+    '${S:-a{b}c}d': 'sd',
+  }))
+    t.same(readService([`env: { V: '${text}' }`]), { env: { V } }, text);
+});
+
+t.test('keys, `$NAME` and the notation of values stay as they are written', async (t) => {
+  t.same(readService(["env: { '${S}': $S, A: 010, B: 1.10, C: 2026-01-01 }"]), {
+    env: { '${S}': '$S', A: '010', B: '1.10', C: '2026-01-01' },
+  });
+});
+
+t.test('an unset variable or a wrong expression names its line', async (t) => {
+  for (const [field, message] of [
+    [
+      "ports: [{ name: a, static: '${P}' }]",
+      /f\.yaml:4: services\.a\.ports\[0\]\.static: the variable P is not set/,
+    ],
+    ["mounts: [{ source: '${D}/x', target: /x }]", /:4: .*source: the variable D is not set/],
+    [
+      "run: [sh, -c, 'echo ${constructor}']",
+      /:4: services\.a\.run\[2\]: .*\$\$\{constructor\} for a shell/,
+    ],
+    ['cwd: ${E:?name ${S}}', /:4: .*the variable E is empty: name s$/],
+    ['cwd: ${ports.http}', /:4: .*works only in the commands, env and files of a service/],
+    ['run: run --db=h?a=1&b=2 -v', /:4: .*no shell reads this line/],
+    [`cwd: ${'${U:-'.repeat(5000)}${'}'.repeat(5000)}`, /:4: .*nest deeper/],
+    ...['${', '${}', '${S', '${1}', '${S:1}', '${a.b}', '${U:=x}', '${U:-x'].map(
+      (text) => [`cwd: '${text}'`, /:4: services\.a\.cwd: expected \$\{NAME\}/] as const,
+    ),
+  ] as const)
+    t.throws(() => readService(['image: x', field]), { message }, field.slice(0, 50));
+});
+
+t.test('a value never changes the structure, and has the type of its field', async (t) => {
+  const X = 'a b"\n    replicas: 9 # ]}, ${ports.http}';
+  t.same(readService(['image: ${X}', 'run: echo ${X}'], { X }), {
+    image: X,
+    command: ['echo', X.replace('$', '$$$$')],
+  });
+  t.same(
+    readService(
+      [
+        'replicas: ${N}',
+        'queue: ${N}',
+        'exclusive: ${B}',
+        "env: { N: '${N}', B: '${B}' }",
+        "ports: [{ name: a, static: '${P:-80}' }]",
+        "resources: { cpu: '0.${N}' }",
+      ],
+      { N: '3', B: 'true' },
+    ),
+    {
+      replicas: 3,
+      queue: '3',
+      exclusive: true,
+      env: { N: '3', B: 'true' },
+      ports: [{ name: 'a', static: 80 }],
+      resources: { cpu: 0.3 },
+    },
+  );
+});
+
+t.test('references, parameters and the names of a matrix are left to the cluster', async (t) => {
+  const words = ['${ports.http}', '$${ports.http}', '${services.db.sql}'];
+  t.same(readService([`run: ${JSON.stringify(words)}`]), { command: words });
+  const workflow = (first: string[], second: string[]) => ({
+    parameters: { S: 'x' },
+    tasks: [
+      { array: { matrix: { E: ['1'] } }, run: { type: 'exec', argv: first } },
+      { run: { type: 'exec', argv: second } },
+    ],
+  });
+  const file = (...both: [string[], string[]]) => ({
+    schedules: { a: { workflow: workflow(...both) } },
+  });
+  const written = ['${S}', '$${S}', '${E}', '${T}'];
+  t.same(
+    read([JSON.stringify(file(written, written))], { T: 't' }).content,
+    file(['${S}', '$${S}', '${E}', 't'], ['${S}', '$${S}', '', 't']),
+  );
+  t.throws(() => read([JSON.stringify(file(['${S:-d}'], ['x']))]), { message: /S is a parameter/ });
+});
+
+t.test('a source is read beside the file, as it is', async (t) => {
+  t.same(
+    readService([
+      "files: [{ target: /a, source: './${U:-a}.conf' }, { target: /b, content: 1.0 }]",
+    ]),
+    {
+      files: [
+        { target: '/a', content: 'port ${ports.http}, ${S}, $$\n' },
+        { target: '/b', content: '1.0' },
+      ],
+    },
+  );
+  writeFileSync(join(folder, 'binary'), Uint8Array.of(255));
+  for (const [source, message] of [
+    ['missing', /:3: services\.a\.files\[0\]\.source: ENOENT/],
+    ['binary', /:3: .*not a small text file/],
+    ['/dev/zero', /:3: .*not a small text file/],
+    ['a.conf, secret: A', /:3: .*only one of/],
+  ] as const)
+    t.throws(() => readService([`files: [{ target: /a, source: ${source} }]`]), { message });
+});
+
+t.test('a difference has the names of the file', async (t) => {
+  const file = read([
+    'services: { a: { run: x }, b: { command: x } }',
+    'schedules: { c: { task: { run: x } } }',
+  ]);
+  t.equal(file.formatField(['services', 'a'], 'command'), 'run');
+  t.equal(file.formatField(['services', 'b'], 'command'), 'command');
+  t.equal(file.formatField(['schedules', 'c'], 'task.run.argv'), 'task.run');
+});

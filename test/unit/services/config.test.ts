@@ -1,0 +1,163 @@
+/** Static ports, references and files of services, and what workers allow, as the manager sees them. */
+import t from '../../exact-tap.js';
+import { formatDifference } from '../../../src/model/differences.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import { callerOf, nodesOf, ServiceCluster } from './helpers.js';
+
+const web = (port = 8080): ServiceDefinition => ({ ports: [{ name: 'http', static: port }] });
+const listAssignments = (c: ServiceCluster) =>
+  [...c.workers.values()].flatMap(({ attempts }) => [...attempts.values()]);
+async function dryRun(c: ServiceCluster, services: Record<string, ServiceDefinition>) {
+  const { changes } = await c.call('apply', { body: { services }, query: { dryRun: true } });
+  return changes.map(({ fit }) => fit?.detail);
+}
+
+t.test('a node has each static port once, for each protocol', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b']);
+  t.same(nodesOf(await c.deploy('a', { ...web(), replicas: 2 })), ['w1', 'w2']);
+  t.same(
+    listAssignments(c).map(({ devices }) => devices),
+    [undefined, undefined],
+  );
+  await c.deploy('udp', { ports: [{ name: 'dns', static: 8080, protocol: 'udp' }, 'any'] });
+  await c.apply('b', web());
+  const { blocked } = await c.until('b', (view) => view.blocked !== null);
+  t.match(blocked, /another instance has the port tcp\/8080/);
+  await c.scale('a', 1);
+  const [other] = nodesOf(await c.settle('b'));
+  t.same([...nodesOf(await c.settle('a')), other].sort(), ['w1', 'w2']);
+  const one = { command: ['x'], ...web(9000) };
+  t.match(await dryRun(c, { x: one, y: one, z: one }), [/^1 of 1/, /^1 of 1/, /^only 0 of 1/]);
+});
+
+t.test('an update on one node stops the holder of the port first', async (t) => {
+  for (const mode of ['replicated', 'global'] as const) {
+    const c = await ServiceCluster.open(['a']);
+    await c.deploy('a', { ...web(), mode });
+    c.holdsStops = true;
+    await c.apply('a', { ...web(), mode, env: { V: '2' }, update: { minHealthyTime: 0 } });
+    await c.elapse(3000);
+    t.same(
+      listAssignments(c).map(({ instance }) => instance?.version),
+      [1],
+    );
+    c.holdsStops = false;
+    t.match(await c.settle('a'), { version: 2, failureCount: 0 });
+    t.match(await dryRun(c, { a: { command: ['y'], ...web(), mode, update: { maxSurge: 1 } } }), [
+      /no room for a new instance beside the old ones: .* set update\.maxSurge to 0/,
+    ]);
+  }
+});
+
+t.test('a dry run names the flag that no worker has, and instances go where it is', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const join = (id: string, allows: object) =>
+    c.join(id, 'a', 10, {
+      capabilities: { programs: true, containers: true, handlers: [], allows },
+    });
+  await join('w1', { ports: [443], mounts: ['/srv/a'], networks: [], users: [] });
+  const mount = (source: string) => ({
+    image: 'x',
+    mounts: [{ source, target: '/x', readOnly: true }],
+  });
+  const services = {
+    port: { image: 'x', ...web(80) },
+    mount: mount('/srv/a/../ab'),
+    network: { image: 'x', network: 'host' },
+    user: { image: 'x', user: '7' },
+  };
+  t.same(
+    await dryRun(c, services),
+    ['port 80', 'mount /srv/a/../ab', 'network host', 'user 7'].map(
+      (flag) => `no ready node can run it: on w1, its worker needs --allow-${flag}`,
+    ),
+  );
+  t.same(await dryRun(c, { a: { ...mount('/srv/a/b'), ...web(443), network: 'bridge' } }), [
+    '1 of 1 instances fit',
+  ]);
+  await join('w2', {});
+  for (const [id, definition] of Object.entries(services))
+    t.same(nodesOf(await c.deploy(id, { ...definition, mode: 'global' })), ['w2']);
+});
+
+t.test('a constraint names a node, for services and tasks', async (t) => {
+  const c = await ServiceCluster.open(['a', 'a', 'a']);
+  await c.join('w4', 'a', 10, { labels: { 'node.id': 'w2' } });
+  for (const [operator, values] of [
+    ['in', ['w2']],
+    ['notIn', ['w1', 'w3', 'w4']],
+  ] as const) {
+    const constraints = [{ label: 'node.id', operator, values }];
+    t.same(nodesOf(await c.deploy(operator, { constraints, replicas: 2 })), ['w2', 'w2']);
+    const run = { type: 'handler', name: 'work' };
+    await c.call('submitTasks', { body: { id: operator, run, constraints } });
+    await c.elapse(500);
+    t.equal(c.state.tasks.get(operator as never)?.status.nodeId, 'w2');
+  }
+});
+
+t.test('secrets and files reach the worker, and a change makes a version', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.join('w2', 'a', 10, { secrets: ['A', 'B', 'KEY'] });
+  const definition = (content: string) => ({
+    env: { PASSWORD: { secret: 'B' }, TEXT: 'x' },
+    secrets: ['A'],
+    files: [
+      { target: '/a.conf', content },
+      { target: '/key', secret: 'KEY' },
+    ],
+  });
+  const view = await c.deploy('a', definition('one'));
+  t.same(nodesOf(view), ['w2']);
+  t.match(view.definition, definition('one'));
+  t.match(listAssignments(c), [
+    {
+      secrets: ['A', 'B', 'KEY'],
+      config: { secretEnv: { A: 'A', PASSWORD: 'B' }, files: definition('one').files },
+    },
+  ]);
+  t.match(await c.apply('a', view.definition), { changes: [{ action: 'none' }] });
+  const [change] = (await c.apply('a', { ...view.definition, ...definition('two') })).changes;
+  t.match(change, { replacesInstances: true, version: 2 });
+  t.same(change?.fields.map(formatDifference), ['files./a.conf.content: (hidden) -> (hidden)']);
+  const seen = await c.call('getService', { params: { id: 'a' } }, callerOf('read'));
+  t.notMatch(JSON.stringify(seen), /"one"|"two"/);
+});
+
+t.test('a wrong port, file or reference names its field', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const file = (target: string, content = '') => ({ target, content });
+  const udp = { name: 'dns', static: 53, protocol: 'udp' } as const;
+  const cases: [ServiceDefinition, (string | number)[], RegExp][] = [
+    [
+      { ports: [udp, { ...udp, name: 'b' }] },
+      ['ports', 1, 'static'],
+      /two ports have the number 53/,
+    ],
+    [{ ports: [udp], route: { host: 'a', port: 'dns' } }, ['route', 'port'], /is a UDP port/],
+    [{ ports: ['http'], env: { P: '${ports.htp}' } }, ['env', 'P'], /did you mean ports\.http/],
+    [{ files: [file('/a', '${ports.a}')] }, ['files', 0, 'content'], /there is no/],
+    [{ files: [file('/a/../../b')] }, ['files', 0, 'target'], /without \. and \.\./],
+    [{ files: [file('/a/')] }, ['files', 0, 'target'], /path of a file/],
+    [{ image: 'x', files: [file('a')] }, ['files', 0, 'target'], /path of a file/],
+    [{ files: [file('/a'), file('a/b')] }, ['files', 1, 'target'], /overlaps \/a/],
+    [
+      { image: 'x', mounts: [{ source: '/s', target: '/m' }], files: [file('/m/a')] },
+      ['files', 0, 'target'],
+      /overlaps \/m/,
+    ],
+    [{ files: [{ target: '/a' }] }, ['files', 0], /give one of/],
+    [
+      { files: [file('/a', 'x'.repeat(1e5)), file('/b', 'x'.repeat(1e5))] },
+      ['files', 1],
+      /131072 bytes/,
+    ],
+  ];
+  for (const [definition, path, reason] of cases)
+    await t.rejects(c.apply('a', definition), {
+      code: 'invalidRequest',
+      path: ['services', 'a', ...path],
+      reason,
+    });
+  t.equal(c.state.services.byId.size, 0);
+});

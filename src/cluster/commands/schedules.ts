@@ -20,6 +20,7 @@ import { checkScheduledDependencies } from './links.js';
 import { sameInput, sameSpec } from './spec.js';
 import { submit } from './submit.js';
 import { cancel } from './tasks.js';
+import { findFinished } from '../state/finished.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { toWallTime, toClusterTime } from '../../model/dates.js';
 import { appendOutcome } from '../state/schedules.js';
@@ -183,15 +184,34 @@ export function triggerSchedule(
   context: ApplyContext,
   { id, taskId }: CommandOf<'triggerSchedule'>,
 ): Outcome {
-  const existing = context.state.schedules.get(id);
+  const { state, lookup } = context;
+  const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
-  const [earlier] = findKeylessRuns(context.state, existing);
-  const key = existing.task.own.unique?.key;
-  if (earlier !== undefined && key !== undefined && earlier.id !== taskId)
-    return { code: 'uniqueConflict', taskId, key, holder: earlier.id };
-  const spec = withOptions({ ...existing.task, id: taskId }, { scheduleId: id });
+  // The first trigger with this id may have added other dependencies.
+  const known = state.tasks.get(taskId) ?? findFinished(state.finished, taskId, lookup);
+  if (known?.options.scheduleId === id)
+    return {
+      code: 'existing',
+      taskId,
+      state: known.status.state,
+      revision: known.submitted.revision,
+    };
+  const earlier = findKeylessRuns(state, existing).map((task) => task.id);
+  const { unique, links } = existing.task.own;
+  if (unique !== null && earlier.length > (existing.overlap === 'replace' ? MAX_REPLACED_RUNS : 0))
+    return { code: 'uniqueConflict', taskId, key: unique.key, holder: earlier[0] as TaskId };
+  // No key makes it wait for the runs that it replaces, so it depends on their end.
+  const dependsOn = [
+    ...(links?.dependsOn ?? []),
+    ...earlier.map((id) => ({ id, on: 'finished' }) as const),
+  ];
+  const spec = withOptions(
+    { ...existing.task, id: taskId },
+    { scheduleId: id, links: earlier.length === 0 ? links : { ...links, dependsOn } },
+  );
   const outcome = submit(context, spec);
   if (outcome.code !== 'submitted') return outcome;
+  awaitKeylessRuns(context, existing);
   recordSubmit(context, id, taskId, existing.lastDueAt);
   return { code: 'scheduleRun', submitted: [spec], revision: context.index };
 }

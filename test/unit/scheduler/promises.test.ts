@@ -100,13 +100,48 @@ t.test('a changed overlap applies to the runs that have begun', async (t) => {
     await schedule(1000, { overlap });
     await cluster.advance('10s');
     await schedule(1000, change);
-    await t.rejects(client.runSchedule('s'), { code: 'uniqueConflict' });
+    if (change.overlap === 'skip')
+      await t.rejects(client.runSchedule('s'), { code: 'uniqueConflict' });
     await cluster.advance(change.overlap === 'skip' ? '40s' : '33s');
     t.same(
       starts.map(([, second]) => second),
       seconds,
       JSON.stringify(change),
     );
+  }
+});
+
+t.test('a manual run replaces the runs from before `overlap: replace`', async (t) => {
+  const cases = [
+    [{ overlap: 'allow' }, {}],
+    [{ overlap: 'allow' }, { array: { from: 1, to: 1 } }],
+    [{ overlap: 'replace' }, { queue: 'other' }],
+  ] as const;
+  for (const [before, after] of cases) {
+    const { cluster, client, starts } = await start(t, 4);
+    const schedule = (name: string, options: object) =>
+      client.schedule(
+        's',
+        'work',
+        { name, ms: 5000 },
+        { every: '1h', stopTimeout: '1m', ...options },
+      );
+    const trigger = async (runId: string) => (await client.runSchedule('s', { runId })).taskId;
+    await schedule('old', before);
+    const ids = [await trigger('a')];
+    await cluster.advance('1s');
+    await schedule('new', { overlap: 'replace', ...after });
+    ids.push(await trigger('b'), await trigger('c'));
+    await cluster.advance('5s');
+    t.equal(await trigger('c'), ids[2], 'a repeated trigger adds no run');
+    await cluster.advance('10s');
+    const states = await Promise.all(ids.map(async (id) => (await client.getTask(id)).state));
+    t.same(states.slice(1), ['cancelled', 'succeeded']);
+    t.equal((await client.getTask(ids[0] as string)).cancelRequested, true);
+    t.same(starts, [
+      ['old', 0],
+      ['new', 5],
+    ]);
   }
 });
 

@@ -272,14 +272,20 @@ t.test('one e-mail behind 250 transcodes gets the next free slot', async (t) => 
 });
 
 t.test('a stream of new queues or groups does not starve an old one', async (t) => {
-  for (const option of ['queue', 'group']) {
+  // After a start, the old one waits for those that are waiting already: one more each time, as the
+  // stream alone fills the slot. It also waits for the next new queue, or the next three new groups.
+  for (const [option, lead] of Object.entries({ queue: 1, group: 3 })) {
     const c = new Queues(1, ...many('old', 9));
-    // New groups go first, up to a point. New queues do not.
-    const started = ids('new', option === 'group' ? 12 : 9).flatMap((id) => {
+    const started = ids('new', 12).flatMap((id) => {
       c.submit(id, { [option]: id });
       return c.run(1);
     });
-    t.ok(started.includes('old2'), started.join());
+    const [first, second, third] = ids('old', 3).map((id) => started.indexOf(id)) as [
+      number,
+      number,
+      number,
+    ];
+    t.same([first, second - first - 1, third - second - 1], [0, 1 + lead, 2 + lead], option);
   }
 });
 

@@ -40,11 +40,14 @@ export function convertBucket(
 export function countAllowed(
   { concurrency, rateLimit }: StartLimits,
   used: { readonly active: number; readonly bucket: RateBucket | null } | undefined,
-  { starts, ends }: { readonly starts: number; readonly ends: number },
+  { starts, ends }: { readonly starts: readonly ClusterTime[]; readonly ends: number },
   nowMs: ClusterTime,
 ): number {
-  const free = (concurrency ?? Number.POSITIVE_INFINITY) - (used?.active ?? 0) + ends;
-  if (rateLimit === null) return free - starts;
-  const charged = Math.ceil(levelAt(used?.bucket ?? null, rateLimit, nowMs) / rateLimit.per);
-  return Math.min(free, rateLimit.burst - charged) - starts;
+  const free =
+    (concurrency ?? Number.POSITIVE_INFINITY) - (used?.active ?? 0) + ends - starts.length;
+  if (rateLimit === null) return free;
+  let bucket = used?.bucket ?? null;
+  for (const at of starts) bucket = chargeStart(bucket, rateLimit, at);
+  const charged = Math.ceil(levelAt(bucket, rateLimit, nowMs) / rateLimit.per);
+  return Math.min(free, rateLimit.burst - charged);
 }

@@ -3,7 +3,6 @@ import type {
   NodeEntry,
   NodeLoad,
   PlacementObserver,
-  QueueEntry,
   Requirements,
   TaskEntry,
 } from '../cluster/state/entries.js';
@@ -20,10 +19,8 @@ import type { NodeId, TaskId } from '../model/ids.js';
 import { isJob } from '../model/kind.js';
 import type { TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
-import { countAllowed } from '../model/rate.js';
 import type { ClusterTime } from '../model/time.js';
 import { toWaiting, type WaitingTask } from './new-tasks.js';
-import { takesOneSlot } from './packing.js';
 import { QueueChanges, sumChanges } from './queue-changes.js';
 import { findReleasedTasks } from './released-tasks.js';
 import { nextChangeAt } from './timers.js';
@@ -116,13 +113,13 @@ export class InFlight {
     return this.#effects.map(({ queues }) => queues);
   }
 
-  /** Called when a batch is proposed. Returns whether a plan may add assignments to it. */
+  /** Called when a batch with the time `nowMs` is proposed. Returns whether a plan may add to it. */
   add(state: ClusterState, commands: readonly Command[], nowMs = state.nowMs): boolean {
     const added: BatchEffect = {
       number: ++this.added,
       status: 'unread',
       commands,
-      queues: new QueueChanges(),
+      queues: new QueueChanges(nowMs),
       tasks: [],
       ending: NO_IDS,
       keys: new Set(),
@@ -209,11 +206,6 @@ export class InFlight {
       return false;
     const arrivals = submits.concat(released);
     if (!this.#knowsTurns(state, arrivals, successes.length)) return false;
-    const hasRivals = state.queues.active.size > 1 || arrivals.length > 0;
-    const maxStarts = successes.every(takesOneSlot)
-      ? successes.length + arrivals.length
-      : Number.POSITIVE_INFINITY;
-    if (!this.#knowsRates(state, hasRivals, maxStarts, nowMs)) return false;
     effect.ending = ending;
     effect.arrivals = arrivals;
     for (const [i, task] of arrivals.entries())
@@ -238,34 +230,6 @@ export class InFlight {
   }
 
   /**
-   * A start in flight is charged at a time that is not known yet, so its rate limit may allow more
-   * than it seems. Returns false unless that is over `maxStarts` anyway.
-   */
-  #knowsRates(
-    { queues }: ClusterState,
-    hasRivals: boolean,
-    maxStarts: number,
-    nowMs: ClusterTime,
-  ): boolean {
-    const mayBind = (queue: QueueEntry, group: string | null): boolean => {
-      const { rateLimit } = group === null ? queue.settings : queue.settings.perGroup;
-      if (rateLimit === null || group === '') return false;
-      const change = sumChanges(this.queueChanges(), queue.name, group);
-      const used = group === null ? queue : queue.groups.get(group);
-      const allowed = countAllowed({ concurrency: null, rateLimit }, used, change, nowMs);
-      return change.starts > 0 && allowed <= maxStarts;
-    };
-    for (const effect of this.#effects)
-      for (const [name, { groups }] of effect.queues.byQueue) {
-        const queue = findQueue(queues, name);
-        if (queue === undefined) continue;
-        if (hasRivals && mayBind(queue, null)) return false;
-        for (const group of groups.keys()) if (mayBind(queue, group)) return false;
-      }
-    return true;
-  }
-
-  /**
    * A queue that had no tasks gets its turn when one arrives, so that turn depends on the
    * starts and ends before it. Returns false if it could matter and some of those are in flight.
    */
@@ -278,7 +242,7 @@ export class InFlight {
     return [...names].every((name) => {
       const { active = 0, counts } = findQueue(state.queues, name) ?? {};
       const change = sumChanges(changes, name, null);
-      const keepsTasks = Math.max(counts?.pending ?? 0, change.starts) > 0;
+      const keepsTasks = Math.max(counts?.pending ?? 0, change.starts.length) > 0;
       return keepsTasks || active > change.ends + ends || (active === 0 && !hasStarts);
     });
   }

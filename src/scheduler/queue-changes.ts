@@ -4,10 +4,12 @@ import type { TaskId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
 import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../cluster/state/entries.js';
 import { schedulingQueueOf } from '../model/queue.js';
+import type { ClusterTime } from '../model/time.js';
 
 /** The attempts of a queue or group that batches in flight start and end. */
 export interface UsageChange {
-  starts: number;
+  /** The time of each start, at which it is charged to a rate limit. */
+  readonly starts: ClusterTime[];
   ends: number;
   slots: number;
   /** The number of its last start among all starts, from 1; 0 if it has none. */
@@ -17,7 +19,7 @@ export interface UsageChange {
 }
 
 const noChange = (): UsageChange => ({
-  starts: 0,
+  starts: [],
   ends: 0,
   slots: 0,
   lastStart: 0,
@@ -38,6 +40,11 @@ export class QueueChanges {
   /** The groups in which attempts end. */
   readonly endedGroups: GroupEntry[] = [];
   readonly byQueue = new Map<string, QueueChange>();
+  readonly #at: ClusterTime;
+
+  constructor(at: ClusterTime) {
+    this.#at = at;
+  }
 
   /** The task becomes due after this many of the batch's starts. */
   arrive(spec: TaskSpec, starts: number): void {
@@ -47,7 +54,7 @@ export class QueueChanges {
   start(spec: TaskSpec): void {
     this.#getQueue(spec).due.push({ group: spec.own.group, sign: -1, position: ++this.starts });
     for (const change of this.#changesOf(spec)) {
-      change.starts++;
+      change.starts.push(this.#at);
       change.slots += fairSlots(spec.options.resources);
       change.lastStart = this.starts;
     }
@@ -121,11 +128,11 @@ export function sumChanges(
     const changes = byQueue.get(queue);
     const change = group === null ? changes?.total : changes?.groups.get(group);
     if (change !== undefined) {
-      sum.starts += change.starts;
+      sum.starts.push(...change.starts);
       sum.ends += change.ends;
       sum.slots += change.slots;
       sum.succeeded ??= change.succeeded;
-      if (change.starts > 0) sum.lastStart = earlierStarts + change.lastStart;
+      if (change.starts.length > 0) sum.lastStart = earlierStarts + change.lastStart;
     }
     earlierStarts += starts;
   }

@@ -149,7 +149,10 @@ function simulate(seed: number, groupedQueue?: string) {
 }
 
 t.test('placing ahead starts the same tasks in the same order', async (t) => {
-  const seeds = Array.from({ length: Number(process.env.SEEDS ?? 30) }, (_, i) => simulate(i + 1));
+  const first = Array.from({ length: Number(process.env.SEEDS ?? 30) }, (_, i) => i + 1);
+  // 37, 127, 241: a rate limit opens again while the start that closed it is in flight.
+  // 119, 542, 872: a batch releases a task that has to wait, and starts another of its queue.
+  const seeds = [...first, 37, 127, 241, 119, 542, 872].map((seed) => simulate(seed));
   const sum = (field: 'ahead' | 'released') => seeds.reduce((sum, each) => sum + each[field], 0);
   t.ok(sum('ahead') > 300 && sum('released') > 30, `${sum('ahead')}, ${sum('released')} released`);
 });

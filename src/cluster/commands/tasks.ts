@@ -35,7 +35,7 @@ import {
 } from '../../model/model.js';
 import { dequeue, dueAt, waitsSinceMs } from '../state/queue.js';
 import { findHold } from '../state/queues/holds.js';
-import { enqueueUnlessBlocked } from '../state/unique-keys.js';
+import { enqueueUnlessBlocked, settleLinkedTasks } from '../state/unique-keys.js';
 import {
   MAX_RETAINED_ATTEMPTS,
   type ClusterState,
@@ -189,6 +189,8 @@ export function assign(
   pairs: readonly { readonly taskId: TaskId; readonly nodeId: NodeId }[],
 ): Outcome {
   const { state } = context;
+  // Tasks that this batch has released get their turns first, as if the batch had ended here.
+  if (settleLinkedTasks(state)) context.placeable = true;
   const epochs: Epoch[] = [];
   for (const pair of pairs) {
     const task = state.tasks.get(pair.taskId);

@@ -39,9 +39,6 @@ import {
 } from './members/steps.js';
 import { addTask, cancel, finishTask } from './tasks.js';
 
-/** Queueing a task is much cheaper than a step. */
-const MAX_SETTLED_PER_BATCH = 5000;
-
 const BY_WORKFLOW: Command = { type: 'note', action: 'workflow', kind: '', id: '' };
 
 /** Ends a batch: expands arrays, retries and ends tasks, and queues those that may start now. */
@@ -55,7 +52,7 @@ export function advanceGraph(context: ApplyContext): void {
     if (node === undefined || node.stepAt > nowMs) break;
     budget -= step(context, node, budget);
   }
-  if (settleLinkedTasks(state, MAX_SETTLED_PER_BATCH)) context.placeable = true;
+  if (settleLinkedTasks(state)) context.placeable = true;
 }
 
 /**

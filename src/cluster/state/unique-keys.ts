@@ -92,10 +92,13 @@ function enqueueIfFree({ queues, uniqueKeys, graph, nowMs }: Blockers, task: Tas
   return enqueue(queues, task, nowMs);
 }
 
+/** Limits the work of one call. Queueing a task is much cheaper than a step of a workflow. */
+const MAX_SETTLED = 5000;
+
 /** Moves up to `max` tasks with links into or out of their queues. Returns whether one is placeable. */
 export function settleLinkedTasks(
   state: Blockers & { readonly tasks: { get(id: TaskId): TaskEntry | undefined } },
-  max: number,
+  max = MAX_SETTLED,
 ): boolean {
   const { graph, tasks, queues } = state;
   let isPlaceable = false;

@@ -1,7 +1,7 @@
 import { serviceController } from './controllers/services.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Term } from '../../../raft/ids.js';
-import type { Command, ReportItem } from '../../model/command.js';
+import type { Command, CommandBatch, ReportItem } from '../../model/command.js';
 import { leaseWaitMs } from '../../model/lease.js';
 import { NO_RESULT, type Task } from '../../model/model.js';
 import type { NodeId, Session } from '../../model/ids.js';
@@ -214,10 +214,10 @@ export class Leadership implements ControllerContext {
     }
   }
 
-  /** Returns the assignments to add to a batch of these commands, or null. */
-  completeBatch(commands: readonly Command[], maxBytes: number): Command | null {
+  /** Returns the assignments to add to the batch, or null. */
+  completeBatch(batch: CommandBatch, maxBytes: number): Command | null {
     return this.#isPlacing
-      ? callController('placement', () => this.placement.complete(commands, maxBytes))
+      ? callController('placement', () => this.placement.complete(batch, maxBytes))
       : null;
   }
 

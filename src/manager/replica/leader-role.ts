@@ -149,7 +149,7 @@ export class LeaderRole {
           ? 'busy'
           : 'rejected';
       },
-      (commands, maxBytes) => leadership.completeBatch(commands, maxBytes),
+      (batch, maxBytes) => leadership.completeBatch(batch, maxBytes),
     );
   }
 

@@ -55,7 +55,7 @@ const RETRY_AFTER_MS = 250;
 export type AppendResult = { readonly index: LogIndex; readonly term: Term } | 'busy' | 'rejected';
 
 /** Returns a command of at most `maxBytes` for the leader to append to a batch, or null. */
-export type BatchCompleter = (commands: readonly Command[], maxBytes: number) => Command | null;
+export type BatchCompleter = (batch: CommandBatch, maxBytes: number) => Command | null;
 
 /** Commands until they are applied: queued, then batched in the log in order. Limits count both. */
 export class Proposals {
@@ -203,12 +203,12 @@ export class Proposals {
     const commands: Command[] = [];
     for (const proposal of proposals)
       for (const command of proposal.commands) commands.push(command);
-    const last = complete(commands, MAX_BATCH_BYTES - bytes);
+    const batch: CommandBatch = { at: now(), commands };
+    const last = complete(batch, MAX_BATCH_BYTES - bytes);
     if (last !== null) {
       commands.push(last);
       proposals.push(this.#leaderProposal(last));
     }
-    const batch: CommandBatch = { at: now(), commands };
     try {
       return { batch, data: encode(batch), proposals };
     } catch {

@@ -307,7 +307,7 @@ t.test('proposals: a command that cannot be encoded fails only its own request',
       written.push(...decodeBatch(data).commands);
       return { index: logIndex(1), term: term(1) };
     },
-    (commands) => {
+    ({ commands }) => {
       completed = commands;
       return submit('leader');
     },

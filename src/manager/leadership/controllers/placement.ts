@@ -1,6 +1,6 @@
 import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import { isAtLeast } from '../../shared/disk-space.js';
-import type { Command } from '../../../model/command.js';
+import type { Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import { hasPlaceable } from '../../../scheduler/plan.js';
@@ -68,17 +68,16 @@ export class PlacementController implements Controller {
   }
 
   /**
-   * Returns the assignments to add to a batch of these commands, or null: those that the next pass
+   * Returns the assignments to add to the batch, or null: those that the next pass
    * would make, if that can be known. So their tasks wait for one commit instead of two.
    */
-  complete(commands: readonly Command[], maxBytes: number): Command | null {
-    const { host, time, diskLevel } = this.#context;
+  complete({ at, commands }: CommandBatch, maxBytes: number): Command | null {
+    const { host, diskLevel } = this.#context;
     const { state } = host;
-    const nowMs = time.nowMs();
-    const mayPlace = this.scheduler.inFlight.add(state, commands, nowMs);
+    const mayPlace = this.scheduler.inFlight.add(state, commands, at);
     if (!mayPlace || isAtLeast(diskLevel, 'out')) return null;
     const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
-    const pairs = this.#plan(maxPairs, nowMs);
+    const pairs = this.#plan(maxPairs, at);
     if (pairs.length === 0) return null;
     this.scheduler.inFlight.complete(state, pairs);
     return { type: 'assign', pairs };

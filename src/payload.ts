@@ -14,7 +14,12 @@ import {
   toRawNumber,
 } from './model/json-numbers.js';
 import { MAX_JSON_DEPTH } from './model/model.js';
-import { type EncodedPayload, MAX_INLINE_CHARS, MAX_PAYLOAD_LENGTH } from './model/payload.js';
+import {
+  type EncodedPayload,
+  MAX_INLINE_CHARS,
+  MAX_PAYLOAD_LENGTH,
+  type SerializedValue,
+} from './model/payload.js';
 
 /** An input or result cannot be read, because it is not what its sender declared. */
 export class InvalidPayloadError extends Error {
@@ -42,12 +47,38 @@ function describe(type: EncodedPayload['type'], plain: Buffer): EncodedPayload {
   };
 }
 
-/** Returns a short JSON text as it is, and a long one as a payload. */
-export const encodeText = (text: string): string | EncodedPayload =>
-  text.length > MAX_INLINE_CHARS ? describe('json', Buffer.from(text)) : text;
+/**
+ * What the log and the records cannot hold verbatim: their delimiters, the mark of a reference, and
+ * half of a surrogate pair. JSON.stringify writes none of it, but other senders can.
+ */
+// biome-ignore lint/suspicious/noControlCharactersInRegex: they are what it looks for
+const NOT_VERBATIM = /^#|^$|[\0-\x1f\ud800-\udfff]/u;
+
+/** Returns a short text as it is, and any other as an EncodedPayload. It need not be valid JSON. */
+export const encodeText = (text: string): SerializedValue =>
+  text.length > MAX_INLINE_CHARS || NOT_VERBATIM.test(text)
+    ? describe('json', Buffer.from(text))
+    : text;
+
+/** For the API: the form to store of a `payload` or, without one, of a value in plain JSON. */
+export const acceptValue = (
+  payload: SerializedValue | undefined,
+  plain?: unknown,
+): SerializedValue =>
+  typeof payload === 'object' ? payload : encodeText(payload ?? stringifyJson(plain ?? null));
+
+/** The size without base64, and with compression. */
+export const receivedBytes = (payload: SerializedValue): number =>
+  typeof payload === 'string'
+    ? Buffer.byteLength(payload)
+    : Buffer.byteLength(payload.data, 'base64');
+
+/** The size for `--max-task-bytes`. The declared length counts, as it bounds what readers expand. */
+export const limitedBytes = (payload: SerializedValue): number =>
+  Math.max(receivedBytes(payload), typeof payload === 'string' ? 0 : payload.length);
 
 /** Like `encodeText`, for a value or bytes. Returns or throws what JSON.stringify does if it fails. */
-export function encodeValue(value: unknown): string | EncodedPayload | undefined {
+export function encodeValue(value: unknown): SerializedValue | undefined {
   if (types.isUint8Array(value))
     return describe('bytes', Buffer.from(value.buffer, value.byteOffset, value.length));
   const text: string | undefined = stringifyJson(value);
@@ -55,7 +86,9 @@ export function encodeValue(value: unknown): string | EncodedPayload | undefined
 }
 
 /** Returns the plain bytes, and never allocates more than `length`. Throws InvalidPayloadError. */
-export function expand({ encoding, length, sha256, data }: EncodedPayload): Buffer {
+export function expand(payload: SerializedValue): Buffer {
+  if (typeof payload === 'string') return Buffer.from(payload);
+  const { encoding, length, sha256, data } = payload;
   if (!(length <= MAX_PAYLOAD_LENGTH))
     throw new InvalidPayloadError(`it declares more than ${MAX_PAYLOAD_LENGTH} bytes`);
   let plain: Buffer = Buffer.from(data, 'base64');
@@ -72,13 +105,19 @@ export function expand({ encoding, length, sha256, data }: EncodedPayload): Buff
   return plain;
 }
 
+export const isBytes = (
+  payload: SerializedValue | undefined,
+): payload is EncodedPayload & { type: 'bytes' } =>
+  typeof payload === 'object' && payload.type === 'bytes';
+
 /** Returns a JSON value or a Uint8Array. Throws InvalidPayloadError. */
-export function decodeValue(payload: EncodedPayload, parseNumber = toBigInt): unknown {
-  const plain = expand(payload);
+export function decodeValue(payload: SerializedValue, parseNumber = toBigInt): unknown {
+  const plain = typeof payload === 'string' ? payload : expand(payload);
   // Copied, because a Buffer may share its memory with others.
-  if (payload.type === 'bytes') return new Uint8Array(plain);
+  if (isBytes(payload)) return new Uint8Array(plain as Buffer);
   try {
-    if (isUtf8(plain)) return parsePayload(plain.toString(), parseNumber);
+    if (typeof plain === 'string' || isUtf8(plain))
+      return parsePayload(plain.toString(), parseNumber);
   } catch {
     // Thrown below, without the parser's message, which quotes the data.
   }
@@ -117,7 +156,7 @@ interface Holder {
   readonly type?: string;
   input?: unknown;
   value?: unknown;
-  payload?: EncodedPayload;
+  payload?: SerializedValue;
   payloadError?: string;
 }
 
@@ -137,7 +176,7 @@ const PATH_FIELDS = [
 export function findHolders(part: unknown, found: Holder[] = []): Holder[] {
   if (typeof part !== 'object' || part === null) return found;
   if (Array.isArray(part)) for (const item of part) findHolders(item, found);
-  else if ((part as Holder).payload?.sha256 !== undefined) found.push(part);
+  else if ((part as Holder).payload !== undefined) found.push(part);
   else for (const name of PATH_FIELDS) findHolders(part[name as keyof object], found);
   return found;
 }
@@ -145,13 +184,13 @@ export function findHolders(part: unknown, found: Holder[] = []): Holder[] {
 /** Calls `decode` for each payload. One that is invalid stays, and gets a `payloadError`. */
 function decodeAll(
   response: unknown,
-  decode: (holder: Holder, payload: EncodedPayload, field: 'input' | 'value') => void,
+  decode: (holder: Holder, payload: SerializedValue, field: 'input' | 'value') => void,
   onInvalid?: (holder: Holder, field: 'input' | 'value') => void,
 ): void {
   for (const holder of findHolders(response)) {
     const field = holder.type === undefined ? 'value' : 'input';
     try {
-      decode(holder, holder.payload as EncodedPayload, field);
+      decode(holder, holder.payload as SerializedValue, field);
     } catch (error) {
       if (!(error instanceof InvalidPayloadError)) throw error;
       holder.payloadError = `the ${field} cannot be read: ${error.message}`;
@@ -184,7 +223,7 @@ export function decodeToValues(response: unknown, parseNumber = toBigInt): void 
 /** Like `decodeToValues`, for readers of JSON. Bytes remain a payload, without compression. */
 export function decodeToJson(response: unknown): void {
   decodeAll(response, (holder, payload, field) => {
-    if (payload.type === 'bytes') {
+    if (isBytes(payload)) {
       const data = expand(payload).toString('base64');
       holder.payload = { ...payload, encoding: 'identity', data };
       return;

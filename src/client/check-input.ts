@@ -3,11 +3,9 @@ import { InvalidInputError } from '../protocol/handlers.js';
 import { types } from 'node:util';
 
 /** Throws InvalidInputError if JSON would change or lose a part of an input that is not bytes. */
-export function checkJsonInput(handler: string, input: unknown, mayBeBytes = true): void {
+export function checkJsonInput(handler: string, input: unknown): void {
   const found =
-    input === undefined || (mayBeBytes && types.isUint8Array(input))
-      ? null
-      : findNonJson(input, MAX_JSON_DEPTH);
+    input === undefined || types.isUint8Array(input) ? null : findNonJson(input, MAX_JSON_DEPTH);
   if (found !== null)
     throw new InvalidInputError(
       `the input of '${handler}' is not JSON: input${found.path.slice(0, 120)} is ${found.kind}. Convert it to a string, number, array or plain object`,

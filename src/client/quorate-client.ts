@@ -342,12 +342,12 @@ export class QuorateClient<
     if (task?.run?.type !== 'handler') return null;
     const { run, array } = task;
     return Array.isArray(array?.inputs)
-      ? Promise.all(array.inputs.map(async (input) => this.#checkInput(run.name, input, false)))
+      ? Promise.all(array.inputs.map(async (input) => this.#checkInput(run.name, input)))
       : this.#checkInput(run.name, run.input);
   }
 
-  #checkInput(name: string, input: unknown, mayBeBytes = true): Promise<unknown> | null {
-    checkJsonInput(name, input, mayBeBytes);
+  #checkInput(name: string, input: unknown): Promise<unknown> | null {
+    checkJsonInput(name, input);
     const handler =
       this.#handlers !== null && Object.hasOwn(this.#handlers, name)
         ? this.#handlers[name]

@@ -9,7 +9,6 @@ import {
 } from '../protocol/errors.js';
 import type { ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
-import { type NumberParser, parseDocument } from '../model/json-numbers.js';
 
 export const unreachable = (sent: boolean, reason: string): Unreachable => ({
   kind: 'unreachable',
@@ -70,14 +69,13 @@ export function parseResponse<Name extends RouteName>(
   status: number,
   chunks: readonly Buffer[],
   bytes: number,
-  parseNumber: NumberParser,
 ): RequestResult<Name> {
   const text = (
     chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks, bytes)
   ).toString('utf8');
   if (status >= 200 && status < 300) {
     try {
-      return { kind: 'ok', response: parseDocument(text, parseNumber) as ResponseOf<Name> };
+      return { kind: 'ok', response: JSON.parse(text) as ResponseOf<Name> };
     } catch (error) {
       return {
         kind: 'rejected',

@@ -1,7 +1,6 @@
 import type { Clock } from '../clock.js';
-import { types } from 'node:util';
-import { MAX_INLINE_CHARS } from '../model/payload.js';
-import { encodeValue } from '../payload.js';
+import type { SerializedValue } from '../model/payload.js';
+import { encodeValue, receivedBytes } from '../payload.js';
 import { QuorateError, fromProblem, formatFieldProblem } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import { type RetryContext, execute } from './retry.js';
@@ -226,23 +225,25 @@ function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResul
 }
 
 /**
- * Replaces an input that is large, or bytes, by a payload. PERF: its objects then die young, instead
- * of being copied by each collection until the response has arrived.
+ * Serializes the inputs of a handler. PERF: their objects then die young, instead of being copied by
+ * each collection until the response has arrived.
  */
-export function withPayload<Task extends { readonly run: object }>(task: Task): Task {
-  const input = (task?.run as { readonly input?: unknown } | undefined)?.input;
-  if (!types.isUint8Array(input) && estimateBytes(input, MAX_INLINE_CHARS) < MAX_INLINE_CHARS)
-    return task;
+export function withPayload(task: TaskRequest): TaskRequest {
+  if (task?.run?.type !== 'handler') return task;
+  const { input, ...run } = task.run;
   try {
-    const payload = encodeValue(input);
-    return typeof payload === 'object'
-      ? { ...task, run: { ...task.run, input: null, payload } }
-      : task;
+    if (input != null && run.payload === undefined)
+      return { ...task, run: { ...run, payload: serialize(input) } };
+    if (task.array?.inputs === undefined) return task;
+    const { inputs, ...array } = task.array;
+    return { ...task, array: { ...array, payloads: inputs.map(serialize) } };
   } catch {
     // The request reports what is wrong.
     return task;
   }
 }
+
+const serialize = (input: unknown): SerializedValue => encodeValue(input) ?? 'null';
 
 /** The same for the tasks of a workflow or schedule, or the schedules to apply. */
 export function withPayloads<Body>(body: Body): Body {
@@ -257,27 +258,16 @@ export function withPayloads<Body>(body: Body): Body {
   };
 }
 
-/**
- * The approximate length of `value` as JSON, without escapes and wide characters. Stops when it
- * exceeds `budget`, or nests deeper than a manager accepts.
- */
-export function estimateBytes(value: unknown, budget = MAX_BYTES, depth = 0): number {
-  if (typeof value === 'string') return value.length + 2;
-  if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return 8;
-  let bytes = 2;
-  if (Array.isArray(value)) {
-    for (const item of value) {
-      bytes += 1 + estimateBytes(item, budget - bytes, depth + 1);
-      if (bytes >= budget) return bytes;
-    }
-    return bytes;
-  }
-  for (const key in value) {
-    bytes += key.length + 4;
-    bytes += estimateBytes((value as Record<string, unknown>)[key], budget - bytes, depth + 1);
-    if (bytes >= budget) return bytes;
-  }
-  return bytes;
-}
+/** The usual size of a handler's task without its input. */
+const OPTIONS_BYTES = 256;
 
-const MAX_DEPTH = 200;
+/** The approximate size in a request of a task that has passed `withPayload`. */
+export function estimateBytes(task: TaskRequest): number {
+  try {
+    return task.run.type === 'handler' && task.array === undefined
+      ? OPTIONS_BYTES + receivedBytes(task.run.payload ?? '')
+      : JSON.stringify(task).length;
+  } catch {
+    return OPTIONS_BYTES;
+  }
+}

@@ -20,7 +20,7 @@ import { toUnreachable, parseResponse, unreachable } from './response.js';
 import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
 import { type EncodedRequest, encodeRequest } from './request.js';
-import { type NumberParser, parseDocument, toBigInt } from '../model/json-numbers.js';
+import { type NumberParser, toBigInt } from '../model/json-numbers.js';
 import { decodeToValues } from '../payload.js';
 
 /** The options of `createHttpTransport`. */
@@ -141,7 +141,7 @@ export class HttpTransport implements Transport {
     input: RequestInput<Name>,
     options: WatchOptions,
   ): Promise<StreamResult<Line>> {
-    const { clock, parseNumber = toBigInt, maxLineBytes = 64 << 20 } = this.#options;
+    const { clock, maxLineBytes = 64 << 20 } = this.#options;
     return this.#request<Name, StreamResult<Line>>(
       address,
       name,
@@ -149,7 +149,7 @@ export class HttpTransport implements Transport {
       { ...options, timeoutMs: options.silenceMs },
       (response) => ({
         kind: 'ok',
-        lines: readLines(response, clock, options.silenceMs, maxLineBytes, parseNumber),
+        lines: readLines(response, clock, options.silenceMs, maxLineBytes),
       }),
     );
   }
@@ -216,7 +216,7 @@ export class HttpTransport implements Transport {
           response.destroy();
         });
         response.on('end', () => {
-          const result = parseResponse(label, statusCode, chunks, bytes, parseNumber);
+          const result = parseResponse(label, statusCode, chunks, bytes);
           const { decodePayloads = decodeToValues } = this.#options;
           if (result.kind === 'ok') decodePayloads(result.response, parseNumber);
           resolve(result as Result | Failure);
@@ -290,7 +290,6 @@ function readLines<Line>(
   clock: Clock,
   silenceMs: number,
   maxLineBytes: number,
-  parseNumber: NumberParser,
 ): AsyncIterable<Line> {
   const splitter = new LineSplitter(maxLineBytes);
   const lines = new LineQueue<Line>({
@@ -312,8 +311,7 @@ function readLines<Line>(
   response.on('data', (chunk: Buffer) => {
     activeAt = clock.nowMs();
     try {
-      for (const { text } of splitter.push(chunk))
-        lines.push(parseDocument(text ?? '', parseNumber) as Line);
+      for (const { text } of splitter.push(chunk)) lines.push(JSON.parse(text ?? '') as Line);
     } catch {
       // At once, so that no buffered line follows the gap.
       lines.end();

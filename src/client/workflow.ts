@@ -149,9 +149,12 @@ export class Workflow<
    */
   addEach<Name extends NameOf<HandlerMap>>(
     name: Name,
-    inputs: readonly Exclude<InputOf<HandlerMap, Name>, Uint8Array>[],
+    inputs: readonly InputOf<HandlerMap, Name>[],
     options: Omit<WorkflowTaskOptions, 'array'> & {
-      readonly array?: Omit<NonNullable<TaskRequest['array']>, 'from' | 'to' | 'inputs' | 'matrix'>;
+      readonly array?: Omit<
+        NonNullable<TaskRequest['array']>,
+        'from' | 'to' | 'inputs' | 'payloads' | 'matrix'
+      >;
     } = {},
   ): TaskHandle<unknown> {
     const array = { ...options.array, inputs };

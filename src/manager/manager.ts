@@ -44,7 +44,6 @@ import { listenError } from './shared/listen-error.js';
 import { packageVersion } from '../package.js';
 import { backlogBytes } from '../cluster/state/usage.js';
 import { fitToMachine, warnOfSmallHeap } from './sizing.js';
-import { toRawNumber } from '../model/json-numbers.js';
 
 export interface RunningManager {
   /** Base URL of the API, with its actual port. */
@@ -221,7 +220,6 @@ export async function startManager(
 
     const call = createHttpTransport({
       clock,
-      parseNumber: toRawNumber,
       decodePayloads: () => {},
       ...(keyring === null ? {} : { trust: keyring.trust }),
     });

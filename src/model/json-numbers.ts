@@ -3,13 +3,13 @@
  * functions do all the work, unless a text has a number that a double would change.
  */
 
-/** How often a RawJson has been serialized. Tells `stringifyJson` that a value has one. */
+/** How often a RawNumber has been serialized. Tells `stringifyJson` that a value has one. */
 let rawTextsWritten = 0;
-/** Set while `stringifyJson` runs, so that `RawJson.toJSON` can skip parsing its text. */
+/** Set while `stringifyJson` runs, so that `RawNumber.toJSON` can skip parsing its text. */
 let isWritingRawTexts = false;
 
-/** A JSON text that `stringifyJson` writes as it is. */
-export class RawJson {
+/** A number that a double would change, such as 9007199254740993, as it was written. */
+export class RawNumber {
   readonly text: string;
 
   constructor(text: string) {
@@ -22,9 +22,6 @@ export class RawJson {
     return isWritingRawTexts ? null : JSON.parse(this.text);
   }
 }
-
-/** A number that a double would change, such as 9007199254740993, as it was written. */
-export class RawNumber extends RawJson {}
 
 /** Converts the text of a number that a double would change. */
 export type NumberParser = (text: string) => unknown;
@@ -46,9 +43,8 @@ const MAX_DEPTH = 256;
 export const parsePayload = (text: string, parseNumber = toRawNumber): unknown =>
   parse(text, parseNumber, true);
 
-/** Like JSON.parse, for a request, response or record. Exact within `input`, `inputs` and `value`. */
-export const parseDocument = (text: string, parseNumber = toRawNumber): unknown =>
-  parse(text, parseNumber, false);
+/** Like JSON.parse, for plain JSON at the edge. Exact within `input`, `inputs` and `value`. */
+export const parseDocument = (text: string): unknown => parse(text, toRawNumber, false);
 
 function parse(text: string, parseNumber: NumberParser, isPayload: boolean): unknown {
   const rounded: unknown = JSON.parse(text);
@@ -108,7 +104,7 @@ function replaceNumbers(text: string, replace: (number: string) => string | null
 const PLACEHOLDER = Number.MIN_VALUE;
 
 /**
- * Like JSON.stringify, but writes a RawJson exactly, and also a bigint beyond the safe integers.
+ * Like JSON.stringify, but writes a RawNumber exactly, and also a bigint beyond the safe integers.
  * A smaller bigint throws as usual, because it would be read as a number.
  */
 export function stringifyJson(value: unknown, indent?: number): string {
@@ -132,7 +128,7 @@ function stringifyExactly(value: unknown, indent: number | undefined): string {
   const texts: string[] = [];
   function toPlaceholder(this: Record<string, unknown>, key: string, item: unknown): unknown {
     const original = this[key];
-    if (original instanceof RawJson) texts.push(original.text);
+    if (original instanceof RawNumber) texts.push(original.text);
     else if (item === PLACEHOLDER || isLargeBigInt(item)) texts.push(String(item));
     else return item;
     return PLACEHOLDER;

@@ -4,7 +4,7 @@ import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
 import { TASK_ROWS, WORKER_ROWS } from './options/task.js';
 import type { ClusterTime } from './time.js';
 import type { TaskKind } from './kind.js';
-import type { EncodedPayload, Payload } from './payload.js';
+import type { SerializedValue, StoredValue } from './payload.js';
 
 export type Json =
   | null
@@ -26,10 +26,8 @@ export type Run =
       readonly name: string;
       /** null if there is a `payload`. */
       readonly input: Json;
-      readonly payload?: EncodedPayload;
+      readonly payload?: SerializedValue;
     };
-/** A short JSON text, or a payload. */
-export type StoredInput = string | Payload;
 /** A Run as the cluster stores it: without a handler's input, so that tasks can share it. */
 export type JobRun = ExecRun | ContainerRun | { readonly type: 'handler'; readonly name: string };
 /** A workflow runs nothing itself. */
@@ -133,7 +131,7 @@ export interface TaskTemplate extends Partial<TaskSpecOptions> {
   readonly id: TaskId;
   readonly kind?: TaskKind;
   readonly run: StoredRun;
-  readonly input?: StoredInput;
+  readonly input?: StoredValue;
   readonly links?: TaskLinks | null;
   /** Keeps a TaskSpec from being passed as a template, which would lose all its options. */
   readonly own?: never;
@@ -150,8 +148,8 @@ export interface WorkflowSpec {
   }[];
   readonly array?: ArrayRange;
   readonly template?: TaskTemplate;
-  /** One for each element: the JSON input of a handler, or the text of a program's variable. */
-  readonly inputs?: readonly string[];
+  /** One for each element: the input of a handler, or the text of a program's variable. */
+  readonly inputs?: readonly StoredValue[];
   /** Like `parameters`, it is stored only here, and added to the assignments of the members. */
   readonly matrix?: Matrix;
   readonly parameters?: ParameterValues;
@@ -244,7 +242,7 @@ export interface TaskSpec {
   readonly id: TaskId;
   readonly run: StoredRun;
   /** A handler's input. It is opaque to `apply`. */
-  readonly input: StoredInput;
+  readonly input: StoredValue;
   readonly options: SharedOptions;
   readonly own: OwnOptions;
 }
@@ -309,7 +307,7 @@ export const NO_RESULT = {
   outputSegments: [] as readonly number[],
   /** The exact bytes of the output in base64, if they are not UTF-8. */
   outputBase64: null as string | null,
-  /** What a handler returned. */
+  /** What a handler returned, once `payload` is decoded; or the tally of a workflow. */
   value: null as Json,
   /** A readable message, without a stack. Always set if the task failed or was cancelled. */
   error: null as string | null,
@@ -322,8 +320,8 @@ export const NO_RESULT = {
  * What an attempt has left: its exit code or signal, the last 64 KiB of its output, and its value
  * or error.
  */
-export type AttemptResult<Form = Payload> = Readonly<typeof NO_RESULT> & {
-  /** Stands in place of a `value` that is large, or bytes. */
+export type AttemptResult<Form = StoredValue> = Readonly<typeof NO_RESULT> & {
+  /** The `value` as its worker serialized it. Missing if that is null. */
   readonly payload?: Form;
 };
 

@@ -1,6 +1,6 @@
-/** Bytes, and large inputs and results, travel as payloads (docs/decisions/state.md). */
+/** Inputs and results travel serialized, and are opaque to managers (docs/decisions/state.md). */
 
-/** A longer JSON text becomes a payload. */
+/** A longer JSON text is compressed, and gets a record of its own. */
 export const MAX_INLINE_CHARS = 2048;
 /** No payload expands to more bytes, whatever the limits of the managers. */
 export const MAX_PAYLOAD_LENGTH = 16 << 20;
@@ -23,6 +23,11 @@ export interface EncodedPayload extends PayloadHeader {
   readonly data: string;
 }
 
+/** The field `payload` of a run or result: a short JSON text, or else an EncodedPayload. */
+export type SerializedValue = string | EncodedPayload;
+/** The same in the log or the state. A text stays in the record of its task. */
+export type StoredValue = string | Payload;
+
 /** A payload in the log or the state. */
 export interface Payload extends PayloadHeader {
   /** The number of its record, or 0 while it has its `data`. */
@@ -37,9 +42,12 @@ export interface Payload extends PayloadHeader {
 /** Reads a payload of a task in the state, without decoding it. */
 export type PayloadReader = (payload: Payload) => EncodedPayload;
 
+export const readValue = (stored: StoredValue, readPayload: PayloadReader): SerializedValue =>
+  typeof stored === 'string' ? stored : readPayload(stored);
+
 /** `12 bytes`, or why it cannot be read, for a run or result whose payload is no JSON value. */
 export const describePayload = (holder: {
-  readonly payload?: PayloadHeader;
+  readonly payload?: string | PayloadHeader;
   readonly payloadError?: string;
 }): string | null =>
   holder.payload === undefined

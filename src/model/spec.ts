@@ -4,7 +4,6 @@ import {
   NO_INPUT,
   OWN_OPTIONS,
   SHARED_OPTIONS,
-  type StoredInput,
   type StoredOptions,
   type StoredRun,
   type Submission,
@@ -12,6 +11,7 @@ import {
   type TaskSpec,
   type TaskStatus,
 } from './model.js';
+import type { StoredValue } from './payload.js';
 
 /*
  * Makes specs and tasks. Requests, views and records list the options of a task side by side. A spec
@@ -32,7 +32,7 @@ const PARTS: ReadonlyMap<string, 'options' | 'own'> = new Map([
 export const createSpec = (
   id: TaskId,
   run: StoredRun,
-  input: StoredInput = NO_INPUT,
+  input: StoredValue = NO_INPUT,
 ): TaskSpec => ({
   id,
   run,

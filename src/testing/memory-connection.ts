@@ -1,8 +1,7 @@
 import { encodeRequest } from '../client/request.js';
 import type { CallContext } from '../manager/api/api.js';
 import { getInputParser } from '../manager/api/http/input.js';
-import { serializeUpdate } from '../manager/leadership/assignment-update.js';
-import { parseDocument, stringifyJson, toBigInt, toRawNumber } from '../model/json-numbers.js';
+import { parseDocument, stringifyJson } from '../model/json-numbers.js';
 import { QuorateError, errorToProblem } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
@@ -18,8 +17,7 @@ export interface MemoryConnection extends ConnectionPort {
 }
 
 type Failure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
-const copy = <Value>(value: Value, parseNumber = toBigInt) =>
-  parseDocument(stringifyJson(value), parseNumber) as Value;
+const copy = <Value>(value: Value) => parseDocument(stringifyJson(value)) as Value;
 
 /**
  * Connects a client or worker to the manager's handlers. As over HTTP, values pass through JSON and
@@ -39,7 +37,7 @@ export function connectInMemory(
   ): Promise<Result | Failure> {
     const encoded = encodeRequest(route, input);
     if (encoded.kind === 'rejected') return encoded;
-    const sent = copy(input, toRawNumber);
+    const sent = copy(input);
     // Drop `wait`: a waiting submit would hold back the results of others until the clock is moved.
     if (route === 'submitTasks') Object.assign(sent, { query: {} });
     const handle = handlers[route] as (input: unknown, context: CallContext) => Promise<never>;
@@ -74,9 +72,7 @@ export function connectInMemory(
     watch: (_, input, { signal }) =>
       request('watchAssignments', input, signal, (updates) => ({
         kind: 'ok',
-        lines: flatMap(updates, (update) => [
-          parseDocument(serializeUpdate(update), toBigInt) as typeof update,
-        ]),
+        lines: flatMap(updates, (update) => [copy(update)]),
       })),
     follow: (_, input, { signal }) =>
       request('watchEvents', input, signal, (batches) => ({

@@ -11,7 +11,6 @@ import { type Problem, QuorateError, problem, errorToProblem } from '../../src/p
 import type { EventLine } from '../../src/protocol/events.js';
 import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
-import { serializeUpdate } from '../../src/manager/leadership/assignment-update.js';
 import type { AssignmentUpdate } from '../../src/protocol/schemas/workers.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
@@ -158,7 +157,7 @@ export class SimCallPort implements Transport {
       input,
       options,
       (handlers, parsed, context) => handlers.watchAssignments(parsed, context),
-      serializeUpdate,
+      JSON.stringify,
       parse,
     );
   }

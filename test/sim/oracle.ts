@@ -16,7 +16,7 @@ import type { Event } from '../../src/model/event.js';
 import type { Command, CommandBatch, Outcome } from '../../src/model/command.js';
 import type { TaskId } from '../../src/model/ids.js';
 import type { TaskSpec } from '../../src/model/model.js';
-import type { PayloadReader } from '../../src/model/payload.js';
+import { type PayloadReader, readValue } from '../../src/model/payload.js';
 import { readPayload } from '../../src/cluster/state/payloads.js';
 import { checkInvariants, checkPayloads } from '../invariants.js';
 import { type ClusterState, createState } from '../../src/cluster/state/state.js';
@@ -238,7 +238,7 @@ export class Oracle {
   #withValue(stored: AttemptResult | null): AttemptResult | null {
     if (stored?.payload === undefined) return stored;
     const { payload, ...result } = stored;
-    return { ...result, value: decodeValue(this.#readPayload(payload)) as Json };
+    return { ...result, value: decodeValue(readValue(payload, this.#readPayload)) as Json };
   }
 
   #view(task: Task): TaskSnapshot {

@@ -18,7 +18,6 @@ import { readDate } from './date.js';
 import { parseDurationFlag, parseManagerAddresses } from './parse.js';
 import { currentContext } from './contexts.js';
 import { baseUrlFor, type Credentials, tokenFileOption, readCredentials } from './token-file.js';
-import { toRawNumber } from '../../model/json-numbers.js';
 import { decodeToJson } from '../../payload.js';
 
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
@@ -157,7 +156,6 @@ export async function withClient<T>(
       hasResponded = true;
       readDate(date);
     },
-    parseNumber: toRawNumber,
     decodePayloads: decodeToJson,
   });
   const client = new Client({ managers, requestTimeout: timeoutMs, transport });

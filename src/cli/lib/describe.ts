@@ -28,7 +28,7 @@ interface RunView {
   readonly command?: readonly string[];
   readonly name?: string;
   readonly input?: unknown;
-  readonly payload?: PayloadHeader;
+  readonly payload?: string | PayloadHeader;
 }
 
 /** What a task runs, on one line: `sha256sum 'a file'`, `resize {"width":10}`. */

@@ -1,5 +1,3 @@
-import { parseDocument } from '../../model/json-numbers.js';
-
 /**
  * Log entries and state records are one version byte, then JSON in UTF-8, then the inputs of
  * handlers as plain text. Values that every task writes are arrays in a fixed order, which take a
@@ -33,7 +31,7 @@ export function parseVersioned(bytes: Uint8Array, version: number, label: string
     );
   }
   try {
-    return parseDocument(decoder.decode(bytes.subarray(1)));
+    return JSON.parse(decoder.decode(bytes.subarray(1)));
   } catch (error) {
     throw new CodecError(
       'damaged',

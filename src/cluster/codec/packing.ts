@@ -18,8 +18,7 @@ import {
   WORKFLOW_RUN,
 } from '../../model/model.js';
 import { createSpec, withOptions } from '../../model/spec.js';
-import { stringifyJson } from '../../model/json-numbers.js';
-import { formatInput, formatReference, parseInput, parseReference } from './payload.js';
+import { formatValue, parseValue } from './payload.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
 
 /**
@@ -32,8 +31,8 @@ import { EMPTY_MAP } from '../../model/options/types.js';
 export const SPEC_WIDTH = 3;
 
 /**
- * Delimits the inputs of handlers, which follow the JSON as plain text. Output of JSON.stringify
- * never contains a tab.
+ * Delimits the inputs of handlers, which follow the JSON as plain text. Neither contains a tab
+ * (`encodeText` in src/payload.ts).
  * PERF: as a JSON string within the JSON, an input of a hundred characters takes five times as long
  * to write and twice as long to read.
  */
@@ -88,11 +87,11 @@ export class TabbedTexts {
 
 /** A tab and the input, or nothing if the task has no handler. */
 export const tabbedInput = ({ run, input }: TaskSpec): string =>
-  run.type === 'handler' ? `\t${formatInput(input)}` : '';
+  run.type === 'handler' ? `\t${formatValue(input)}` : '';
 
 /** JSON, followed by texts that each begin with a tab. */
 export const jsonWithTexts = (value: unknown, texts: string): string =>
-  texts === '' ? stringifyJson(value) : `${stringifyJson(value)}${texts}\t`;
+  texts === '' ? JSON.stringify(value) : `${JSON.stringify(value)}${texts}\t`;
 
 /** Whether two tasks for handlers share their options, and differ only in their ids and inputs. */
 export const sameHandlerAndOptions = (a: TaskSpec, b: TaskSpec): boolean =>
@@ -123,7 +122,7 @@ export function* readSimilarSpecs(
     rest as PackedFields,
   );
   for (let remaining = count; remaining > 0; remaining--)
-    yield { id: texts.nextId(), run, input: parseInput(texts.next()), options, own };
+    yield { id: texts.nextId(), run, input: parseValue(texts.next()), options, own };
 }
 
 export const packOptions = ({ options, own }: TaskSpec): PackedFields =>
@@ -153,7 +152,7 @@ export function unpackSpec(
   readInput: () => string,
 ): TaskSpec {
   const run = unpackRun(values[offset + 1] as PackedRun);
-  const input = run.type === 'handler' ? parseInput(readInput()) : NO_INPUT;
+  const input = run.type === 'handler' ? parseValue(readInput()) : NO_INPUT;
   return unpackOptions(
     createSpec(values[offset] as TaskId, run, input),
     values[offset + 2] as PackedFields,
@@ -224,12 +223,12 @@ export const stateFromLetter = (letter: unknown): State =>
 export function packResult(result: AttemptResult | null): PackedFields | null {
   if (result === null) return null;
   const { payload } = result;
-  return packFields(NO_RESULT, result, payload ? { payload: formatReference(payload) } : 0);
+  return packFields(NO_RESULT, result, payload ? { payload: formatValue(payload) } : 0);
 }
 
 export function unpackResult(packed: unknown): AttemptResult {
   if (packed === 0) return NO_RESULT;
   const result = pickFields(NO_RESULT, packed as Partial<AttemptResult>);
   const { payload } = packed as { readonly payload?: string };
-  return payload === undefined ? result : { ...result, payload: parseReference(payload) };
+  return payload === undefined ? result : { ...result, payload: parseValue(payload) };
 }

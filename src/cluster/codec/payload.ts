@@ -1,11 +1,13 @@
 import { crc32 } from 'node:zlib';
-import type { StoredInput, TaskSpec } from '../../model/model.js';
-import type { EncodedPayload, Payload } from '../../model/payload.js';
+import type { TaskSpec } from '../../model/model.js';
+import type { EncodedPayload, Payload, SerializedValue, StoredValue } from '../../model/payload.js';
 import { asBuffer, CodecError } from './bytes.js';
 
-/** The stored size of the task's input if that is a payload, else 0. */
-export const payloadBytes = ({ input }: TaskSpec): number =>
-  typeof input === 'string' ? 0 : input.storedBytes;
+/** The size of the value's own record, or 0 if it has none. */
+export const recordBytes = (value: StoredValue | undefined): number =>
+  typeof value === 'object' ? value.storedBytes : 0;
+/** The same for the input of a task. */
+export const payloadBytes = ({ input }: TaskSpec): number => recordBytes(input);
 
 export const toBytes = (data: Uint8Array | string): Uint8Array =>
   typeof data === 'string' ? Buffer.from(data, 'base64') : data;
@@ -21,6 +23,10 @@ export function toStoredPayload(encoded: EncodedPayload): Payload {
   return { id: 0, storedBytes: data.length, checksum, type, encoding, length, sha256, data };
 }
 
+/** A text must come from `acceptValue` or `encodeText` (src/payload.ts). */
+export const toStoredValue = (value: SerializedValue): StoredValue =>
+  typeof value === 'string' ? value : toStoredPayload(value);
+
 /** Throws CodecError unless `data` is what the leader received. */
 export function toEncodedPayload(payload: Payload, data: Uint8Array): EncodedPayload {
   const { id, storedBytes, checksum, type, encoding, length, sha256 } = payload;
@@ -30,19 +36,22 @@ export function toEncodedPayload(payload: Payload, data: Uint8Array): EncodedPay
 }
 
 /** The input in a form that can be written as JSON, for a schedule or workflow. */
-export const toTemplateInput = (input: StoredInput): StoredInput =>
+export const toTemplateInput = (input: StoredValue): StoredValue =>
   typeof input === 'string' || input.data === undefined
     ? input
     : { ...input, data: toBase64(input.data) };
 
-/** No JSON text begins like this, so a reference can stand in place of an input. */
+/** No stored text begins like this, so a reference can stand in place of an input. */
 export const REFERENCE_MARK = '#';
 
-/** Everything but the data. */
-export const formatReference = (payload: Payload): string =>
-  `${REFERENCE_MARK}${payload.id},${payload.storedBytes},${payload.checksum},${payload.type},${payload.encoding},${payload.length},${payload.sha256}`;
+/** A text as it is, or a reference: everything but the data. */
+export const formatValue = (value: StoredValue): string =>
+  typeof value === 'string'
+    ? value
+    : `${REFERENCE_MARK}${value.id},${value.storedBytes},${value.checksum},${value.type},${value.encoding},${value.length},${value.sha256}`;
 
-export function parseReference(text: string): Payload {
+export function parseValue(text: string): StoredValue {
+  if (text[0] !== REFERENCE_MARK) return text;
   const [id, storedBytes, checksum, type, encoding, length, sha256] = text.slice(1).split(',');
   return {
     id: Number(id),
@@ -54,9 +63,3 @@ export function parseReference(text: string): Payload {
     sha256: sha256 as string,
   };
 }
-
-export const formatInput = (input: StoredInput): string =>
-  typeof input === 'string' ? input : formatReference(input);
-
-export const parseInput = (text: string): StoredInput =>
-  text[0] === REFERENCE_MARK ? parseReference(text) : text;

@@ -21,7 +21,6 @@ import {
 } from './packing.js';
 import { createTask } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
-import { parseDocument } from '../../model/json-numbers.js';
 
 /** The encodings of a task: as submitted, succeeded at the first attempt, or any other. */
 const UNTOUCHED = 0;
@@ -227,7 +226,7 @@ export function decodeTask(value: Uint8Array, from: number, end: number): Task {
   const tab = line.indexOf(TAB);
   try {
     return unpackTask(
-      parseDocument(line.toString('utf8', 0, tab < 0 ? line.length : tab)) as readonly unknown[],
+      JSON.parse(line.toString('utf8', 0, tab < 0 ? line.length : tab)) as readonly unknown[],
       () => {
         const last = line.length - 1;
         if (tab < 0 || tab === last || line[last] !== TAB)

@@ -33,7 +33,8 @@ function listPayloads(commands: readonly Command[]): Payload[] {
       if (typeof command.task.input !== 'string') payloads.push(command.task.input);
     } else if (command.type === 'report')
       for (const item of command.items)
-        if (item.state !== 'running' && item.result.payload) payloads.push(item.result.payload);
+        if (item.state !== 'running' && typeof item.result.payload === 'object')
+          payloads.push(item.result.payload);
   return payloads;
 }
 

@@ -78,7 +78,8 @@ export function markRetried(context: ApplyContext, task: Task): void {
   const slot = findSlot(state.finished, task.id, lookup, getPackCache(context));
   const { pack, offset, isDeleted } = slot as Slot;
   if (!isDeleted && isJob(task.options)) state.counts[outcome]--;
-  if (task.status.result?.payload) state.payloads.delete(task.status.result.payload.id);
+  if (typeof task.status.result?.payload === 'object')
+    state.payloads.delete(task.status.result.payload.id);
   const tombstone: Tombstone = {
     state: 'retried',
     heldUntil: state.nowMs + MAX_LIST_MS,
@@ -192,7 +193,7 @@ export class Needs {
     if (pack.header.states[offset] !== 'deleted' || !pack.hasPayloads) return false;
     const task = pack.getTask(offset);
     const hasUnusedResult =
-      task.status.result?.payload !== undefined && !this.isDependency(task.id);
+      typeof task.status.result?.payload === 'object' && !this.isDependency(task.id);
     const hasInput = typeof task.input !== 'string';
     return (hasInput || hasUnusedResult) && this.#findNeededParent(task) === null;
   }

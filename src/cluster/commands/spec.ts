@@ -1,6 +1,6 @@
 import type { TaskId } from '../../model/ids.js';
-import { toStoredPayload } from '../codec/payload.js';
-import type { EncodedPayload } from '../../model/payload.js';
+import { toStoredValue } from '../codec/payload.js';
+import type { SerializedValue, StoredValue } from '../../model/payload.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
 import { createSpec, optionsOf, withOptions } from '../../model/spec.js';
 import { defaultQueue } from '../../model/queue.js';
@@ -13,7 +13,6 @@ import {
   type ContainerOptions,
   PROGRAM_OPTIONS,
   type ProgramOptions,
-  type StoredInput,
   type StoredRun,
   TASK_OPTIONS,
   type TaskLinks,
@@ -36,7 +35,7 @@ export interface SpecRequest extends Inputs<typeof REQUEST_ROWS> {
         readonly type: 'handler';
         readonly name: string;
         readonly input?: unknown;
-        readonly payload?: EncodedPayload;
+        readonly payload?: SerializedValue;
       };
 }
 
@@ -83,22 +82,14 @@ function runFromRequest(run: SpecRequest['run'], parseTime: TimeParser): StoredR
   };
 }
 
-function toStoredInput({
-  input,
-  payload,
-}: {
-  input?: unknown;
-  payload?: EncodedPayload;
-}): StoredInput {
-  if (payload !== undefined) return toStoredPayload(payload);
-  return input === undefined ? NO_INPUT : stringifyJson(input);
-}
+const toStoredInput = ({ input = null, payload }: { input?: unknown; payload?: SerializedValue }) =>
+  toStoredValue(payload ?? stringifyJson(input));
 
 /** Compares the stored bytes. Only the API can tell whether other bytes hold the same value. */
 export function sameInput(
   { state, lookup }: ApplyContext,
-  a: StoredInput,
-  b: StoredInput,
+  a: StoredValue,
+  b: StoredValue,
 ): boolean {
   if (typeof a === 'string' || typeof b === 'string') return a === b;
   const read = (payload: typeof a) => ({ ...readPayload(state, payload, lookup) });

@@ -11,11 +11,10 @@ import type { ClusterTime } from '../../model/time.js';
 import { queueOf } from '../../model/queue.js';
 import { FINISHED, type Task, type TaskState } from '../../model/model.js';
 import type { ClusterState } from '../state/state.js';
-import { stringifyJson } from '../../model/json-numbers.js';
 import { canSee, type Scope, inScope } from '../../model/scope.js';
 import { type KindFilter, matchesKind } from '../../model/kind.js';
 import { formatErrorChain } from '../../model/error-text.js';
-import type { Payload } from '../../model/payload.js';
+import type { Payload, StoredValue } from '../../model/payload.js';
 
 /** Selects the tasks of a list. A null field matches everything. */
 export interface TaskQuery {
@@ -82,12 +81,10 @@ export function containsText(
   const { id, run, input } = task;
   const { unique, labels } = task.own;
   const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
+  const isInValue = (value: StoredValue | undefined): boolean =>
+    typeof value === 'object' ? payloadContains(value) : has(value);
   if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
-  if (
-    run.type === 'handler' &&
-    (has(run.name) || (typeof input === 'string' ? has(input) : payloadContains(input)))
-  )
-    return true;
+  if (run.type === 'handler' && (has(run.name) || isInValue(input))) return true;
   if (run.type === 'exec' && (has(run.argv.join(' ')) || has(run.cwd))) return true;
   if (
     run.type === 'container' &&
@@ -97,13 +94,7 @@ export function containsText(
   const isInError = ({ reason, errors }: (typeof attempts)[number]): boolean =>
     has(reason) || (errors.length > 0 && has(formatErrorChain({ error: reason, errors })));
   if (attempts.some(isInError)) return true;
-  return (
-    result !== null &&
-    (has(result.error) ||
-      has(result.output) ||
-      (result.payload !== undefined && payloadContains(result.payload)) ||
-      (result.value !== null && has(stringifyJson(result.value))))
-  );
+  return result !== null && (has(result.error) || has(result.output) || isInValue(result.payload));
 }
 
 /** Whether a pack of finished tasks may have one that matches. `hashes` is filterHashes(filter). */

@@ -9,10 +9,10 @@ import { type PendingReason, queueOf } from '../../model/queue.js';
 import {
   type DeviceCounts,
   type AttemptResult,
-  type Json,
   NEW_STATUS,
   NO_DEVICES,
   NO_HEADERS,
+  NO_INPUT,
   type TaskHeaders,
   NO_SECRETS,
   type Node,
@@ -33,8 +33,7 @@ import {
   type WorkflowRun,
 } from '../../model/model.js';
 import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
-import type { EncodedPayload, PayloadReader } from '../../model/payload.js';
-import { parsePayload } from '../../model/json-numbers.js';
+import { type PayloadReader, readValue, type SerializedValue } from '../../model/payload.js';
 import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
 import { dependencyView } from './workflows.js';
 import type { TaskKind } from '../../model/kind.js';
@@ -54,38 +53,18 @@ export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup):
 function runView({ run, input }: TaskSpec, readPayload: PayloadReader): Run | WorkflowRun {
   if (run.type !== 'handler') return run;
   const { type, name } = run;
-  return typeof input === 'string'
-    ? { type, name, input: parsePayload(input) as Json }
-    : { type, name, input: null, payload: readPayload(input) };
+  return input === NO_INPUT
+    ? { type, name, input: null }
+    : { type, name, input: null, payload: readValue(input, readPayload) };
 }
 
 export const resultView = (
   result: AttemptResult,
   readPayload: PayloadReader,
-): AttemptResult<EncodedPayload> =>
+): AttemptResult<SerializedValue> =>
   result.payload === undefined
     ? (result as AttemptResult<never>)
-    : { ...result, payload: readPayload(result.payload) };
-
-/** A handler's run that parses its short input on demand. Forwarding uses the text. */
-export class LazyHandlerRun {
-  readonly type = 'handler';
-  readonly name: string;
-  readonly inputText: string;
-
-  constructor(name: string, inputText: string) {
-    this.name = name;
-    this.inputText = inputText;
-  }
-
-  get input(): Json {
-    return parsePayload(this.inputText) as Json;
-  }
-
-  toJSON(): Run {
-    return { type: 'handler', name: this.name, input: this.input };
-  }
-}
+    : { ...result, payload: readValue(result.payload, readPayload) };
 
 type StatusView = Omit<
   TaskStatus,
@@ -102,7 +81,7 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   /** Set by the API, because it depends on more than the task. */
   pendingReason: PendingReason | null;
   attempts: Attempt[];
-  result: AttemptResult<EncodedPayload> | null;
+  result: AttemptResult<SerializedValue> | null;
   submittedAt: ClusterTime;
   revision: number;
   submittedRevision: number;
@@ -232,15 +211,11 @@ export interface AssignmentView extends RunOptions {
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
 export function toAssignment(task: Task, readPayload: PayloadReader): AssignmentView {
   invariant(task.run.type !== 'workflow', 'a workflow is never assigned', task.id);
-  const run =
-    task.run.type === 'handler' && typeof task.input === 'string'
-      ? new LazyHandlerRun(task.run.name, task.input)
-      : (runView(task, readPayload) as Run);
   const assignment = {
     taskId: task.id,
     epoch: task.status.epoch,
     attempt: task.status.attempt,
-    run,
+    run: runView(task, readPayload) as Run,
     ...pickFields<RunOptions>(RUN_OPTIONS, task.options),
   };
   assignment.maxAttempts = attemptLimit(task);

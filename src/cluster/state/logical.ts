@@ -1,5 +1,4 @@
 import { optionsOf } from '../../model/spec.js';
-import { RawNumber } from '../../model/json-numbers.js';
 import {
   NEW_STATUS,
   STORED_OPTIONS,
@@ -78,7 +77,6 @@ export function omitDefaults(table: object, value: object): Fields {
 /** JSON with sorted keys. */
 export function toCanonicalJson(value: unknown): string {
   if (typeof value !== 'object' || value === null) return JSON.stringify(value) ?? 'null';
-  if (value instanceof RawNumber) return value.text;
   if (Array.isArray(value)) return `[${value.map(toCanonicalJson).join()}]`;
   let text = '';
   for (const name of Object.keys(value).sort())

@@ -71,7 +71,9 @@ export const storeInput = (state: PayloadState, spec: TaskSpec): TaskSpec =>
   typeof spec.input === 'string' ? spec : { ...spec, input: store(state, spec.input) };
 
 export const storeResult = (state: PayloadState, result: AttemptResult | null) =>
-  result?.payload === undefined ? result : { ...result, payload: store(state, result.payload) };
+  typeof result?.payload !== 'object'
+    ? result
+    : { ...result, payload: store(state, result.payload) };
 
 /** A result for another task, whose payload will get a record of its own. */
 export function copyResult(
@@ -79,17 +81,15 @@ export function copyResult(
   result: AttemptResult | null,
   lookup: RecordLookup,
 ): AttemptResult | null {
-  if (result?.payload === undefined) return result;
+  if (typeof result?.payload !== 'object') return result;
   const data = payloads.get(result.payload.id, lookup);
   invariant(data !== undefined, 'the payload of a task has a record', result.payload.id);
   return { ...result, payload: { ...result.payload, id: 0, data } };
 }
 
-/** The payloads of a task's input and result. */
-export function payloadsOf({ input, status: { result } }: Task): Payload[] {
-  const payloads = typeof input === 'string' ? [] : [input];
-  return result?.payload === undefined ? payloads : [...payloads, result.payload];
-}
+/** The input and the result of a task, if they have records of their own. */
+export const payloadsOf = ({ input, status: { result } }: Task): Payload[] =>
+  [input, result?.payload].filter((value) => typeof value === 'object');
 
 /** Reads a payload that is in the state, or has its data. Throws on damage. */
 export function readPayload(

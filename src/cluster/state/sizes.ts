@@ -18,7 +18,7 @@ import { queueOf } from '../../model/queue.js';
 import { hasDefaults, packFields } from '../codec/fields.js';
 import type { SchedulingClass } from './entries.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
-import { payloadBytes } from '../codec/payload.js';
+import { payloadBytes, recordBytes } from '../codec/payload.js';
 import type { TaskId } from '../../model/ids.js';
 import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
 
@@ -182,10 +182,12 @@ export function expandedBytes(spec: TaskSpec): number {
   return bytes;
 }
 
-/** The size of the payload that each element of an array gets, or 0. */
+/** The average size of the payload that an element of an array gets, or 0. */
 export function elementPayloadBytes({ own: { links } }: TaskSpec): number {
-  const template = links?.workflow?.template;
-  return template === undefined ? 0 : payloadBytes(fromTemplate(template));
+  const inputs = getHandlerInputs(links?.workflow) ?? [links?.workflow?.template?.input];
+  let bytes = 0;
+  for (const input of inputs) bytes += recordBytes(input);
+  return Math.ceil(bytes / (inputs.length || 1));
 }
 
 /** The size of the payloads of all tasks that a spec creates. */

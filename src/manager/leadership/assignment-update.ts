@@ -1,32 +1,16 @@
 import { getVersion, type Service, type Instance } from '../../model/service.js';
 import type { Services } from '../../cluster/state/services/services.js';
-import { LazyHandlerRun } from '../../cluster/queries/views.js';
 import { MAX_JSON_DEPTH } from '../../model/model.js';
-import type { Assignment, AssignmentUpdate } from '../../protocol/schemas/workers.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Queues } from '../../cluster/state/entries.js';
 import type { TaskSpec } from '../../model/model.js';
 import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
 import { queueOf } from '../../model/queue.js';
 import { measureJson } from '../shared/json-size.js';
-import { stringifyJson } from '../../model/json-numbers.js';
 import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
 import { fillRun, getCombination } from '../../model/parameters.js';
 import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
 import { measureView } from '../shared/page-size.js';
-
-/** JSON without a line feed. PERF: copies input texts instead of parsing and serializing them. */
-export function serializeUpdate(update: AssignmentUpdate): string {
-  switch (update.type) {
-    case 'set':
-      return `{"type":"set","term":${update.term},"revision":${update.revision},"assignments":${serializeAssignments(update.assignments)},"stop":${JSON.stringify(update.stop)}${
-        update.later === undefined ? '' : `,"later":${JSON.stringify(update.later)}`
-      }${update.quiet === true ? ',"quiet":true' : ''}}`;
-    case 'change':
-      return `{"type":"change","term":${update.term},"revision":${update.revision},"start":${serializeAssignments(update.start)},"stop":${JSON.stringify(update.stop)}}`;
-    default:
-      return JSON.stringify(update);
-  }
-}
 
 /** Adds what depends on more than the task: its rate limits, and its graph or service. */
 export function withContext(
@@ -116,23 +100,8 @@ export function assignmentBytes({ run, headers, rateLimits, parameters }: Assign
     (headers === undefined ? 0 : measureJson(headers, MAX_JSON_DEPTH)) +
     (parameters === undefined ? 0 : measureJson(parameters, MAX_JSON_DEPTH)) +
     (rateLimits === undefined ? 0 : measureJson(rateLimits, MAX_JSON_DEPTH)) +
-    (run instanceof LazyHandlerRun ? run.inputText.length : measureView(run))
+    measureView(run)
   );
 }
 
 const OVERHEAD_BYTES = 200;
-
-function serializeAssignments(assignments: readonly Assignment[]): string {
-  let text = '[';
-  for (const assignment of assignments) {
-    if (text.length > 1) text += ',';
-    text += serializeAssignment(assignment);
-  }
-  return `${text}]`;
-}
-
-function serializeAssignment(assignment: Assignment): string {
-  const { run, ...rest } = assignment;
-  if (!(run instanceof LazyHandlerRun)) return stringifyJson(assignment);
-  return `{"run":{"type":"handler","name":${JSON.stringify(run.name)},"input":${run.inputText}},${JSON.stringify(rest).slice(1)}`;
-}

@@ -1,5 +1,5 @@
 import { measureJson } from './json-size.js';
-import type { EncodedPayload } from '../../model/payload.js';
+import type { SerializedValue } from '../../model/payload.js';
 import { decodeToJson, findHolders } from '../../payload.js';
 
 /**
@@ -11,7 +11,8 @@ export const MAX_PAGE_BYTES = 4 << 20;
 /** The size of a view, with its payloads expanded, as its reader will hold them. */
 export function measureView(view: unknown): number {
   let bytes = measureJson(view, Number.POSITIVE_INFINITY);
-  for (const { payload } of findHolders(view)) bytes += payload?.length ?? 0;
+  for (const { payload } of findHolders(view))
+    if (typeof payload === 'object') bytes += payload.length;
   return bytes;
 }
 
@@ -24,7 +25,7 @@ export class ExpansionBudget {
   }
 
   /** Like `decodeToJson`. Charges the declared length, which bounds the work even if it is false. */
-  decode(run: { payload?: EncodedPayload }): void {
+  decode(run: { payload?: SerializedValue }): void {
     this.#bytes += measureView(run);
     decodeToJson(run);
   }

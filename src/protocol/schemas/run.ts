@@ -4,7 +4,7 @@ import { MAX_IMAGE_CHARS } from '../image-name.js';
 import { Id, closed } from './common.js';
 import { requestFields } from './options.js';
 
-const PayloadSchema = Type.Object(
+const EncodedPayloadSchema = Type.Object(
   {
     type: Type.Enum(['json', 'bytes'], { description: 'json: a JSON text in UTF-8' }),
     encoding: Type.Enum(['identity', 'br'], { description: 'br: compressed with Brotli' }),
@@ -19,10 +19,14 @@ const PayloadSchema = Type.Object(
     }),
     data: Type.String({ description: 'In base64' }),
   },
+  { ...closed, description: 'Bytes, or compressed JSON' },
+);
+
+export const PayloadSchema = Type.Union(
+  [Type.String({ description: 'A JSON text' }), EncodedPayloadSchema],
   {
-    ...closed,
     description:
-      'Bytes, or compressed JSON, in place of an `input` or `value`. Responses have JSON this way only with the header `x-quorate-payloads: 1`',
+      'An `input` or `value` in serialized form. Responses have JSON this way only with the header `x-quorate-payloads: 1`',
   },
 );
 

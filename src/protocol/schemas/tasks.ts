@@ -4,7 +4,7 @@ import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
 import { Duration, Id, Nullable, Time, closed, FieldProblemFields } from './common.js';
-import { PAYLOAD_FIELDS, RunSchema } from './run.js';
+import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
 import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
@@ -56,6 +56,9 @@ const ArraySchema = Type.Object(
           description: "One for each element: a handler's input, or QUORATE_ARRAY_INPUT",
         }),
       ),
+    ),
+    payloads: Type.Optional(
+      Type.Array(PayloadSchema, { description: "In place of a handler's inputs, serialized" }),
     ),
     matrix: Type.Optional(
       ParameterMap(

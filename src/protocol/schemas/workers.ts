@@ -15,7 +15,7 @@ import { CapabilitiesSchema } from './nodes.js';
 import { AttemptResultSchema, ProgressSchema } from './tasks.js';
 import { ClusterRefSchema } from './cluster.js';
 import { DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
-import type { EncodedPayload } from '../../model/payload.js';
+import type { SerializedValue } from '../../model/payload.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
@@ -154,7 +154,7 @@ export interface Assignment extends RunOptions {
         readonly name: string;
         /** null if there is a `payload`. */
         readonly input: unknown;
-        readonly payload?: EncodedPayload;
+        readonly payload?: SerializedValue;
       };
   /** The limits for a program or container. Missing if the task asked for no memory or CPU. */
   readonly resources?: Resources;

@@ -10,7 +10,6 @@ import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { RouteName } from '../../protocol/routes.js';
 import type { HeartbeatConfig, ConnectionPort } from './port.js';
 import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
-import { parseDocument, stringifyJson, toBigInt } from '../../model/json-numbers.js';
 
 type ResponseMessage = Exclude<FromManager, { readonly leader: unknown }>;
 interface ResponseListener {
@@ -66,9 +65,7 @@ export class ConnectionClient implements ConnectionPort {
         return;
       case 'text':
         // PERF: responses are parsed only here.
-        this.#pending
-          .get(event.id)
-          ?.onMessage(parseDocument(event.text, toBigInt) as ResponseMessage);
+        this.#pending.get(event.id)?.onMessage(JSON.parse(event.text) as ResponseMessage);
         return;
       case 'broken': {
         const listener = this.#pending.get(event.id);
@@ -272,7 +269,7 @@ export class ConnectionClient implements ConnectionPort {
       type: 'send',
       address,
       id: message.id,
-      text: stringifyJson(message),
+      text: JSON.stringify(message),
       timeoutMs,
       stream: message.call === 'watchAssignments',
     });

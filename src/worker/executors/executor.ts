@@ -2,7 +2,7 @@ import type { Static } from 'typebox';
 import type { RetryHints } from '../../model/attempts.js';
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
 import { type AttemptResult as ResultWith, NO_RESULT } from '../../model/model.js';
-import type { EncodedPayload } from '../../model/payload.js';
+import type { SerializedValue } from '../../model/payload.js';
 import type { HealthCheck } from '../../model/service.js';
 import type { Assignment, ReportedResultSchema } from '../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
@@ -10,7 +10,7 @@ import type { AttemptOutput } from './output.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 
 /** What an attempt has left: its exit code or signal, the end of its output, and its value or error. */
-export type AttemptResult = ResultWith<EncodedPayload>;
+export type AttemptResult = ResultWith<SerializedValue>;
 export type ReportedResult = Static<typeof ReportedResultSchema>;
 
 /** Why an attempt must end early. superseded: its result does not count any more. */
@@ -138,7 +138,7 @@ export function safeString(thrown: unknown): string {
 
 export function createOutcome(
   state: ExecutionOutcome['state'],
-  fields: Partial<AttemptResult>,
+  fields: Partial<Omit<AttemptResult, 'value'>>,
   valueBytes = 0,
 ): ExecutionOutcome {
   const { error = null } = fields;

@@ -66,12 +66,12 @@ export class SecretMask {
   /** Returns the outcome to report. Its output is masked already, as a stream. */
   outcome(outcome: ExecutionOutcome): ExecutionOutcome {
     const { payload, ...result } = outcome.result;
-    const leaked = payload ? this.#search(expand(payload)) : this.#findSecret(result.value);
+    const leaked = payload === undefined ? null : this.#search(expand(payload));
     if (leaked !== null)
       return codedFailure(
         'secretInResult',
         `the result contains the secret ${leaked}, so it was not stored: remove the secret from its value`,
-        { ...result, value: null, nonRetryable: true },
+        { ...result, nonRetryable: true },
       );
     return { ...outcome, result: { ...outcome.result, ...this.error(result) } };
   }

@@ -10,7 +10,7 @@ import {
   type ExecutionOutcome,
   MAX_VALUE_BYTES,
 } from './executor.js';
-import { encodeText } from '../../payload.js';
+import { encodeText, receivedBytes } from '../../payload.js';
 
 export const VALUE_FILE = 'quorate-value.json';
 
@@ -74,9 +74,7 @@ export function succeedWith(file: ValueFile, fields: Partial<AttemptResult>): Ex
   const problem = checkValueFile(true, bytes);
   if (problem !== null) return invalid(problem);
   const payload = encodeText(text);
-  return typeof payload === 'string'
-    ? createOutcome('succeeded', { ...fields, value }, bytes)
-    : createOutcome('succeeded', { ...fields, payload }, payload.data.length);
+  return createOutcome('succeeded', { ...fields, payload }, receivedBytes(payload));
 }
 
 function isStorable(value: unknown, levels: number): boolean {

@@ -83,7 +83,7 @@ export class WorkerEmitter {
       const [handler, input] = run.type === 'handler' ? [run.name, inputOf(run)] : [null, null];
       const common = { taskId, epoch, attempt, maxAttempts, handler, input };
       const hasFailed = state === 'failed' || state === 'timedOut';
-      const value = result.payload ? (decodeValue(result.payload) as Json) : result.value;
+      const value = decodeValue(result.payload ?? 'null') as Json;
       if (decision === 'succeeded') this.#emit('succeeded', { ...common, value });
       else if (decision === 'failed' || (decision === 'pending' && hasFailed))
         this.#emit(decision === 'failed' ? 'failed' : 'retrying', {

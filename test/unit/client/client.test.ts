@@ -247,7 +247,7 @@ t.test('submitMany: sends requests of at most 1000 tasks and 4 MiB, in order', a
   );
   const circle: unknown[] = [];
   for (let at = 0; at < 10; at++) circle.push(circle);
-  t.ok(estimateBytes(circle) < 10 << 20, 'a circular value is measured only up to the limit');
+  t.equal(estimateBytes({ run: circle } as never), 256, 'a circular task is left to its request');
 });
 
 t.test(

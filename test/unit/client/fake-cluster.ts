@@ -1,3 +1,4 @@
+import { decodeToValues } from '../../../src/payload.js';
 import type { ClusterRef } from '../../../src/protocol/timeline.js';
 import type { Clock } from '../../../src/clock.js';
 import type { Transport, RequestResult } from '../../../src/protocol/transport.js';
@@ -440,6 +441,7 @@ export class FakeCluster {
           ? ('accepted' as const)
           : ('superseded' as const);
       this.accepted.push(structuredClone(item));
+      decodeToValues(this.accepted.at(-1));
       if (item.state !== 'running') {
         node.assigned.delete(item.epoch);
         node.stops.delete(item.epoch);

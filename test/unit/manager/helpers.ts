@@ -19,6 +19,7 @@ import type {
 } from '../../../src/manager/peers/transport.js';
 import type { Transport } from '../../../src/protocol/transport.js';
 import { problem, QuorateError } from '../../../src/protocol/errors.js';
+import { decodeToJson } from '../../../src/payload.js';
 import type { RequestInput } from '../../../src/protocol/http.js';
 import type { JsonRoute, RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
@@ -293,7 +294,14 @@ export class VirtualCluster {
       input: unknown,
       context: CallContext,
     ) => ReturnType<ApiHandlers[Name]>;
-    return handler(full, { forwarded: false, signal: new AbortController().signal, ...context });
+    const response = handler(full, {
+      forwarded: false,
+      signal: new AbortController().signal,
+      ...context,
+    });
+    // As for a caller of plain JSON. This runs before the caller's own reaction.
+    void response.then(decodeToJson, () => {});
+    return response;
   }
 
   submit(manager: VirtualManager, request: Partial<TaskRequest> = {}): Promise<SubmitResult> {

@@ -2,13 +2,7 @@
  * Small parts of a manager: watches, timeouts, clocks, queues, size estimates and assignment lines.
  */
 import t from '../../exact-tap.js';
-import { LazyHandlerRun } from '../../../src/cluster/queries/views.js';
-import { serializeUpdate } from '../../../src/manager/leadership/assignment-update.js';
-import type {
-  Assignment,
-  AssignmentUpdate,
-  StopRequest,
-} from '../../../src/protocol/schemas/workers.js';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import { logIndex, term } from '../../../raft/ids.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import { ClusterClock } from '../../../src/manager/leadership/cluster-clock.js';
@@ -25,7 +19,7 @@ import { Watches } from '../../../src/manager/leadership/watches.js';
 import { ManualClock } from '../../manual-clock.js';
 import { SimRandom } from '../../sim/random.js';
 import { track, tick } from './promises.js';
-import { NEW_STATUS, RUN_OPTIONS } from '../../../src/model/model.js';
+import { NEW_STATUS } from '../../../src/model/model.js';
 import { BLANK_SPEC, readInline } from '../cluster/helpers.js';
 
 /** A task with this status, for a state in which only `tasks` is filled. */
@@ -326,36 +320,4 @@ t.test('JSON size estimates, id generation and log size tracking work', async (t
   t.equal(size.due(at(10), false)?.index, 10);
   t.equal(size.due(at(20), false)?.index, 12, '8,000 bytes stay');
   t.equal(size.due(at(20), false), null, 'each once');
-});
-
-t.test('an assignment line built from parts equals the JSON of the whole', async (t) => {
-  const run = (input: unknown) => new LazyHandlerRun('work "x"', JSON.stringify(input));
-  const assignment = (taskId: string, what: Assignment['run']): Assignment => ({
-    taskId,
-    epoch: 7,
-    attempt: 2,
-    run: what,
-    ...RUN_OPTIONS,
-    stopTimeout: 5000,
-  });
-  const exec = { type: 'exec', argv: ['true', '"\n'], env: { A: '1' }, cwd: null } as const;
-  const some = [
-    assignment('a', run({ text: 'line\nfeed \u2028 "quoted"', list: [1, null, true] })),
-    assignment('b', exec),
-    assignment('c', run(null)),
-  ];
-  const stop: StopRequest[] = [{ taskId: 'x', epoch: 3, reason: 'cancelled' }];
-  for (const line of [
-    { type: 'set', term: 3, revision: 9, assignments: some, stop },
-    { type: 'set', term: 3, revision: 9, assignments: [], stop: [] },
-    { type: 'set', term: 3, revision: 9, assignments: some.slice(0, 1), stop, later: [8, 9] },
-    { type: 'change', term: 3, revision: 10, start: some.slice(0, 1), stop: [] },
-    { type: 'change', term: 3, revision: 10, start: some, stop },
-    { type: 'heartbeat', term: 3, revision: 11 },
-    { type: 'end', reason: 'leadershipMoved', leader: null },
-  ] satisfies AssignmentUpdate[]) {
-    const text = serializeUpdate(line);
-    t.same(JSON.parse(text), JSON.parse(JSON.stringify(line)));
-    t.notOk(text.includes('\n'), 'one line');
-  }
 });

@@ -4,7 +4,7 @@ import { get } from 'node:http';
 import { brotliCompressSync, crc32 } from 'node:zlib';
 import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
-import type { EncodedPayload } from '../../../src/model/payload.js';
+import type { EncodedPayload, SerializedValue } from '../../../src/model/payload.js';
 import { encodeValue } from '../../../src/payload.js';
 import type { SubmitResult } from '../../../src/protocol/schemas/tasks.js';
 import { defineHandlers, Worker } from '../../../src/worker/index.js';
@@ -31,7 +31,7 @@ function describe(plain: string | Uint8Array, changes: Partial<EncodedPayload> =
 }
 
 /** Each payload, with the reason why it cannot be read. */
-const LIES: readonly [EncodedPayload, RegExp][] = [
+const LIES: readonly [SerializedValue, RegExp][] = [
   [describe(Buffer.alloc(20 << 20), { length: 100 }), /not Brotli of 100 bytes/],
   [describe(TEXT, { length: 100_000 }), /declares 100000/],
   [describe(TEXT, { data: Buffer.from(TEXT).toString('base64') }), /not Brotli/],
@@ -40,6 +40,10 @@ const LIES: readonly [EncodedPayload, RegExp][] = [
   [describe(TEXT, { data: '\t\n\0"#é' }), /not Brotli/],
   [describe('1},"id":"injected","x":{"y":1'), /not JSON/],
   [describe(Buffer.of(0x22, 0xff, 0x22)), /not JSON in UTF-8/],
+  ['1},"id":"injected","x":{"y":1', /not JSON/],
+  ['#1,5000,0,json,br,10,a reference to the record of another task', /not JSON/],
+  ['1\t2\n3\0', /not JSON/],
+  ['', /not JSON/],
 ];
 
 const handlers = defineHandlers({
@@ -90,6 +94,32 @@ t.test('large values and bytes reach handlers, callers and dependents', async (t
   t.same((await client.getSchedule('s')).task.run, runOf({ input: BYTES }, 'reverse'));
   const { taskId } = await client.runSchedule('s');
   t.same((await client.waitFor(taskId)).result?.value, reversed);
+});
+
+t.test('each element of an array has its own input, of any size or of bytes', async (t) => {
+  const inputs = [1, null, LARGE, BYTES];
+  await (client as QuorateClient).submit({ id: 'each', run: runOf({}), array: { inputs } });
+  for (const [index, input] of inputs.entries())
+    t.same((await client.waitFor(`each:${index}`)).result?.value, input);
+  const submit = (id: string, array: object) => curl('/tasks', { id, run: runOf({}), array });
+  t.equal((await submit('plain-each', { inputs: [1, LARGE] })).existing, false);
+  t.equal((await submit('plain-each', { payloads: ['1', describe(TEXT)] })).existing, true);
+  t.equal((await submit('plain-each', { payloads: ['2', describe(TEXT)] })).code, 'taskConflict');
+  const payloads = Array(2).fill(describe(TEXT, { length: 600_000 }));
+  t.equal((await submit('large-each', { payloads })).code, 'bodyTooLarge');
+});
+
+t.test('a text that the log cannot hold verbatim is the same on all managers', async (t) => {
+  for (const [index, [payload, value]] of [
+    ['{\n\t"a": 1\n}', { a: 1 }],
+    ['"\ud800"', '\ufffd'],
+    [TEXT, LARGE],
+  ].entries()) {
+    const id = `text-${index}`;
+    t.same((await curl('/tasks?wait=60s', { id, run: runOf({ payload }) })).error, null);
+    t.same((await client.waitFor(id)).result?.value, value);
+    t.same((await curl(`/tasks/${id}`)).run, runOf({ input: value }));
+  }
 });
 
 t.test('callers of JSON send and get plain values, and bytes in base64', async (t) => {

@@ -5,7 +5,6 @@ import {
   defineHandlers,
   type HandlerContext,
   NonRetryableError,
-  type QuorateClient,
   type QuorateError,
   type TaskRequest,
 } from '../../../src/index.js';
@@ -78,12 +77,6 @@ t.test('the inputs have the type of the handler, and its schema checks each', as
   // @ts-expect-error a string is no number
   invalid.addEach('double', [1, 'two']);
   await t.rejects(invalid.submit(), { code: 'invalidInput' });
-  const typed = client as unknown as QuorateClient<{ size: (input: Uint8Array) => number }>;
-  // @ts-expect-error bytes are no JSON
-  typed.workflow().addEach('size', [Uint8Array.of(1)]);
-  const bytes = client.workflow();
-  bytes.addEach('echo', [Uint8Array.of(1)]);
-  await t.rejects(bytes.submit(), { message: /input is an instance of Uint8Array/ });
 });
 
 t.test('a task knows its place, its parameters and its values of a matrix', async (t) => {

@@ -248,14 +248,10 @@ t.test('handler: receives its input and context, and returns a result', async (t
   });
   t.match(await start('echo', { a: [1, 'ü'] }).done, {
     state: 'succeeded',
-    result: { value: { a: [1, 'ü'] }, exitCode: null, output: '', error: null },
+    result: { payload: '{"a":[1,"ü"]}', exitCode: null, output: '', error: null },
   });
   const late = await start('late', 'in').done;
-  t.strictSame(
-    late.result.value,
-    { got: 'in', at: '1970-01-01T00:00:00.000Z' },
-    'the value after a JSON round trip',
-  );
+  t.strictSame(late.result.payload, '{"got":"in","at":"1970-01-01T00:00:00.000Z"}');
   t.equal(late.result.output, 'begins\n', 'its log is the output');
   t.same(seen, [['task-1', 7, 2]]);
   t.match(progress, [
@@ -263,8 +259,8 @@ t.test('handler: receives its input and context, and returns a result', async (t
     [1, null],
     [null, /^x{1024}$/],
   ]);
-  t.equal((await start('nothing').done).result.value, null);
-  t.equal((await start('seven').done).result.value, 7);
+  t.equal((await start('nothing').done).result.payload, undefined);
+  t.equal((await start('seven').done).result.payload, '7');
   t.equal(clock.pending, 0, 'no timers');
 });
 
@@ -303,7 +299,7 @@ t.test('handler: exceptions, unknown names and non-JSON results fail the attempt
   t.match(await error('wide'), /1500002 bytes/);
   t.match(await error('absent'), /handlerNotFound: .*'absent'; it has async, big, circle/);
   t.match(await error('toString'), /handlerNotFound/);
-  t.equal((await start('nan').done).result.value, null, 'NaN becomes null, as in JSON');
+  t.equal((await start('nan').done).result.payload, 'null', 'NaN becomes null, as in JSON');
 });
 
 t.test('handler: whatever it returns or throws ends only its own attempt', async (t) => {
@@ -384,10 +380,13 @@ t.test('handler: whatever it returns or throws ends only its own attempt', async
   // Up to Node 24 JSON.stringify runs out of stack here; Node 26 writes any depth.
   t.match(await error('endless'), /cannot be written as JSON: .*stack|nests deeper than 64 levels/);
   t.match(await error('tooDeep'), /nests deeper than 64 levels/);
-  t.match(await start('deepEnough').done, { state: 'succeeded', result: { value: deep(64) } });
+  t.match(await start('deepEnough').done, {
+    state: 'succeeded',
+    result: { payload: JSON.stringify(deep(64)) },
+  });
   t.match(
     await start('both').done,
-    { state: 'succeeded', result: { value: 1 } },
+    { state: 'succeeded', result: { payload: '1' } },
     'the first outcome counts',
   );
 });

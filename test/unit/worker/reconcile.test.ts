@@ -84,7 +84,7 @@ t.test(
   async (t) => {
     const outbox = new Outbox();
     const end = (epoch: number) => {
-      const { state, result, bytes } = createOutcome('succeeded', { value: epoch });
+      const { state, result, bytes } = createOutcome('succeeded', { payload: `${epoch}` });
       outbox.end({ taskId: `t${epoch}`, epoch, state, result }, bytes);
     };
     const status = (items: { readonly epoch: number; readonly state: string }[]) =>

@@ -376,7 +376,7 @@ t.test(
       postgresVersion: 16,
       of: ['a-public-project', '-----BEGIN KEY-----'],
     };
-    const harmless = createOutcome('succeeded', { value });
+    const harmless = createOutcome('succeeded', { payload: JSON.stringify(value) });
     t.strictSame(mask.outcome(harmless), harmless);
     for (const [value, name] of [
       [123456789012, 'PIN'],
@@ -385,15 +385,20 @@ t.test(
       [JSON.stringify(account.nested), 'ACCOUNT'],
       ['the first line of it', 'PEM'],
     ] as const)
-      t.match(mask.outcome(createOutcome('succeeded', { value, output: 'kept' })), {
-        state: 'failed',
-        result: {
-          value: null,
-          output: 'kept',
-          nonRetryable: true,
-          error: containing(`the secret ${name},`),
+      t.match(
+        mask.outcome(
+          createOutcome('succeeded', { payload: JSON.stringify(value), output: 'kept' }),
+        ),
+        {
+          state: 'failed',
+          result: {
+            payload: undefined,
+            output: 'kept',
+            nonRetryable: true,
+            error: containing(`the secret ${name},`),
+          },
         },
-      });
+      );
     const error = { name: 'postgresError', message: 'port 5432', code: 54321 };
     const errors = [error, { ...error, code: '123456789012' }];
     t.strictSame(mask.outcome(createOutcome('failed', { errors })).result.errors, [

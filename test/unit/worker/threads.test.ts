@@ -59,9 +59,12 @@ t.test('a handler gets the same input and context in a thread as in the main thr
     { progress() {}, output: new AttemptOutput() },
     provided,
   );
-  t.match(await told.done, { state: 'succeeded', result: { value: provided } });
+  t.match(await told.done, { state: 'succeeded', result: { payload: JSON.stringify(provided) } });
   const value = { input: { x: 1 }, taskId: 't1', epoch: 1, attempt: 1, aborted: false };
-  t.match(await run('tell'), { state: 'succeeded', result: { value, output: 'grüße\n' } });
+  t.match(await run('tell'), {
+    state: 'succeeded',
+    result: { payload: JSON.stringify(value), output: 'grüße\n' },
+  });
   t.same(progress, [[0.5, 'half way']]);
   t.match(await run('throws'), {
     state: 'failed',

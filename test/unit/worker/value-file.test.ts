@@ -15,7 +15,7 @@ t.test('only a regular file with JSON becomes the value', async (t) => {
   const { sh } = await launcher(t, 'group');
   const run = async (script: string) => {
     const { state, result } = await sh(`f=$QUORATE_VALUE_FILE; ${script}`).done;
-    return [state, result.value, result.error];
+    return [state, decodeValue(result.payload ?? 'null'), result.error];
   };
   for (const [script, value] of [
     ['true', null],

@@ -353,8 +353,8 @@ t.test('a report that the manager always rejects is isolated from its batch', as
   const { clock, cluster } = await started(t);
   cluster.intercept = ({ name, input }) =>
     name === 'reportNode' &&
-    (input.body as { items: { result?: { value: unknown } }[] }).items.some(
-      (item) => item.result?.value === 'poison',
+    (input.body as { items: { result?: { payload: unknown } }[] }).items.some(
+      (item) => item.result?.payload === '"poison"',
     )
       ? refusal('invalidRequest', 'items/3 is no good')
       : null;

@@ -345,6 +345,6 @@ export function toTaskExitCode(task: TaskView): number {
 /** Prints JSON, or writes bytes as they are. */
 function printValue({ id, result }: TaskView): void {
   if (result?.payloadError !== undefined) throw new Error(`task ${id}: ${result.payloadError}`);
-  if (result?.payload === undefined) printJson(result?.value ?? null);
+  if (typeof result?.payload !== 'object') printJson(result?.value ?? null);
   else process.stdout.write(Buffer.from(result.payload.data, 'base64'));
 }

@@ -3,6 +3,7 @@ import type { FinishedState, Task, Unique } from '../../../model/model.js';
 import { getEnding, STOP_LEVELS, workflowOf } from '../../../model/workflow.js';
 import { findAwaited } from '../../queries/waits.js';
 import { changeLinks, changeTask, findEnded } from '../../state/change-task.js';
+import { recordBytes } from '../../codec/payload.js';
 import { copyResult } from '../../state/payloads.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { replacesOthers, scopedKey } from '../../state/unique-keys.js';
@@ -110,5 +111,5 @@ export function finishLike(
   changeLinks(context, task, { hasRunElsewhere: true });
   const copy = copyResult(context.state, kept, context.lookup);
   finishTask(context, task, state as FinishedState, copy, `${state} under its unique key`);
-  return (JSON.stringify(kept).length + (kept?.payload?.storedBytes ?? 0)) / BYTES_PER_STEP;
+  return (JSON.stringify(kept).length + recordBytes(kept?.payload)) / BYTES_PER_STEP;
 }

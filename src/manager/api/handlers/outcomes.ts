@@ -7,8 +7,8 @@ import { type Proposal, toError } from './rejections.js';
 import { getRestrictions } from '../../../model/permissions.js';
 import { sameJson } from '../../../cluster/codec/json.js';
 import { findTask } from '../../../cluster/queries/views.js';
-import type { Json, StoredInput, TaskSpec } from '../../../model/model.js';
-import { parsePayload } from '../../../model/json-numbers.js';
+import type { Json, TaskSpec } from '../../../model/model.js';
+import { readValue, type StoredValue } from '../../../model/payload.js';
 import { ExpansionBudget } from '../../shared/page-size.js';
 
 /** The name of the caller in the event log. */
@@ -74,12 +74,11 @@ export async function resolveConflict(
   const task = findTask(replica.state, id, replica.finished);
   const { isSpent } = budget;
   /** Bytes and invalid payloads stay payloads, so they equal no JSON value. */
-  const toValue = (stored: StoredInput): Json => {
-    if (typeof stored === 'string') return { value: parsePayload(stored) as Json };
-    if (isSpent) return [stored.type, stored.length, stored.sha256];
-    const holder = { payload: { ...replica.readPayload(stored) } };
+  const toValue = (stored: StoredValue): Json => {
+    if (isSpent && typeof stored === 'object') return [stored.type, stored.length, stored.sha256];
+    const holder = { payload: readValue(stored, replica.readPayload) };
     budget.decode(holder);
-    return holder;
+    return holder as Json;
   };
   return task?.submitted.revision === revision && sameJson(toValue(task.input), toValue(input))
     ? { code: 'existing', taskId: id, state: task.status.state, revision }

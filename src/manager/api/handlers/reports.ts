@@ -5,10 +5,9 @@ import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import { MAX_JSON_DEPTH } from '../../../model/model.js';
-import { largerThan, measureJson } from '../../shared/json-size.js';
-import { toStoredPayload } from '../../../cluster/codec/payload.js';
-import { type EncodedPayload, MAX_INLINE_CHARS } from '../../../model/payload.js';
-import { encodeValue } from '../../../payload.js';
+import { measureJson } from '../../shared/json-size.js';
+import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
+import { acceptValue, limitedBytes } from '../../../payload.js';
 
 /** A report is split into commands of about this size. */
 const MAX_BATCH_BYTES = 1 << 20;
@@ -34,7 +33,7 @@ export function splitReport(
     const id = toTaskId(item.taskId);
     const attemptEpoch = epoch(item.epoch);
     if (item.state === 'running' && item.stuck !== undefined) {
-      const stuck = allowed(normalizeResult({ ...item.stuck, value: null }, 0, maxValueBytes));
+      const stuck = allowed(withoutValue(item.stuck));
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, stuck };
       bytes += measureJson(stuck, MAX_JSON_DEPTH);
     } else if (item.state === 'running' && item.instance !== undefined) {
@@ -52,23 +51,17 @@ export function splitReport(
     } else if (item.state === 'running')
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: item.progress };
     else {
-      const valueBytes = measureJson(item.result?.value ?? null, MAX_JSON_DEPTH);
       const result: AttemptResult =
         item.result === undefined
           ? NO_RESULT
-          : withPayload(
-              allowed(normalizeResult(item.result, valueBytes, maxValueBytes)),
-              item.result.payload,
-              valueBytes,
-              maxValueBytes,
-            );
+          : withValue(allowed(withoutValue(item.result)), item.result, maxValueBytes);
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, result };
       const hints = pickHints(item);
       if (hints !== null) stored = { ...stored, ...hints };
       bytes +=
         result.output.length +
         (result.error?.length ?? 0) +
-        (result.payload?.storedBytes ?? (result.value === null ? 0 : valueBytes));
+        (typeof result.payload === 'string' ? result.payload.length : recordBytes(result.payload));
       if (result.errors.length > 0) bytes += measureJson(result.errors, MAX_JSON_DEPTH);
     }
     if (batch.items.length > 0 && batch.bytes + bytes > MAX_BATCH_BYTES) {
@@ -81,43 +74,35 @@ export function splitReport(
   return batches;
 }
 
-function normalizeResult(
-  reported: NonNullable<Exclude<Reported, { state: 'running' }>['result']>,
-  valueBytes: number,
-  maxValueBytes: number,
-): AttemptResult {
-  let result = pickFields<AttemptResult>(NO_RESULT, reported as Partial<typeof NO_RESULT>);
+type ReportedResult = NonNullable<Exclude<Reported, { state: 'running' }>['result']>;
+
+function withoutValue(reported: ReportedResult): AttemptResult {
+  const result = pickFields(NO_RESULT, reported as Partial<typeof NO_RESULT>);
+  result.value = null;
   if (result.errors.length > 0 && measureJson(result.errors, MAX_JSON_DEPTH) > MAX_ERRORS_BYTES)
-    result = {
-      ...result,
-      errors: result.errors.map(({ frames: _, members: _m, ...rest }) => rest),
-    };
-  if (valueBytes >= 0 && !largerThan(result.value, valueBytes, maxValueBytes)) return result;
-  return dropValue(
-    result,
-    valueBytes < 0
-      ? `nests deeper than ${MAX_JSON_DEPTH} levels or holds a number too large for JSON`
-      : `is larger than ${maxValueBytes} bytes`,
-  );
+    result.errors = result.errors.map(({ frames: _, members: _m, ...rest }) => rest);
+  return result;
 }
 
-/** Adds the reported payload, or makes one of a large value that came as plain JSON. */
-function withPayload(
+/** Adds the reported payload, or makes one of a value that came as plain JSON. */
+function withValue(
   result: AttemptResult,
-  reported: EncodedPayload | undefined,
-  valueBytes: number,
+  { value = null, payload }: ReportedResult,
   maxValueBytes: number,
 ): AttemptResult {
-  const encoded = reported ?? (valueBytes > MAX_INLINE_CHARS && encodeValue(result.value));
-  if (typeof encoded !== 'object') return result;
-  const payload = toStoredPayload(encoded);
-  return Math.max(payload.length, payload.storedBytes) > maxValueBytes
+  if (payload === undefined && value === null) return result;
+  if (measureJson(value, MAX_JSON_DEPTH) < 0)
+    return dropValue(
+      result,
+      `nests deeper than ${MAX_JSON_DEPTH} levels or holds a number too large for JSON`,
+    );
+  const accepted = acceptValue(payload, value);
+  return limitedBytes(accepted) > maxValueBytes
     ? dropValue(result, `is larger than ${maxValueBytes} bytes`)
-    : { ...result, value: null, payload };
+    : { ...result, payload: toStoredValue(accepted) };
 }
 
 const dropValue = (result: AttemptResult, reason: string): AttemptResult => ({
   ...result,
-  value: null,
   error: result.error ?? `the value of this result was dropped: it ${reason}`,
 });

@@ -1,7 +1,7 @@
 import type { CommandOf, Outcome, Rejection as CommandRejection } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
-import { toStoredPayload } from '../../../cluster/codec/payload.js';
-import { encodeText } from '../../../payload.js';
+import { toStoredValue } from '../../../cluster/codec/payload.js';
+import { encodeText, limitedBytes, receivedBytes } from '../../../payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
 import { FINISHED, NO_RESULT, type ParameterValues, type TaskSpec } from '../../../model/model.js';
@@ -229,9 +229,11 @@ export const toTaskSpec = (
   let spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
     time === 0 ? 0 : toClusterTime(state.clockSegments, timeMs(time)),
   );
-  // A caller that sends plain JSON leaves the compression to this manager.
-  const encoded = typeof spec.input === 'string' && encodeText(spec.input);
-  if (typeof encoded === 'object') spec = { ...spec, input: toStoredPayload(encoded) };
+  // A caller that sends plain JSON, or any text, leaves the encoding to this manager.
+  if (typeof spec.input === 'string') {
+    const input = encodeText(spec.input);
+    if (input !== spec.input) spec = { ...spec, input: toStoredValue(input) };
+  }
   return hasLinks(request) ? withLinks(spec, request, caller) : spec;
 };
 
@@ -254,9 +256,7 @@ export function validateTask(
     const reason = formatTooEarly(early, state.version);
     return rejectTask(id, { path: [], reason }, 'upgradeUnfinished');
   }
-  const { run } = request;
-  const payload = run.type === 'handler' ? run.payload : undefined;
-  const rest = payload === undefined ? request : { ...request, run: { ...run, payload: null } };
+  const { rest, storedBytes, plainBytes } = splitPayloads(request);
   const size = measureJson(rest, MAX_JSON_DEPTH + REQUEST_LEVELS);
   if (size === TOO_DEEP) {
     const reason = `it nests deeper than ${MAX_JSON_DEPTH} levels: flatten it`;
@@ -266,9 +266,7 @@ export function validateTask(
     const reason = 'it has a number that is too large for JSON (like 1e999): send it as a string';
     return rejectTask(id, { path: ['run', 'input'], reason });
   }
-  const storedBytes = payload === undefined ? 0 : Buffer.byteLength(payload.data, 'base64');
-  // The declared length bounds what every reader expands.
-  if (largerThan(rest, size, deps.maxTaskBytes - Math.max(storedBytes, payload?.length ?? 0)))
+  if (largerThan(rest, size, deps.maxTaskBytes - plainBytes))
     return {
       code: 'bodyTooLarge',
       detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes (--max-task-bytes of the managers): put the data elsewhere, and its address into the task`,
@@ -281,6 +279,23 @@ export function validateTask(
     (hasLinks(request) ? validateLinks(request, id, workflow?.maxDependencies) : null) ??
     validateOrderedSteps(countOrderedSteps(deps.replica, request, size + storedBytes), 'array');
   return invalid === null ? size + storedBytes : rejectTask(id, invalid);
+}
+
+/** The request without its payloads, and their sizes as stored and as their readers expand them. */
+function splitPayloads(request: TaskRequest) {
+  const { run, array } = request;
+  const sizes = { rest: request as object, storedBytes: 0, plainBytes: 0 };
+  if (run.type !== 'handler' || (run.payload ?? array?.payloads) === undefined) return sizes;
+  sizes.rest = {
+    ...request,
+    run: { ...run, payload: null },
+    array: array && { ...array, payloads: null },
+  };
+  for (const payload of [run.payload ?? '', ...(array?.payloads ?? [])]) {
+    sizes.storedBytes += receivedBytes(payload);
+    sizes.plainBytes += limitedBytes(payload);
+  }
+  return sizes;
 }
 
 const rejectTask = (

@@ -2,7 +2,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
-import { serializeUpdate } from '../../leadership/assignment-update.js';
+import { stringifyJson } from '../../../model/json-numbers.js';
 import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import { needsDecoding, type Replies } from './replies.js';
@@ -62,7 +62,7 @@ export class AssignmentStreams {
       for await (const line of stream) {
         if (needsDecoding(request, line)) await this.#replies.decode(line, 'worker');
         if (ended) break;
-        if (!raw.write(`${serializeUpdate(line)}\n`) && !(await drained(raw))) break;
+        if (!raw.write(`${stringifyJson(line)}\n`) && !(await drained(raw))) break;
       }
       if (!raw.writableEnded) raw.end();
     } catch (error) {

@@ -21,7 +21,6 @@ import {
   type Socket,
 } from '../../../protocol/worker-messages.js';
 import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
-import { serializeUpdate } from '../../leadership/assignment-update.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
 import type { AccessRule } from '../access/authorizer.js';
@@ -33,7 +32,7 @@ import { toProblem } from '../http/errors.js';
 import { getInputParser } from '../http/input.js';
 import { compileValidator } from '../http/validate.js';
 import type { WorkerRequests } from './requests.js';
-import { parseDocument, stringifyJson } from '../../../model/json-numbers.js';
+import { parseDocument } from '../../../model/json-numbers.js';
 import { toWorkerCredential } from '../access/node-owners.js';
 
 export interface GatewayOptions {
@@ -368,7 +367,7 @@ export class WorkerGateway {
         connection.calls -= 1;
       }
       if (registers) this.#registered(connection);
-      connection.socket.send(`{"id":${id},"response":${stringifyJson(response)}}`);
+      connection.socket.send(JSON.stringify({ id, response }));
     } catch (error) {
       connection.socket.send(
         `{"id":${id},"problem":${JSON.stringify(this.#problem(name ?? 'a call', error))}}`,
@@ -420,7 +419,7 @@ export class WorkerGateway {
         connection.sent.push(updates);
         // Back-pressure: changes made while this update is being sent are merged into the next.
         await new Promise<void>((resolve) => {
-          connection.socket.send(`{"id":${id},"update":${serializeUpdate(update)}}`, resolve);
+          connection.socket.send(JSON.stringify({ id, update }), resolve);
           // PERF: flush now, unless a response from the same batch can share the system call.
           if (connection.calls === 0) connection.socket.flush?.();
         });

@@ -1,4 +1,4 @@
-import { type Json, MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
+import { MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
 import { checkOptions } from '../../../client/check-options.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
@@ -34,10 +34,9 @@ import { checkHandlers } from './describe.js';
 import { applyMiddleware, getMiddleware } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { describeThrown, errorToOutcome, schemaErrors } from '../errors.js';
-import { parsePayload, toBigInt } from '../../../model/json-numbers.js';
 import { collectResults, streamResults } from '../results.js';
 import { formatErrorChain } from '../../../model/error-text.js';
-import { decodeValue, encodeValue, nestsDeeper } from '../../../payload.js';
+import { decodeValue, encodeValue, isBytes, nestsDeeper, receivedBytes } from '../../../payload.js';
 
 /**
  * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
@@ -370,11 +369,7 @@ const invalidResult = (error: string): ExecutionOutcome =>
   createOutcome('failed', { error, nonRetryable: true });
 
 function valueToOutcome(value: unknown): ExecutionOutcome {
-  // PERF: these are JSON values already.
   if (value === undefined || value === null) return createOutcome('succeeded', {});
-  if (typeof value === 'boolean') return createOutcome('succeeded', { value });
-  if (typeof value === 'number' && Number.isFinite(value))
-    return createOutcome('succeeded', { value });
   let encoded: ReturnType<typeof encodeValue>;
   try {
     encoded = encodeValue(value);
@@ -383,19 +378,20 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
   }
   if (encoded === undefined)
     return invalidResult(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
-  if (typeof encoded !== 'string')
-    return encoded.length <= MAX_VALUE_BYTES
-      ? createOutcome('succeeded', { payload: encoded }, encoded.data.length)
-      : invalidResult(
-          `the handler's result is ${encoded.length} bytes${encoded.type === 'json' ? ' of JSON' : ''}; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
-        );
-  // A copy, because the handler can still change its object.
-  const copy = parsePayload(encoded, toBigInt) as Json;
-  if (nestsDeeper(copy, MAX_JSON_DEPTH))
+  // Readers of plain JSON would reject it. Each level takes two characters.
+  if (
+    typeof encoded === 'string' &&
+    encoded.length > 2 * MAX_JSON_DEPTH &&
+    nestsDeeper(JSON.parse(encoded), MAX_JSON_DEPTH)
+  )
     return invalidResult(
       `the handler's result nests deeper than ${MAX_JSON_DEPTH} levels: flatten it, or return it as a string`,
     );
-  return createOutcome('succeeded', { value: copy }, encoded.length);
+  return encoded.length <= MAX_VALUE_BYTES
+    ? createOutcome('succeeded', { payload: encoded }, receivedBytes(encoded))
+    : invalidResult(
+        `the handler's result is ${encoded.length} bytes${isBytes(encoded) ? '' : ' of JSON'}; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
+      );
 }
 
 const isThenable = (value: unknown): value is PromiseLike<unknown> =>

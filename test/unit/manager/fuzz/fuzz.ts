@@ -5,7 +5,7 @@ import { systemClock } from '../../../../src/clock.js';
 import { liveRecords } from '../../../../src/cluster/state/dirty-set.js';
 import type { RunningManager } from '../../../../src/manager/manager.js';
 import { nodeId, session as toSession, taskId as toTaskId } from '../../../../src/model/ids.js';
-import { RawJson, stringifyJson } from '../../../../src/model/json-numbers.js';
+import { RawNumber, stringifyJson } from '../../../../src/model/json-numbers.js';
 import { type Contract, contracts } from '../../../../src/protocol/http.js';
 import { type RouteName, routes } from '../../../../src/protocol/routes.js';
 import { bearer } from '../../../../src/protocol/token.js';
@@ -90,7 +90,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
     watch?.close();
     const attempt = () => ({ taskId, epoch: getEpoch() });
     const result = () => ({ value: 1, errors: [{ name: 'Error', message: 'no', code: 1 }] });
-    const instance = { health: 'healthy', message: null, host: 'a', ports: new RawJson('{}') };
+    const instance = { health: 'healthy', message: null, host: 'a', ports: new RawNumber('{}') };
     const items = [
       { ...attempt(), state: 'running', progress: { fraction: 0.5, message: 'half' } },
       { ...attempt(), state: 'running', progress: null, instance },
@@ -111,7 +111,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
   await t.test('the unknown fields of a worker are dropped', NO_TIMEOUT, async (t) => {
     const rejected: string[] = [];
     for (const port of workers)
-      for (const field of [nested(4180), new RawJson('1e999')])
+      for (const field of [nested(4180), new RawNumber('1e999')])
         for (const [name, input] of Object.entries(await prepareCalls())) {
           const { code } = await call(port, name as RouteName, addUnknownFields(input, field));
           if (code !== 'ok') rejected.push(`${port.label}: ${name}: ${code}`);
@@ -187,7 +187,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
         for (const [input, reason] of [
           [nested(100), /nests deeper than|expected a string/],
           [nested(50_000), /nests deeper than|expected a string/],
-          [new RawJson('1e999'), /too large for JSON/],
+          [new RawNumber('1e999'), /too large for JSON/],
         ] as const)
           for (const [name, body] of withInput(input)) {
             const { code, content } = await call(port, name, { body });

@@ -1,12 +1,12 @@
 /** Random requests: values that fit a schema, often at its limits, and damaged copies of them. */
-import { RawJson } from '../../../../src/model/json-numbers.js';
+import { RawNumber } from '../../../../src/model/json-numbers.js';
 import { fraction, type Random } from '../../../../src/random.js';
 
 /** No schema has a field of this name, and no map of a worker accepts it. */
 export const UNKNOWN_FIELD = 'unknown field';
 
-export const nested = (levels: number): RawJson =>
-  new RawJson(`${'['.repeat(levels)}${']'.repeat(levels)}`);
+export const nested = (levels: number): RawNumber =>
+  new RawNumber(`${'['.repeat(levels)}${']'.repeat(levels)}`);
 
 export const HOSTILE: readonly unknown[] = [
   ...[
@@ -15,7 +15,7 @@ export const HOSTILE: readonly unknown[] = [
     ...['"__proto__"', '"constructor"', '[]', '[null]', '[1e999]', '{}', '{"toString":1}'],
     ...['{"toJSON":1}', '{"length":1e9}', '{"__proto__":{"id":1}}', '{"value":1e999}'],
     `${'{"a":'.repeat(4180)}1${'}'.repeat(4180)}`,
-  ].map((text) => new RawJson(text)),
+  ].map((text) => new RawNumber(text)),
   ...[65, 200, 999, 4180, 50_000].map(nested),
   'x'.repeat(300_000),
 ];
@@ -53,7 +53,7 @@ export interface Schema {
 
 type Container = Record<string, unknown>;
 const isContainer = (value: unknown): value is Container =>
-  typeof value === 'object' && value !== null && !(value instanceof RawJson);
+  typeof value === 'object' && value !== null && !(value instanceof RawNumber);
 /** All objects and arrays in a value. */
 const listContainers = (value: unknown): Container[] =>
   isContainer(value) ? [value, ...Object.values(value).flatMap(listContainers)] : [];

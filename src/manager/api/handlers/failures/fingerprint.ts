@@ -11,7 +11,7 @@ import {
 import { getCause } from '../../../../model/workflow.js';
 import { findStatus, normalizeMessage } from './message.js';
 import { diagnose, type Frame, getLastLines, findUserFrame } from './program-output.js';
-import { inputOf } from '../../../../payload.js';
+import { inputOf, isBytes } from '../../../../payload.js';
 
 export type FailedTask = Pick<
   TaskSnapshot,
@@ -172,7 +172,7 @@ const MAX_VISITED_VALUES = 100;
  */
 function getValues({ id, run, labels, group, nodeId }: FailedTask): string[] {
   if (run.type === 'workflow') return [];
-  const input = run.type === 'handler' && run.payload?.type !== 'bytes' ? inputOf(run) : null;
+  const input = run.type === 'handler' && !isBytes(run.payload) ? inputOf(run) : null;
   const data = run.type === 'handler' ? input : run.type === 'exec' ? run.argv : run.command;
   const found: unknown[] = [id, group, nodeId, data, labels];
   // Breadth first: the loop also visits what it appends.

@@ -40,7 +40,9 @@ import { type ParsedService, parseService } from './definition.js';
 import { diff, diffServices, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
 import { describeRejection } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
-import { findHolders } from '../../../../payload.js';
+import type { PayloadHeader } from '../../../../model/payload.js';
+import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
+import { findHolders, inputOf, isBytes } from '../../../../payload.js';
 import { ExpansionBudget } from '../../../shared/page-size.js';
 
 type Change = ApplyResult['changes'][number];
@@ -163,10 +165,11 @@ async function planSchedule(
   const command = toUpsertCommand(replica, schedule);
   const existing = replica.state.schedules.get(schedule.id);
   if (existing === undefined) {
-    const copy = (task: { run: object }) => ({ ...task, run: { ...task.run } });
-    const tasks = body.workflow?.tasks.map(({ id, ...task }) => [id, copy(task)] as const);
+    const tasks = body.workflow?.tasks.map(
+      ({ id, ...task }) => [id, toRequestFields(task)] as const,
+    );
     const workflow = tasks && { ...body.workflow, tasks: Object.fromEntries(tasks) };
-    const fields = { ...body, id: null, task: body.task && copy(body.task), workflow };
+    const fields = { ...body, id: null, task: body.task && toRequestFields(body.task), workflow };
     replacePayloads([fields], budget);
     return { change: describe('schedule', body.id, null, fields), command, rejection: null };
   }
@@ -182,6 +185,17 @@ async function planSchedule(
     : describe('schedule', body.id, before, after);
   return { change, command, rejection: null };
 }
+
+/** A copy of a new task, with the inputs of an array under the name that they have in a file. */
+function toRequestFields({ run, array, ...options }: Pick<TaskRequest, 'run' | 'array'>): object {
+  const { payloads, ...range } = array ?? {};
+  const inputs = payloads?.map((payload) =>
+    typeof payload === 'string' ? inputOf({ payload }) : toHeader(payload),
+  );
+  return { ...options, run: { ...run }, array: inputs ? { ...range, inputs } : array };
+}
+
+const toHeader = ({ type, length, sha256 }: PayloadHeader) => ({ type, length, sha256 });
 
 interface ScheduleFields {
   readonly [name: string]: unknown;
@@ -201,10 +215,9 @@ function replacePayloads(versions: readonly ScheduleFields[], budget: ExpansionB
     const runs = findHolders(tasks.map((byId) => byId.get(id)));
     const showsValues = !budget.isSpent && !isSame(runs[0]?.payload, runs[1]?.payload);
     for (const run of runs) {
-      if (showsValues && run.payload?.type === 'json') budget.decode(run);
-      if (run.payload === undefined) continue;
-      const { type, length, sha256 } = run.payload;
-      Object.assign(run, { payload: { type, length, sha256 } });
+      if (typeof run.payload === 'string' || (showsValues && !isBytes(run.payload)))
+        budget.decode(run);
+      if (typeof run.payload === 'object') Object.assign(run, { payload: toHeader(run.payload) });
     }
   }
 }
@@ -223,12 +236,14 @@ function toScheduleFields(replica: Replica, schedule: ScheduleSpec): ScheduleFie
       uses: _uses,
       template: _template,
       members: _members,
+      inputs: stored,
       ...contents
     } = workflowOf(spec) ?? {};
     const dependsOn = spec.own.links?.dependsOn.map((each) =>
       withId(each, dependencyId(each).replace(/^:/, '')),
     );
-    return { ...view, ...contents, dependsOn: dependsOn?.length ? dependsOn : null };
+    const inputs = stored?.map((input) => (typeof input === 'string' ? input : toHeader(input)));
+    return { ...view, ...contents, inputs, dependsOn: dependsOn?.length ? dependsOn : null };
   };
   // The unique key that `overlap` implies is not the user's.
   const own = { ...toFields(task), ...(overlap !== 'allow' && { unique: null }) };

@@ -4,7 +4,8 @@ import { toTemplate } from '../../../../cluster/commands/links.js';
 import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/members/steps.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import { RawNumber, stringifyJson } from '../../../../model/json-numbers.js';
+import { toStoredValue, toTemplateInput } from '../../../../cluster/codec/payload.js';
+import type { SerializedValue } from '../../../../model/payload.js';
 import {
   type Dependency,
   handlerOf,
@@ -26,9 +27,9 @@ import {
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
-import { sortedKeys } from '../../../../model/options/types.js';
+import { toCanonicalJson } from '../../../../cluster/state/logical.js';
 import type { FieldPath, FieldProblem } from '../../../../protocol/errors.js';
-import { encodeValue } from '../../../../payload.js';
+import { acceptValue } from '../../../../payload.js';
 
 /** `dependsOn` and `array` of a request. */
 
@@ -68,14 +69,20 @@ export function validateLinks(
     return failFast
       ? invalid(['failFast'], 'it is for an array or a whole workflow: move it')
       : null;
-  const { from, to, inputs, matrix } = array;
-  const forms = [from ?? to, inputs, matrix].filter((form) => form !== undefined);
+  const { from, to, inputs, payloads, matrix } = array;
+  const forms = [from ?? to, inputs, payloads, matrix].filter((form) => form !== undefined);
   if (forms.length !== 1 || (from === undefined) !== (to === undefined))
     return invalid(['array'], 'give either from and to, or inputs, or matrix');
   const size = countElements(array);
   if (size < 1 && from !== undefined)
     return invalid(['array', 'to'], `${to} is less than array.from (${from})`);
-  if (inputs !== undefined && run?.type === 'handler' && (run.input !== undefined || run.payload))
+  if (payloads !== undefined && run?.type !== 'handler')
+    return invalid(['array', 'payloads'], 'it is for handlers: give inputs');
+  if (
+    (inputs ?? payloads) &&
+    run?.type === 'handler' &&
+    (run.input !== undefined || run.payload !== undefined)
+  )
     return invalid(['run', 'input'], 'array.inputs gives each element its input: remove this one');
   const unfit = run?.type === 'handler' ? -1 : (inputs?.findIndex(isUnfitVariable) ?? -1);
   if (unfit >= 0)
@@ -94,9 +101,9 @@ export function validateLinks(
 type ArrayRequest = NonNullable<TaskRequest['array']>;
 
 /** The elements of a list or matrix count from 0. An empty one ends at -1. */
-const toRange = ({ from = 0, to, inputs, matrix = {} }: ArrayRequest) => ({
+const toRange = ({ from = 0, to, inputs, payloads, matrix = {} }: ArrayRequest) => ({
   from,
-  to: to ?? (inputs?.length ?? countCombinations(matrix)) - 1,
+  to: to ?? ((inputs ?? payloads)?.length ?? countCombinations(matrix)) - 1,
 });
 export const countElements = (array: ArrayRequest): number => arraySize(toRange(array));
 
@@ -113,7 +120,8 @@ export function countOrderedSteps(replica: Replica, request: TaskRequest, bytes:
   const { array, run, queue = '', group = '' } = request;
   return array !== undefined &&
     isInOrderedGroup(replica.state.queues, { run, options: { queue }, own: { group } })
-    ? countElements(array) * Math.ceil(bytes / (array.inputs?.length || 1) / BYTES_PER_STEP)
+    ? countElements(array) *
+        Math.ceil(bytes / ((array.inputs ?? array.payloads)?.length || 1) / BYTES_PER_STEP)
     : 0;
 }
 
@@ -137,16 +145,25 @@ export const validateIdLength = (id: string): FieldProblem | null =>
       }
     : null;
 
+/** The inputs of an array's elements: payloads for a handler, or else the texts of variables. */
+function acceptInputs({ run, array }: TaskRequest): SerializedValue[] | undefined {
+  if (run.type !== 'handler') return array?.inputs?.map((input) => toVariableText(input));
+  return (
+    array?.payloads?.map((payload) => acceptValue(payload)) ??
+    array?.inputs?.map((input) => acceptValue(undefined, input))
+  );
+}
+
 /** Adds the links of a valid request to its spec. An array becomes the template of a workflow. */
 export function withLinks(spec: TaskSpec, request: TaskRequest, caller: Caller | null): TaskSpec {
   const links = toLinks(request.dependsOn, caller);
   if (request.array === undefined) return withOptions(spec, { links });
-  const { inputs, matrix, maxParallel = null } = request.array;
-  const toText = spec.run.type === 'handler' ? stringifyJson : toVariableText;
+  const { matrix, maxParallel = null } = request.array;
+  const inputs = acceptInputs(request)?.map((input) => toTemplateInput(toStoredValue(input)));
   return toWorkflowTask({ id: spec.id, ...optionsOf(spec) }, [spec], links, {
     digest: digestRequests([request]),
     array: { ...toRange(request.array), maxParallel },
-    ...(inputs && { inputs: inputs.map((input) => toText(input)) }),
+    ...(inputs && { inputs }),
     ...(matrix && { matrix }),
     template: toTemplate(
       withOptions({ ...spec, id: taskId('') }, { unique: null, allowFailure: false }),
@@ -187,24 +204,21 @@ export function toWorkflowTask(
   });
 }
 
-/** A large input counts by the hash of its text, however it was sent. */
-function toComparable(run: TaskRequest['run']): unknown {
-  if (run.type !== 'handler') return run;
-  const encoded = run.payload ?? encodeValue(run.input);
-  return typeof encoded === 'object' ? [run.name, encoded.type, encoded.sha256] : run;
+/** Inputs count by their text or its hash, however they were sent. */
+function toComparable(request: TaskRequest): unknown {
+  const { headers: _, run, array, ...options } = request;
+  const identify = (value: SerializedValue) =>
+    typeof value === 'string' ? value : [value.type, value.sha256];
+  return [
+    options,
+    run.type === 'handler' ? [run.name, identify(acceptValue(run.payload, run.input))] : run,
+    array && { ...array, inputs: acceptInputs(request)?.map(identify), payloads: null },
+  ];
 }
 
-/** A hash of requests. As for one task, the headers and the order of keys do not matter. */
+/** A hash of requests. The headers do not matter, nor does the order of keys outside of inputs. */
 export function digestRequests(requests: readonly TaskRequest[], previous = ''): string {
-  const text = JSON.stringify(
-    requests.map(({ headers: _, ...request }) => ({ ...request, run: toComparable(request.run) })),
-    function (this: Record<string, unknown>, key, value: unknown) {
-      const original = this[key];
-      if (original instanceof RawNumber) return original.text;
-      const isObject = typeof value === 'object' && value !== null && !Array.isArray(value);
-      return isObject ? sortedKeys(value as Record<string, unknown>) : value;
-    },
-  );
+  const text = toCanonicalJson(requests.map(toComparable));
   return createHash('sha256').update(previous).update(text).digest('base64url');
 }
 

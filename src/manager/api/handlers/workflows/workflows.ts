@@ -14,6 +14,7 @@ import type { Task } from '../../../../model/model.js';
 import { canSee } from '../../../../model/scope.js';
 import { getCombination } from '../../../../model/parameters.js';
 import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
+import { readValue } from '../../../../model/payload.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { measureView } from '../../../shared/page-size.js';
@@ -201,7 +202,9 @@ export function workflowHandlers(options: HandlersOptions) {
         listResults(createReader(), task, parsePosition(query.cursor ?? null)),
         MAX_RESULTS,
         ({ result: { payload, ...result } }) =>
-          payload === undefined ? result : { ...result, payload: replica.readPayload(payload) },
+          payload === undefined
+            ? result
+            : { ...result, payload: readValue(payload, replica.readPayload) },
       );
       return { results: views, cursor: next?.position.join('.') ?? null };
     },

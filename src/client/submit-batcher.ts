@@ -1,6 +1,6 @@
 import type { Clock } from '../clock.js';
 import type { SerializedValue } from '../model/payload.js';
-import { encodeValue, receivedBytes } from '../payload.js';
+import { encodeValue } from '../payload.js';
 import { QuorateError, fromProblem, formatFieldProblem } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import { type RetryContext, execute } from './retry.js';
@@ -264,9 +264,9 @@ const OPTIONS_BYTES = 256;
 /** The approximate size in a request of a task that has passed `withPayload`. */
 export function estimateBytes(task: TaskRequest): number {
   try {
-    return task.run.type === 'handler' && task.array === undefined
-      ? OPTIONS_BYTES + receivedBytes(task.run.payload ?? '')
-      : JSON.stringify(task).length;
+    if (task.run.type !== 'handler' || task.array !== undefined) return JSON.stringify(task).length;
+    const { payload = '' } = task.run;
+    return OPTIONS_BYTES + (typeof payload === 'string' ? payload : payload.data).length;
   } catch {
     return OPTIONS_BYTES;
   }

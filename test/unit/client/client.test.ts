@@ -50,13 +50,16 @@ function outcome<T>(promise: Promise<T>): {
   return seen;
 }
 
-t.test('a large input is serialized at the call, and sent exactly', async (t) => {
+t.test('an input is serialized at the call, and sent exactly', async (t) => {
   const input = { id: 2n ** 63n + 1n, tiny: Number.MIN_VALUE, text: '"5e-324 '.repeat(500) };
   const request: TaskRequest = { id: 'a', run: { type: 'handler', name: 'work', input } };
   const expected = structuredClone(input);
   const { run } = withPayload(request) as { run: { input: unknown; payload: EncodedPayload } };
   input.text = 'changed';
-  t.same([run.input, run.payload.encoding, decodeValue(run.payload)], [null, 'br', expected]);
+  const each = { run: { type: 'handler', name: 'work' }, array: { inputs: [{ a: 1 }, null] } } as const;
+  t.same(withPayload(each).array, { payloads: ['{"a":1}', 'null'] });
+  t.same(withPayload({ run: { ...each.run, input: 0 } }).run, { ...each.run, payload: '0' });
+  t.same([run.input, run.payload.encoding, decodeValue(run.payload)], [undefined, 'br', expected]);
 });
 
 t.test(

@@ -6,7 +6,6 @@ import { RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
 import { DigestBuilder } from '../../../src/manager/replica/digest.js';
 import type { Command } from '../../../src/model/command.js';
 import { revision, taskId } from '../../../src/model/ids.js';
-import { RawNumber } from '../../../src/model/json-numbers.js';
 import {
   NEW_ATTEMPT,
   NEW_STATUS,
@@ -135,7 +134,7 @@ t.test('every field of every table counts, unless it has its default', async (t)
   }
   const withValue = (text: string): string =>
     digestOf(
-      pack(withStatus(TASK, { result: { ...NO_RESULT, value: new RawNumber(text) as never } })),
+      pack(withStatus(TASK, { result: { ...NO_RESULT, payload: text } })),
     );
   t.not(withValue('9007199254740993'), withValue('9007199254740992'), 'numbers are exact');
 });

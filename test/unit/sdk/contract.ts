@@ -47,7 +47,8 @@ export async function sdkContract(
     await client.run('echo', Buffer.from('a'), { id: 'bytes' });
     t.same(await client.run('collect', null, { dependsOn: ['bytes'] }), Uint8Array.of(97));
     const array = { inputs: [Uint8Array.of(1)] };
-    await t.rejects(client.submit('echo', undefined, { array }), { message: /is not JSON/ });
+    await client.submit('echo', undefined, { id: 'each', array });
+    t.same((await client.waitFor('each:0')).result?.value, Uint8Array.of(1));
   });
 
   await t.test('the context is a plain object', async (t) => {

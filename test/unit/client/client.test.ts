@@ -56,7 +56,10 @@ t.test('an input is serialized at the call, and sent exactly', async (t) => {
   const expected = structuredClone(input);
   const { run } = withPayload(request) as { run: { input: unknown; payload: EncodedPayload } };
   input.text = 'changed';
-  const each = { run: { type: 'handler', name: 'work' }, array: { inputs: [{ a: 1 }, null] } } as const;
+  const each = {
+    run: { type: 'handler', name: 'work' },
+    array: { inputs: [{ a: 1 }, null] },
+  } as const;
   t.same(withPayload(each).array, { payloads: ['{"a":1}', 'null'] });
   t.same(withPayload({ run: { ...each.run, input: 0 } }).run, { ...each.run, payload: '0' });
   t.same([run.input, run.payload.encoding, decodeValue(run.payload)], [undefined, 'br', expected]);

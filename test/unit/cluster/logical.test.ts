@@ -133,9 +133,7 @@ t.test('every field of every table counts, unless it has its default', async (t)
     );
   }
   const withValue = (text: string): string =>
-    digestOf(
-      pack(withStatus(TASK, { result: { ...NO_RESULT, payload: text } })),
-    );
+    digestOf(pack(withStatus(TASK, { result: { ...NO_RESULT, payload: text } })));
   t.not(withValue('9007199254740993'), withValue('9007199254740992'), 'numbers are exact');
 });
 

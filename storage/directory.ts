@@ -38,6 +38,7 @@ export const RETIRED = 'retired.';
 const IGNORED: readonly string[] = [
   'lost+found',
   'agent',
+  'volumes',
   KEYS,
   RESERVE,
   ...[PEERS, START, JOINING].flatMap((name) => [name, `${name}.next`]),

@@ -43,6 +43,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/startup-errors',
   'e2e/tls',
   'e2e/tokens',
+  'e2e/volumes',
   'e2e/way-back',
   'e2e/worker-kills',
   'e2e/workflows',

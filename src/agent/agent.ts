@@ -1,4 +1,5 @@
 /** A manager in a thread and a worker beside it, for both `quorate agent` and `quorate/agent`. */
+import { join } from 'node:path';
 import type { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient } from '../client/quorate-client.js';
 import { getSocketPath } from '../client/unix-socket.js';
@@ -78,7 +79,13 @@ export class RunningAgent {
         managers: [address],
         token,
         // Not one for each address, as other workers have: the node must survive a move to TLS.
-        identity: new StoredIdentity(getAgentFolder(directory), null, nodeId, systemRandom),
+        identity: new StoredIdentity(
+          getAgentFolder(directory),
+          null,
+          nodeId,
+          systemRandom,
+          join(directory, 'volumes'),
+        ),
         logger,
       });
       this.#worker = worker;

@@ -83,6 +83,7 @@ const WORKER_OPTIONS = [
   'labels',
   'capacity',
   'secrets',
+  'volumes',
   'threads',
   'maxBlock',
   'maxLogSize',

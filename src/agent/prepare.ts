@@ -15,7 +15,7 @@ import { ConfigError, type ManagerConfig } from '../manager/shared/config.js';
 import { isPermanent, QuorateError } from '../protocol/errors.js';
 import { formatToken, parseToken } from '../protocol/token.js';
 import { randomString, systemRandom } from '../random.js';
-import { type FolderLock, lockFolder } from '../worker/folder-lock.js';
+import { type FolderLock, lockFolder } from '../worker/shared/folder-lock.js';
 import { getAgentFolder, readAccess } from './files.js';
 
 /** A file watcher may start the next process while the previous one is still ending. */

@@ -148,6 +148,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/services/services.js'),
     },
     {
+      name: 'volumes',
+      summary: 'list, create, move or delete volumes',
+      load: () => import('./commands/services/volumes.js'),
+    },
+    {
       name: 'queues',
       summary: 'list queues with their counts, or set their limits',
       load: () => import('./commands/queues.js'),

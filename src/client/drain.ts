@@ -51,7 +51,7 @@ export async function waitUntilDrained(
   return node;
 }
 
-/** Names a single writer that stays on the node, because its drain has no deadline; or null. */
+/** Names an instance with data that stays on the node, because its drain has no deadline; or null. */
 export async function findWriter(source: DrainSource, node: NodeView): Promise<string | null> {
   if (node.drainDeadline !== 0) return null;
   for await (const task of source.listTasks({
@@ -60,13 +60,15 @@ export async function findWriter(source: DrainSource, node: NodeView): Promise<s
     state: 'running',
   })) {
     const mount = findSingleWriterMount(task as Pick<TaskTemplate, 'run'>);
-    if (mount === undefined) continue;
+    const [volume] = task.volumes;
+    if (mount === undefined && volume === undefined) continue;
+    const data = mount ? `writes to ${mount.source}` : `has volume ${volume?.name}`;
     const { mode, instances } = await source.getService(task.serviceId as string);
     if (
       mode !== 'global' &&
       instances.some(({ id, state }) => id === task.id && state !== 'stopping')
     )
-      return `instance ${task.id} writes to ${mount.source}, and does not move from node ${node.id}: give the drain a deadline, or run quorate services scale ${task.serviceId} 0`;
+      return `instance ${task.id} ${data}, and does not move from node ${node.id}: give the drain a deadline, or run quorate services scale ${task.serviceId} 0`;
   }
   return null;
 }

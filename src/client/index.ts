@@ -71,3 +71,4 @@ export type {
   ServiceSummary,
   ServiceView,
 } from '../protocol/schemas/services.js';
+export type { VolumeView } from '../protocol/schemas/volumes.js';

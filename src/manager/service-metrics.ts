@@ -3,6 +3,7 @@ import type { ServiceSummary } from '../protocol/schemas/services.js';
 import { toSummary } from './api/handlers/services/views.js';
 import { oncePerScrape } from './queue-metrics.js';
 import type { Replica } from './replica/replica.js';
+import { findVolumeProblem } from '../cluster/queries/volumes.js';
 
 /**
  * Adds the metrics by service. Only the leader exports them, like those of queues. A service has at
@@ -45,6 +46,16 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
     "When a service's latest rollout failed; 0 if it has not; on the leader only",
     ['service'],
     byService(({ rollout }) => (rollout.failure?.at ?? 0) / 1000),
+  );
+  gauge(
+    'volume_ready',
+    '1 if tasks can start on a volume, else 0; on the leader only',
+    ['volume'],
+    () =>
+      Array.from(replica.leadership ? replica.state.volumes.byName : [], ([name, volume]) => [
+        { volume: name },
+        findVolumeProblem(replica.state, volume) === null ? 1 : 0,
+      ]),
   );
   counter(
     'service_instance_failures_total',

@@ -156,6 +156,15 @@ type CommandBody =
       readonly revision: Revision;
       readonly step: ServiceStep;
     }
+  /** `id` is the name of the volume. `isPinned`: a user has chosen the node. */
+  | {
+      readonly type: 'createVolume';
+      readonly id: string;
+      readonly nodeId: NodeId;
+      readonly isPinned: boolean;
+    }
+  | { readonly type: 'moveVolume'; readonly id: string; readonly nodeId: NodeId }
+  | { readonly type: 'deleteVolume'; readonly id: string }
   | { readonly type: 'putToken'; readonly token: Token }
   | { readonly type: 'removeToken'; readonly id: string }
   | { readonly type: 'login'; readonly tokenId: string; readonly login: Login }
@@ -319,6 +328,8 @@ export type Outcome =
     }
   | { readonly code: 'serviceNotFound'; readonly id: string }
   | { readonly code: 'serviceConflict'; readonly id: string; readonly reason: string }
+  | { readonly code: 'volumeNotFound'; readonly id: string }
+  | { readonly code: 'volumeConflict'; readonly id: string; readonly reason: string }
   | { readonly code: 'tokenNotFound'; readonly id: string }
   /** No other admin token would be left that is valid for a day. */
   | { readonly code: 'lastAdmin'; readonly name: string }

@@ -20,6 +20,7 @@ const STATES = {
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
   service: [...ROLLOUT_STATES, 'changed', 'removed'],
   instance: [...TASK_STATES, ...HEALTH_STATES],
+  volume: ['creating', 'created', 'deleting', 'changed'],
   token: [...ROLES, 'changed', 'removed'],
   manager: ['changed'],
   certificate: ['issued'],

@@ -39,3 +39,6 @@ export const DEVICE_KIND_PATTERN = '^[a-z][a-z0-9-]{0,62}$';
 export const DEVICE_ID_PATTERN = '^[A-Za-z0-9._:/@-]{1,128}$';
 /** Valid as the name of a file and of an environment variable. */
 export const SECRET_NAME_PATTERN = '^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$';
+
+/** It is also the name of a directory. */
+export const VOLUME_NAME_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$';

@@ -81,6 +81,7 @@ export type DeviceCounts = TaskSpecOptions['devices'];
 export type TaskHeaders = TaskSpecOptions['headers'];
 /** Shared by all tasks that have none, so that they can be compared by identity. */
 export const { devices: NO_DEVICES, secrets: NO_SECRETS, headers: NO_HEADERS } = TASK_OPTIONS;
+export const NO_VOLUMES = TASK_OPTIONS.volumes;
 
 /** Options that the worker needs too, so they are part of each assignment. */
 export const RUN_OPTIONS = defaultsOf(WORKER_ROWS);
@@ -145,6 +146,7 @@ export interface WorkflowSpec {
   readonly uses: readonly {
     readonly queue: string;
     readonly run: { readonly type: string; readonly name?: string };
+    readonly volumes?: readonly string[];
   }[];
   readonly array?: ArrayRange;
   readonly template?: TaskTemplate;
@@ -479,6 +481,8 @@ export const NODE_SPEC = {
   devices: {} as { readonly [kind: string]: readonly string[] },
   /** Names of its secrets, sorted. */
   secrets: [] as readonly string[],
+  /** The volumes on its disk, whichever of them count; null if it cannot keep any. */
+  volumes: null as readonly { readonly name: string; readonly id: string }[] | null,
   /** Whether the node enforces the memory and CPU time of programs. */
   limits: false,
   /** HOST:PORT of its metrics, or null. */

@@ -10,11 +10,18 @@ export const MAX_SCOPE_PATTERNS = 32;
 
 type TaskLike = Parameters<typeof queueOf>[0] & {
   readonly own?: { readonly links: TaskLinks | null };
+  readonly options: { readonly volumes?: readonly { readonly name: string }[] | undefined };
 };
 
 /** A workflow needs the permissions of all its members. */
 export const partsOf = (task: TaskLike): WorkflowSpec['uses'] =>
-  task.own?.links?.workflow?.uses ?? [{ queue: queueOf(task), run: task.run }];
+  task.own?.links?.workflow?.uses ?? [
+    {
+      queue: queueOf(task),
+      run: task.run,
+      volumes: task.options.volumes?.map(({ name }) => name) ?? [],
+    },
+  ];
 
 export const runsOnlyHandlers = (task: TaskLike): boolean =>
   partsOf(task).every(({ run }) => run.type === 'handler');
@@ -35,6 +42,7 @@ export const canSee = (scope: Scope, task: TaskLike): boolean =>
 /**
  * What keeps a scope from submitting, changing or running a task, such as `queue mail`; or null.
  * The handler counts too, or a team could run any handler through its own queue.
+ * So do volumes, which belong to a team by their names.
  */
 export function findOutOfScope(scope: Scope, task: TaskLike): string | null {
   if (scope === undefined) return null;
@@ -42,6 +50,8 @@ export function findOutOfScope(scope: Scope, task: TaskLike): string | null {
     if (!inScope(scope, part.queue)) return `queue ${part.queue}`;
     const { name } = part.run;
     if (name !== undefined && !inScope(scope, name)) return `handler ${name}`;
+    const volume = part.volumes?.find((each) => !inScope(scope, each));
+    if (volume !== undefined) return `volume ${volume}`;
   }
   return null;
 }

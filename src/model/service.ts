@@ -4,6 +4,7 @@ import type { Constraint, Mount, ParameterValues, TaskSpec, TaskTemplate } from 
 import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
 import { SERVICE_ROWS } from './options/service.js';
+import { isSoleWriter, volumesOf } from './volumes/volume.js';
 
 export const MAX_SERVICES = 1000;
 /** Valid as a DNS label, and as a name in Traefik. */
@@ -130,6 +131,16 @@ export const findSingleWriterMount = ({ run }: Pick<TaskTemplate, 'run'>): Mount
   run.type === 'container'
     ? run.mounts?.find(({ readOnly, shared }) => !readOnly && !shared)
     : undefined;
+
+/** What only one instance at a time may write to, if anything: a path, or `volume NAME`. */
+export function findSingleWriterData(task: Pick<TaskTemplate, 'run' | 'volumes'>) {
+  const volume = volumesOf(task).find(isSoleWriter);
+  return volume ? `volume ${volume.name}` : findSingleWriterMount(task)?.source;
+}
+
+/** How many replicas a version can have. */
+export const getMaxReplicas = ({ task }: InstanceTemplate): number =>
+  task.exclusive || volumesOf(task).some(isSoleWriter) ? 1 : Number.POSITIVE_INFINITY;
 
 /** The settings of an update in which each instance stops before its replacement starts. */
 export const withoutSurge = (update: ServiceSettings['update']): ServiceSettings['update'] => ({
@@ -333,11 +344,15 @@ export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
   state === 'progressing' || state === 'rollingBack';
 
 export const isSingleWriter = ({ template }: ServiceVersion): boolean =>
-  findSingleWriterMount(template.task) !== undefined;
+  findSingleWriterData(template.task) !== undefined;
 
 /** Whether its instances must stay on `dataNodeIds`. Those of a global service never move anyway. */
 export const isBoundToData = (version: ServiceVersion): boolean =>
-  version.settings.replicas !== null && isSingleWriter(version);
+  version.settings.replicas !== null && findSingleWriterMount(version.template.task) !== undefined;
+
+/** The nodes to which its mounts bind a version. A volume has its node in a record of its own. */
+export const getDataNodeIds = (service: Service, { template }: ServiceVersion) =>
+  findSingleWriterMount(template.task) === undefined ? [] : service.dataNodeIds;
 
 /**
  * The version that is kept at strength during an update, and restored if the update fails; or null.

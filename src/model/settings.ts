@@ -6,6 +6,8 @@ export interface ClusterSettings {
   readonly maxStateBytes: number;
   /** The limit for the large inputs of unfinished tasks, which are on disk. */
   readonly maxPayloadStorageBytes: number;
+  /** Whether a writer creates a volume that the state does not know. A new timeline clears it. */
+  readonly autoCreateVolumes: boolean;
   /**
    * The size of state that the smallest heap among the managers holds, or null if all hold both
    * `maxStateBytes` and its default. Set by the leader.
@@ -17,6 +19,7 @@ export const DEFAULT_SETTINGS: ClusterSettings = {
   name: '',
   maxStateBytes: 2 ** 30,
   maxPayloadStorageBytes: 16 * 2 ** 30,
+  autoCreateVolumes: true,
   heapCapacityBytes: null,
 };
 

@@ -44,6 +44,8 @@ export interface HandlerContext {
   readonly devices: { readonly [kind: string]: readonly string[] };
   /** The secrets of the task, by name. */
   readonly secrets: { readonly [name: string]: string };
+  /** The directories of the task's volumes, by name. */
+  readonly volumes: { readonly [name: string]: string };
   /** Its index, if it is an element of an array; else null. */
   readonly arrayIndex: number | null;
   /** The number of elements of its array, or null. */

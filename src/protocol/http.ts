@@ -95,6 +95,11 @@ import {
   WorkflowTasksResponseSchema,
   WorkflowViewSchema,
 } from './schemas/workflows.js';
+import {
+  VolumeNodeBodySchema,
+  VolumesResponseSchema,
+  VolumeViewSchema,
+} from './schemas/volumes.js';
 
 /** The schemas of the requests and responses of a route. */
 export interface Contract {
@@ -346,6 +351,11 @@ const ROWS = {
   restartService: { body: RestartServiceBodySchema, response: ServiceViewSchema },
   rollbackService: { body: RollbackServiceBodySchema, response: ServiceViewSchema },
   removeService: { response: RevisionSchema },
+  listVolumes: { query: read, response: VolumesResponseSchema },
+  getVolume: { query: read, response: VolumeViewSchema },
+  createVolume: { body: VolumeNodeBodySchema, response: VolumeViewSchema },
+  moveVolume: { body: VolumeNodeBodySchema, response: VolumeViewSchema },
+  deleteVolume: { response: RevisionSchema },
   listEndpoints: { response: EndpointsResponseSchema },
   listServiceTargets: { query: ServiceTargetsQuerySchema, response: TargetsResponseSchema },
   getTraefikConfig: { response: TraefikConfigSchema },

@@ -9,6 +9,7 @@ import { taskRoutes } from './routes/tasks.js';
 import { workflowRoutes } from './routes/workflows.js';
 import type { Route } from './routes/route.js';
 import { allows, type Rights } from '../model/permissions.js';
+import { volumeRoutes } from './routes/volumes.js';
 
 /** The routes of each resource, which is also their tag in OpenAPI. */
 export const RESOURCES = {
@@ -17,6 +18,7 @@ export const RESOURCES = {
   queues: { routes: queueRoutes, description: 'Limits, settings and pauses of queues' },
   schedules: { routes: scheduleRoutes, description: 'Tasks that run at certain times' },
   services: { routes: serviceRoutes, description: 'Programs and containers that are kept running' },
+  volumes: { routes: volumeRoutes, description: 'Directories of nodes that outlive their tasks' },
   nodes: {
     routes: nodeRoutes,
     description: 'Nodes, and the protocol of their workers (docs/http-api.md)',
@@ -33,6 +35,7 @@ export const routes = {
   ...queueRoutes,
   ...scheduleRoutes,
   ...serviceRoutes,
+  ...volumeRoutes,
   ...nodeRoutes,
   ...clusterRoutes,
   ...accessRoutes,

@@ -31,6 +31,7 @@ import { formatDuration } from '../model/durations.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
 import { isJob } from '../model/kind.js';
+import { findVolumeObstacle } from '../cluster/queries/volumes.js';
 
 const MAX_LISTED_NODES = 100;
 const MAX_PRIORITY = 1000;
@@ -186,6 +187,7 @@ const BUSY: ReadonlySet<ReasonCode> = new Set([
   'slotsBusy',
   'handlerBusy',
   'devicesBusy',
+  'volumeBusy',
   'nodeNotEmpty',
   'nodeReserved',
 ]);
@@ -280,6 +282,7 @@ function pendingSummary(
   const busy = verdicts.filter(onlyBusy).length;
   const { run } = task;
   const had = run.type === 'handler' ? describeFormerWorkers(run.name) : '';
+  if (verdicts.some(has('volumeBusy'))) sentences.push('Its volume has another writer.');
   if (
     run.type === 'handler' &&
     verdicts.every(has('handlerMissing')) &&
@@ -414,6 +417,13 @@ function advice(
     help.push('Start a worker: quorate worker --managers ...');
     return help;
   }
+  const lacksVolume = findVolumeObstacle(state, task.options.volumes);
+  if (lacksVolume !== null) return [...help, `It waits, because ${lacksVolume}.`];
+  if (verdicts.some(has('volumeBusy')))
+    return [
+      ...help,
+      'Wait until that writer ends, or stop it. A task that only reads needs readOnly.',
+    ];
   if (verdicts.every(has('secretMissing'))) {
     const missing = formatSecrets(missingSecrets(position.schedulingClass, verdicts));
     help.push(

@@ -1,5 +1,6 @@
 import type { Requirements } from '../cluster/state/entries.js';
 import {
+  isVolumeBusy,
   findQuarantinedTask,
   countDevices,
   type CheckCode,
@@ -32,6 +33,8 @@ export type ReasonCode =
   | 'noContainers'
   | 'otherNode'
   | 'secretMissing'
+  | 'volumeMissing'
+  | 'volumeBusy'
   | 'devicesInsufficient'
   | 'cpuInsufficient'
   | 'memoryInsufficient'
@@ -73,6 +76,14 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     task.options.secrets
       .filter((name) => !node.secrets.includes(name))
       .map((name) => ({ code: 'secretMissing', detail: `its worker has no secret ${name}` })),
+  volumeMissing: (node, task) =>
+    task.options.volumes
+      .filter(({ name }) => !node.readyVolumes.includes(name))
+      .map(({ name }) => ({ code: 'volumeMissing', detail: `it does not have volume ${name}` })),
+  volumeBusy: (node, task) =>
+    task.options.volumes
+      .filter((use) => isVolumeBusy(node, use))
+      .map(({ name }) => ({ code: 'volumeBusy', detail: `volume ${name} has another writer` })),
   handlerBusy: () => ({
     code: 'handlerBusy',
     detail: 'the handler has reached its concurrency on this worker',

@@ -43,6 +43,7 @@ const MAX_PINNED_NODES = 256;
 /** A longer search for balanced CPU and memory gains little, and leaves fewer nodes empty. */
 const MAX_UNBALANCED_NODES = 4;
 const MAX_CACHED_SCOPES = 4096;
+const NO_NODE = '' as NodeId;
 
 /** Where to look for nodes, for all requirements that differ only in CPU and memory. */
 export interface Scope {
@@ -283,10 +284,12 @@ export class NodeIndex {
       operator === 'exists' ||
       operator === 'notExists';
     const inexact = constraints.filter((constraint) => !isExact(constraint));
+    const [volume] = requirements.options.volumes;
+    const nodeId = volume
+      ? (this.#state.volumes.byName.get(volume.name)?.nodeId ?? NO_NODE)
+      : pinnedNodeId;
     const selector =
-      pinnedNodeId === null
-        ? narrowestSelector(labels, inexact, null)
-        : selectNode(labels, pinnedNodeId);
+      nodeId === null ? narrowestSelector(labels, inexact, null) : selectNode(labels, nodeId);
     scope.version = this.version;
     scope.groups = [];
     scope.pinned = [];
@@ -330,6 +333,7 @@ export class NodeIndex {
       // Group by approximate memory per core, so that packing can choose between node shapes.
       capacity: Math.round(Math.log2(node.capacity.memoryMiB / node.capacity.cpuMillis)),
       metrics: null,
+      volumes: null,
     });
     const group = this.#groups.get(key) ?? new NodeGroup(key, { ...node, labels });
     this.#groups.set(key, group);
@@ -383,6 +387,7 @@ export const withResources = (
     constraints: task.options.constraints,
     devices: task.options.devices,
     secrets: task.options.secrets,
+    volumes: task.options.volumes,
     placement: task.options.placement,
   },
 });

@@ -11,7 +11,7 @@ import {
 import { homedir, hostname, tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { stringify } from 'uuid';
-import { type FolderLock, lockFolder } from './folder-lock.js';
+import { type FolderLock, lockFolder } from './shared/folder-lock.js';
 import { findOwnInstance } from './own-instance.js';
 import type { Logger } from '../logger.js';
 import { type Random, uuidBytes } from '../random.js';
@@ -25,6 +25,8 @@ export interface WorkerIdentity {
   readonly keysFile: string | null;
   /** The directory for logs of tasks, or null if they are not stored. */
   readonly logsDir: string | null;
+  /** The default directory for volumes, or null. Programs of other users must be able to reach it. */
+  readonly volumesDir: string | null;
   /** Switches to another node id after a name conflict. */
   rename(nodeId: string): void;
   release(): Promise<void>;
@@ -43,6 +45,7 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
     nodeId,
     keysFile: null,
     logsDir: null,
+    volumesDir: null,
     rename(to) {
       (this as { nodeId: string }).nodeId = to;
     },
@@ -93,7 +96,9 @@ export async function openIdentity(
           `another worker named ${name} runs on this machine: this one serves the node ${nodeId}`,
           { nodeId },
         );
-      return new StoredIdentity(directory, lock, nodeId, random);
+      // Not below the cluster's directory: a restored cluster may have other addresses.
+      const volumesDir = findOwnInstance() ? null : join(dataDir, 'volumes', basename(directory));
+      return new StoredIdentity(directory, lock, nodeId, random, volumesDir);
     }
   }
   throw new Error(`${MAX_COPIES} workers named ${name} run on this machine already`);
@@ -131,10 +136,18 @@ export class StoredIdentity implements WorkerIdentity {
   nodeId: string;
   readonly keysFile: string;
   readonly logsDir: string;
+  readonly volumesDir: string | null;
   readonly #directory: string;
   readonly #lock: FolderLock | null;
 
-  constructor(directory: string, lock: FolderLock | null, nodeId: string, random: Random) {
+  constructor(
+    directory: string,
+    lock: FolderLock | null,
+    nodeId: string,
+    random: Random,
+    volumesDir: string | null = null,
+  ) {
+    this.volumesDir = volumesDir;
     this.#directory = directory;
     this.keysFile = join(directory, KEYS);
     this.logsDir = join(directory, LOGS);

@@ -12,6 +12,7 @@ import type { Isolation } from './executors/exec/launcher.js';
 import type { WorkerIdentity } from './identity.js';
 import type { ConnectionPort } from './connection/port.js';
 import type { Resources } from '../model/model.js';
+import type { VolumeStore } from './resources/volumes.js';
 
 /** The options of a worker. */
 export interface WorkerOptions {
@@ -35,6 +36,8 @@ export interface WorkerOptions {
   readonly devices?: { readonly [kind: string]: readonly string[] };
   /** A directory with one file per secret (docs/worker.md). Default: no secrets. */
   readonly secrets?: string;
+  /** The directory for its volumes (docs/volumes.md). Default: `volumes/NODE` in `dataDir`. */
+  readonly volumes?: string;
   /**
    * The functions that tasks can run, by name. Or the file URL of a module whose default export is
    * `defineHandlers({...})`: its functions run in threads.
@@ -105,6 +108,8 @@ export interface WorkerOptions {
   readonly maxLogSize?: number;
   /** For tests: replaces the identity under `dataDir`. */
   readonly identity?: WorkerIdentity;
+  /** For tests: replaces the directory for volumes. */
+  readonly volumeStore?: VolumeStore;
   /** For tests: replaces the built-in executors. */
   readonly executors?: Executors;
 }
@@ -131,6 +136,8 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     capacity: true,
     devices: true,
     secrets: true,
+    volumes: true,
+    volumeStore: true,
     handlers: true,
     threads: true,
     maxBlock: true,

@@ -19,6 +19,7 @@ import {
 } from './task/reconcile.js';
 import { type ReportStats, ReportSender, type ReportsEnd } from './task/report-sender.js';
 import type { Outbox } from './task/reports.js';
+import type { Volumes } from './services/volumes.js';
 
 /** Fields that change while the worker runs are getters: the session reads them at each use. */
 export interface SessionOptions {
@@ -31,6 +32,7 @@ export interface SessionOptions {
   /** The names, never the values. */
   readonly secrets: readonly string[];
   readonly capabilities: Capabilities;
+  readonly volumes: Pick<Volumes, 'declared' | 'change'>;
   readonly incarnation: string;
   /** HOST:PORT of this worker's metrics, or null. */
   readonly metrics: string | null;
@@ -268,6 +270,7 @@ export class WorkerSession {
       incarnation,
       metrics,
     } = this.#options;
+    const { declared } = this.#options.volumes;
     // The epoch of a finished attempt must stay valid until its report is acknowledged, so it is
     // held like one that runs.
     const held = new Map(
@@ -284,6 +287,7 @@ export class WorkerSession {
       capacity: this.#withoutCapacity ? NO_CAPACITY : capacity,
       devices,
       secrets,
+      ...(declared && { volumes: declared }),
       limits,
       incarnation,
       ...(metrics === null ? {} : { metrics }),
@@ -516,6 +520,7 @@ export class WorkerSession {
     for (const request of plan.neverStarted) attempts.neverStarted(request);
     for (const assignment of plan.start) attempts.start(assignment);
     finishedEpochs.pruneThrough(update.revision);
+    if (update.type === 'set' && update.volumes) this.#options.volumes.change(update.volumes);
     if (this.#withoutCapacity && update.type === 'set') this.#onLastAssignments?.();
   }
 

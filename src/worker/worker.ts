@@ -49,6 +49,7 @@ import { DirectoryLocks } from './services/directory-locks.js';
 import { findBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
+import { Volumes } from './services/volumes.js';
 
 /**
  * Counts since the worker started: its attempts by outcome, its registrations and its reports.
@@ -89,6 +90,7 @@ export class Worker {
   readonly #devices: Devices;
   readonly #claims: DeviceClaims;
   #secrets: Secrets | null = null;
+  readonly #volumes: Volumes;
   readonly #events: WorkerEmitter;
   readonly #closeExecutors: () => void;
   /** null if tasks may not run containers here. */
@@ -178,7 +180,14 @@ export class Worker {
     this.#closeExecutors = close;
     this.#events = new WorkerEmitter(this.#logger);
     this.#logs = new TaskLogs(this.#clock, this.#logger);
+    this.#volumes = new Volumes({
+      execUser,
+      clock: this.#clock,
+      logger: this.#logger,
+      onChange: () => this.#session.reregister(),
+    });
     this.#attempts = new Attempts({
+      volumes: this.#volumes,
       executors,
       events: this.#events,
       outbox: this.#outbox,
@@ -226,6 +235,7 @@ export class Worker {
       get secrets() {
         return worker.#secrets?.names ?? [];
       },
+      volumes: this.#volumes,
       limits,
       get capabilities() {
         return {
@@ -320,8 +330,23 @@ export class Worker {
       this.#fatal(new Error(`the handler module ${(error as Error).message}`, { cause: error }));
       return false;
     }
+    await this.#openVolumes();
     await this.#containers?.open();
     return true;
+  }
+
+  /** Without volumes it can still run all other tasks, so only a given directory must work. */
+  async #openVolumes(): Promise<void> {
+    const { volumeStore, volumes } = this.#options;
+    const source = volumeStore ?? volumes ?? this.#identity.volumesDir;
+    if (source === null) return;
+    try {
+      await this.#volumes.open(source);
+    } catch (cause) {
+      const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
+      if (volumes === undefined) this.#logger.log('info', message);
+      else throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
+    }
   }
 
   #openLogStore(): void {
@@ -560,6 +585,7 @@ export class Worker {
     await this.#running;
     // Close these only now, because run() may have opened them at any time before it ended.
     this.#claims.close();
+    await this.#volumes.close();
     this.#secrets?.close();
     await this.#metrics?.close();
     await this.#identity.release();

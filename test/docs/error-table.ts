@@ -149,6 +149,16 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The service is global, exclusive or being removed, or has no such version; or there are too many services',
     'The message says which, and what to do',
   ],
+  volumeNotFound: [
+    'api',
+    'No volume has this name, or it is outside the queues of the token',
+    '`quorate volumes` lists them',
+  ],
+  volumeConflict: [
+    'api',
+    'The volume is in use, has another writer, or is on another node; or there are too many volumes',
+    'The message says which, and what to do',
+  ],
   rolloutFailed: [
     'api',
     'The new version of a service did not become healthy, or another has replaced it',

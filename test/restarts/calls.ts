@@ -5,6 +5,7 @@ import type { JsonRoute } from '../../src/protocol/routes.js';
 import type { Assignment } from '../../src/protocol/schemas/workers.js';
 import type { SimRandom } from '../sim/random.js';
 import { KIND_FILTERS } from '../../src/model/kind.js';
+import type { VolumeRef } from '../../src/model/volumes/volume.js';
 
 /** What a call may know: only what clients and workers were told. */
 export interface Scene {
@@ -16,6 +17,8 @@ export interface Scene {
   /** The attempts that were assigned, and whose end was not reported. */
   readonly attempts: Map<number, Assignment & { readonly nodeId: string }>;
   readonly tokens: Caller[];
+  /** The volumes that each node's worker was told to create, and not to delete. */
+  readonly disks: Map<string, VolumeRef[]>;
   /** Reads the assignments of a session into `attempts`. */
   watch(nodeId: string, session: number): void;
 }
@@ -35,6 +38,7 @@ const TASKS = ['t1', 't2', 't3', 't4', 't5', 't6', 't7', 't8'];
 const WORKFLOWS = ['w1', 'w2', 'w3'];
 const STEPS = ['x', 'y', 'z'];
 const SCHEDULES = ['s1', 's2'];
+const VOLUMES = ['a', 'b'];
 const SERVICES = ['web', 'db'];
 /** Large enough to be stored in a record of its own, even when compressed. */
 const LARGE_TEXT = Array.from({ length: 3000 }, (_, at) => (at ** 3 % 99_991).toString(36)).join();
@@ -66,6 +70,16 @@ export class Draw {
   node = (): string => this.one(...NODES);
   schedule = (): string => this.one(...SCHEDULES);
   service = (): string => this.one(...SERVICES);
+  volume = (): string => this.one(...VOLUMES);
+  volumes = () => [
+    { name: this.volume(), target: '/v', ...this.one({}, { readOnly: true }, { shared: true }) },
+  ];
+
+  /** What a worker declares: its volumes or, now and then, those of another disk. */
+  disk = (nodeId: string): readonly VolumeRef[] =>
+    this.#random.chance(0.2)
+      ? this.one([], [{ name: this.volume(), id: 'copy' }])
+      : (this.#scene.disks.get(nodeId) ?? []);
 
   /** Some of the fields, each with the given chance. */
   some<Value>(makers: Makers<Value>, chance = this.#density): Partial<Value> {
@@ -105,6 +119,7 @@ export class Draw {
       ...this.some<TaskRequest>({
         queue: this.queue,
         priority: () => one(-1, 1),
+        volumes: this.volumes,
         resources: () => ({ slots: one(0, 2), cpuMillis: one(0, 500) }),
         constraints: () => [{ label: 'zone', operator: 'in', values: [one('east', 'west')] }],
         maxAttempts: () => one(1, 2, 20),
@@ -191,6 +206,7 @@ export class Draw {
       healthyDeadline: this.one(3000, 60_000),
       progressDeadline: this.one(1000, 60_000),
     },
+    ...this.some({ volumes: this.volumes }, 0.2),
     ...this.some(
       {
         ports: () => [this.one('http', { name: 'http', static: 8080 })],
@@ -352,6 +368,16 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
   },
   removeService: { weight: 1, request: (_, { service }) => byId(service()) },
 
+  createVolume: {
+    weight: 0.5,
+    request: (_, { volume, node }) => ({ ...byId(volume()), body: { nodeId: node() } }),
+  },
+  moveVolume: {
+    weight: 0.5,
+    request: (_, { volume, node }) => ({ ...byId(volume()), body: { nodeId: node() } }),
+  },
+  deleteVolume: { weight: 0.5, request: (_, { volume }) => byId(volume()) },
+
   registerNode: {
     weight: 6,
     request(scene, draw) {
@@ -363,6 +389,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
           incarnation: isRestart ? draw.newId() : 'first',
           held: isRestart ? [] : held(scene, id),
           capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: draw.one(2, 4, 8) },
+          volumes: draw.disk(id),
           labels: { zone: draw.one('east', 'west') },
           capabilities: {
             programs: true,

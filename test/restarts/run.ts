@@ -10,6 +10,7 @@ import { VirtualCluster, type VirtualManager } from '../unit/manager/helpers.js'
 import { CALLS, type Call, Draw, type Scene } from './calls.js';
 import { Replicas } from './replicas.js';
 import { allows } from '../../src/model/permissions.js';
+import type { VolumeRef } from '../../src/model/volumes/volume.js';
 
 /** What runs have reached, so that a test can tell that they do not only collect rejections. */
 export class Coverage {
@@ -23,6 +24,7 @@ export class Coverage {
 /** A real manager on virtual time, whose log is also applied by `Replicas`. */
 export class Run implements Scene {
   readonly random: SimRandom;
+  readonly disks = new Map<string, VolumeRef[]>();
   readonly sessions: Scene['sessions'] = new Map();
   readonly attempts: Scene['attempts'] = new Map();
   readonly tokens: Scene['tokens'] = [];
@@ -69,6 +71,12 @@ export class Run implements Scene {
       );
       for await (const update of updates) {
         if (update.type !== 'set' && update.type !== 'change') continue;
+        if (update.type === 'set' && update.volumes !== undefined) {
+          const { create, delete: deleted } = update.volumes;
+          const isKept = ({ name }: VolumeRef) =>
+            ![...create, ...deleted].some((each) => each.name === name);
+          this.disks.set(nodeId, [...(this.disks.get(nodeId) ?? []).filter(isKept), ...create]);
+        }
         for (const assignment of update.type === 'set' ? update.assignments : update.start)
           this.attempts.set(assignment.epoch, { ...assignment, nodeId });
       }

@@ -87,6 +87,9 @@ function drain(): Command {
             const node = await client.drain(nodeId, { deadline });
             if (flags.json !== true) print(`${nodeId} gets no new tasks`);
             else if (own.wait !== true) printJson(node);
+            for (const { name, nodeId: home } of await client.listVolumes())
+              if (home === nodeId)
+                printStderr(`volume ${name} stays on ${nodeId}: what needs it waits for the node`);
             const obstacle = own.wait === true ? null : await findWriter(client, node);
             if (obstacle !== null) printStderr(obstacle);
           });

@@ -1,4 +1,4 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { formatMemory, print, printJson } from '../lib/output.js';
 import { parseMemoryMiB } from '../lib/parse.js';
@@ -10,6 +10,7 @@ type Flags = ClusterFlags & {
   readonly name?: string;
   readonly maxStateSize?: string;
   readonly maxPayloadStorage?: string;
+  readonly autoCreateVolumes?: string;
 };
 
 export const command = (): Command =>
@@ -23,10 +24,17 @@ export const command = (): Command =>
       '--max-payload-storage <size>',
       'the limit for the large inputs of all unfinished tasks, which are on disk, such as 64GiB',
     )
+    .addOption(
+      new Option(
+        '--auto-create-volumes <boolean>',
+        'whether its first writer creates a volume; a restore or recovery turns it off',
+      ).choices(['true', 'false']),
+    )
     .action(async (flags: Flags) => {
-      const { name, maxStateSize, maxPayloadStorage } = flags;
+      const { name, maxStateSize, maxPayloadStorage, autoCreateVolumes } = flags;
       const changes = {
         ...(name !== undefined && { name }),
+        ...(autoCreateVolumes && { autoCreateVolumes: autoCreateVolumes === 'true' }),
         ...(maxStateSize !== undefined && {
           maxStateBytes: parseMemoryMiB(maxStateSize, '--max-state-size') * MIB,
         }),
@@ -48,5 +56,6 @@ export const command = (): Command =>
         print(`used            ${size(view.stateBytes)}`);
         print(`\nmax-payload-storage  ${size(view.maxPayloadStorageBytes)}`);
         print(`used                 ${size(view.payloadStorageBytes)}`);
+        if (!view.autoCreateVolumes) print('\nauto-create-volumes  false');
       });
     });

@@ -39,6 +39,7 @@ export interface Flags {
   memory?: string;
   device?: string[];
   secrets?: string;
+  volumes?: string;
   slots?: string;
   maxLogSize?: string;
   threads?: string;
@@ -114,6 +115,7 @@ export const createCommand = (): Command =>
       collect,
     )
     .option('--secrets <directory>', 'a directory with a file for each secret that tasks may use')
+    .option('--volumes <directory>', 'the directory for its volumes (default: in --data-dir)')
     .option('--slots <n>', 'how many tasks it runs at once (default: 10, or as many as --threads)')
     .option(
       '--handlers <file>',
@@ -258,6 +260,7 @@ export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
       ...(flags.secrets === undefined
         ? {}
         : { secrets: checkReadable(flags.secrets, '--secrets') }),
+      ...(flags.volumes === undefined ? {} : { volumes: flags.volumes }),
       ...(threads === null ? {} : { threads }),
       ...parseAllowFlags(flags, local),
       ...(flags.execUser === undefined ? {} : { execUser: checkExecUser(flags.execUser) }),

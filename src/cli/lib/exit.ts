@@ -72,6 +72,7 @@ export function toExitCode(error: unknown): number {
     case 'tokenNotFound':
     case 'managerNotFound':
     case 'serviceNotFound':
+    case 'volumeNotFound':
     case 'verificationNotFound':
     case 'routeNotFound':
       return EXIT.notFound;
@@ -82,6 +83,7 @@ export function toExitCode(error: unknown): number {
     case 'retryRejected':
     case 'orderConflict':
     case 'serviceConflict':
+    case 'volumeConflict':
     case 'deadlineExceeded':
     case 'uniqueConflict':
     case 'tooManyPauses':

@@ -69,6 +69,10 @@ const SYNTAXES: { readonly [Name in Syntax]: FlagSyntax } = {
   size: { placeholder: 'amount', example: '512MiB or 2GiB', parse: parse.parseMemoryMiB },
   text: { placeholder: 'name', parse: asText },
   time: { placeholder: 'time', example: '2026-12-24T18:00:00+01:00', parse: asText },
+  volume: {
+    placeholder: 'NAME[:TARGET][:ro|:shared]',
+    parseAll: (texts) => texts.map(parseVolume),
+  },
 };
 
 export interface Flag {
@@ -189,6 +193,14 @@ function parseMount(text: string): { source: string; target: string; readOnly?: 
   if (!source.startsWith('/') || !target.startsWith('/'))
     throw new UsageError(`--mount ${text}: expected two absolute paths, such as /data:/data`);
   return { source, target, ...(mode === 'ro' ? { readOnly: true } : {}) };
+}
+
+/** `db`, `db:/data`, `db:/data:ro` */
+function parseVolume(text: string): object {
+  const [, name, target, mode] = /^([^:/]+)(?::(\/[^:]+))?(?::(ro|shared))?$/.exec(text) ?? [];
+  if (name === undefined)
+    throw new UsageError(`--volume ${text}: expected NAME, then :/TARGET, then :ro or :shared`);
+  return { name, target, readOnly: mode === 'ro', shared: mode === 'shared' };
 }
 
 function parseRate(text: string, flag: string): unknown {

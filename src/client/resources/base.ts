@@ -112,7 +112,13 @@ export abstract class BaseClient {
 
   /** If an earlier attempt had no response, "not found" means that it succeeded. */
   protected async remove(
-    route: 'deleteTask' | 'removeNode' | 'removeSchedule' | 'removeManager' | 'removeService',
+    route:
+      | 'deleteTask'
+      | 'removeNode'
+      | 'removeSchedule'
+      | 'removeManager'
+      | 'removeService'
+      | 'deleteVolume',
     id: string,
     notFoundCode: ErrorCode,
   ): Promise<void> {

@@ -113,6 +113,7 @@ export abstract class ClusterClient extends BaseClient {
     readonly name?: string;
     readonly maxStateBytes?: number;
     readonly maxPayloadStorageBytes?: number;
+    readonly autoCreateVolumes?: boolean;
   }): Promise<ResponseOf<'updateSettings'>> {
     return this.request('updateSettings', { body: settings });
   }

@@ -9,11 +9,11 @@ import type {
 } from '../../protocol/schemas/services.js';
 import { randomString } from '../../random.js';
 import { type RolloutOptions, waitForRollout } from '../services.js';
-import { AccessClient } from './access.js';
+import { VolumeClient } from './volumes.js';
 import { checkFinite } from './base.js';
 
 /** The methods of `Client` for services. */
-export abstract class ServiceClient extends AccessClient {
+export abstract class ServiceClient extends VolumeClient {
   /**
    * Creates or changes services, queues and schedules, and returns what differed. Nothing is applied
    * if any part is invalid. It does not wait for rollouts: see `waitForService`.

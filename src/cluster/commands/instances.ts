@@ -6,7 +6,7 @@ import {
   type InstanceFailure,
   type InstanceStatus,
   isRollingOut,
-  isSingleWriter,
+  findSingleWriterMount,
   type Service,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -65,7 +65,7 @@ export function onInstanceReleased({ state: { services } }: ApplyContext, task: 
 function withRun(service: Service, { version }: Instance, nodeId: NodeId): Service {
   const { dataNodeIds, replicas, stableVersion } = service;
   const hasUnstableRun = service.hasUnstableRun || version !== stableVersion;
-  if (replicas !== null && isSingleWriter(getVersion(service, version)))
+  if (replicas !== null && findSingleWriterMount(getVersion(service, version).template.task))
     if (!dataNodeIds.includes(nodeId))
       return { ...service, hasUnstableRun, dataNodeIds: [...dataNodeIds, nodeId] };
   return hasUnstableRun === service.hasUnstableRun ? service : { ...service, hasUnstableRun };

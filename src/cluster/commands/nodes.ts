@@ -17,6 +17,7 @@ import { survivesSilence } from '../queries/services.js';
 import { nodeBytes } from '../state/sizes.js';
 import { checkNodeSpace } from '../state/usage.js';
 import { sortedKeys } from '../../model/options/types.js';
+import { applyDeclaredVolumes } from './volumes/declared.js';
 
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 
@@ -61,6 +62,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   removeLabels(state.labels, node);
   Object.assign(node, spec);
   recountHandlers(node);
+  applyDeclaredVolumes(context, node);
   addLabels(state.labels, node);
   node.state = node.draining ? 'draining' : 'ready';
   // A restart may have repaired the worker.
@@ -109,6 +111,7 @@ function normalizeSpec(command: RegisterCommand): NodeSpec {
     ),
   );
   node.secrets = [...new Set(node.secrets)].sort();
+  node.volumes &&= node.volumes.map(({ name, id }) => ({ name, id }));
   return node;
 }
 
@@ -277,7 +280,7 @@ export function removeNode(
   return { code: 'ok', revision: context.index };
 }
 
-function markChanged({ state, index, events }: ApplyContext, node: NodeEntry): void {
+export function markChanged({ state, index, events }: ApplyContext, node: NodeEntry): void {
   node.updatedAt = state.nowMs;
   node.revision = index;
   markNode(state, node);

@@ -69,6 +69,15 @@ export function checkServiceUpsert(
   return inScope(scope, queue) ? null : outOfScope(`queue ${queue}`);
 }
 
+export function checkVolume(
+  _: Reader,
+  { scope, type }: Command,
+  { id }: Subject,
+): Rejection | null {
+  if (inScope(scope, id)) return null;
+  return type === 'createVolume' ? outOfScope(`volume ${id}`) : { code: 'volumeNotFound', id };
+}
+
 /** For a command about one queue or, like a pause of all tasks, about the cluster. */
 export function checkQueue(
   reader: Reader,

@@ -1,5 +1,6 @@
 import type { NodeId } from '../../model/ids.js';
 import {
+  getMaxReplicas,
   findFallback,
   getVersion,
   isBoundToData,
@@ -102,7 +103,7 @@ export function restoreVersion(
   target: ServiceVersion,
 ): Service {
   const { settings, template, number } = target;
-  const limit = template.task.exclusive ? 1 : Number.POSITIVE_INFINITY;
+  const limit = getMaxReplicas(template);
   const replicas =
     settings.replicas === null
       ? null

@@ -1,6 +1,7 @@
 import type { Outcome, CommandOf } from '../../model/command.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import {
+  getMaxReplicas,
   getVersion,
   type InstancePlacement,
   MAX_SERVICES,
@@ -193,6 +194,8 @@ export function changeService(
       return conflict(id, 'it is global, with one instance on each matching node: add nodes');
     if (replicas > 1 && template.task.exclusive === true)
       return conflict(id, 'it is exclusive, and can have at most one replica');
+    if (replicas > getMaxReplicas(template))
+      return conflict(id, 'its volume has one writer, so it can have at most one replica');
     if (existing.versions.every(({ settings }) => (settings.replicas ?? replicas) === replicas))
       return { code: 'ok', revision: existing.revision };
     const settings = { ...pickSettings(existing), replicas };

@@ -38,12 +38,14 @@ import {
   checkService,
   checkServiceUpsert,
   checkQueue,
+  checkVolume,
   checkCertificate,
   checkCluster,
 } from './permissions.js';
 import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
+import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes/volumes.js';
 
 /** All that the managers need to know about one type of command. */
 export interface CommandRule<C extends Command = Command> {
@@ -191,6 +193,10 @@ const COMMANDS: {
   removeService: { apply: changeService, subject: service, permit: checkService },
   reconcileService: { apply: reconcileService, subject: service },
 
+  createVolume: { apply: createVolume, subject: byId('volume'), permit: checkVolume },
+  moveVolume: { apply: moveVolume, subject: byId('volume'), permit: checkVolume },
+  deleteVolume: { apply: deleteVolume, subject: byId('volume'), permit: checkVolume },
+
   putToken: {
     apply: (context, command) => putToken(context, command.token),
     subject: (command) => token({ id: command.token.name }),
@@ -278,7 +284,9 @@ function note(context: ApplyContext, { kind, id }: CommandOf<'note'>): Outcome {
 /** Skips all epochs and sessions that may have been used after the state was saved. */
 const TIMELINE_STEP = 2 ** 40;
 
-function beginTimeline({ state, index }: ApplyContext): Outcome {
+function beginTimeline(context: ApplyContext): Outcome {
+  const { state, index } = context;
+  distrustVolumes(context);
   state.epoch = epoch(state.epoch + TIMELINE_STEP);
   state.session = session(state.session + TIMELINE_STEP);
   state.hasOldLeases = true;

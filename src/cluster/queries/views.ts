@@ -156,7 +156,8 @@ export function scheduledTaskView(
   };
 }
 
-export interface NodeSnapshot extends Omit<Node, 'queues' | 'draining' | 'streaks' | 'goodWork'> {
+export interface NodeSnapshot
+  extends Omit<Node, 'queues' | 'draining' | 'streaks' | 'goodWork' | 'volumes'> {
   degraded: string[];
   stuckTasks: number;
   used: Resources;
@@ -177,7 +178,7 @@ export function nodeView(node: NodeEntry): NodeSnapshot {
     updatedAt,
     revision,
   } = node;
-  const spec = pickFields(NODE_SPEC, node);
+  const { volumes: _, ...spec } = pickFields(NODE_SPEC, node);
   return {
     id,
     state,

@@ -30,6 +30,7 @@ import {
   readFinishedSlots,
   toCanonicalJson,
 } from './logical.js';
+import type { Volume } from '../../model/volumes/volume.js';
 
 /** How one kind of entity is written, restored and compared. */
 export interface EntityKind {
@@ -271,6 +272,16 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     dirty: ({ services }) => services.dirtyInstances,
     entries: ({ services }) => services.instances,
     load: ({ services }, instance) => services.putInstance(instance),
+  }),
+  collection<Volume>({
+    prefix: 'vv',
+    dirty: ({ volumes }) => volumes.dirty,
+    entries: ({ volumes }) => volumes.byKey,
+    load({ volumes, nodes }, volume) {
+      volumes.put(volume);
+      const node = nodes.get(volume.nodeId);
+      if (node !== undefined) volumes.updateNode(node);
+    },
   }),
 ];
 

@@ -37,6 +37,8 @@ export interface NodeLoad {
   readonly used: { -readonly [Name in keyof Resources]: number };
   /** Devices that those tasks use, by kind, without zeros. May exceed the node's spec, too. */
   usedDevices: Map<string, number>;
+  /** The writers of each volume, weighted as in fit.ts, without zeros. */
+  usedVolumes: Map<string, number>;
   /** How many of those tasks each handler has; null if the node limits no handler. */
   usedHandlers: Map<string, number> | null;
 }
@@ -44,6 +46,8 @@ export interface NodeLoad {
 export interface NodeEntry extends Node, NodeLoad {
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
+  /** The names of the volumes that its worker has declared, and that the state has on this node. */
+  readyVolumes: readonly string[];
   /** Its state in its last entry of the event log (event-recorder.ts); null if it has none. */
   recordedState: NodeState | null;
 }
@@ -84,6 +88,8 @@ export interface Queues {
   latest: SchedulingClass | null;
   /** Scheduling classes with a task that may be placed now. */
   readonly active: Set<SchedulingClass>;
+  /** The scheduling classes whose tasks mount volumes. */
+  readonly volumeClasses: Set<SchedulingClass>;
   /** Tasks with a delay or in backoff, the earliest end first. */
   readonly delayed: TaskHeap;
   /** When the queued tasks with links were released. Only for metrics: replicas may differ. */
@@ -228,6 +234,7 @@ export const createNodeEntry = (node: Node, recordedState: NodeState | null): No
   ...node,
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
   usedDevices: new Map(),
+  usedVolumes: new Map(),
   assigned: new Map(),
   usedHandlers: node.capabilities?.concurrency === undefined ? null : new Map(),
   recordedState,
@@ -249,6 +256,8 @@ const BLANK_NODE: NodeEntry = {
   revision: 0 as Revision,
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
   usedDevices: new Map(),
+  usedVolumes: new Map(),
+  readyVolumes: [],
   assigned: new Map(),
   recordedState: null,
 };

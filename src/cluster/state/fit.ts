@@ -10,6 +10,7 @@ import {
 import { NODE_ID_LABEL } from '../../model/ids.js';
 import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../model/service.js';
 import { findOutOfScope } from '../../model/scope.js';
+import type { VolumeUse } from '../../model/volumes/volume.js';
 
 type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
 
@@ -60,6 +61,7 @@ const NO_COUNTS = new Map<string, number>();
 export const createLoad = (node?: NodeEntry): NodeLoad => ({
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
   usedDevices: NO_COUNTS,
+  usedVolumes: NO_COUNTS,
   usedHandlers: node?.usedHandlers === null ? null : new Map(),
 });
 /** Never changed. */
@@ -74,6 +76,7 @@ export function addUsage(load: NodeLoad, task: Requirements, sign: 1 | -1): void
   used.memoryMiB += sign * resources.memoryMiB;
   used.slots += sign * resources.slots;
   if (devices !== NO_DEVICES) addDevices(writableDevices(load), devices, sign);
+  if (task.options.volumes.length > 0) addWriters(load, task.options.volumes, sign);
   if (usedHandlers !== null && run.type === 'handler')
     usedHandlers.set(run.name, (usedHandlers.get(run.name) ?? 0) + sign);
 }
@@ -91,15 +94,17 @@ export function addLoad(load: NodeLoad, other: NodeLoad): void {
   load.used.memoryMiB += other.used.memoryMiB;
   load.used.slots += other.used.slots;
   if (other.usedDevices.size > 0) addCounts(writableDevices(load), other.usedDevices);
+  if (other.usedVolumes.size > 0) addCounts(writableVolumes(load), other.usedVolumes);
   if (load.usedHandlers !== null && other.usedHandlers !== null)
     addCounts(load.usedHandlers, other.usedHandlers);
 }
 
-export const isIdle = ({ used, usedDevices, usedHandlers }: NodeLoad): boolean =>
+export const isIdle = ({ used, usedDevices, usedVolumes, usedHandlers }: NodeLoad): boolean =>
   used.cpuMillis === 0 &&
   used.memoryMiB === 0 &&
   used.slots === 0 &&
   usedDevices.size === 0 &&
+  usedVolumes.size === 0 &&
   (usedHandlers === null || [...usedHandlers.values()].every((count) => count === 0));
 
 /** Whether anything other than slots was freed between two loads of a node. */
@@ -107,6 +112,7 @@ export const hasReleased = (before: NodeLoad, after: NodeLoad): boolean =>
   after.used.cpuMillis < before.used.cpuMillis ||
   after.used.memoryMiB < before.used.memoryMiB ||
   hasFewer(after.usedDevices, before.usedDevices) ||
+  hasFewer(after.usedVolumes, before.usedVolumes) ||
   (after.usedHandlers !== null &&
     before.usedHandlers !== null &&
     hasFewer(after.usedHandlers, before.usedHandlers));
@@ -115,6 +121,23 @@ function writableDevices(load: NodeLoad): Map<string, number> {
   if (load.usedDevices === NO_COUNTS) load.usedDevices = new Map();
   return load.usedDevices;
 }
+
+function writableVolumes(load: NodeLoad): Map<string, number> {
+  if (load.usedVolumes === NO_COUNTS) load.usedVolumes = new Map();
+  return load.usedVolumes;
+}
+
+/** A writer that shares a volume counts 1, and one that does not fills it. */
+const SOLE_WRITER = 2 ** 24;
+const getWeight = ({ shared }: VolumeUse): number => (shared ? 1 : SOLE_WRITER);
+
+function addWriters(load: NodeLoad, volumes: readonly VolumeUse[], sign: 1 | -1): void {
+  for (const use of volumes)
+    if (!use.readOnly) addDevices(writableVolumes(load), { [use.name]: getWeight(use) }, sign);
+}
+
+export const isVolumeBusy = ({ usedVolumes }: NodeLoad, use: VolumeUse): boolean =>
+  !use.readOnly && (usedVolumes.get(use.name) ?? 0) + getWeight(use) > SOLE_WRITER;
 
 function addCounts(counts: Map<string, number>, other: ReadonlyMap<string, number>): void {
   if (other.size > 0) for (const [key, n] of other) counts.set(key, (counts.get(key) ?? 0) + n);
@@ -179,7 +202,7 @@ const exceeds = (needed: number, free: number): boolean => needed > 0 && needed 
 interface NodeCheck {
   readonly code: string;
   /**
-   * What it depends on. spec: only id, labels, capabilities and secrets. load: the tasks on the
+   * What it depends on. spec: only id, labels, capabilities, secrets and volumes. load: the tasks on the
    * node. state: anything else about the node.
    */
   readonly kind: 'spec' | 'state' | 'load';
@@ -215,6 +238,18 @@ export const NODE_CHECKS = [
     fails: (node, task) =>
       task.options.secrets !== NO_SECRETS &&
       task.options.secrets.some((name) => !node.secrets.includes(name)),
+  },
+  {
+    code: 'volumeMissing',
+    kind: 'spec',
+    fails: (node, { options: { volumes } }) =>
+      volumes.length > 0 && volumes.some(({ name }) => !node.readyVolumes.includes(name)),
+  },
+  {
+    code: 'volumeBusy',
+    kind: 'load',
+    fails: (_, { options: { volumes } }, load) =>
+      volumes.length > 0 && volumes.some((use) => isVolumeBusy(load, use)),
   },
   { code: 'handlerBusy', kind: 'load', fails: isHandlerBusy },
   { code: 'devicesBusy', kind: 'load', fails: lacksDevices },

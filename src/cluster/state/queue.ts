@@ -81,6 +81,7 @@ export const createQueues = (): Queues => ({
   classes: new StickyMap(),
   latest: null,
   active: new Set(),
+  volumeClasses: new Set(),
   delayed: newTaskHeap(dueFirst),
   releasedAt: new Map(),
   hasDueBacklog: false,
@@ -152,6 +153,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
       priorityQueues: [],
     };
     queues.classes.set(key, schedulingClass);
+    if (schedulingClass.options.volumes.length > 0) queues.volumeClasses.add(schedulingClass);
     queues.bytes += classBytes(schedulingClass);
     if (queueEntry.classes.size === 0) queueEntry.turn = newcomerTurn(queues);
     queueEntry.classes.add(schedulingClass);
@@ -165,6 +167,7 @@ export function leaveClass(queues: Queues, schedulingClass: SchedulingClass): vo
   if (--schedulingClass.tasks > 0) return;
   const { key, queueEntry } = schedulingClass;
   queues.classes.delete(key);
+  queues.volumeClasses.delete(schedulingClass);
   queues.bytes -= classBytes(schedulingClass);
   queueEntry.classes.delete(schedulingClass);
   if (queueEntry.classes.size === 0) queues.touched.add(queueEntry);

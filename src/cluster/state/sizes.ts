@@ -245,6 +245,7 @@ export function nodeBytes({
   capabilities,
   devices,
   secrets,
+  volumes,
   metrics,
   goodWork = [],
 }: NodeSpec & Partial<Pick<Node, 'queues' | 'goodWork'>>): number {
@@ -252,6 +253,7 @@ export function nodeBytes({
   return (
     NODE_BYTES +
     valueBytes(queues) +
+    (volumes?.length ? valueBytes(volumes) : 0) +
     goodWorkBytes(goodWork) +
     indexed * ENTRY_BYTES +
     valueBytes(capabilities?.concurrency) +

@@ -37,6 +37,7 @@ import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 import { TaskGraph } from './graph.js';
 import type { TaskKind } from '../../model/kind.js';
+import { Volumes } from './services/volumes.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
 export type { RecordLookup } from './finished.js';
@@ -78,6 +79,7 @@ export interface ClusterState {
   readonly graph: TaskGraph;
   readonly schedules: Schedules;
   readonly services: Services;
+  readonly volumes: Volumes;
   /** Paused queues, and since when. ALL_TASKS pauses every task. */
   readonly paused: Map<string, ClusterTime>;
   readonly finished: FinishedTasks;
@@ -214,6 +216,7 @@ export function createState(retention?: Retention): ClusterState {
     graph: new TaskGraph(),
     schedules: new Schedules(),
     services: new Services(),
+    volumes: new Volumes(),
     paused: new Map(),
     finished: createFinishedTasks(),
     dirty: {

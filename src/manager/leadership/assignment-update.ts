@@ -14,10 +14,11 @@ import { measureView } from '../shared/page-size.js';
 
 /** Adds what depends on more than the task: its rate limits, and its graph or service. */
 export function withContext(
-  assignment: Assignment,
+  given: Assignment,
   spec: TaskSpec,
   { state, lookup }: Reader,
 ): Assignment {
+  const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
   const limited = withRateLimits(assignment, spec, state.queues);
   if (spec.own.links === null) return limited;
@@ -28,6 +29,15 @@ export function withContext(
     ...(dependencyTraces && { dependencyTraces }),
   };
 }
+
+/** A volume is neither moved nor deleted while a task is assigned to it. */
+const withVolumes = (assignment: Assignment, spec: TaskSpec, { volumes }: Reader['state']) => ({
+  ...assignment,
+  volumes: spec.options.volumes.map((use) => ({
+    ...use,
+    id: volumes.byName.get(use.name)?.id ?? '',
+  })),
+});
 
 /** Adds what a task gets from its array and its workflow. They are unfinished while it is. */
 function withParents(

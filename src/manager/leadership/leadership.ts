@@ -43,6 +43,7 @@ import { PauseActors } from './queues/pause-actors.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { workflowController } from './controllers/workflows.js';
 import { isJob } from '../../model/kind.js';
+import { volumeController } from './controllers/volumes.js';
 
 /** The most assignment updates per iteration, so that commits can proceed in between. */
 const MAX_UPDATES = 64;
@@ -62,6 +63,7 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   workflows: workflowController,
   schedules: scheduleController,
   services: serviceController,
+  volumes: volumeController,
   timeouts: timeoutController,
   exclusive: revocationController,
   'task-retention': taskRetentionController,
@@ -180,6 +182,7 @@ export class Leadership implements ControllerContext {
         return;
       case 'nodeChanged':
         this.#nodeChanged(event.nodeId, event.session, nowMs);
+        this.watches.sendVolumeChanges(event.nodeId);
         return;
       case 'runsSkipped':
         this.host.counts.skippedRuns[event.reason] += event.count;

@@ -8,6 +8,7 @@ import type { MonotonicTime } from '../../model/time.js';
 import { toAssignment } from '../../cluster/queries/views.js';
 import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/schemas/workers.js';
 import { assignmentBytes, withContext } from './assignment-update.js';
+import { getVolumeChanges } from '../../cluster/queries/volumes.js';
 
 export interface WatchSource {
   readonly term: number;
@@ -183,12 +184,14 @@ export class Watch
     if (this.#setDue) {
       this.#clearPending();
       this.isQuiet ||= this.confirms && state.nodes.size > MAX_NODES_WITH_HEARTBEATS;
+      const volumes = getVolumeChanges(state, this.nodeId);
       return {
         type: 'set',
         term,
         revision: state.revision,
         ...this.#wholeSet(state.nodes.get(this.nodeId)),
         ...(this.isQuiet ? { quiet: true } : {}),
+        ...(volumes && { volumes }),
       };
     }
     if (this.#starts.size > 0 || this.#stops.length > 0) {
@@ -314,6 +317,14 @@ export class Watches {
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;
     watch.stop(request);
+    this.#dirty.add(watch);
+  }
+
+  /** They are part of a whole set. */
+  sendVolumeChanges(nodeId: NodeId): void {
+    const watch = this.#byNode.get(nodeId);
+    if (watch === undefined || getVolumeChanges(this.#source.state, nodeId) === null) return;
+    watch.restart();
     this.#dirty.add(watch);
   }
 

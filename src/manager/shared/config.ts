@@ -163,6 +163,7 @@ export const CONTROLLER_NAMES = [
   'workflows',
   'schedules',
   'services',
+  'volumes',
   'timeouts',
   'exclusive',
   'task-retention',

@@ -34,7 +34,8 @@ export type Syntax =
   | 'signal'
   | 'size'
   | 'text'
-  | 'time';
+  | 'time'
+  | 'volume';
 
 /** The uses of an option beyond being stored and shown. */
 export type Trait =

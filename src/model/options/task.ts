@@ -1,5 +1,5 @@
 /** The options of a task. README.md says how to add one. */
-import { DEVICE_KIND_PATTERN, SECRET_NAME_PATTERN } from '../ids.js';
+import { VOLUME_NAME_PATTERN, DEVICE_KIND_PATTERN, SECRET_NAME_PATTERN } from '../ids.js';
 import {
   formatOptions,
   having,
@@ -97,6 +97,20 @@ const BACKOFF = object({
 /** The default cap scales with the delay, so that a long backoff grows like a short one. */
 export const getDefaultMaxDelay = (delay: number): number =>
   Math.max(BACKOFF.fields.maxDelay.default, 60 * delay);
+
+const VOLUME = object({
+  name: option(text({ pattern: VOLUME_NAME_PATTERN }), { description: 'The name of the volume' }),
+  target: option(text({ pattern: '^/[^\\x00]+$', maxLength: 4096 }), {
+    default: null,
+    description: 'Its path in a container. A program finds it in QUORATE_VOLUME_NAME instead',
+  }),
+  readOnly: option(boolean, { default: false, description: 'It only reads, also beside a writer' }),
+  shared: option(boolean, { default: false, description: 'Others may write to it at once' }),
+});
+
+/** `db:/data:ro`, as --volume takes it. */
+const formatVolume = ({ name, target, readOnly, shared }: Values<typeof VOLUME.fields>): string =>
+  [name, target, readOnly ? 'ro' : shared && 'shared'].filter(Boolean).join(':');
 
 export const MAX_KEY_CHARS = 256;
 const UNIQUE = object({
@@ -226,6 +240,14 @@ export const TASK_ROWS = {
       traits: ['placement', 'service'],
     },
   ),
+  volumes: option(list({ ...VOLUME, format: formatVolume }, 16), {
+    default: [],
+    description: 'Directories of one node that outlive it. It runs on that node',
+    see: 'volumes.md',
+    flag: 'volume',
+    syntax: 'volume',
+    traits: ['placement', 'service'],
+  }),
   placement: option(oneOf('auto', 'pack', 'spread'), {
     default: 'auto',
     description:

@@ -115,6 +115,10 @@ const SettingsSchema = Type.Object({
     description:
       'The limit for the large inputs of all unfinished tasks, which are on disk. Default: 16 GiB',
   }),
+  autoCreateVolumes: Type.Boolean({
+    description:
+      'Whether its first writer creates a volume. Default: true. A restore or recovery turns it off',
+  }),
 });
 /** Omitted settings keep their value. */
 export const SettingsBodySchema = Type.Partial(SettingsSchema, closed);

@@ -7,6 +7,7 @@ import { TaskViewFields } from './tasks.js';
 import type { Assignment } from './workers.js';
 import { viewFields } from './options.js';
 import { WORKER_ROWS } from '../../model/options/task.js';
+import { VolumeRefSchema } from './volumes.js';
 
 const task = TaskViewFields;
 const [program, container, handler] = RunSchema.anyOf;
@@ -96,6 +97,16 @@ export const AssignmentSchema = Type.Object({
       description: 'For the run of a service: its files, and the secrets of its variables',
     }),
   ),
+  volumes: Type.Optional(
+    Type.Array(
+      Type.Object({
+        ...VolumeRefSchema.properties,
+        target: Nullable(Type.String()),
+        readOnly: Type.Boolean(),
+        shared: Type.Boolean(),
+      }),
+    ),
+  ),
 } satisfies Record<keyof Assignment, TSchema>);
 
 export const StopRequestSchema = Type.Object({
@@ -115,6 +126,9 @@ export const AssignmentUpdateSchema = Type.Union([
     assignments,
     stop,
     later: Type.Optional(Type.Array(Type.Integer())),
+    volumes: Type.Optional(
+      Type.Object({ create: Type.Array(VolumeRefSchema), delete: Type.Array(VolumeRefSchema) }),
+    ),
   }),
   Type.Object({ type: Type.Literal('change'), ...version, start: assignments, stop }),
   Type.Object({ type: Type.Literal('heartbeat'), ...version }),

@@ -16,6 +16,8 @@ import { AttemptResultSchema, ProgressSchema } from './tasks.js';
 import { ClusterRefSchema } from './cluster.js';
 import { DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
 import type { SerializedValue } from '../../model/payload.js';
+import type { VolumeChanges, VolumeRef, VolumeUse } from '../../model/volumes/volume.js';
+import { VolumeRefSchema } from './volumes.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
@@ -40,6 +42,10 @@ export const RegisterBodySchema = Type.Object({
   /** The names of its secrets. The values never leave the worker. */
   secrets: Type.Optional(
     Type.Unsafe<readonly string[]>(Type.Array(SecretName, { maxItems: 10_000 })),
+  ),
+  /** The volumes on its disk. Missing if it cannot keep any. */
+  volumes: Type.Optional(
+    Type.Unsafe<readonly VolumeRef[]>(Type.Array(VolumeRefSchema, { maxItems: 10_000 })),
   ),
   /** Whether programs are limited to the memory and CPU that they asked for. Default: false. */
   limits: Type.Optional(Type.Boolean()),
@@ -163,6 +169,7 @@ export interface Assignment extends RunOptions {
   /** Missing if the task needs no devices. */
   readonly devices?: DeviceCounts;
   readonly secrets?: readonly string[];
+  readonly volumes?: readonly (VolumeUse & VolumeRef)[];
   readonly headers?: { readonly [name: string]: string };
   /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */
   readonly leaseDuration?: number;
@@ -202,6 +209,8 @@ export type AssignmentUpdate =
       readonly later?: readonly number[];
       /** No `heartbeat` lines will follow. Only over the WebSockets of a large fleet. */
       readonly quiet?: boolean;
+      /** Missing if the worker has no volume to create or delete. */
+      readonly volumes?: VolumeChanges;
     }
   | {
       readonly type: 'change';

@@ -18,6 +18,7 @@ import {
 } from '../../model/service.js';
 import { findObstacles } from '../filters.js';
 import { Room } from './room.js';
+import { findVolumeObstacle } from '../../cluster/queries/volumes.js';
 
 /** A pending instance counts as blocked only after this long: every new one is briefly pending. */
 const MIN_BLOCKED_MS = 1000;
@@ -57,6 +58,11 @@ export function findObstacle(
     (each) => each.state === 'starting' && each.instance.status?.health === 'waiting',
   )?.instance;
   if (waiting !== undefined) return `instance ${waiting.id} waits: ${waiting.status?.message}`;
+  const lacksVolume = replicas === 0 ? null : findVolumeObstacle(state, spec.options.volumes);
+  const serving = all.filter(
+    (each) => each.state === 'healthy' && each.instance.version === version,
+  );
+  if (lacksVolume !== null && serving.length < (replicas ?? 1)) return lacksVolume;
   const mount = replicas === null ? undefined : findSingleWriterMount(spec);
   const bound = mount === undefined ? [] : dataNodeIds.slice(0, replicas as number);
   for (const nodeId of bound) {

@@ -23,6 +23,7 @@ import {
 } from '../../model/service.js';
 import { Room } from './room.js';
 import type { ServiceContext } from './spread.js';
+import { volumesOf } from '../../model/volumes/volume.js';
 
 /** Limits of one step. Each start looks at every node. */
 export const MAX_CHANGES = 256;
@@ -152,13 +153,14 @@ export class Plan {
     return instance.version === this.fallback?.number;
   }
 
-  /** Whether it must leave its node. A single writer cannot, and an adopted container need not. */
+  /** Whether it must leave its node. One with data there cannot, and an adopted one need not. */
   isMoving(each: ObservedInstance): boolean {
     const { nodes, tasks } = this.context.state;
     if (each.nodeId === null) return false;
     const node = nodes.get(each.nodeId);
     if (!isLeaving(node)) return false;
     if (this.service.replicas !== null && isSingleWriter(this.versionOf(each))) return false;
+    if (volumesOf(this.versionOf(each).template.task).length > 0) return false;
     return !(
       node?.state === 'ready' && awaitsAdoption(node, tasks.get(each.instance.id) as TaskEntry)
     );

@@ -7,7 +7,13 @@ import {
 import { findHold } from '../../cluster/state/queues/holds.js';
 import type { TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
-import { isSingleWriter, type ServiceVersion, toInstanceSpec } from '../../model/service.js';
+import {
+  getDataNodeIds,
+  isBoundToData,
+  isSingleWriter,
+  type ServiceVersion,
+  toInstanceSpec,
+} from '../../model/service.js';
 import { MAX_CHANGES, PATIENCE_MS, type Plan } from './plan.js';
 import { Room } from './room.js';
 import { type Place, Spread } from './spread.js';
@@ -80,7 +86,7 @@ class ReplicatedPlanner {
       Math.max(this.#strength, plan.service.replicas ?? 0),
     );
     for (const each of plan.active())
-      if (spare.includes(each.nodeId as NodeId) && isSingleWriter(plan.versionOf(each)))
+      if (spare.includes(each.nodeId as NodeId) && isBoundToData(plan.versionOf(each)))
         plan.stop(each, 'its service has too many instances');
 
     const isKept = (each: ObservedInstance) => plan.isCurrent(each) && !plan.isMoving(each);
@@ -256,7 +262,7 @@ class ReplicatedPlanner {
   #place(version: ServiceVersion, wanted: number, beside: readonly ObservedInstance[]): Place[] {
     const plan = this.#plan;
     const { context, service } = plan;
-    const { dataNodeIds } = service;
+    const dataNodeIds = getDataNodeIds(service, version);
     const count = Math.min(wanted, plan.maxStarts);
     const spread = this.#count(beside, version);
     for (const { nodeId, at } of service.failures)
@@ -307,7 +313,7 @@ class ReplicatedPlanner {
     const { state, nowMs } = plan.context;
     const { id, nodeId, zone, createdAt } = each.instance;
     const version = plan.versionOf(each);
-    const dataNodeIds = isSingleWriter(version) ? plan.service.dataNodeIds : [];
+    const dataNodeIds = getDataNodeIds(plan.service, version);
     if (nodeId !== null && dataNodeIds.includes(nodeId)) return false;
     if (nodeId !== null && isLeaving(state.nodes.get(nodeId))) return true;
     if (findHold(state, state.tasks.get(id) as TaskEntry, nowMs) !== null) return false;

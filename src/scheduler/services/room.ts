@@ -5,7 +5,7 @@ import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import {
-  isSingleWriter,
+  getDataNodeIds,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
@@ -24,7 +24,7 @@ export class Room {
 
   constructor(state: ClusterState, service: Service, version: ServiceVersion) {
     const { replicas } = service;
-    const dataNodeIds = isSingleWriter(version) ? service.dataNodeIds : [];
+    const dataNodeIds = getDataNodeIds(service, version);
     const isBound = replicas !== null && dataNodeIds.length >= Math.max(1, replicas);
     this.#spec = toInstanceSpec(service, version);
     this.#fixedNodeIds = replicas === null ? null : dataNodeIds;

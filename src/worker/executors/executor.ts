@@ -111,6 +111,7 @@ const REJECTION_CODES = new Set([
   'networkNotAllowed',
   'secretMissing',
   'userNotAllowed',
+  'volumeMissing',
 ]);
 
 /** A failure with a code, which is also the beginning of the text. */

@@ -2,6 +2,7 @@ import type { MonotonicTime } from '../../model/time.js';
 import { fillReferences } from '../../model/parameters.js';
 import type { RunConfig } from '../../model/service.js';
 import { toGpuVariables } from './gpus.js';
+import { toVolumeVariable, type VolumeUse } from '../../model/volumes/volume.js';
 
 /** The executor must see to it that nothing of the attempt runs after `expiresAt`. */
 export interface AttemptLease {
@@ -40,6 +41,8 @@ export interface AttemptResources {
   readonly secrets: { readonly [name: string]: string };
   /** The contents of the files that an earlier process has given it, or else of its secret files, by target. */
   readonly files?: ReadonlyMap<string, string>;
+  /** `path` is the directory on this machine. */
+  readonly volumes?: readonly (VolumeUse & { readonly path: string })[];
   /** Only for an exclusive attempt. */
   readonly lease?: AttemptLease;
   /** Only for an instance of a service. */
@@ -56,7 +59,7 @@ const toUpperName = (name: string): string => name.toUpperCase().replaceAll('-',
 
 /** Secrets under their names, devices as `QUORATE_DEVICE_GPU=0,1`, and GPUs also for CUDA. */
 export function toEnvironment(
-  { devices, secrets, instance }: AttemptResources,
+  { devices, secrets, instance, volumes = [] }: AttemptResources,
   inherited: NodeJS.ProcessEnv = {},
   { secretEnv }: RunConfig = {},
 ): Record<string, string> {
@@ -65,6 +68,7 @@ export function toEnvironment(
     variables[name] = secrets[secret] as string;
   for (const [kind, ids] of Object.entries(devices))
     variables[deviceVariable(kind)] = ids.join(',');
+  for (const { name, path } of volumes) variables[toVolumeVariable(name)] = path;
   if (instance !== undefined) {
     variables['QUORATE_SERVICE'] = instance.service;
     variables['QUORATE_STOP_TIMEOUT_MS'] = String(instance.stopTimeout);

@@ -2,7 +2,7 @@ import { createServer, type Server } from 'node:net';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { DeviceIds, Devices } from './devices.js';
-import { findOrphanedDevices } from './processes.js';
+import { findOrphanedVariables } from './processes.js';
 import { deviceVariable } from './attempt-resources.js';
 
 const RETRY_MS = 500;
@@ -67,7 +67,7 @@ export class DeviceClaims {
 
   /** Returns the devices that could not be claimed. */
   async #claim(requested: DeviceIds): Promise<DeviceIds> {
-    const inUse = findOrphanedDevices();
+    const inUse = findOrphanedVariables();
     const remaining: Record<string, string[]> = {};
     for (const [kind, ids] of Object.entries(requested)) {
       const variable = `${deviceVariable(kind)}=`;

@@ -19,11 +19,11 @@ export function readProcessKey(pid: number | string): string {
 export const isAlive = (processKey: string): boolean =>
   readProcessKey(processKey.split('.')[0] as string) === processKey;
 
-/** A supervisor's process name. The process key and devices (`QUORATE_DEVICE_GPU=0,1`) follow. */
+/** A supervisor's process name. Its key and the variables of devices and volumes follow. */
 export const SUPERVISOR = 'quorate-supervisor';
 
-/** Returns the devices, in that format, that the programs of a killed worker still use. */
-export function findOrphanedDevices(): string[] {
+/** Returns those variables (`QUORATE_DEVICE_GPU=0,1`) of the programs of a killed worker. */
+export function findOrphanedVariables(): string[] {
   let pids: string[];
   try {
     pids = readdirSync('/proc').filter((name) => /^\d+$/.test(name));

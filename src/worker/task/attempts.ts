@@ -36,6 +36,7 @@ import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import type { Outbox } from './reports.js';
 import { fetchResults, type ResultSource } from './results.js';
 import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
+import type { Volumes } from '../services/volumes.js';
 
 /** The executor for each type of `run`. */
 export interface Executors {
@@ -102,6 +103,7 @@ export interface AttemptsOptions {
   readonly onDevicesChanged: () => void;
   readonly resultSource: () => ResultSource;
   readonly instanceHost: InstanceHost;
+  readonly volumes: Pick<Volumes, 'wrap'>;
 }
 
 const MAX_HEALTH_CHARS = 500;
@@ -150,6 +152,7 @@ export class Attempts {
   readonly #onDevicesChanged: () => void;
   readonly #resultSource: () => ResultSource;
   readonly #instanceHost: InstanceHost;
+  readonly #volumes: AttemptsOptions['volumes'];
   /** Attempts that wait for devices, oldest first. */
   #deviceQueue: Attempt[] = [];
   readonly #idleWaiters: (() => void)[] = [];
@@ -175,6 +178,7 @@ export class Attempts {
     this.#onDevicesChanged = options.onDevicesChanged;
     this.#resultSource = options.resultSource;
     this.#instanceHost = options.instanceHost;
+    this.#volumes = options.volumes;
   }
 
   get size(): number {
@@ -554,14 +558,10 @@ export class Attempts {
     );
   }
 
-  #execute(
-    attempt: Attempt,
-    executor: Executor,
-    hooks: ExecutorHooks,
-    ranMs: number,
-  ): RunningAttempt {
+  #execute(attempt: Attempt, plain: Executor, hooks: ExecutorHooks, ranMs: number): RunningAttempt {
     const { assignment, resources, mask } = attempt;
     const { taskId, epoch, instance: options } = assignment;
+    const executor = assignment.volumes ? this.#volumes.wrap(plain, attempt.isAdopted) : plain;
     if (options === undefined) return executor.start(assignment, hooks, resources);
     const report = ({ message, ...status }: InstanceStatus, onAccepted?: () => void): void => {
       const masked = message && (mask?.text(message) ?? message).slice(0, MAX_HEALTH_CHARS);

@@ -480,6 +480,7 @@ t.test('the example handlers of quorate dev work', async (t) => {
     log: () => {},
     devices: {},
     secrets: {},
+    volumes: {},
     handler: 'h',
     headers: {},
     maxAttempts: 3,

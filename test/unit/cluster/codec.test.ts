@@ -122,6 +122,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
       capabilities: { programs: false, handlers: ['a', 'b'] },
       capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
       devices: { gpu: ['GPU-5c89', '1'] },
+      volumes: [{ name: 'db', id: '1' }],
       secrets: ['DB_PASSWORD'],
       limits: true,
       incarnation: 'i',

@@ -137,6 +137,7 @@ t.test(
       capabilities: null,
       capacity: { cpuMillis: 0, memoryMiB: 0, slots: 10 },
       devices: {},
+      volumes: null,
       secrets: [],
       limits: false,
       incarnation,

@@ -88,6 +88,15 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     told: 'rollbackService service.changed api',
   },
   removeService: { input: named('api'), told: 'removeService service.changed api' },
+  createVolume: {
+    input: { ...named('v'), body: { nodeId: 'n2' } },
+    told: 'createVolume volume.creating v',
+  },
+  moveVolume: {
+    input: { ...named('found'), body: { nodeId: 'n2' } },
+    told: 'moveVolume volume.changed found',
+  },
+  deleteVolume: { input: named('found'), told: 'deleteVolume volume.deleting found' },
   upsertSchedule: {
     input: { body: { id: 's', every: '1h', task: { run: work, delay: '1h' } } },
     told: 'upsertSchedule schedule.active s',
@@ -142,6 +151,10 @@ t.test('each route that changes something is recorded with its caller', async (t
   const sim = await VirtualCluster.open({ managers: 3 });
   const leader = sim.leading as VirtualManager;
   await sim.wait(sim.register(leader, 'n1'));
+  const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
+  const volumes = [{ name: 'found', id: '1' }];
+  const body = { id: 'n2', incarnation: 'i', held: [], capacity, volumes };
+  await sim.wait(sim.call(leader, 'registerNode', { body }));
   await sim.wait(
     leader.replica.propose(
       [

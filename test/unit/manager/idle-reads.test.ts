@@ -54,6 +54,10 @@ const getRequests = (
   getService: eachConsistency((query) =>
     sim.call(manager, 'getService', { params: { id: 'never' }, query }),
   ),
+  listVolumes: eachConsistency((query) => sim.call(manager, 'listVolumes', { query })),
+  getVolume: eachConsistency((query) =>
+    sim.call(manager, 'getVolume', { params: { id: 'never' }, query }),
+  ),
   listEndpoints: [() => sim.call(manager, 'listEndpoints', { params: { id: 'never' } })],
   listServiceTargets: [() => sim.call(manager, 'listServiceTargets', {})],
   getTraefikConfig: [() => sim.call(manager, 'getTraefikConfig', {})],
@@ -128,6 +132,7 @@ async function readAll(
 ): Promise<void> {
   const expected: Partial<Record<ReadRoute, string>> = {
     getSchedule: 'scheduleNotFound',
+    getVolume: 'volumeNotFound',
     getService: 'serviceNotFound',
     listEndpoints: 'serviceNotFound',
     getVerification: 'verificationNotFound',

@@ -39,6 +39,7 @@ type Sample = readonly [text: string | null, input: unknown, shown?: unknown];
 const same = (...values: (string | number)[]): Sample[] => values.map((each) => [`${each}`, each]);
 const DATE = '2040-01-01T00:00:00Z';
 const CONSTRAINT = { label: 'zone', operator: 'exists' };
+const VOLUME = { name: 'db', target: '/data', readOnly: true, shared: false };
 const MOUNT = { source: '/a', target: '/b' };
 
 /** A row gets the first of these that it accepts, and that is not its default. */
@@ -69,6 +70,7 @@ const SAMPLES: { readonly [Name in Exclude<Syntax, 'choice'>]: readonly Sample[]
   size: [['1GiB', 1024]],
   text: same('/path', 'word'),
   time: [[DATE, DATE, Date.parse(DATE)]],
+  volume: [['db:/data:ro', [VOLUME]]],
 };
 
 const matches = (schema: object, value: unknown): boolean =>

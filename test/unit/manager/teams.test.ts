@@ -167,6 +167,8 @@ t.test("no route shows or changes another team's work", async (t) => {
     upsertSchedule: { id: 'new', every: '1h', task: { run: handler(id) } },
     apply: { services: { new: { command: ['true'], queue: id } } },
     scaleService: { replicas: 1 },
+    createVolume: { nodeId: 'n' },
+    moveVolume: { nodeId: 'n' },
     purgeTasks: { olderThan: 0 },
     pause: { queue: id },
     resume: { queue: `${id}-paused` },

@@ -406,6 +406,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
             constraints,
             queue: '',
             kind: 'job',
+            volumes: [],
             pinnedNodeId: null,
             placement: 'auto',
           },

@@ -1,9 +1,13 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
 import type { Role } from '../../../src/model/access.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { type Reader, running, VirtualCluster } from '../manager/helpers.js';
+import { isSameVolume, type VolumeRef } from '../../../src/model/volumes/volume.js';
+import type { NodeId } from '../../../src/model/ids.js';
+import type { NodeEntry } from '../../../src/cluster/state/state.js';
 
 const STEP_MS = 50;
 const HEARTBEAT_MS = 1000;
@@ -42,6 +46,8 @@ export class ServiceCluster {
   digest: string | undefined;
   /** Every instance on this node exits at once. */
   brokenNodeId = '';
+  /** The volumes of each worker. It creates and deletes them as it is told, unless it is broken. */
+  readonly disks = new Map<string, readonly VolumeRef[]>();
   readonly #silent = new Map<string, FakeWorker>();
 
   private constructor(sim: VirtualCluster) {
@@ -82,6 +88,7 @@ export class ServiceCluster {
         capabilities: { programs: true, containers: true, handlers: ['work'] },
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
         incarnation: 'i1',
+        volumes: this.disks.get(id) ?? [],
         held: held.map(({ taskId, epoch }) => ({ taskId, epoch })),
         ...extra,
       },
@@ -172,7 +179,14 @@ export class ServiceCluster {
   async #step(worker: FakeWorker): Promise<void> {
     const { reader, attempts, stopping } = worker;
     const items: unknown[] = [];
+    const disk = this.disks.get(worker.id) ?? [];
+    let changed = disk;
     for (const line of reader.lines.splice(0)) {
+      if (line.type === 'set' && line.volumes && worker.id !== this.brokenNodeId) {
+        const { create, delete: deleted } = line.volumes;
+        const isKept = (each: VolumeRef) => !deleted.some((other) => isSameVolume(each, other));
+        changed = [...disk.filter(isKept), ...create];
+      }
       if (line.type !== 'set' && line.type !== 'change') continue;
       for (const assignment of line.type === 'set' ? line.assignments : line.start) {
         const { taskId, epoch, run } = assignment;
@@ -201,6 +215,10 @@ export class ServiceCluster {
     }
     if (items.length > 0 || this.nowMs - worker.reportedAt >= HEARTBEAT_MS)
       await this.report(worker, items);
+    if (isDeepStrictEqual(changed, disk)) return;
+    this.disks.set(worker.id, changed);
+    const { labels, capacity } = this.state.nodes.get(worker.id as NodeId) as NodeEntry;
+    await this.join(worker.id, labels['zone'] as string, capacity.slots);
   }
 }
 

@@ -29,8 +29,8 @@ export const ANONYMOUS: Caller = {
 /** Why the caller may not submit this, or null. */
 export function checkRunPermission(request: TaskRequest, caller: Caller | null): string | null {
   if (caller === null) return null;
-  const { run, queue = '' } = request;
-  const denial = findDenial(caller, { run, options: { queue } });
+  const { run, queue = '', volumes } = request;
+  const denial = findDenial(caller, { run, options: { queue, volumes } });
   if (denial === null) return null;
   if (denial.code === 'scope') return outOfScope(caller, denial.subject).message;
   return `token ${caller.name} has the role ${caller.role}, which submits tasks for handlers; programs and containers need execute`;

@@ -55,7 +55,10 @@ export function clusterHandlers(options: HandlersOptions) {
 
     updateSettings: async ({ body }, { caller }) => {
       if (Object.keys(body).length === 0)
-        throw fieldError([], 'give name, maxStateBytes or maxPayloadStorageBytes');
+        throw fieldError(
+          [],
+          'give name, maxStateBytes, maxPayloadStorageBytes or autoCreateVolumes',
+        );
       const { maxStateBytes = replica.state.settings.maxStateBytes } = body;
       const settings = {
         ...body,
@@ -113,6 +116,7 @@ const settingsView = (state: ClusterState): SettingsView => ({
   stateBytes: stateBytes(state),
   maxPayloadStorageBytes: state.settings.maxPayloadStorageBytes,
   payloadStorageBytes: payloadStorageBytes(state),
+  autoCreateVolumes: state.settings.autoCreateVolumes,
 });
 
 const versionView = ({

@@ -11,6 +11,9 @@ export const taskNotFound = (id: string | TaskId): QuorateError =>
   );
 export const scheduleNotFound = (id: string): QuorateError =>
   new QuorateError('scheduleNotFound', `there is no schedule ${id}; quorate schedules lists them`);
+export const volumeNotFound = (name: string): QuorateError =>
+  new QuorateError('volumeNotFound', `there is no volume ${name}: quorate volumes lists them`);
+
 export const serviceNotFound = (id: string): QuorateError =>
   new QuorateError('serviceNotFound', `there is no service ${id}: quorate services lists them`);
 export const nodeNotFound = (id: string): QuorateError =>

@@ -27,6 +27,7 @@ import { taskHandlers } from './tasks.js';
 import { loginHandlers, tokenHandlers } from './tokens.js';
 import { workerHandlers } from './workers.js';
 import { workflowHandlers } from './workflows/workflows.js';
+import { volumeHandlers } from './services/volumes.js';
 
 export function createHandlers(options: HandlersOptions): ApiHandlers {
   const local: ApiHandlers = {
@@ -35,6 +36,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...logHandlers(options),
     ...scheduleHandlers(options),
     ...serviceHandlers(options),
+    ...volumeHandlers(options),
     ...calendarHandlers(options),
     ...nodeHandlers(options),
     ...workerHandlers(options),

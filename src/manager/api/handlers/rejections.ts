@@ -10,6 +10,7 @@ import {
   nodeNotFound,
   scheduleNotFound,
   serviceNotFound,
+  volumeNotFound,
   superseded,
   taskNotFound,
 } from './errors.js';
@@ -126,6 +127,8 @@ const REJECTIONS: {
   scheduleNotFound: ({ id }) => scheduleNotFound(id),
   serviceNotFound: ({ id }) => serviceNotFound(id),
   serviceConflict: ({ code, id, reason }) => ({ code, message: `service ${id}: ${reason}` }),
+  volumeNotFound: ({ id }) => volumeNotFound(id),
+  volumeConflict: ({ code, id, reason }) => ({ code, message: `volume ${id}: ${reason}` }),
 
   outOfScope: ({ subject }, { caller }) => outOfScope(caller as Caller, subject),
   permissionDenied: ({ code, kind, id }, { caller }) => ({

@@ -17,6 +17,7 @@ import { type DurationField, REQUEST_DURATIONS } from '../../../protocol/schemas
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import { formatTooEarly } from './errors.js';
+import { toVolumeVariable } from '../../../model/volumes/volume.js';
 
 /** Returns what is wrong with the first invalid option, or null. */
 export function validateTaskOptions(request: TaskRequest): Problem | null {
@@ -32,6 +33,8 @@ export function validateTaskOptions(request: TaskRequest): Problem | null {
       reason:
         'only programs and containers can be exclusive, because a handler cannot be killed: fence its writes with its epoch',
     };
+  const volumeProblem = request.volumes === undefined ? null : validateVolumes(request);
+  if (volumeProblem !== null) return volumeProblem;
   const hasLease =
     leaseDuration !== undefined && toMilliseconds(leaseDuration) !== TASK_OPTIONS.leaseDuration;
   if (hasLease && exclusive !== true)
@@ -43,6 +46,20 @@ export function validateTaskOptions(request: TaskRequest): Problem | null {
       path: ['deadline'],
       reason: 'it is not after runAt: the task could never end in time',
     };
+  return null;
+}
+
+function validateVolumes({ run, volumes = [] }: TaskRequest): Problem | null {
+  const taken = new Set(run.type === 'container' ? run.mounts?.map(({ target }) => target) : []);
+  for (const [index, { name, target }] of volumes.entries()) {
+    const invalid = (reason: string) => ({ path: ['volumes', `${index}`], reason });
+    if (run.type === 'container' && target === undefined)
+      return invalid('a container needs a target for it, such as /data');
+    for (const key of [toVolumeVariable(name), ...(target === undefined ? [] : [target])]) {
+      if (taken.has(key)) return invalid(`another volume or mount has ${key} too: change one`);
+      taken.add(key);
+    }
+  }
   return null;
 }
 

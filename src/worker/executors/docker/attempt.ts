@@ -1,7 +1,7 @@
 import { cpus } from 'node:os';
 import { pause } from '../../../client/retry.js';
 import type { Clock, Timer } from '../../../clock.js';
-import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
+import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { PortBinding, ResolvedFile } from '../../resources/attempt-resources.js';
@@ -34,7 +34,14 @@ import { ImagePullError, pullImage } from './pull.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
 import { toWorkflowVariables, writeResults } from '../results.js';
 import { succeedWith } from '../value-file.js';
-import { copyFiles, fetchValueFile, openResultsFile, putFiles } from './results-archive.js';
+import {
+  copyFiles,
+  fetchValueFile,
+  findUser,
+  openResultsFile,
+  putFiles,
+} from './results-archive.js';
+import { setOwnerOnce } from '../../resources/volumes.js';
 
 /** What an attempt needs from its executor. */
 export interface AttemptContext {
@@ -60,6 +67,8 @@ export interface AttemptContext {
   readonly files: readonly ResolvedFile[];
   /** Fills in the references of a service. */
   fill(text: string): string;
+  /** Its volumes. The policy for mounts does not apply to them. */
+  readonly volumes: readonly Mount[];
   /** null unless the attempt is exclusive. */
   readonly watchdog: Watchdog | null;
   /** Resolves when the engine responds again. */
@@ -287,10 +296,13 @@ export class ContainerAttempt implements RunningAttempt {
       if (results !== null)
         this.#resultVariables = await writeResults(this.#assignment, this.#hooks, results.fd);
       this.#id ??= await this.#create();
-      if (this.#id === null) return;
-      await putFiles(this.#context.docker, this.#id, this.#context.files);
+      const id = this.#id;
+      if (id === null) return;
+      for (const { source, readOnly } of this.#context.volumes)
+        if (!readOnly) await setOwnerOnce(source, () => findUser(this.#context.docker, id));
+      await putFiles(this.#context.docker, id, this.#context.files);
       if (this.#assignment.instance === undefined)
-        await copyFiles(this.#context.docker, this.#id, results);
+        await copyFiles(this.#context.docker, id, results);
     } finally {
       await results?.close();
     }
@@ -332,7 +344,10 @@ export class ContainerAttempt implements RunningAttempt {
     while (!signal.aborted) {
       const run = await applyPolicy(this.#run, policy);
       if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
-      const writes = await identifyMounts(getWritableMounts({ ...this.#assignment, run }));
+      const writes = await identifyMounts([
+        ...getWritableMounts({ ...this.#assignment, run }),
+        ...this.#context.volumes.filter(({ readOnly }) => !readOnly),
+      ]);
       let conflict = await findOtherWriter(docker, this.#assignment, writes);
       if (conflict === null && !signal.aborted) {
         const id = await this.#tryCreate(run, writes);
@@ -446,12 +461,14 @@ export class ContainerAttempt implements RunningAttempt {
           cpuMillis === 0
             ? 0
             : Math.min(Math.max(cpuMillis, MIN_CPU_MILLIS), cpus().length * 1000) * 1_000_000,
-        Mounts: (run.mounts ?? []).map(({ source, target, readOnly }) => ({
-          Type: 'bind',
-          Source: source,
-          Target: target,
-          ReadOnly: readOnly,
-        })),
+        Mounts: [...(run.mounts ?? []), ...this.#context.volumes].map(
+          ({ source, target, readOnly }) => ({
+            Type: 'bind',
+            Source: source,
+            Target: target,
+            ReadOnly: readOnly,
+          }),
+        ),
         ...(run.network == null ? {} : { NetworkMode: run.network }),
         PortBindings: bindings,
         SecurityOpt: ['no-new-privileges'],

@@ -61,6 +61,7 @@ interface ContainerDetails {
     /** Each is NAME=VALUE. */
     readonly Env: readonly string[];
     readonly StopSignal?: string;
+    readonly User?: string;
   };
   readonly HostConfig: { readonly Init?: boolean };
 }

@@ -127,7 +127,8 @@ export class ContainerExecutor implements Executor {
     const inherited = Object.fromEntries(
       Object.entries(process.env).filter(([name]) => GPU_VARIABLES.includes(name)),
     ) as Record<string, string>;
-    const { lease } = resources;
+    const { lease, volumes = [] } = resources;
+    const inside = volumes.map((volume) => ({ ...volume, path: volume.target as string }));
     const { fill, files } = resolveConfig(config ?? {}, resources, '');
     const resolved = config === undefined ? run : mapRunTexts(run, fill);
     const attempt = new ContainerAttempt(assignment, resolved, existingId, hooks, {
@@ -146,9 +147,15 @@ export class ContainerExecutor implements Executor {
       waitForEngine: () => this.#waitForEngine(),
       defaults: { ...inherited, ...(this.#options.hasGpus() ? toGpuVariables([], inherited) : {}) },
       variables: {
-        ...toEnvironment(resources, inherited, config),
+        ...toEnvironment({ ...resources, volumes: inside }, inherited, config),
         ...(files.length > 0 && { [FILES_VARIABLE]: '' }),
       },
+      volumes: volumes.map(({ path, target, readOnly, shared }) => ({
+        source: path,
+        target: target as string,
+        readOnly,
+        shared,
+      })),
       ports: resources.instance?.ports ?? [],
       watchdog: lease === undefined ? null : new Watchdog(assignment, lease, clock),
     });

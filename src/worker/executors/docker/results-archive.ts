@@ -54,6 +54,22 @@ export async function copyFiles(
   await docker.extract(id, archive);
 }
 
+/** The ids with which a created container will run. Throws the engine's errors. */
+export async function findUser(docker: DockerClient, id: string) {
+  const [user, group] = ((await docker.inspect(id)).Config.User || '0:0').split(':');
+  const lookUp = async (path: string, key = ''): Promise<string[]> => {
+    const file = await fetchValueFile(docker, id, path);
+    const entries = (Buffer.isBuffer(file) ? `${file}` : '')
+      .split('\n')
+      .map((line) => line.split(':'));
+    return entries.find(([name, , number]) => key === name || key === number) ?? [];
+  };
+  const [, , uid = user, ownGid] = await lookUp('/etc/passwd', user);
+  const gid = group === undefined ? ownGid : ((await lookUp('/etc/group', group))[2] ?? group);
+  if (Number.isNaN(Number(uid))) throw new Error(`its image has no user ${user}`);
+  return { uid: Number(uid), gid: Number(gid) || 0 };
+}
+
 /** Reads a small file of a container, by default its value file. Throws the engine's errors. */
 export async function fetchValueFile(
   docker: DockerClient,

@@ -264,8 +264,8 @@ sub run {
   my @groups = splice @rest, 0, $groups;
   my $count = shift @rest;
   my @environment = splice @rest, 0, $count;
-  # The next worker on this machine reads from the process name which devices are still in use.
-  my $own_name = join ' ', $name, grep { /^QUORATE_DEVICE_/ } @environment;
+  # The next worker on this machine reads from the process name which devices and volumes are in use.
+  my $own_name = join ' ', $name, grep { /^QUORATE_(DEVICE|VOLUME)_/ } @environment;
   $0 = $own_name if $0 ne $own_name;
   pipe $output{stdout}, my $stdout or return fork_failed();
   pipe $output{stderr}, my $stderr or return fork_failed();

@@ -221,6 +221,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       maxAttempts,
       devices: this.#resources.devices,
       secrets: this.#resources.secrets,
+      volumes: this.#resources.volumes
+        ? Object.fromEntries(this.#resources.volumes.map(({ name, path }) => [name, path]))
+        : {},
       arrayIndex: this.#assignment.arrayIndex ?? null,
       arraySize: this.#assignment.arraySize ?? null,
       workflowId: this.#assignment.workflowId ?? null,

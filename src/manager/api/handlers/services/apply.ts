@@ -44,6 +44,10 @@ import type { PayloadHeader } from '../../../../model/payload.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 import { findHolders, inputOf, isBytes } from '../../../../payload.js';
 import { ExpansionBudget } from '../../../shared/page-size.js';
+import { volumesOf } from '../../../../model/volumes/volume.js';
+import { findVolumeObstacle } from '../../../../cluster/queries/volumes.js';
+import { withOptions } from '../../../../model/spec.js';
+import { inScope } from '../../../../model/scope.js';
 
 type Change = ApplyResult['changes'][number];
 
@@ -99,6 +103,7 @@ export async function applyManifest(
   await add('schedules', manifest.schedules, (id, value) =>
     planSchedule(options, { ...value, id }, caller, budget),
   );
+  checkWriters(replica.state, items, caller);
   const changed = items.filter(({ change }) => change.action !== 'none');
   const commands = changed.map(({ command }) => withCaller(command, caller));
   const bytes = measureJson(commands, Number.POSITIVE_INFINITY);
@@ -129,6 +134,32 @@ export async function applyManifest(
     return service ? { ...change, version: service.version } : change;
   });
   return { changes, revision };
+}
+
+/** Rejects a service that would wait for ever, because another one writes to its volume. */
+function checkWriters({ services }: ClusterState, items: readonly Item[], caller: Caller | null) {
+  const given = items.flatMap(({ command }) => (command.type === 'upsertService' ? command : []));
+  const all = new Map<string, Pick<ParsedService, 'settings' | 'template'>>();
+  for (const each of services.byId.values())
+    if (!each.isRemoving) all.set(each.id, { ...getVersion(each), settings: each });
+  for (const each of given) all.set(each.settings.id, each);
+  const getWritten = ({ settings, template }: Pick<ParsedService, 'settings' | 'template'>) =>
+    volumesOf(template.task).filter(({ readOnly }) => !readOnly && settings.replicas !== 0);
+  for (const own of given.toReversed())
+    for (const { name, shared } of getWritten(own))
+      for (const [id, other] of all) {
+        const rival = other !== own && getWritten(other).find((each) => each.name === name);
+        if (!rival || (shared && rival.shared)) continue;
+        const who = inScope(caller?.queues, other.settings.queue)
+          ? `service ${id}`
+          : 'another service';
+        throw fieldError(
+          ['services', own.settings.id, 'volumes'],
+          `${who} writes to volume ${name} too: give one readOnly: true, or both shared: true`,
+          'body',
+          'volumeConflict',
+        );
+      }
 }
 
 function describe(kind: 'schedule' | 'queue', id: string, before: unknown, after: unknown): Change {
@@ -304,12 +335,22 @@ function checkFit(
   loads: Map<NodeEntry, NodeLoad>,
 ): NonNullable<Change['fit']> {
   const { id, replicas, update } = settings;
-  const spec = toInstanceSpec(settings, { template, tokenId: '' });
+  // A volume that its writer will create does not restrict the nodes yet.
+  const volumes = volumesOf(template.task).filter(
+    ({ name }) =>
+      state.volumes.byName.get(name)?.state === 'created' || !state.settings.autoCreateVolumes,
+  );
+  const obstacle = replicas === 0 ? null : findVolumeObstacle(state, volumes);
+  if (obstacle !== null) return { fits: false, detail: obstacle };
+  const spec = withOptions(toInstanceSpec(settings, { template, tokenId: '' }), { volumes });
+  const needsStore = volumesOf(template.task).length > 0;
   const mount = findSingleWriterMount(spec);
   const dataNodeIds = (mount && state.services.byId.get(id)?.dataNodeIds) ?? [];
   const isBound = replicas !== null && dataNodeIds.length >= replicas;
   const isAllowed = (node: NodeEntry): boolean => !isBound || dataNodeIds.includes(node.id);
   const nodes = findEligibleNodes(state, spec).filter(isAllowed);
+  if (needsStore && nodes.length > 0 && nodes.every((node) => node.volumes === null))
+    return { fits: false, detail: 'no matching node keeps volumes: see quorate worker --volumes' };
   const desired = replicas ?? nodes.length;
   if (nodes.length === 0 && replicas !== 0)
     return {

@@ -1,11 +1,11 @@
 import { optionsOf } from '../../../../model/spec.js';
 import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
 import type { TaskId } from '../../../../model/ids.js';
-import { type Mount, TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
+import { TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
 import { inScope } from '../../../../model/scope.js';
 import {
   findDefaultPort,
-  findSingleWriterMount,
+  findSingleWriterData,
   type HealthCheck,
   type InstanceTemplate,
   isHostGranted,
@@ -70,7 +70,7 @@ export function parseService(
   const { config, ...variables } = parseRunConfig(definition);
   checkReferences(definition, ports);
   const task = parseTask(replica, id, queue, { ...definition, ...variables }, caller);
-  const update = parseUpdate(definition, options.update, findSingleWriterMount(task));
+  const update = parseUpdate(definition, options.update, findSingleWriterData(task));
   return {
     settings: { id, queue, replicas, spreadBy, update, route },
     template: {
@@ -91,7 +91,7 @@ export function findDerived(service: ParsedService): Record<string, boolean> {
   const { healthCheck, ports, shutdownDelay, task } = service.template;
   const { maxSurge, maxUnavailable } = service.settings.update;
   const definition = { ...toDefinition(service), update: {} };
-  const update = parseUpdate(definition, undefined, findSingleWriterMount(task));
+  const update = parseUpdate(definition, undefined, findSingleWriterData(task));
   return {
     'healthCheck.port':
       !(healthCheck && 'port' in healthCheck) || healthCheck.port === findDefaultPort(ports)?.name,
@@ -124,8 +124,15 @@ export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Call
   );
 }
 
-function parseReplicas({ mode, replicas, exclusive }: ServiceDefinition, existing?: Service) {
+function parseReplicas(definition: ServiceDefinition, existing?: Service) {
+  const { mode, replicas, exclusive, volumes = [] } = definition;
+  const written = volumes.find(({ readOnly, shared }) => !readOnly && !shared);
   if (mode === 'global') {
+    if (volumes.length > 0)
+      throw fieldError(
+        ['volumes'],
+        'a volume is on one node, and a global service on all: use mounts',
+      );
     if (replicas !== undefined)
       throw fieldError(['replicas'], 'a global service has one instance on each node: remove it');
     if (exclusive)
@@ -134,18 +141,26 @@ function parseReplicas({ mode, replicas, exclusive }: ServiceDefinition, existin
   }
   if (exclusive && (replicas ?? 1) > 1)
     throw fieldError(['replicas'], 'an exclusive service has one replica: remove it');
-  return replicas ?? Math.min(existing?.replicas ?? 1, exclusive ? 1 : Number.POSITIVE_INFINITY);
+  if (written && (replicas ?? 1) > 1)
+    throw fieldError(
+      ['replicas'],
+      `volume ${written.name} has one writer: remove replicas, or give the volume readOnly: true or shared: true`,
+    );
+  return (
+    replicas ??
+    Math.min(existing?.replicas ?? 1, exclusive || written ? 1 : Number.POSITIVE_INFINITY)
+  );
 }
 
 function parseUpdate(
   { update = {}, exclusive, ports }: ServiceDefinition,
   parsed = SERVICE_ROWS.update.default,
-  singleWriterMount?: Mount,
+  written?: string,
 ): ServiceSettings['update'] {
-  if (singleWriterMount !== undefined && (update.maxSurge || update.maxUnavailable === 0))
+  if (written !== undefined && (update.maxSurge || update.maxUnavailable === 0))
     throw fieldError(
       ['update', update.maxSurge ? 'maxSurge' : 'maxUnavailable'],
-      `an instance stops before its replacement starts, because both would write to ${singleWriterMount.source}: remove it, or give the mount readOnly: true or shared: true`,
+      `an instance stops before its replacement starts, because both would write to ${written}: remove it, or give the mount readOnly: true or shared: true`,
     );
   if (exclusive && update.maxSurge)
     throw fieldError(
@@ -154,7 +169,7 @@ function parseUpdate(
     );
   // A replacement needs the static ports of its predecessor, unless another node is free.
   const isStatic = ports?.some((port) => typeof port !== 'string' && port.static !== undefined);
-  const stopsFirst = exclusive || singleWriterMount || (isStatic && update.maxUnavailable !== 0);
+  const stopsFirst = exclusive || written || (isStatic && update.maxUnavailable !== 0);
   const {
     maxSurge = stopsFirst ? 0 : parsed.maxSurge,
     maxUnavailable = maxSurge === 0 ? 1 : parsed.maxUnavailable,

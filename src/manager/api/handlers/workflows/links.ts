@@ -189,7 +189,10 @@ export function toWorkflowTask(
   const uses = new Map<string, WorkflowSpec['uses'][number]>();
   for (const part of members.flatMap(partsOf)) {
     const [queue, name, { type }] = [part.queue, handlerOf(part.run), part.run];
-    uses.set(`${queue} ${type} ${name}`, { queue, run: name === null ? { type } : { type, name } });
+    const { volumes = [] } = part;
+    const run = name === null ? { type } : { type, name };
+    const use = { queue, run, ...(volumes.length > 0 && { volumes }) };
+    uses.set(`${queue} ${type} ${name} ${volumes}`, use);
   }
   const { id, labels, unique, submittedBy, tokenId, allowFailure } = own;
   return withOptions(createSpec(id, WORKFLOW_RUN), {

@@ -2,8 +2,8 @@ import { once } from 'node:events';
 import { mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { basename, dirname, join } from 'node:path';
-import { openShortPath } from '../client/unix-socket.js';
-import { randomString, systemRandom } from '../random.js';
+import { openShortPath } from '../../client/unix-socket.js';
+import { randomString, systemRandom } from '../../random.js';
 
 /** Exclusive use of a folder until `release` or the end of the process. */
 export interface FolderLock {

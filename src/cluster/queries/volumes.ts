@@ -1,0 +1,78 @@
+import type { NodeId } from '../../model/ids.js';
+import { partsOf } from '../../model/scope.js';
+import { getVersion } from '../../model/service.js';
+import {
+  MAX_VOLUMES,
+  type Volume,
+  type VolumeChanges,
+  type VolumeRef,
+  type VolumeUse,
+  volumesOf,
+} from '../../model/volumes/volume.js';
+import type { ClusterState, NodeEntry } from '../state/state.js';
+
+export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boolean =>
+  volumesOf(task).some((use) => use.name === name);
+
+/** The directory of this name that a node has declared, unless it is being deleted. */
+export const findCopy = ({ volumes }: ClusterState, node: NodeEntry, name: string) =>
+  node.volumes?.find((each) => each.name === name && volumes.get(each)?.state !== 'deleting');
+
+/** What the node's worker must create or delete, or null. */
+export function getVolumeChanges({ volumes }: ClusterState, nodeId: NodeId): VolumeChanges | null {
+  const own = volumes.listOn(nodeId);
+  const select = (state: Volume['state']): VolumeRef[] =>
+    own.filter((each) => each.state === state).map(({ name, id }) => ({ name, id }));
+  return own.every(({ state }) => state === 'created')
+    ? null
+    : { create: select('creating'), delete: select('deleting') };
+}
+
+/** What has the volume or will need it, sorted: `service db`. PERF: O(services + schedules). */
+export function listVolumeUsers(state: ClusterState, name: string): string[] {
+  const users = new Set<string>();
+  for (const service of state.services.byId.values()) {
+    const versions = service.isRemoving ? [] : [service.version, service.stableVersion];
+    if (versions.some((each) => each && mounts(getVersion(service, each).template.task, name)))
+      users.add(`service ${service.id}`);
+  }
+  for (const { id, task } of state.schedules.values())
+    if (partsOf(task).some((part) => part.volumes?.includes(name))) users.add(`schedule ${id}`);
+  for (const { options, queue } of state.queues.volumeClasses)
+    if (mounts(options, name))
+      users.add(
+        `the unfinished ${options.kind === 'job' ? 'tasks' : 'instances'} of queue ${queue}`,
+      );
+  return [...users].sort();
+}
+
+/** Why nothing can start on the volume, and what to do; or null. */
+export function findVolumeProblem(state: ClusterState, { name, nodeId, state: phase }: Volume) {
+  const node = state.nodes.get(nodeId);
+  if (phase === 'creating')
+    return `volume ${name} is being created on node ${nodeId}: if that lasts, see its worker's log`;
+  if (node?.state === 'ready' && node.readyVolumes.includes(name)) return null;
+  if (node?.state !== 'ready')
+    return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, or move a copy of the volume (quorate volumes move)`;
+  return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
+}
+
+/** Why no node has all these volumes ready, and what to do; or null. */
+export function findVolumeObstacle(state: ClusterState, uses: readonly VolumeUse[]): string | null {
+  const { byName } = state.volumes;
+  const known = uses.flatMap(({ name }) => byName.get(name) ?? []);
+  const apart = known.find(({ nodeId }) => nodeId !== known[0]?.nodeId);
+  if (apart !== undefined)
+    return `volume ${known[0]?.name} is on node ${known[0]?.nodeId}, and volume ${apart.name} on node ${apart.nodeId}: move one of them (quorate volumes move)`;
+  const problem = known.map((each) => findVolumeProblem(state, each)).find(Boolean);
+  const unknown = uses.filter(({ name }) => !byName.has(name));
+  const use = unknown.find(({ readOnly }) => readOnly) ?? unknown[0];
+  if (problem || use === undefined) return problem ?? null;
+  const { name, readOnly } = use;
+  if (!state.settings.autoCreateVolumes)
+    return `volume ${name} is unknown, and autoCreateVolumes is off, as after a restore: start the worker that has it, or create an empty one (quorate volumes create ${name} NODE)`;
+  if (readOnly) return `there is no volume ${name}, and only a writer creates one`;
+  return byName.size >= MAX_VOLUMES
+    ? `volume ${name} cannot be created: the cluster has ${MAX_VOLUMES} volumes, which is the limit`
+    : `volume ${name} does not exist yet: it is created when a node that keeps volumes has room for its writer`;
+}

@@ -1,0 +1,31 @@
+import { type Static, Type } from 'typebox';
+import { closed, Id, Nullable } from './common.js';
+import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
+import { VOLUME_ID_PATTERN } from '../../model/volumes/volume.js';
+
+export const VolumeRefSchema = Type.Object({
+  name: Type.String({ pattern: VOLUME_NAME_PATTERN }),
+  id: Type.String({ pattern: VOLUME_ID_PATTERN }),
+});
+
+export const VolumeViewSchema = Type.Object({
+  name: Type.String(),
+  nodeId: Type.String({ description: 'The node that has its data' }),
+  state: Type.Enum(['creating', 'ready', 'unavailable', 'missing'], {
+    description:
+      'unavailable: its node is lost, draining or removed. missing: its worker does not have it',
+  }),
+  problem: Nullable(Type.String({ description: 'Why nothing can start on it, and what to do' })),
+  createdAt: Type.Number({ description: 'Milliseconds since 1970' }),
+  usedBy: Type.Optional(
+    Type.Array(Type.String(), { description: 'What keeps it from being deleted. Not in lists' }),
+  ),
+});
+/** A directory of one node that outlives the tasks which mount it. */
+export type VolumeView = Static<typeof VolumeViewSchema>;
+
+export const VolumesResponseSchema = Type.Object({
+  volumes: Type.Array(VolumeViewSchema),
+  revision: Type.Integer(),
+});
+export const VolumeNodeBodySchema = Type.Object({ nodeId: Id }, closed);

@@ -1,0 +1,198 @@
+import { join } from 'node:path';
+import { pause } from '../../client/retry.js';
+import type { Clock, Timer } from '../../clock.js';
+import type { Logger } from '../../logger.js';
+import {
+  toVolumeVariable,
+  type VolumeChanges,
+  type VolumeRef,
+} from '../../model/volumes/volume.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { ExecUser } from '../executors/exec/exec-user.js';
+import {
+  codedFailure,
+  createOutcome,
+  type ExecutionOutcome,
+  type Executor,
+  type ExecutorHooks,
+  formatStopReason,
+  type RunningAttempt,
+  type StopReason,
+  stoppedState,
+} from '../executors/executor.js';
+import { type FolderLock, lockFolder } from '../shared/folder-lock.js';
+import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
+import { findOrphanedVariables } from '../resources/processes.js';
+import { openTo, setOwnerOnce, VolumeDirectory, type VolumeStore } from '../resources/volumes.js';
+import { DirectoryLocks } from './directory-locks.js';
+
+/** How often the worker looks for volumes that were copied here, or have disappeared. */
+const SCAN_MS = 5000;
+const ORPHAN_POLL_MS = 200;
+
+export interface VolumesOptions {
+  readonly execUser: ExecUser | null;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Called when the worker must declare its volumes again. */
+  readonly onChange: () => void;
+}
+
+/** The volumes of a worker, and which attempts write to them. */
+export class Volumes {
+  /** null if this worker keeps no volumes. */
+  declared: readonly VolumeRef[] | null = null;
+  readonly #options: VolumesOptions;
+  readonly #writers = new DirectoryLocks();
+  #store: VolumeStore | null = null;
+  #lock: FolderLock | null = null;
+  #timer: Timer | null = null;
+
+  constructor(options: VolumesOptions) {
+    this.#options = options;
+  }
+
+  /** Rejects if the directory cannot be used, or another worker uses it. */
+  async open(source: string | VolumeStore): Promise<void> {
+    if (typeof source === 'string') {
+      this.#lock = await lockFolder(join(source, '.lock'));
+      if (this.#lock === null) throw new Error('another worker uses it');
+    }
+    const { logger } = this.#options;
+    this.#store = typeof source === 'string' ? new VolumeDirectory(source, logger) : source;
+    this.#scan(false);
+  }
+
+  async close(): Promise<void> {
+    this.#store = null;
+    this.#timer?.cancel();
+    await this.#lock?.release();
+  }
+
+  change(changes: VolumeChanges): void {
+    const store = this.#store;
+    if (store === null) return;
+    let hasFailed = false;
+    for (const action of ['delete', 'create'] as const)
+      for (const volume of changes[action])
+        try {
+          if ((store.find(volume) === null) === (action === 'create')) store[action](volume);
+        } catch (error) {
+          hasFailed = true;
+          const { message } = error as Error;
+          this.#options.logger.log('error', `cannot ${action} volume ${volume.name}: ${message}`);
+        }
+    // A registration brings the same changes again, so after a failure it waits for the next scan.
+    this.#scan(hasFailed);
+  }
+
+  #scan(registersNext: boolean, registers = false): void {
+    const { clock, logger, onChange } = this.#options;
+    const before = this.declared;
+    try {
+      this.declared = this.#store?.list() ?? null;
+    } catch (error) {
+      logger.log('warn', `the volumes cannot be listed: ${(error as Error).message}`);
+    }
+    this.#timer?.cancel();
+    this.#timer = clock.after(SCAN_MS, () => this.#scan(false, registersNext));
+    if (registers || JSON.stringify(before) !== JSON.stringify(this.declared)) onChange();
+  }
+
+  /** An executor for one attempt with volumes. With `isAdopted`, its first run has begun already. */
+  wrap(executor: Executor, isAdopted: boolean): Executor {
+    let runs = 0;
+    return {
+      start: (assignment, hooks, resources = NO_ATTEMPT_RESOURCES) =>
+        this.#start(executor, assignment, hooks, resources, runs++ === 0 && isAdopted),
+    };
+  }
+
+  #start(
+    executor: Executor,
+    assignment: Assignment,
+    hooks: ExecutorHooks,
+    resources: AttemptResources,
+    isRunning: boolean,
+  ): RunningAttempt {
+    // A health check belongs to the instance that has the volumes.
+    const written = (assignment.volumes ?? []).filter((use) => !use.readOnly && !resources.isCheck);
+    const writer = {
+      name: assignment.taskId,
+      writes: written.map(({ name, shared }) => ({
+        path: `volume ${name}`,
+        isShared: shared,
+        ids: [name],
+      })),
+    };
+    const waiting = new AbortController();
+    let run: RunningAttempt | null = null;
+    let leftover: Promise<void> | null = null;
+    const runToEnd = async (): Promise<ExecutionOutcome> => {
+      const { signal } = waiting;
+      let volumes: AttemptResources['volumes'] | string = [];
+      if (isRunning) this.#writers.keep(writer);
+      else {
+        const onWaiting = hooks.onWaiting ?? ((reason) => hooks.progress(null, reason));
+        await this.#writers.acquire(writer, signal, onWaiting);
+        const variables = written.map(({ name }) => `${toVolumeVariable(name)}=`);
+        await this.#waitForOrphans(variables, signal, onWaiting);
+        volumes = await this.#prepare(assignment);
+      }
+      const reason = signal.reason as StopReason;
+      if (signal.aborted)
+        return createOutcome(stoppedState(reason), {
+          error: `${formatStopReason(reason, assignment.timeout)} before it was started`,
+        });
+      if (typeof volumes === 'string') return codedFailure('volumeMissing', volumes);
+      run = executor.start(assignment, hooks, { ...resources, volumes });
+      const outcome = await run.done;
+      leftover = run.leftover?.() ?? null;
+      return outcome;
+    };
+    const release = (): void => this.#writers.release(writer);
+    return {
+      done: runToEnd()
+        .catch(({ message }: Error) => codedFailure('volumeUnusable', message))
+        .finally(() => (leftover === null ? release() : void leftover.then(release))),
+      stop: (reason, graceMs) => (run === null ? waiting.abort(reason) : run.stop(reason, graceMs)),
+      leftover: () => leftover,
+      detach: () => (run === null ? waiting.abort('shutdown') : run.detach?.()),
+      get isAdoptable() {
+        return run?.isAdoptable === true;
+      },
+    };
+  }
+
+  /** The programs of a killed worker run for some more seconds. */
+  async #waitForOrphans(
+    prefixes: readonly string[],
+    signal: AbortSignal,
+    onWaiting: (reason: string) => void,
+  ): Promise<void> {
+    if (this.#lock === null || prefixes.length === 0) return;
+    const isOwn = (variable: string) => prefixes.some((prefix) => variable.startsWith(prefix));
+    while (!signal.aborted && findOrphanedVariables().some(isOwn)) {
+      onWaiting('it waits for a program of a killed worker, which has its volume');
+      await pause(this.#options.clock, ORPHAN_POLL_MS, signal);
+    }
+  }
+
+  /** Returns the volumes with their paths, or else which is missing. */
+  async #prepare({ volumes = [], run }: Assignment) {
+    const user = run.type === 'exec' ? this.#options.execUser : null;
+    const found = [];
+    for (const volume of volumes) {
+      const path = this.#store?.find(volume) ?? null;
+      if (path === null) {
+        if (this.#store !== null) this.#scan(false);
+        return `volume ${volume.name} is not on this node any more`;
+      }
+      found.push({ ...volume, path });
+      if (user === null) continue;
+      openTo(path, user);
+      if (!volume.readOnly) await setOwnerOnce(path, async () => user);
+    }
+    return found;
+  }
+}

@@ -1,0 +1,146 @@
+/** Volumes on real workers, with programs and with containers. */
+import { spawnSync } from 'node:child_process';
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import type { Child } from '../../src/cli/lib/local/children.js';
+import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
+import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import t, { type Test } from '../exact-tap.js';
+import { temporary, TestCluster, waitFor } from './cluster.js';
+
+t.setTimeout(0);
+
+async function startCluster(t: Test, workerArgs: string[] = []) {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [], workerArgs });
+  const folder = temporary(t);
+  fs.chmodSync(folder, 0o755);
+  const { client, local } = cluster;
+  const at = (...names: string[]): string => join(folder, ...names);
+  let seen = '';
+  return {
+    cluster,
+    client,
+    at,
+    start: (node: string) => local.startWorker(node, ['--volumes', at(node)]).ready,
+    stop: (node: string, signal: NodeJS.Signals) =>
+      local.stopOne(local.workers.get(node) as Child, 120_000, signal),
+    untilLog: (node: string, expected: string) =>
+      waitFor(
+        `the log on ${node} to be ${expected}`,
+        () => {
+          const path = at(node, 'db', 'data', 'log');
+          seen = fs.existsSync(path) ? fs.readFileSync(path, 'utf8') : 'no log';
+          return seen.trim().replaceAll('\n', ' ') === expected;
+        },
+        () => seen,
+      ),
+    untilBlocked: (reason: RegExp) =>
+      waitFor(
+        `db to wait for ${reason}`,
+        async () => {
+          seen = (await client.getService('db')).blocked ?? '';
+          return reason.test(seen);
+        },
+        () => seen,
+      ),
+  };
+}
+
+/** Takes a second to stop, so that a successor which does not wait would show in the log. */
+const SERVER = `cd $QUORATE_VOLUME_DB; trap 'sleep 1; echo stop >> log; exit' TERM
+echo start >> log; while :; do sleep 0.1 & wait; done`;
+const DB: ServiceDefinition = {
+  command: ['sh', '-c', SERVER],
+  volumes: [{ name: 'db', target: '/data' }],
+  update: { minHealthyTime: 0 },
+};
+
+t.test('a program keeps its data', { timeout: 0 }, async (t) => {
+  const { cluster, client, at, start, stop, untilLog, untilBlocked } = await startCluster(t);
+  await start('w1');
+  await client.upsertService('db', DB);
+  await untilLog('w1', 'start');
+  await start('w2');
+
+  const run = (volume: string, script: string) =>
+    cluster.cli('run', '--volume', volume, '--', 'sh', '-c', script);
+  t.match(await run('db:ro', 'cat $QUORATE_VOLUME_DB/log'), { code: 0, stdout: 'start\n' });
+  t.match(await cluster.cli('volumes', 'delete', 'db'), { stderr: /volumeConflict.*service db/ });
+  t.match(await cluster.cli('nodes', 'drain', 'w1'), { stderr: /volume db stays on w1/ });
+  await client.undrain('w1');
+
+  const step = (script: string) => ({
+    run: { type: 'exec' as const, argv: ['sh', '-c', `cd $QUORATE_VOLUME_MY_FILES; ${script}`] },
+    volumes: [{ name: 'my-files', shared: true }],
+  });
+  await client.submitWorkflow({
+    id: 'flow',
+    tasks: [
+      { id: 'a', ...step('echo a > a') },
+      { id: 'b', ...step('echo b > b') },
+      { id: 'both', ...step('cat a b'), dependsOn: ['a', 'b'] },
+    ],
+  });
+  t.equal((await client.waitFor('flow:both')).result?.output, 'a\nb\n', 'steps pass files');
+
+  await client.waitForService('db');
+  await cluster.killWorker('w1');
+  await start('w1');
+  await untilLog('w1', 'start stop start');
+  t.pass('the program of a killed worker ends before its successor starts');
+
+  await stop('w1', 'SIGINT');
+  await untilBlocked(/^volume db is on node w1, which is gone/);
+  fs.renameSync(at('w1'), at('old-disk'));
+  await start('w1');
+  await untilBlocked(/^volume db is missing on node w1/);
+  t.strictSame(fs.readdirSync(at('w1')), ['.lock'], 'a new disk gets no empty volume');
+
+  t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { stderr: /w2 has no copy/ });
+  await stop('w2', 'SIGINT');
+  t.equal(spawnSync('cp', ['-a', at('old-disk', 'db'), at('w2')]).status, 0);
+  await start('w2');
+  t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { code: 0, stdout: /node +w2/ });
+  await untilLog('w2', 'start stop start stop start');
+
+  await client.removeService('db');
+  await waitFor('the removal', async () => (await client.listServices()).length === 0);
+  t.match(await cluster.cli('volumes'), { stdout: /^db +w2 +ready$/m });
+  t.match(await cluster.cli('volumes', 'delete', 'db'), { code: 0, stdout: 'db is deleted\n' });
+  await waitFor(
+    'the data to go',
+    () => fs.readdirSync(at('w2')).sort().join() === '.lock,my-files',
+    () => fs.readdirSync(at('w2')).join(),
+  );
+});
+
+t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const { client, at, start, stop, untilLog } = await startCluster(t, [
+    ...['--docker-host', engine.socket, '--allow-user', '0', '--allow-user', '1000:1001'],
+  ]);
+  await start('w1');
+  await client.upsertService('db', { ...DB, image: IMAGE, network: 'none', user: '1000:1001' });
+  await untilLog('w1', 'start');
+  const run = async (script: string, readOnly: boolean) => {
+    const { id } = await client.submit({
+      run: { type: 'container', image: IMAGE, network: 'none', command: ['sh', '-c', script] },
+      volumes: [{ name: 'db', target: '/v', readOnly }],
+      maxAttempts: 1,
+    });
+    return id;
+  };
+  const reader = await client.waitFor(await run('cat /v/log; touch /v/x 2>/dev/null', true));
+  t.match(reader.result, { output: 'start\n', exitCode: 1 }, 'a reader cannot write');
+
+  const writer = await run('echo task >> /v/log', false);
+  await client.waitForService('db');
+  await stop('w1', 'SIGTERM');
+  await start('w1');
+  t.match(await client.explain(writer), { summary: /Its volume has another writer/ });
+  await client.removeService('db');
+  await untilLog('w1', 'start stop task');
+  t.match(fs.statSync(at('w1', 'db', 'data')), { uid: 1000, gid: 1001 }, 'the first owner stays');
+  await client.waitFor(writer);
+});

@@ -11,6 +11,7 @@ import { parseArgs } from 'node:util';
 import type { SpecRequest } from '../src/cluster/commands/spec.js';
 import type { Command } from '../src/model/command.js';
 import { revision, taskId } from '../src/model/ids.js';
+import { writeResult } from './support/report.js';
 
 interface Case {
   readonly request: (n: number) => Partial<SpecRequest>;
@@ -41,6 +42,7 @@ const CASES: Record<string, Case> = {
   },
   sameOptions: { request: () => ({ queue: 'files', maxAttempts: 5, timeout: 60_000 }) },
   alone: { request: () => ({}), batchTasks: 1 },
+  delayedAlone: { request: (n) => ({ delay: HOUR_MS + 1000 * n }), batchTasks: 1 },
   traced: {
     request: (n) => ({
       unique: { key: `file/${n}`, ttl: 0, onConflict: 'reject' },
@@ -161,7 +163,7 @@ function measureInChild(root: string, name: string): Figures {
   return JSON.parse(output.toString()) as Figures;
 }
 
-function compare(name: string): void {
+function compare(name: string) {
   const own = measureInChild(fileURLToPath(new URL('../..', import.meta.url)), name);
   const base = values.base === undefined ? null : measureInChild(values.base, name);
   const { maxRatio = Number.POSITIVE_INFINITY } = CASES[name] as Case;
@@ -175,10 +177,13 @@ function compare(name: string): void {
       `${name}, ${moment}: ${Math.round(own[moment])} bytes, charged ${Math.round(own.charged)}${beside}${isMissed ? ' MISSED' : ''}`,
     );
   }
+  return { case: name, own, base };
 }
 
 const names = values.cases === 'all' ? Object.keys(CASES) : values.cases.split(',');
 if (!names.every((name) => name in CASES))
   throw new Error(`--cases takes all, or some of ${Object.keys(CASES).join(', ')}`);
-if (values.build === undefined) names.forEach(compare);
-else console.log(JSON.stringify(await measure(values.build, CASES[values.cases] as Case)));
+if (values.build === undefined) {
+  const results = names.map(compare);
+  if (values.base !== undefined && tasks === 1_000_000) writeResult('heap', { tasks, results });
+} else console.log(JSON.stringify(await measure(values.build, CASES[values.cases] as Case)));

@@ -12,7 +12,7 @@ import { type OptionChanges, withOptions } from '../../model/spec.js';
 import { withLinkState } from '../../model/workflow.js';
 import { hasDefaults } from '../codec/fields.js';
 import { payloadBytes } from '../codec/payload.js';
-import type { TaskEntry } from './entries.js';
+import { TaskEntry } from './entries.js';
 import { findRemains } from './finished.js';
 import type { TaskId } from '../../model/ids.js';
 import { joinClass, leaveClass } from './queue.js';
@@ -30,24 +30,8 @@ type Writable<Fields> = { -readonly [Name in keyof Fields]: Fields[Name] };
 /** Makes a new or restored task part of the state. The caller adds it to `tasks`, and enqueues it. */
 export function createEntry(state: ClusterState, task: Task): TaskEntry {
   const schedulingClass = joinClass(state.queues, task);
-  // PERF: each field takes 8 MB in a backlog of a million.
-  const entry: TaskEntry = {
-    id: task.id,
-    run: schedulingClass.run.type === 'handler' ? schedulingClass.run : task.run,
-    input: task.input,
-    options: state.optionPool.acquire(task.options),
-    own: orDefaults(task.own),
-    status: task.status,
-    submitted: task.submitted,
-    queuedSeq: task.queuedSeq,
-    schedulingClass,
-    queued: 'no',
-    lane: null,
-    previous: null,
-    next: null,
-    heapIndex: -1,
-    nextInPack: null,
-  };
+  const options = state.optionPool.acquire(task.options);
+  const entry = new TaskEntry(task, schedulingClass, options, orDefaults(task.own));
   joinQueue(state.queues, entry);
   state.deadlines.update(entry);
   state.schedules.onAdded(entry);

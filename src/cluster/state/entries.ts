@@ -16,19 +16,82 @@ import {
 import type { WaitTimes } from './queues/wait-times.js';
 import type { GroupRecord, QueueRecord, QueueSettings, RateBucket } from '../../model/queue.js';
 
-/** A task linked into the state. Never stringify it: the links lead through the whole queue. */
-export interface TaskEntry extends Task {
+/** Where a task waits. */
+interface Position {
   readonly schedulingClass: SchedulingClass;
   /** Which list or heap holds the pending task. A `blocked` one is in none (unique-keys.ts). */
   queued: 'no' | 'listed' | 'requeued' | 'grouped' | 'delayed' | 'quarantined' | 'blocked';
   /** null if it has no group. */
   lane: Lane | null;
-  /** Its neighbours in its priority queue or, if it has a group, among the group's tasks. */
-  previous: TaskEntry | null;
-  next: TaskEntry | null;
   heapIndex: number;
+}
+
+/**
+ * A task linked into the state. Never stringify it: the links lead through the whole queue.
+ * PERF: each field takes 8 MB in a backlog of a million. So the `listed` tasks of a scheduling class,
+ * which are in no lane and no heap, share one Position.
+ */
+export class TaskEntry implements Task, Position {
+  readonly id: Task['id'];
+  readonly run: Task['run'];
+  readonly input: Task['input'];
+  readonly options: Task['options'];
+  readonly own: Task['own'];
+  readonly status: Task['status'];
+  readonly submitted: Task['submitted'];
+  readonly queuedSeq: number;
+  /** Its neighbours in its priority queue or, if it has a group, among the group's tasks. */
+  previous: TaskEntry | null = null;
+  next: TaskEntry | null = null;
   /** Private to TaskStore. */
-  nextInPack: TaskEntry | null;
+  nextInPack: TaskEntry | null = null;
+  #position: Position;
+
+  constructor(task: Task, schedulingClass: SchedulingClass, options: SharedOptions, own: Task['own']) {
+    this.id = task.id;
+    this.run = schedulingClass.run.type === 'handler' ? schedulingClass.run : task.run;
+    this.input = task.input;
+    this.options = options;
+    this.own = own;
+    this.status = task.status;
+    this.submitted = task.submitted;
+    this.queuedSeq = task.queuedSeq;
+    this.#position = { schedulingClass, queued: 'no', lane: null, heapIndex: -1 };
+  }
+
+  get schedulingClass(): SchedulingClass {
+    return this.#position.schedulingClass;
+  }
+
+  get queued(): Position['queued'] {
+    return this.#position.queued;
+  }
+
+  set queued(queued: Position['queued']) {
+    const { schedulingClass, queued: before } = this.#position;
+    if (queued !== 'listed' && before !== 'listed') this.#position.queued = queued;
+    else if (queued !== 'listed') this.#position = { schedulingClass, queued, lane: null, heapIndex: -1 };
+    else {
+      schedulingClass.listedPosition ??= { schedulingClass, queued, lane: null, heapIndex: -1 };
+      this.#position = schedulingClass.listedPosition;
+    }
+  }
+
+  get lane(): Lane | null {
+    return this.#position.lane;
+  }
+
+  set lane(lane: Lane | null) {
+    this.#position.lane = lane;
+  }
+
+  get heapIndex(): number {
+    return this.#position.heapIndex;
+  }
+
+  set heapIndex(index: number) {
+    this.#position.heapIndex = index;
+  }
 }
 
 /** What the tasks of a node use. */
@@ -217,6 +280,8 @@ export interface SchedulingClass extends Requirements {
   placeable: number;
   /** The highest priority first. A priority queue is empty only if it is the only one. */
   readonly priorityQueues: PriorityQueue[];
+  /** Private to TaskEntry. */
+  listedPosition: Position | null;
 }
 
 export interface PriorityQueue {

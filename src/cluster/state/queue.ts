@@ -151,6 +151,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
       tasks: 0,
       placeable: 0,
       priorityQueues: [],
+      listedPosition: null,
     };
     queues.classes.set(key, schedulingClass);
     if (schedulingClass.options.volumes.length > 0) queues.volumeClasses.add(schedulingClass);

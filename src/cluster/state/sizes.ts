@@ -29,7 +29,7 @@ import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.
  */
 
 /**
- * A task without its texts. In a backlog it takes about 220 bytes. This is the most that it takes,
+ * A task without its texts. In a backlog it takes about 200 bytes. This is the most that it takes,
  * when it shares its batch, its pack and the second in which it became due with no other task.
  */
 export const TASK_BYTES = 480;

@@ -47,7 +47,12 @@ export class TaskEntry implements Task, Position {
   nextInPack: TaskEntry | null = null;
   #position: Position;
 
-  constructor(task: Task, schedulingClass: SchedulingClass, options: SharedOptions, own: Task['own']) {
+  constructor(
+    task: Task,
+    schedulingClass: SchedulingClass,
+    options: SharedOptions,
+    own: Task['own'],
+  ) {
     this.id = task.id;
     this.run = schedulingClass.run.type === 'handler' ? schedulingClass.run : task.run;
     this.input = task.input;
@@ -70,7 +75,8 @@ export class TaskEntry implements Task, Position {
   set queued(queued: Position['queued']) {
     const { schedulingClass, queued: before } = this.#position;
     if (queued !== 'listed' && before !== 'listed') this.#position.queued = queued;
-    else if (queued !== 'listed') this.#position = { schedulingClass, queued, lane: null, heapIndex: -1 };
+    else if (queued !== 'listed')
+      this.#position = { schedulingClass, queued, lane: null, heapIndex: -1 };
     else {
       schedulingClass.listedPosition ??= { schedulingClass, queued, lane: null, heapIndex: -1 };
       this.#position = schedulingClass.listedPosition;

@@ -7,6 +7,7 @@ import type { SchedulingClass } from '../src/cluster/state/entries.js';
 import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
 import { getWaitingRun } from '../src/model/schedule.js';
+import { isBeforeRollout } from '../src/model/kind.js';
 import { invariant } from '../src/model/invariant.js';
 import { checkNamedQueues } from './queue-invariants.js';
 import { indexedPairs } from '../src/cluster/state/labels.js';
@@ -302,9 +303,10 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     spent,
     task.status.attempt,
   );
+  const survivesLoss = task.options.maxAttempts > 1 || isBeforeRollout(task.options);
   invariant(
     task.status.attempt - task.status.lostAttempts <= Math.max(1, task.options.maxAttempts) &&
-      task.status.lostAttempts <= (task.options.maxAttempts > 1 ? task.options.maxLostAttempts : 0),
+      task.status.lostAttempts <= (survivesLoss ? task.options.maxLostAttempts : 0),
     'no more attempts than allowed',
     id,
     task.status.attempt,

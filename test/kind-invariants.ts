@@ -14,9 +14,13 @@ export function checkKinds(state: ClusterState): void {
     const { kind, serviceId, inheritedMask } = task.options;
     const { links } = task.own;
     const instance = services.instances.get(id);
+    const isAwaited = services.byId.get(serviceId ?? '')?.beforeRolloutTaskId === id;
     const signs = {
       workflow: [run.type === 'workflow', links?.workflow !== undefined, graph.workflows.has(id)],
-      instance: [serviceId !== null, instance?.failedAt === 0 && instance.serviceId === serviceId],
+      instance: [
+        serviceId !== null && !isAwaited,
+        instance?.failedAt === 0 && instance.serviceId === serviceId,
+      ],
     };
     for (const [other, values] of Object.entries(signs))
       invariant(

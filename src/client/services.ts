@@ -19,7 +19,7 @@ export interface RolloutOptions {
 export class RolloutError extends QuorateError {
   /** The service at that time. `rollout.failure` has the output of the instance that failed. */
   readonly service: ServiceView;
-  /** The instance whose failure has ended the wait, or null. */
+  /** The instance or `beforeRollout` task whose failure has ended the wait, or null. */
   readonly instanceId: string | null;
 
   /** The client creates it. The message is `text`, after the id of the service. */
@@ -81,11 +81,16 @@ function hasEnded(service: ServiceView, version: number): boolean {
       service.blocked !== null ||
       service.instances.some((each) => each.state === 'failed' && each.version === service.version);
     if (rollout.state === 'rollingBack' && !isStuck) return false;
+    const isTask = failure.instanceId === service.beforeRolloutTaskId;
+    const stays = isTask
+      ? 'applying it again retries it'
+      : 'the cluster keeps starting it: there is no earlier version, or it may have changed the data of one';
     const outcome =
       rollout.state === 'failed'
-        ? 'the cluster keeps starting it: there is no earlier version, or it may have changed the data of one'
+        ? stays
         : `it ${isBack ? 'was' : 'is being'} rolled back to version ${service.version}`;
-    const cause = failure.instanceId === null ? 'There was' : `Instance ${failure.instanceId}:`;
+    const subject = `${isTask ? 'Task' : 'Instance'} ${failure.instanceId}:`;
+    const cause = failure.instanceId === null ? 'There was' : subject;
     const text = `version ${version} has failed, and ${outcome}. ${cause} ${failure.reason}`;
     throw new RolloutError('rolloutFailed', service, text, failure.instanceId);
   }

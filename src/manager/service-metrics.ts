@@ -33,7 +33,7 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
     'service_blocked',
     '1 while a service cannot start an instance that it needs; on the leader only',
     ['service'],
-    byService(({ blocked }) => (blocked === null ? 0 : 1)),
+    byService(({ blocked, held }) => (blocked === null || held ? 0 : 1)),
   );
   gauge(
     'service_rollout_state',

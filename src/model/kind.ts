@@ -11,11 +11,15 @@ export type TaskKind = (typeof TASK_KINDS)[number];
 
 export const isJob = ({ kind }: { readonly kind: TaskKind }): boolean => kind === 'job';
 
+/** Whether it is the job that a service runs before a rollout. */
+export const isBeforeRollout = (options: { kind: TaskKind; serviceId: string | null }): boolean =>
+  isJob(options) && options.serviceId !== null;
+
 /** The values of `kind` in a filter. */
 export const KIND_FILTERS = [...TASK_KINDS, 'all'] as const;
 export type KindFilter = (typeof KIND_FILTERS)[number];
 
-/** The kind that a filter selects. Only instances have a service. */
+/** The kind that a filter selects. One that names a service selects its instances. */
 export const getSelectedKind = (filter: {
   readonly kind?: KindFilter | undefined;
   readonly serviceId?: string | undefined;

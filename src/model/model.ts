@@ -200,7 +200,7 @@ export interface TaskLinks extends LinkState {
 export const STORED_OPTIONS = {
   ...TASK_OPTIONS,
   kind: 'job' as TaskKind,
-  /** The service of an instance; null for other kinds. */
+  /** The service of an instance or of a `beforeRollout` job; else null. */
   serviceId: null as string | null,
   /** The only node on which an instance may run; null for any node, and for other kinds. */
   pinnedNodeId: null as NodeId | null,
@@ -236,7 +236,8 @@ export type SharedOptions = Readonly<typeof shared> & KindOptions;
 
 /** What each kind of task (kind.ts) has. A test of `kind` narrows the other fields. */
 type KindOptions =
-  | { readonly kind: 'job' | 'workflow'; readonly serviceId: null; readonly pinnedNodeId: null }
+  | { readonly kind: 'job'; readonly serviceId: string | null; readonly pinnedNodeId: null }
+  | { readonly kind: 'workflow'; readonly serviceId: null; readonly pinnedNodeId: null }
   | { readonly kind: 'instance'; readonly serviceId: string };
 
 /** A submit with all defaults filled in. Use `withOptions` (spec.ts) to get one with other options. */

@@ -81,10 +81,13 @@ export interface InstanceTemplate extends RunConfig {
   readonly healthCheck: HealthCheck | null;
   /** Milliseconds between unlisting an instance and signalling it. */
   readonly shutdownDelay: number;
+  /** The job that must succeed before the first instance of a new version starts. */
+  readonly beforeRollout?: TaskTemplate;
 }
 
 /** What a worker needs, beside the task, to run an instance. */
-export interface InstanceOptions extends Omit<InstanceTemplate, 'task' | keyof RunConfig> {
+export interface InstanceOptions
+  extends Omit<InstanceTemplate, 'task' | 'beforeRollout' | keyof RunConfig> {
   readonly service: string;
   readonly version: number;
   /** It is unhealthy unless it becomes healthy within this many milliseconds of its start. */
@@ -188,6 +191,16 @@ export interface ServiceSettings {
   readonly spreadBy: string | null;
   readonly update: Readonly<typeof DEFAULT_UPDATE>;
   readonly route: ServiceRoute | null;
+  /** The services that must be healthy before a new version starts. Default: none. */
+  readonly dependsOn?: readonly string[];
+}
+
+/** A new version is held until its dependencies are healthy and its `beforeRollout` has succeeded. */
+export interface VersionHold {
+  /** The version that is kept running meanwhile, or null. */
+  readonly previous: number | null;
+  /** Its `beforeRollout` task, or null before that is submitted. If it has finished, it has failed. */
+  readonly taskId: TaskId | null;
 }
 
 export interface ServiceVersion {
@@ -200,6 +213,8 @@ export interface ServiceVersion {
   /** The token that created it, which may see its `env`. */
   readonly tokenId: string;
   readonly createdAt: ClusterTime;
+  /** A version that has one has never had an instance. */
+  readonly hold?: VersionHold;
 }
 
 /** failed: it could not be rolled back. Its instances are still restarted, and it may still complete. */
@@ -233,7 +248,7 @@ export interface Rollout {
   readonly brokenNodeIds: readonly NodeId[];
 }
 
-/** What has ended a rollout: an instance, with the end of its output, or else the deadline. */
+/** What has ended a rollout: an instance or `beforeRollout`, with its last output, or the deadline. */
 export interface RolloutFailure extends Omit<InstanceFailure, 'instanceId'> {
   readonly instanceId: TaskId | null;
   readonly output: string;
@@ -253,6 +268,8 @@ export interface Service extends ServiceSettings {
   /** Oldest first. The newest is always kept, so that no number is used twice. */
   readonly versions: readonly ServiceVersion[];
   readonly rollout: Rollout;
+  /** The latest `beforeRollout` task. The next is submitted only after it has finished. */
+  readonly beforeRolloutTaskId?: TaskId;
   /** The latest, oldest first. */
   readonly failures: readonly InstanceFailure[];
   /** How many there were in all. */
@@ -335,10 +352,19 @@ export interface ServiceStep {
   readonly hasServed: boolean;
   /** Why the rollout has missed its progress deadline, or null. */
   readonly failure: string | null;
+  /** `findHoldAction` has returned an action. It is asked again when the step is applied. */
+  readonly hasHoldAction?: true;
 }
 
 export const getVersion = (service: Service, number = service.version): ServiceVersion =>
   service.versions.find((version) => version.number === number) as ServiceVersion;
+
+/** The service as its instances must be now: while its version is held, it goes on as before. */
+export function asRunning(service: Service): Service {
+  const version = getVersion(service).hold?.previous ?? null;
+  if (version === null) return service;
+  return { ...service, ...getVersion(service, version).settings, version };
+}
 
 export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
   state === 'progressing' || state === 'rollingBack';
@@ -394,6 +420,19 @@ export function toInstanceSpec(
     placement: 'spread',
     maxAttempts: 1,
     stopTimeout: spec.options.stopTimeout + template.shutdownDelay,
+    tokenId,
+  });
+}
+
+/** The `beforeRollout` task of the desired version, which must have one. */
+export function toBeforeRolloutSpec(service: Service, id: TaskId): TaskSpec {
+  const { template, tokenId } = getVersion(service);
+  return withOptions(fromTemplate({ ...(template.beforeRollout as TaskTemplate), id }), {
+    kind: 'job',
+    serviceId: service.id,
+    queue: service.queue === 'default' ? '' : service.queue,
+    priority: 1000,
+    maxAttempts: 1,
     tokenId,
   });
 }

@@ -5,8 +5,8 @@ export const ATTEMPTS: readonly Mutant[] = [
     'lost-starts-twice',
     'a task with one attempt runs again after its node was lost',
     'src/cluster/commands/tasks.ts',
-    'task.options.maxAttempts > 1 && task.status.lostAttempts',
-    'task.status.lostAttempts',
+    'task.options.maxAttempts > 1 || isBeforeRollout',
+    'task.options.maxAttempts > 0 || isBeforeRollout',
     unit('lost nodes leave a task all its attempts'),
   ),
   mutant(

@@ -211,6 +211,8 @@ export class Draw {
       {
         ports: () => [this.one('http', { name: 'http', static: 8080 })],
         files: () => [{ target: '/a', content: this.one('1', '2') }],
+        dependsOn: () => [this.service()],
+        beforeRollout: () => ({ command: ['migrate'] }),
         queue: this.queue,
         shutdownDelay: this.duration,
       },

@@ -113,7 +113,8 @@ export class ServiceWorkload {
     try {
       await this.#operate();
     } catch (error) {
-      if (!(error instanceof QuorateError && EXPECTED.test(error.code))) throw error;
+      if (!(error instanceof QuorateError)) throw error;
+      if (!EXPECTED.test(error.code) && !error.path?.includes('dependsOn')) throw error;
     }
   }
 
@@ -128,8 +129,11 @@ export class ServiceWorkload {
       remove: 1,
       get: 1,
     });
-    if (what === 'apply')
-      return this.apply(id, random.weighted<Fate>({ good: 4, crash: 1, sick: 1, huge: 1 }));
+    if (what === 'apply') {
+      const fate = random.weighted<Fate>({ good: 4, crash: 1, sick: 1, huge: 1 });
+      const isDependent = id !== 'svc-global' && random.chance(0.3);
+      return this.apply(id, fate, isDependent ? ['svc-global'] : []);
+    }
     if (what === 'scale')
       return client.scaleService(
         id,
@@ -140,8 +144,8 @@ export class ServiceWorkload {
     return what === 'remove' ? client.removeService(id) : client.getService(id);
   }
 
-  apply(id: string, fate: Fate): Promise<unknown> {
-    return this.#client.apply({ services: { [id]: this.#draw(id, fate) } });
+  apply(id: string, fate: Fate, dependsOn: readonly string[] = []): Promise<unknown> {
+    return this.#client.apply({ services: { [id]: { ...this.#draw(id, fate), dependsOn } } });
   }
 
   #draw(id: string, fate: Fate): ServiceDefinition {
@@ -172,16 +176,22 @@ export class ServiceWorkload {
       const image = `serve:${fate === 'sick' ? 'crash' : fate}`;
       return { ...options, image, mounts, update, replicas: 1 };
     }
+    // The checker of exclusive programs sees if two of one service overlap.
+    const { argv } = exclusiveProgram(`${id} migration`, random.pick([50, 1000]), 0).run;
+    const order = random.chance(0.3) && {
+      beforeRollout: { command: fate === 'crash' ? ['serve', fate] : argv },
+    };
     if (id === 'svc-exclusive') {
       const { run, ...lease } = exclusiveProgram(
         id,
         fate === 'crash' ? CRASH_MS : FOREVER_MS,
         3000,
       );
-      return { ...common, ...lease, command: run.argv, update };
+      return { ...common, ...order, ...lease, command: run.argv, update };
     }
     return {
       ...common,
+      ...order,
       command: ['serve', fate],
       update: { ...update, maxSurge, maxUnavailable: random.between(maxSurge === 0 ? 1 : 0, 1) },
       ...(id === 'svc-global'

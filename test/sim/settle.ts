@@ -1,3 +1,5 @@
+import { hasFailedWhileHeld } from '../../src/cluster/queries/version-holds.js';
+import { getVersion } from '../../src/model/service.js';
 import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
 import { ALL_TASKS } from '../../src/cluster/state/queues/paused.js';
@@ -254,7 +256,7 @@ async function endServices(world: World): Promise<void> {
   // A bad version is rolled back, unless there is nothing to return to, or it has no instances.
   await converge(() =>
     list().map((service) =>
-      isGoodVersion(service) ||
+      (isGoodVersion(service) && !hasFailedWhileHeld(service)) ||
       service.isRemoving ||
       (service.rollout.state === 'progressing' && service.stableVersion !== service.version)
         ? findDeviation(state, service)
@@ -262,7 +264,7 @@ async function endServices(world: World): Promise<void> {
     ),
   );
   const random = new SimRandom(world.plan.seed, 'repairs');
-  for (const { id } of list().filter((service) => !isGoodVersion(service)))
+  for (const { id } of list().filter((each) => !isGoodVersion(each) || getVersion(each).hold))
     await operate(
       world,
       (client) => new ServiceWorkload(client, random, world.plan.workers).apply(id, 'good'),

@@ -12,9 +12,9 @@ import {
 import type { ClusterTime } from '../../model/time.js';
 import { isExempt, wasStable } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
-import { failRollout, withVersion } from './rollouts.js';
+import { failRollout, releaseVersion, withVersion } from './rollouts.js';
 
-/* What the tasks of instances do to their service. */
+/* What the tasks of instances, and of `beforeRollout`, do to their service. */
 
 /** A service keeps this many failures, and the next step deletes the tasks of older ones. */
 export const MAX_FAILURES = 10;
@@ -138,4 +138,24 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const output = (task.status.result?.output ?? '').slice(-MAX_OUTPUT_CHARS);
   if (rollout.failures < update.maxFailures) services.put(service);
   else failRollout(context, service, { ...failure, output });
+}
+
+/** Called when a `beforeRollout` task finishes. It counts only if the desired version waits for it. */
+export function onBeforeRolloutFinished(
+  context: ApplyContext,
+  { id, options, status }: Task,
+): void {
+  const { services, nowMs } = context.state;
+  const service = services.byId.get(options.serviceId as string) as Service;
+  if (service.isRemoving || getVersion(service).hold?.taskId !== id) return;
+  if (status.state === 'succeeded') releaseVersion(context, service);
+  else
+    failRollout(context, service, {
+      instanceId: id,
+      version: service.version,
+      nodeId: status.attempts.at(-1)?.nodeId ?? null,
+      at: nowMs,
+      reason: `beforeRollout ${status.state}: ${status.result?.error}`.slice(0, MAX_REASON_CHARS),
+      output: (status.result?.output ?? '').slice(-MAX_OUTPUT_CHARS),
+    });
 }

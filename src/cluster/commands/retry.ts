@@ -328,6 +328,8 @@ function checkRetry(context: ApplyContext, finished: Task, cost: Cost): Outcome 
   const { kind, serviceId } = finished.options;
   if (kind === 'instance')
     return rejected(id, `it was an instance of service ${serviceId}, which replaces it`);
+  if (serviceId !== null)
+    return rejected(id, `it was the beforeRollout of service ${serviceId}: apply that again`);
   const retried = withStatus(finished, { state: 'pending', finishedAt: null, result: null });
   if (isOverdue(retried, state.nowMs))
     return {

@@ -1,4 +1,4 @@
-import type { NodeId } from '../../model/ids.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
 import {
   getMaxReplicas,
   findFallback,
@@ -124,6 +124,20 @@ export function restoreVersion(
 
 export const withVersion = ({ versions }: Service, changed: ServiceVersion): ServiceVersion[] =>
   versions.map((each) => (each.number === changed.number ? changed : each));
+
+/** Records which `beforeRollout` task the desired version, which must be held, waits for. */
+export function withAwaitedTask(service: Service, taskId: TaskId | null): Service {
+  const version = getVersion(service);
+  const hold = { previous: version.hold?.previous ?? null, taskId };
+  return { ...service, versions: withVersion(service, { ...version, hold }) };
+}
+
+/** Lets the instances of the desired version start. */
+export function releaseVersion(context: ApplyContext, service: Service): void {
+  const { hold: _, ...version } = getVersion(service);
+  const rollout = { ...service.rollout, progressAt: context.state.nowMs };
+  putService(context, { ...service, rollout, versions: withVersion(service, version) }, false);
+}
 
 /** Ends the rollout, and begins its rollback if that is safe. */
 export function failRollout(

@@ -1,6 +1,7 @@
 import type { Outcome, CommandOf } from '../../model/command.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import {
+  asRunning,
   getMaxReplicas,
   getVersion,
   type InstancePlacement,
@@ -9,9 +10,11 @@ import {
   type ServiceSettings,
   type ServiceStep,
   type ServiceVersion,
+  toBeforeRolloutSpec,
   toInstanceSpec,
 } from '../../model/service.js';
 import { findRollbackTarget, hasWorked, isSame, observe, observeAll } from '../queries/services.js';
+import { findBeforeRollout, findHoldAction, hasFailedWhileHeld } from '../queries/version-holds.js';
 import { findFinished, findSlot } from '../state/finished.js';
 import { serviceBytes } from '../state/services/services.js';
 import { specBytes } from '../state/sizes.js';
@@ -24,8 +27,10 @@ import {
   completeRollout,
   failRollout,
   putService,
+  releaseVersion,
   restoreVersion,
   switchVersion,
+  withAwaitedTask,
 } from './rollouts.js';
 import { abandonAttempt, addTask, cancel } from './tasks.js';
 
@@ -37,9 +42,16 @@ const MAX_REQUEST_IDS = 8;
 
 const conflict = (id: string, reason: string): Outcome => ({ code: 'serviceConflict', id, reason });
 
+/** A restart or a rollback would skip what the version waits for. */
+const neverStarted = (id: string, { number }: ServiceVersion): Outcome =>
+  conflict(
+    id,
+    `version ${number} has not passed its dependsOn and beforeRollout: apply it instead`,
+  );
+
 const pickSettings = (service: ServiceSettings): ServiceSettings => {
-  const { id, queue, replicas, spreadBy, update, route } = service;
-  return { id, queue, replicas, spreadBy, update, route };
+  const { id, queue, replicas, spreadBy, update, route, dependsOn = [] } = service;
+  return { id, queue, replicas, spreadBy, update, route, dependsOn };
 };
 
 /** Returns why the service cannot be stored, or null. */
@@ -67,9 +79,11 @@ export function upsertService(context: ApplyContext, command: Upsert): Outcome {
   // The user now asks for the version that the rollback restored, so the rollout counts as
   // complete.
   const acceptsRollback = isCurrent && existing.rollout.state === 'rolledBack';
+  const isRetry = isCurrent && hasFailedWhileHeld(existing);
   if (
     isCurrent &&
     !acceptsRollback &&
+    !isRetry &&
     !existing.isRemoving &&
     isSame(pickSettings(existing), settings)
   )
@@ -83,17 +97,41 @@ export function upsertService(context: ApplyContext, command: Upsert): Outcome {
     ...(existing?.isRemoving && !isCurrent && NO_HISTORY),
     isRemoving: false,
   };
+  if (isCurrent && getVersion(existing).hold && (isRetry || existing.isRemoving))
+    service = retryHold(context, service);
   // The instances of the current or the stable version stay if it has this template.
   const twin = [service.version, service.stableVersion]
     .map((number) => service.versions.find((each) => each.number === number))
     .find((each) => each !== undefined && isSame(each.template, template));
   if (twin === undefined || !isSame(twin.settings.route, settings.route)) {
     const imageDigest = twin?.imageDigest ?? null;
-    service = addVersion(context, service, { template, settings, imageDigest, tokenId }, twin);
+    const hold = twin ? twin.hold : createHold(context, command, existing);
+    const contents = { template, settings, imageDigest, tokenId, ...(hold && { hold }) };
+    service = addVersion(context, service, contents, twin);
   } else if (!isCurrent) service = switchVersion(context, service, twin, undefined);
   const isScale = isCurrent && settings.replicas !== existing.replicas;
   putService(context, withSettings(context, service, settings, isScale));
   return { code: 'ok', revision: index };
+}
+
+/** The hold of a version with a new template, unless it has nothing to wait for. */
+function createHold(
+  { state }: ApplyContext,
+  { settings, template }: Upsert,
+  existing: Service | undefined,
+): ServiceVersion['hold'] {
+  const isMigrating = existing !== undefined && findBeforeRollout(state, existing) !== null;
+  if (!settings.dependsOn?.length && !template.beforeRollout && !isMigrating) return undefined;
+  if (existing === undefined || existing.isRemoving) return { previous: null, taskId: null };
+  const { hold } = getVersion(existing);
+  return { previous: hold ? hold.previous : existing.version, taskId: null };
+}
+
+/** Begins the rollout of a held version again. A task that can still succeed is not repeated. */
+function retryHold(context: ApplyContext, service: Service): Service {
+  const isUnderWay = findBeforeRollout(context.state, service)?.status.cancelRequested === false;
+  const rollout = beginRollout(context, service.id);
+  return { ...(isUnderWay ? service : withAwaitedTask(service, null)), rollout };
 }
 
 /** With `isScale`, the number of replicas also holds after a rollback. */
@@ -122,7 +160,7 @@ function withSettings(
     dataNodeIds: dataNodeIds.toSorted((a, b) => Number(serving.has(b)) - Number(serving.has(a))),
     // Scaling to zero clears a failed rollout, so that later instances get a new chance.
     rollout:
-      rollout.state === 'failed' && replicas === 0
+      rollout.state === 'failed' && replicas === 0 && !hasFailedWhileHeld(service)
         ? beginRollout(context, id)
         : { ...rollout, progressAt: Math.max(rollout.progressAt, state.nowMs) },
   };
@@ -159,7 +197,7 @@ function addVersion(
   const number = (service.versions.at(-1)?.number ?? 0) + 1;
   const added = { ...contents, number, createdAt: nowMs };
   const { stableVersion, servedVersions } = service;
-  const needed = new Set([stableVersion, servedVersions.at(-1)]);
+  const needed = new Set([stableVersion, servedVersions.at(-1), contents.hold?.previous]);
   needed.add(findRollbackTarget(service, added)?.number);
   if (service.version > 0) needed.add(findRollbackTarget(service)?.number);
   for (const { version } of services.instancesOf(service.id).values()) needed.add(version);
@@ -207,6 +245,7 @@ export function changeService(
   const requestIds = [...existing.requestIds, command.requestId].slice(-MAX_REQUEST_IDS);
   const service = { ...existing, requestIds };
   if (command.type === 'restartService') {
+    if (current.hold) return neverStarted(id, current);
     const { run } = template.task;
     const imageDigest =
       run.type === 'container' && run.pull === 'always' ? null : current.imageDigest;
@@ -219,6 +258,7 @@ export function changeService(
       id,
       `it has no version ${command.version}: choose one of ${service.versions.map(({ number }) => number).join(', ')}`,
     );
+  if (target.hold) return neverStarted(id, target);
   if (target !== current) putService(context, restoreVersion(context, service, target));
   return ok;
 }
@@ -249,7 +289,7 @@ export function reconcileService(
     const instance = services.instances.get(failed);
     if (instance !== undefined) services.removeInstance(instance);
   }
-  for (const placement of step.start) startInstance(context, service, placement);
+  for (const placement of step.start) startInstance(context, asRunning(service), placement);
   for (const { instanceId } of service.failures.slice(0, -MAX_FAILURES)) {
     const task = findFinished(state.finished, instanceId, context.lookup);
     if (task?.options.serviceId === id) deleteTask(context, instanceId, 0);
@@ -272,7 +312,23 @@ export function reconcileService(
     services.remove(id);
     state.recorder.record('service', id, service.rollout.state, null, service.queue);
   }
+  if (step.hasHoldAction) takeHoldAction(context, services.byId.get(id) as Service);
   return { code: 'ok', revision: index };
+}
+
+function takeHoldAction(context: ApplyContext, service: Service): void {
+  const { state } = context;
+  const action = findHoldAction(state, service);
+  if (action === 'release') releaseVersion(context, service);
+  else if (action === 'cancelTask')
+    cancel(context, service.beforeRolloutTaskId as TaskId, 'its service does not need it any more');
+  else if (action === 'submitTask') {
+    const id = findFreeId(context, `${service.id}:before-rollout`);
+    addTask(context, toBeforeRolloutSpec(service, id), null);
+    const rollout = { ...service.rollout, progressAt: state.nowMs };
+    const changed = { ...withAwaitedTask(service, id), rollout, beforeRolloutTaskId: id };
+    putService(context, changed, false);
+  }
 }
 
 function stopInstances(context: ApplyContext, id: string, { stop, minHealthy }: ServiceStep): void {
@@ -283,7 +339,8 @@ function stopInstances(context: ApplyContext, id: string, { stop, minHealthy }: 
     const instance = state.services.instances.get(instanceId);
     if (instance === undefined) continue;
     const current = observe(state, instance).state;
-    if (current === 'failed') continue;
+    // If its node was lost since the plan, it may still serve, and must be planned again.
+    if (current === 'failed' || (current === 'unknown' && isHealthy)) continue;
     if (current === 'healthy') {
       // Keep it if other instances have failed since the plan, or if this one has begun to serve.
       if (healthy <= minHealthy || !isHealthy) continue;
@@ -296,20 +353,25 @@ function stopInstances(context: ApplyContext, id: string, { stop, minHealthy }: 
   }
 }
 
-function startInstance(
-  context: ApplyContext,
-  service: Service,
-  placement: InstancePlacement,
-): void {
-  const { state, lookup } = context;
+function findFreeId({ state, lookup }: ApplyContext, prefix: string): TaskId {
   const isTaken = (id: TaskId): boolean =>
     state.tasks.has(id) ||
     state.services.instances.has(id) ||
     state.graph.findReservation(id) !== null ||
     findSlot(state.finished, id, lookup) !== null;
-  const name = `${service.id}:${state.queuedSeq + 1}`;
+  const name = `${prefix}:${state.queuedSeq + 1}`;
   let id = name as TaskId;
   for (let suffix = 2; isTaken(id); suffix++) id = `${name}-${suffix}` as TaskId;
+  return id;
+}
+
+function startInstance(
+  context: ApplyContext,
+  service: Service,
+  placement: InstancePlacement,
+): void {
+  const { state } = context;
+  const id = findFreeId(context, service.id);
   const version = getVersion(service, placement.version);
   const spec = toInstanceSpec(service, version, placement, id);
   if (!hasRoomForInstance(state, spec)) return;

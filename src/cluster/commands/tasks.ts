@@ -1,4 +1,4 @@
-import { onInstanceFinished } from './instances.js';
+import { onBeforeRolloutFinished, onInstanceFinished } from './instances.js';
 import {
   changeLinks,
   changeTask,
@@ -47,7 +47,7 @@ import { createTask } from '../../model/spec.js';
 import { checkSpace } from '../state/usage.js';
 import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
 import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
-import { isJob } from '../../model/kind.js';
+import { isBeforeRollout, isJob } from '../../model/kind.js';
 
 /** What a task takes over from the one that it replaces, or from its own life before a retry. */
 export interface CarriedOver {
@@ -382,7 +382,8 @@ export function endAttempt(
 /** Whether another attempt may follow. Losses and failures have separate budgets. */
 const hasBudget = (task: TaskEntry, outcome: AttemptOutcome): boolean =>
   outcome === 'lost'
-    ? task.options.maxAttempts > 1 && task.status.lostAttempts < task.options.maxLostAttempts
+    ? (task.options.maxAttempts > 1 || isBeforeRollout(task.options)) &&
+      task.status.lostAttempts < task.options.maxLostAttempts
     : task.status.attempt < attemptLimit(task);
 
 /** Whether the attempt before the latest one was lost, since the last manual retry. */
@@ -468,6 +469,7 @@ export function finishTask(
   removeEntry(state, task);
   state.schedules.onFinished(task);
   if (task.options.kind === 'instance') onInstanceFinished(context, task);
+  else if (isBeforeRollout(task.options)) onBeforeRolloutFinished(context, task);
   const next = state.uniqueKeys.release(task, state.nowMs);
   const { links } = task.own;
   state.graph.onFinished(task);

@@ -100,7 +100,7 @@ function Notices({ task }: PartProps) {
           This is a workflow or an array. <a href={linkTo(['workflows', task.id])}>See its tasks</a>
         </p>
       )}
-      {service !== undefined && (
+      {service !== undefined && task.kind === 'instance' && (
         <p class="task-notice">
           This is an instance of the service <a href={linkTo(['services', service])}>{service}</a>,
           which replaces instances that end.

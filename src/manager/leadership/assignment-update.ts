@@ -1,4 +1,4 @@
-import { getVersion, type Service, type Instance } from '../../model/service.js';
+import { getVersion, type RunConfig, type Service, type Instance } from '../../model/service.js';
 import type { Services } from '../../cluster/state/services/services.js';
 import { MAX_JSON_DEPTH } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -21,6 +21,11 @@ export function withContext(
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
   const limited = withRateLimits(assignment, spec, state.queues);
+  if (spec.options.serviceId !== null) {
+    const service = state.services.byId.get(spec.options.serviceId) as Service;
+    const version = service.versions.find(({ hold }) => hold?.taskId === spec.id);
+    return { ...limited, config: getRunConfig((version ?? getVersion(service)).template) };
+  }
   if (spec.own.links === null) return limited;
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
@@ -67,6 +72,12 @@ function withParents(
   return { ...placed, run: { ...run, env } };
 }
 
+/** For an instance, and for the `beforeRollout` task of its version. */
+const getRunConfig = ({ secretEnv, files }: RunConfig): RunConfig => ({
+  ...(secretEnv && { secretEnv }),
+  ...(files && { files }),
+});
+
 function withInstance(
   { devices: _withPorts, ...assignment }: Assignment,
   { id }: TaskSpec,
@@ -74,16 +85,14 @@ function withInstance(
 ): Assignment {
   const { serviceId, version, imageDigest } = services.instances.get(id) as Instance;
   const service = services.byId.get(serviceId) as Service;
-  const { task, ports, healthCheck, shutdownDelay, ...config } = getVersion(
-    service,
-    version,
-  ).template;
+  const { template } = getVersion(service, version);
+  const { task, ports, healthCheck, shutdownDelay } = template;
   const options = { ports, healthCheck, shutdownDelay };
   const { healthyDeadline } = service.update;
   return {
     ...assignment,
     ...(task.devices && { devices: task.devices }),
-    config,
+    config: getRunConfig(template),
     // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
     // during the delay. The worker needs the timeout without it.
     stopTimeout: assignment.stopTimeout - shutdownDelay,

@@ -54,7 +54,18 @@ export const CHECK_ROWS = {
   }),
 };
 
+export const BEFORE_ROLLOUT_ROWS = {
+  timeout: option(duration({ min: '1s', max: '7d' }), {
+    default: '1h',
+    description: 'How long it may run',
+  }),
+};
+
 export const SERVICE_ROWS = {
+  beforeRollout: option(object(BEFORE_ROLLOUT_ROWS), {
+    default: {},
+    description: 'A task that must succeed before a new version starts, such as a migration',
+  }),
   update: option(object(UPDATE_ROWS), { default: {}, description: 'How instances are replaced' }),
   healthCheck: option(object(CHECK_ROWS), {
     default: {},

@@ -16,6 +16,7 @@ import { ScheduleBodySchema } from './schedules.js';
 import { VARIABLE_PATTERN } from '../../model/options/run.js';
 import { Id, Label, Nullable, SecretName, closed } from './common.js';
 import {
+  BEFORE_ROLLOUT_ROWS,
   CHECK_ROWS,
   INSTANCE_ROWS,
   INSTANCE_RUN_ROWS,
@@ -127,6 +128,19 @@ export const ServiceDefinitionSchema = Optional(
         ...requestFields(CHECK_ROWS),
       },
       SERVICE_ROWS.healthCheck.description,
+    ),
+    dependsOn: Type.Unsafe<readonly string[]>(
+      Type.Array(Type.String({ pattern: SERVICE_ID_PATTERN }), {
+        maxItems: 32,
+        description: 'The services that must be healthy before a new version starts',
+      }),
+    ),
+    beforeRollout: Type.Object(
+      {
+        command: Words("Runs in place of the service's command, with its image and environment"),
+        ...requestFields(BEFORE_ROLLOUT_ROWS),
+      },
+      { ...closed, description: SERVICE_ROWS.beforeRollout.description },
     ),
     spreadBy: { ...Label, description: 'A label of nodes, such as zone' } as typeof Label,
     route: Type.Object(
@@ -275,12 +289,21 @@ const ServiceSummarySchema = Type.Object({
       Type.Object({
         ...FailureFields,
         instanceId: Nullable(
-          Type.String({ description: 'null if it has missed its progress deadline' }),
+          Type.String({
+            description:
+              'The instance or beforeRollout task; null if it has missed its progress deadline',
+          }),
         ),
         output: Type.String(),
       }),
     ),
   }),
+  held: Type.Optional(
+    Type.Literal(true, { description: 'The rollout waits for dependsOn or beforeRollout' }),
+  ),
+  beforeRolloutTaskId: Type.Optional(
+    Type.String({ description: 'The latest beforeRollout task, which may have been purged' }),
+  ),
   failureCount: Type.Integer(),
   createdAt: Type.Number(),
   revision: Type.Integer(),

@@ -289,7 +289,9 @@ const TaskLinksSchema = Type.Partial(
   Type.Object({
     dependsOn: Type.Array(DependencyViewSchema),
     workflowId: Type.String({ description: 'The workflow or array to which it belongs' }),
-    serviceId: Type.String({ description: 'The service of which it is an instance' }),
+    serviceId: Type.String({
+      description: 'The service of which it is an instance, or the beforeRollout task',
+    }),
     scheduleId: Type.String({ description: 'The schedule of which it is a run' }),
     canChange: Type.Boolean({
       description: 'For a workflow or array: whether the caller may cancel and retry it',

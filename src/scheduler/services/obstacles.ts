@@ -5,6 +5,7 @@ import {
   type ObservedInstance,
   observeAll,
 } from '../../cluster/queries/services.js';
+import { describeVersionHold } from '../../cluster/queries/version-holds.js';
 import { findHold } from '../../cluster/state/queues/holds.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
@@ -52,6 +53,8 @@ export function findObstacle(
   nowMs: number,
   all: readonly ObservedInstance[] = observeAll(state, service.id),
 ): string | null {
+  const hold = describeVersionHold(state, service);
+  if (hold !== null) return hold;
   const { replicas, version, queue, dataNodeIds, update } = service;
   const spec = toInstanceSpec(service, getVersion(service));
   const waiting = all.find(

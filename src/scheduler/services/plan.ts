@@ -37,6 +37,8 @@ export const PATIENCE_MS = 5000;
 export class Plan {
   readonly context: ServiceContext;
   readonly service: Service;
+  /** Whether a newer version is held. Then no healthy instance is stopped for an update. */
+  readonly isHeld: boolean;
   readonly version: ServiceVersion;
   readonly spec: TaskSpec;
   /** Without `silent`. */
@@ -59,10 +61,11 @@ export class Plan {
   minHealthy = 0;
   readonly #rooms = new Map<ServiceVersion, Room>();
 
-  constructor(context: ServiceContext, service: Service) {
+  constructor(context: ServiceContext, service: Service, isHeld = false) {
     const { state } = context;
     this.context = context;
     this.service = service;
+    this.isHeld = isHeld;
     this.version = getVersion(service);
     this.spec = toInstanceSpec(service, this.version);
     const observed = observeAll(state, service.id);
@@ -121,6 +124,7 @@ export class Plan {
   }
 
   stopOutdated(each: ObservedInstance): void {
+    if (this.isHeld && each.state === 'healthy' && !this.isMoving(each)) return;
     const update = `version ${this.service.version} replaces it`;
     this.stop(each, this.isMoving(each) ? `node ${each.nodeId} is draining` : update);
   }

@@ -1,6 +1,17 @@
 import type { ObservedInstance } from '../../cluster/queries/services.js';
+import {
+  findAwaitedService,
+  findBeforeRollout,
+  findHoldAction,
+} from '../../cluster/queries/version-holds.js';
 import { formatExactDuration } from '../../model/durations.js';
-import { isRollingOut, type Service, type ServiceStep } from '../../model/service.js';
+import {
+  asRunning,
+  getVersion,
+  isRollingOut,
+  type Service,
+  type ServiceStep,
+} from '../../model/service.js';
 import { planGlobal } from './global.js';
 import { findObstacle } from './obstacles.js';
 import { Plan } from './plan.js';
@@ -13,7 +24,47 @@ import type { ServiceContext } from './spread.js';
  * O(nodes) for a global service, an update or a start.
  */
 export function planService(context: ServiceContext, service: Service): ServiceStep | null {
-  const plan = new Plan(context, service);
+  const { hold } = getVersion(service);
+  const hasHoldAction = findHoldAction(context.state, service) !== null;
+  const step =
+    hold === undefined || service.isRemoving
+      ? planInstances(new Plan(context, service))
+      : planHeld(context, service, hasHoldAction);
+  return hasHoldAction ? { ...(step ?? NO_CHANGE), hasHoldAction } : step;
+}
+
+const NO_CHANGE: ServiceStep = {
+  stop: [],
+  minHealthy: 0,
+  forget: [],
+  start: [],
+  isDone: false,
+  hasServed: false,
+  failure: null,
+};
+
+/** Keeps the previous version running while the desired one is held. */
+function planHeld(context: ServiceContext, service: Service, isDue: boolean): ServiceStep | null {
+  if (!isDue && isHoldOverdue(context, service))
+    return { ...NO_CHANGE, failure: describeOverdue(context, service) };
+  const running = asRunning(service);
+  return running === service ? null : planInstances(new Plan(context, running, true));
+}
+
+/** The deadline does not run while the task does, or a rollout of a dependency. Both have their own. */
+function isHoldOverdue(context: ServiceContext, service: Service): boolean {
+  const { state, nowMs } = context;
+  if (service.rollout.state !== 'progressing' || !isPastDeadline(context, service)) return false;
+  const status = findBeforeRollout(state, service)?.status;
+  if (status === undefined)
+    return findAwaitedService(state, service)?.problem !== 'is being rolled out';
+  const waitedMs =
+    nowMs - (status.attempts.findLast((each) => each.outcome === 'lost')?.finishedAt ?? 0);
+  return status.state === 'pending' && waitedMs >= service.update.progressDeadline;
+}
+
+function planInstances(plan: Plan): ServiceStep | null {
+  const { context, service, isHeld } = plan;
   const { isRemoving, replicas, rollout, version, stableVersion, servedVersions } = service;
   const { all, silent, stops, forgotten, starts } = plan;
   for (const each of all)
@@ -25,7 +76,7 @@ export function planService(context: ServiceContext, service: Service): ServiceS
   if (isRemoving) {
     for (const each of [...plan.active(), ...silent])
       plan.stop(each, 'its service is being removed');
-    isDone = all.length + silent.length === 0;
+    isDone = all.length + silent.length === 0 && !findBeforeRollout(context.state, service);
   } else {
     const unhealthy = replaceUnhealthy(plan);
     const isAtGoal =
@@ -33,12 +84,14 @@ export function planService(context: ServiceContext, service: Service): ServiceS
     // A version that has never had an instance is unproven, and must not become the stable one.
     const hasRun = plan.live().length > 0 || stableVersion === version;
     isDone = isAtGoal && hasRun && rollout.state !== 'complete' && rollout.state !== 'rolledBack';
-    if (!isDone && isOverdue(plan)) {
+    if (isHeld) isDone = false;
+    else if (!isDone && isOverdue(plan)) {
       isDone = isNoWorse(plan);
       if (!isDone && rollout.state === 'progressing') failure = giveUp(plan);
     }
   }
   const hasServed =
+    !isHeld &&
     servedVersions.at(-1) !== version &&
     all.some((each) => plan.isCurrent(each) && plan.isAvailable(each));
   const changes = stops.size + forgotten.size + starts.length;
@@ -89,13 +142,22 @@ function replaceUnhealthy(plan: Plan): ObservedInstance | undefined {
   return next;
 }
 
+function isPastDeadline({ nowMs, outageEndedAt, pausedAt }: ServiceContext, service: Service) {
+  const { rollout, update, replicas } = service;
+  const since = Math.max(rollout.progressAt, outageEndedAt, pausedAt);
+  return isRollingOut(service) && replicas !== 0 && nowMs - since >= update.progressDeadline;
+}
+
+function describeOverdue({ state, nowMs }: ServiceContext, service: Service): string {
+  const obstacle = findObstacle(state, service, nowMs) ?? 'its instances do not stay healthy';
+  return `no progress for ${formatExactDuration(service.update.progressDeadline)}: ${obstacle}`;
+}
+
 /** The deadline does not run while an instance starts or stops, which has deadlines of its own. */
 function isOverdue(plan: Plan): boolean {
-  const { state, nowMs, outageEndedAt, pausedAt } = plan.context;
-  const { rollout, update, replicas } = plan.service;
-  const since = Math.max(rollout.progressAt, outageEndedAt, pausedAt);
-  if (!isRollingOut(plan.service) || replicas === 0 || nowMs - since < update.progressDeadline)
-    return false;
+  const { state } = plan.context;
+  const { update } = plan.service;
+  if (!isPastDeadline(plan.context, plan.service)) return false;
   return !plan.all.some((each) => {
     const { id, status, restarts } = each.instance;
     if (each.state === 'stopping') return state.tasks.get(id)?.status.stuckAt === 0;
@@ -117,10 +179,7 @@ function isNoWorse(plan: Plan): boolean {
 
 /** Returns why the rollout fails, or null if that must wait for the next step. */
 function giveUp(plan: Plan): string | null {
-  const { context, service } = plan;
-  const obstacle = findObstacle(context.state, service, context.nowMs);
-  const deadline = formatExactDuration(service.update.progressDeadline);
-  const reason = `no progress for ${deadline}: ${obstacle ?? 'its instances do not stay healthy'}`;
+  const reason = describeOverdue(plan.context, plan.service);
   plan.starts.length = 0;
   // Only the end of an instance that waits for a mount proves that it has never started.
   const waiting = plan.active().filter(({ instance }) => instance.status?.health === 'waiting');

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { observeAll, selectListed } from '../../../src/cluster/queries/services.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
-import { getVersion, type Service } from '../../../src/model/service.js';
+import { asRunning, getVersion, type Service } from '../../../src/model/service.js';
 import { fail } from '../failure.js';
 import { type Live, listLive } from './services.js';
 
@@ -80,9 +80,11 @@ export class RolloutChecker {
       this.#checkRollback(change);
       // Otherwise it is unknown which definition applied to the step.
       if (requests.length > 0 || before.service.version !== service.version) continue;
-      this.#checkGivenUp(change);
-      this.#checkUnhealthy(change);
-      this.#checkHopeless(change);
+      if (asRunning(before.service).version !== asRunning(service).version) continue;
+      const running = { ...change, after: { ...after, service: asRunning(service) } };
+      this.#checkGivenUp(running);
+      this.#checkUnhealthy(running);
+      this.#checkHopeless(running);
     }
     this.#stoppingNodes = new Set(
       [...state.nodes.values()].filter((node) => node.stopping).map(({ id }) => id),

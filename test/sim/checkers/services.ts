@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { CommandBatch } from '../../../src/model/command.js';
 import type { TaskId } from '../../../src/model/ids.js';
-import { getVersion, type Service } from '../../../src/model/service.js';
+import { asRunning, getVersion, type Service } from '../../../src/model/service.js';
 import { fail } from '../failure.js';
 
 export const isInstanceId = (id: string): boolean => id.startsWith('svc-');
@@ -74,8 +74,11 @@ export class ServiceChecker {
   batch({ commands }: CommandBatch, state: ClusterState): void {
     const last = this.#last;
     this.#last = new Map();
-    for (const [id, service] of state.services.byId) {
+    for (const [id, desired] of state.services.byId) {
+      const service = asRunning(desired);
       const live = listLive(state, id);
+      const early = live.find(({ version }) => getVersion(service, version).hold);
+      if (early) fail('order', `${early.id} exists although its version is held`);
       this.#last.set(id, { service, live });
       if (live.length > 1 && live.some(({ isExclusive }) => isExclusive))
         fail('maxSurge', `an exclusive instance is not alone: ${JSON.stringify(live)}`);

@@ -202,7 +202,7 @@ export class ServiceCluster {
         attempts.set(epoch, assignment);
         const isSlow = name === 'slow' || this.isDependencyDown;
         const health = name === 'locked' ? 'waiting' : isSlow ? 'starting' : 'healthy';
-        if (run.type === 'handler') items.push(running(taskId, epoch));
+        if (assignment.instance === undefined) items.push(running(taskId, epoch));
         else items.push(toHealth(worker, assignment, health, this.digest));
       }
       for (const { epoch } of line.stop) stopping.add(epoch);

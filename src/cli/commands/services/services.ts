@@ -75,7 +75,10 @@ export const command = (): Command =>
         .action((ids: string[], _: unknown, self: Command) => remove(ids, mergeFlags(self))),
     )
     .addCommand(
-      createClusterCommand('logs', 'Print the output of the instances, each line with its id.')
+      createClusterCommand(
+        'logs',
+        'Print the output of the instances and of beforeRollout, each line with its id.',
+      )
         .argument('<name>', 'the service')
         .option('-f, --follow', 'follow the output, also of new instances, until Ctrl-C')
         .option('-n, --tail <lines>', 'the last lines of each instance', '20')
@@ -152,11 +155,13 @@ function formatAddresses({ host, ports }: InstanceView): string {
 
 function formatService(service: ServiceView): string {
   const { id, state, mode, counts, version, versions, rollout, blocked, failures } = service;
+  const { beforeRolloutTaskId: taskId } = service;
   const rows: (readonly [string, string])[] = [
     ['service', id],
     ['state', `${state}: ${counts.healthy} of ${counts.desired} healthy (${mode})`],
     ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
     ...(blocked === null ? [] : [['blocked', blocked] as const]),
+    ...(taskId === undefined ? [] : [['beforeRollout', `quorate logs ${taskId}`] as const]),
     ...versions.flatMap((each) => [
       [
         `version ${each.number}`,
@@ -204,9 +209,10 @@ async function printLogs(client: Client, id: string, options: LogOptions): Promi
   const seen = new Set<string>();
   let { lines } = options;
   for (;;) {
-    const { instances } = await client.getService(id);
-    for (const { id: instance, state } of instances) {
-      if (seen.has(instance) || state === 'pending') continue;
+    const { instances, beforeRolloutTaskId } = await client.getService(id);
+    const started = instances.filter(({ state }) => state !== 'pending').map((each) => each.id);
+    for (const instance of [beforeRolloutTaskId, ...started]) {
+      if (instance === undefined || seen.has(instance)) continue;
       seen.add(instance);
       const printing = printInstanceLog(client, instance, { ...options, lines });
       if (options.follow)

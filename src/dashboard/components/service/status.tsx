@@ -21,10 +21,11 @@ export const Health = ({ of }: { readonly of: string }) => (
 );
 
 /** The latest rollout in a few words. */
-export function describeRollout({ rollout, version, blocked }: ServiceSummary): string {
+export function describeRollout({ rollout, version, blocked, held }: ServiceSummary): string {
+  const obstructed = held ? 'Waiting to roll out' : 'Stuck rolling out';
   const failed = `Version ${rollout.failure?.version ?? version} failed`;
   return {
-    progressing: `${blocked === null ? 'Rolling out' : 'Stuck rolling out'} version ${version}`,
+    progressing: `${blocked === null ? 'Rolling out' : obstructed} version ${version}`,
     complete: `Version ${version} is rolled out`,
     rollingBack: `${failed}, rolling back to version ${version}`,
     rolledBack: `${failed} and was rolled back`,

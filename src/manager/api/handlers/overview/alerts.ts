@@ -118,7 +118,7 @@ function computeServiceAlerts(services: readonly ServiceSummary[], at: number): 
 
 function findServiceAlert(service: ServiceSummary, at: number): Alert | null {
   const { id, state, counts, blocked, rollout } = service;
-  if (state === 'removing') return null;
+  if (state === 'removing' || service.held) return null;
   const { failure } = rollout;
   const about = `services/${id}`;
   const isShort = counts.healthy < counts.desired;

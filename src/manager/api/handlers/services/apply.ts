@@ -6,6 +6,7 @@ import {
   getInstanceLoad,
   isSame,
 } from '../../../../cluster/queries/services.js';
+import { hasFailedWhileHeld } from '../../../../cluster/queries/version-holds.js';
 import { scheduledTaskView } from '../../../../cluster/queries/views.js';
 import type { NodeLoad } from '../../../../cluster/state/entries.js';
 import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
@@ -37,6 +38,7 @@ import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
 import { parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService } from './definition.js';
+import { checkDependencies } from './dependencies.js';
 import { diff, diffServices, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
 import { describeRejection } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
@@ -97,9 +99,12 @@ export async function applyManifest(
     }
   }
   await add('queues', manifest.queues, (id, value) => planQueue(options, id, value, caller));
-  await add('services', manifest.services, (id, value) =>
-    planService(options, id, value, caller, loads),
-  );
+  const definitions = new Map(Object.entries(manifest.services ?? {}));
+  await add('services', manifest.services, (id, value) => {
+    const item = planService(options, id, value, caller, loads);
+    checkDependencies(replica.state, definitions, id, caller);
+    return item;
+  });
   await add('schedules', manifest.schedules, (id, value) =>
     planSchedule(options, { ...value, id }, caller, budget),
   );
@@ -308,7 +313,9 @@ function planService(
   const current = existing && getVersion(existing);
   const replacesInstances = current !== undefined && !isSame(current.template, parsed.template);
   const acceptsRollback = !replacesInstances && existing?.rollout.state === 'rolledBack';
-  const rollouts = acceptsRollback ? [{ rollout: 'rolledBack' }, { rollout: 'complete' }] : [];
+  const isRetry = !replacesInstances && existing !== undefined && hasFailedWhileHeld(existing);
+  const rollout = acceptsRollback ? 'complete' : isRetry && 'progressing';
+  const rollouts = rollout ? [{ rollout: existing?.rollout.state }, { rollout }] : [];
   const isNew = current === undefined || existing?.isRemoving;
   const fields = isNew
     ? diff(null, definition, SERVICE_SHAPE)

@@ -31,7 +31,12 @@ import {
 } from '../../../../model/options/service.js';
 import { CONTAINER_ROWS } from '../../../../model/options/run.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
-import { checkReferences, parseRunConfig, toConfigFields } from './run-config.js';
+import {
+  checkReferences,
+  omitPortVariables,
+  parseRunConfig,
+  toConfigFields,
+} from './run-config.js';
 
 /* Converts between the definition of a service in a request, and what is stored. */
 
@@ -69,16 +74,21 @@ export function parseService(
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
   const { config, ...variables } = parseRunConfig(definition);
   checkReferences(definition, ports);
-  const task = parseTask(replica, id, queue, { ...definition, ...variables }, caller);
+  const plain = { ...definition, ...variables };
+  const task = parseTask(replica, id, queue, plain, caller);
   const update = parseUpdate(definition, options.update, findSingleWriterData(task));
+  const dependsOn = [...new Set(definition.dependsOn)];
+  const { timeout } = options.beforeRollout ?? SERVICE_ROWS.beforeRollout.default;
+  const beforeRollout = parseBeforeRollout(replica, id, queue, plain, caller);
   return {
-    settings: { id, queue, replicas, spreadBy, update, route },
+    settings: { id, queue, replicas, spreadBy, update, route, dependsOn },
     template: {
       ...config,
       task,
       ports,
       healthCheck: parseHealthCheck(definition, options.healthCheck, ports),
       shutdownDelay: options.shutdownDelay ?? getDefaultDelayMs(definition),
+      ...(beforeRollout && { beforeRollout: { ...beforeRollout, timeout } }),
     },
   };
 }
@@ -322,6 +332,28 @@ function parseTask(
   };
 }
 
+/** It has what an instance has, except for what only one can hold, so that it runs beside them. */
+function parseBeforeRollout(
+  ...[replica, id, queue, definition, caller]: Parameters<typeof parseTask>
+): InstanceTemplate['task'] | undefined {
+  const { beforeRollout, mounts, volumes = [], devices: _, ...shared } = definition;
+  if (beforeRollout === undefined) return undefined;
+  const own = {
+    command: beforeRollout.command,
+    env: omitPortVariables(shared.env),
+    volumes: volumes.filter(({ readOnly }) => readOnly),
+    exclusive: true,
+    resources: { slots: 0 },
+    ...(mounts && { mounts: mounts.filter(({ readOnly }) => readOnly) }),
+  };
+  try {
+    return parseTask(replica, id, queue, { ...shared, ...own }, caller);
+  } catch (error) {
+    if (!(error instanceof QuorateError)) throw error;
+    throw fieldError(['beforeRollout', ...(error.path ?? [])], error.reason, 'body', error.code);
+  }
+}
+
 function toCheckDefinition(check: HealthCheck): ServiceDefinition['healthCheck'] {
   if (check.type === 'none') return { disable: true };
   const options = pick(check, Object.keys(CHECK_ROWS));
@@ -338,13 +370,16 @@ function toPortDefinition({ containerPort, ...rest }: Port): object | string {
   return Object.keys(port).length > 1 ? port : port.name;
 }
 
+const getCommand = ({ run }: InstanceTemplate['task']) =>
+  run.type === 'exec' ? run.argv : run.type === 'container' && run.command;
+
 const formatMemory = (mib: number): string =>
   mib > 0 && mib % 1024 === 0 ? `${mib / 1024}GiB` : `${mib}MiB`;
 
 /** The definition that gives this service, with its defaults spelled out. */
 export function toDefinition({ settings, template }: ParsedService): ServiceDefinition {
-  const { queue, replicas, spreadBy, update, route } = settings;
-  const { task, ports, healthCheck, shutdownDelay } = template;
+  const { queue, replicas, spreadBy, update, route, dependsOn } = settings;
+  const { task, ports, healthCheck, shutdownDelay, beforeRollout } = template;
   const { run, resources } = task;
   const fields = {
     ...(run.type === 'exec' && { command: run.argv }),
@@ -357,6 +392,11 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
     },
     ports: ports.length > 0 ? ports.map(toPortDefinition) : null,
     healthCheck: healthCheck && toCheckDefinition(healthCheck),
+    dependsOn: dependsOn?.length ? dependsOn : null,
+    beforeRollout: beforeRollout && {
+      command: getCommand(beforeRollout),
+      timeout: beforeRollout.timeout,
+    },
     spreadBy,
     update,
     shutdownDelay,

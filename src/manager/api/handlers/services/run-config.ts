@@ -64,9 +64,18 @@ function parseFiles({ files = [], image, mounts = [] }: ServiceDefinition): Inst
   return parsed.sort((a, b) => (a.target < b.target ? -1 : 1));
 }
 
+/** The variables that refer to no port of the instance. */
+export function omitPortVariables(env: ServiceDefinition['env'] = {}) {
+  const kept = new Map(Object.entries(env));
+  forEachReference({ env }, (name, [, variable]) => {
+    if (name.startsWith('ports.')) kept.delete(variable as string);
+  });
+  return Object.fromEntries(kept);
+}
+
 /** Calls `visit` for each reference in the fields that can have some. */
 function forEachReference(
-  { command, entrypoint, env, files, healthCheck }: ServiceDefinition,
+  { command, entrypoint, env, files, healthCheck, beforeRollout }: ServiceDefinition,
   visit: (name: string, path: FieldPath) => undefined,
 ): void {
   const walk = (value: unknown, path: FieldPath): void => {
@@ -76,12 +85,15 @@ function forEachReference(
     else for (const [key, each] of Object.entries(value ?? {})) walk(each, [...path, key]);
   };
   walk({ command, entrypoint, env, files, healthCheck: { command: healthCheck?.command } }, []);
+  walk(beforeRollout, ['beforeRollout']);
 }
 
 /** Throws for a reference that an instance could not resolve. */
 export function checkReferences(definition: ServiceDefinition, ports: readonly Port[]): void {
   const known = ['files.dir', ...ports.map(({ name }) => `ports.${name}`)];
   forEachReference(definition, (name, path) => {
+    if (path[0] === 'beforeRollout' && name.startsWith('ports.'))
+      throw fieldError(path, 'beforeRollout has no ports: remove the reference');
     if (known.includes(name)) return;
     throw fieldError(
       path,

@@ -42,7 +42,7 @@ export function toSummary(
   service: Service,
   all = observeAll(replica.state, service.id),
 ): ServiceSummary {
-  const { id, queue, version, rollout, failureCount, revision } = service;
+  const { id, queue, version, rollout, beforeRolloutTaskId, failureCount, revision } = service;
   const healthy = all.filter(({ state }) => state === 'healthy');
   const nowMs = replica.clusterMs();
   const unproven = healthy.filter((each) => !isAvailable(service, each, nowMs));
@@ -57,7 +57,9 @@ export function toSummary(
   const restarted = unproven.filter(({ instance }) => instance.restarts > 0).length;
   const wanted = service.replicas === null ? Math.max(1, counts.desired) : counts.desired;
   const isDegraded = counts.healthy - restarted < wanted || rollout.state === 'failed';
-  const isUpdating = isRollingOut(service) && counts.desired + counts.total > 0;
+  const { hold, template } = getVersion(service);
+  const hasWork = counts.desired + counts.total > 0 || Boolean(hold && template.beforeRollout);
+  const isUpdating = isRollingOut(service) && hasWork;
   const settled = isDegraded ? 'degraded' : 'ready';
   const { failure } = rollout;
   return {
@@ -74,6 +76,8 @@ export function toSummary(
       startedAt: toDate(replica, rollout.startedAt),
       failure: failure && failureView(replica, failure),
     },
+    ...(hold && isUpdating && { held: true }),
+    ...(beforeRolloutTaskId && { beforeRolloutTaskId }),
     failureCount,
     createdAt: toDate(replica, service.createdAt),
     revision,

@@ -1,7 +1,7 @@
 import { scopedKey } from '../src/cluster/state/unique-keys.js';
 import { isFree } from '../src/model/attempts.js';
 import { ungroupedTasks } from '../src/cluster/state/walk.js';
-import { FINISHED, NEW_STATUS, SHARED_OPTIONS, type Task } from '../src/model/model.js';
+import { placeOf, FINISHED, NEW_STATUS, SHARED_OPTIONS, type Task } from '../src/model/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
 import type { SchedulingClass } from '../src/cluster/state/entries.js';
 import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
@@ -541,8 +541,8 @@ function checkRequirement(schedulingClass: SchedulingClass): number {
         'the list of a level has its own',
         key,
       );
-      invariant(queued.queuedSeq > last, 'the list of a level is in order', key, last);
-      last = queued.queuedSeq;
+      invariant(placeOf(queued) > last, 'the list of a level is in order', key, last);
+      last = placeOf(queued);
       seen++;
       before = queued;
     }
@@ -588,7 +588,7 @@ function checkWalk(schedulingClass: SchedulingClass, expected: number): void {
     const inOrder =
       before === null ||
       task.options.priority < before.options.priority ||
-      (task.options.priority === before.options.priority && task.queuedSeq > before.queuedSeq);
+      (task.options.priority === before.options.priority && placeOf(task) > placeOf(before));
     invariant(inOrder, 'the walk is by priority, then by age', schedulingClass.key, task.id);
     before = task;
     steps++;

@@ -25,6 +25,7 @@ export function checkNamedQueues(state: ClusterState): void {
     checkQueue(state, queue, tasks.get(queue.name) as Task[]);
     if (queue.kind === 'job') checkReasons(state, queue, tasks.get(queue.name) as Task[]);
     bytes += QUEUE_BYTES;
+    for (const name in queue.settings.groupLimits) bytes += groupBytes(name);
     for (const schedulingClass of queue.classes) bytes += classBytes(schedulingClass);
     for (const { name, lanes } of queue.groups.values())
       bytes += groupBytes(name) + lanes.size * LANE_BYTES;

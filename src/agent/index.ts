@@ -50,7 +50,7 @@ export interface AgentOptions<HandlerMap extends Handlers = Handlers> {
 export interface Agent<HandlerMap extends Handlers = Handlers> {
   /** A client with the role admin. It closes with the agent. */
   readonly client: QuorateClient<HandlerMap>;
-  /** The worker that runs the handlers, for its events and counts. */
+  /** The worker that runs the handlers, for its events, counts, `pause` and `setSlots`. */
   readonly worker: Worker;
   /** The base URL of the API, for the `managers` of other clients and workers. */
   readonly address: string;

@@ -12,7 +12,8 @@ export function checkJsonInput(handler: string, input: unknown): void {
     );
 }
 
-function findNonJson(value: unknown, levels: number): { path: string; kind: string } | null {
+/** The first part of a value that JSON would change or lose, or null. */
+export function findNonJson(value: unknown, levels: number): { path: string; kind: string } | null {
   const kind = describeNonJson(value);
   if (kind !== null) return { path: '', kind };
   if (typeof value !== 'object' || value === null) return null;

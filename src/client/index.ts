@@ -25,6 +25,7 @@ export type { Verification } from '../protocol/schemas/managers.js';
 export type { VerifyOptions } from './verify.js';
 export type { Random } from '../random.js';
 export type {
+  CancelledTasks,
   ErrorGroupList,
   ErrorGroupRetry,
   FailureFilter,

@@ -27,12 +27,19 @@ export const isFree = (outcome: AttemptOutcome | null): boolean =>
 
 export const MAX_POSTPONE_MS = 365 * 86_400_000;
 
+/** A wait of `delay` milliseconds: for the task's whole queue or group, or else for the task. */
+export interface Postponement {
+  readonly delay: number;
+  readonly queue: boolean;
+  readonly group?: boolean;
+}
+
 /** What a worker can add to an outcome, about the next attempt. */
 export interface RetryHints {
   /** With `failed` or `released`: none of its code ran, and another node may accept it. */
   readonly rejected?: boolean;
-  /** With `released`: the task, or its whole queue, must wait for `delay` milliseconds. */
-  readonly postpone?: { readonly delay: number; readonly queue: boolean };
+  /** With `released`, or with `failed` in place of the backoff. */
+  readonly postpone?: Postponement;
   /**
    * For an exclusive attempt that has not succeeded. expired: it was stopped because its lease
    * could not be renewed, and counts as lost. held: its code may run until its lease ends.
@@ -43,6 +50,7 @@ export interface RetryHints {
 /** The hints alone, or null if there are none. */
 export function pickHints({ rejected, postpone, lease }: RetryHints): RetryHints | null {
   if (lease !== undefined) return { lease };
-  if (postpone !== undefined) return { postpone: { delay: postpone.delay, queue: postpone.queue } };
-  return rejected === true ? { rejected } : null;
+  if (postpone === undefined) return rejected === true ? { rejected } : null;
+  const { delay, queue, group } = postpone;
+  return { postpone: { delay, queue, ...(group === true && { group }) } };
 }

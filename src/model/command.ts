@@ -303,6 +303,7 @@ export type Outcome =
   /** The queue cannot become `ordered` while that many of its grouped tasks wait for others. */
   | { readonly code: 'orderConflict'; readonly queue: string; readonly waiting: number }
   | { readonly code: 'tooManyPauses' }
+  | { readonly code: 'tooManyGroupLimits'; readonly queue: string }
   | { readonly code: 'tooManyQueues'; readonly queue: string }
   | { readonly code: 'queueFull'; readonly queue: string; readonly maxPending: number }
   /** A `handlersOnly` command targets a task or schedule that runs a program or container. */

@@ -352,7 +352,11 @@ export type Attempt = Readonly<typeof NEW_ATTEMPT>;
 export interface Progress {
   readonly fraction: number | null;
   readonly message: string | null;
+  /** The JSON value that a handler has reported in place of a fraction. */
+  readonly data?: unknown;
 }
+/** The longest `data` of a progress, as JSON. Each change of it is a write to the log. */
+export const MAX_PROGRESS_BYTES = 16 << 10;
 
 /** How an exclusive attempt will end once its lease has run out. */
 export interface Revocation {
@@ -399,7 +403,11 @@ export const NEW_STATUS = {
   replacedBy: null as TaskId | null,
   /** It has the queuedSeq of the task that it replaced. */
   inheritsSeq: false,
-  /** The submitted values of the options that an update can change; null before any update. */
+  /** Its place among the waiting tasks since it was postponed, or 0. Read it with `placeOf`. */
+  postponedSeq: 0,
+  /** With `unique.maxWait`: when the first of the tasks that it has replaced was submitted, or 0. */
+  debouncedSince: 0 as ClusterTime,
+  /** The submitted values of the options that an update or `unique.maxWait` has changed, or null. */
   original: null as Pick<TaskSpecOptions, 'priority' | 'runAt' | 'delay'> | null,
   ...TASK_TIMES,
   /** Its index among finished tasks; 0 while it is unfinished. */
@@ -429,6 +437,10 @@ export interface Task extends TaskSpec {
 /** The revision of the last change of a task, which may be its submit. */
 export const revisionOf = ({ status, submitted }: Task): Revision =>
   status.revision || submitted.revision;
+
+/** A task's place among the waiting tasks of its priority. The lowest starts first. */
+export const placeOf = ({ status, queuedSeq }: Pick<Task, 'status' | 'queuedSeq'>): number =>
+  status.postponedSeq || queuedSeq;
 
 /** A unique key that stays taken after its task has finished. */
 export interface RetainedKey {
@@ -492,6 +504,8 @@ export const NODE_SPEC = {
   stopping: false,
   /** With `stopping`: its containers keep running, for the next worker process to adopt. */
   restarting: false,
+  /** The worker's own process has asked for no new tasks. Those that run stay. */
+  paused: false,
 };
 export type NodeSpec = typeof NODE_SPEC;
 

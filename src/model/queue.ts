@@ -50,6 +50,20 @@ export interface KeyedRateLimit extends RateLimit {
 export type StartLimits = QueueSettings['perGroup'];
 export const NO_LIMITS: StartLimits = QUEUE_SETTINGS.perGroup;
 
+/** The limits of a group: its own, and `perGroup` for those that it lacks. */
+export function getGroupLimits(
+  { perGroup, groupLimits }: QueueSettings,
+  group: string,
+): StartLimits {
+  // A group may be called `constructor`.
+  if (!Object.hasOwn(groupLimits, group)) return perGroup;
+  const { concurrency, rateLimit } = groupLimits[group] as StartLimits;
+  return {
+    concurrency: concurrency ?? perGroup.concurrency,
+    rateLimit: rateLimit ?? perGroup.rateLimit,
+  };
+}
+
 export type QueueDefaults = QueueSettings['defaults'];
 export type DefaultableOption = keyof QueueDefaults;
 const versionOf = (name: DefaultableOption): number => DEFAULTABLE_ROWS[name].since ?? 1;
@@ -65,7 +79,7 @@ export const isFull = (queue: {
 }): boolean => queue.counts.pending >= (queue.settings.maxPending ?? Number.POSITIVE_INFINITY);
 
 type Patch<Table> = { readonly [Name in keyof Table]?: Table[Name] | null };
-type Section = 'perGroup' | 'retention' | 'defaults';
+type Section = 'perGroup' | 'groupLimits' | 'retention' | 'defaults';
 /** Changes of settings. Sections are merged field by field, and null restores a default. */
 export type QueuePatch = Patch<
   Omit<QueueSettings, Section> & { [Name in Section]: Patch<QueueSettings[Name]> }
@@ -86,11 +100,13 @@ export interface QueueRecord {
   readonly bucket: RateBucket | null;
 }
 
-/** The stored part of a group with a rate limit. */
+/** The stored part of a group with a rate limit or a hold. */
 export interface GroupRecord {
   readonly queue: string;
   readonly name: string;
-  readonly bucket: RateBucket;
+  readonly bucket: RateBucket | null;
+  /** Missing if it has not been postponed. */
+  readonly heldUntil?: ClusterTime;
 }
 
 /** Why a task is pending. docs/queues.md explains each. */

@@ -24,6 +24,14 @@ export interface HandlerContext {
   readonly taskId: string;
   /** The name of the handler. */
   readonly handler: string;
+  /** The name of the task's queue. */
+  readonly queue: string;
+  /** The `group` that the task was submitted with, or an empty string. */
+  readonly group: string;
+  /** The `labels` of the task. */
+  readonly labels: { readonly [name: string]: string };
+  /** When the task was submitted, in milliseconds since 1970. A retry does not change it. */
+  readonly submittedAt: number;
   /** The `headers` that the task was submitted with. */
   readonly headers: { readonly [name: string]: string };
   /**
@@ -65,8 +73,15 @@ export interface HandlerContext {
   readonly results: <Value = unknown>() => Promise<DependencyResult<Value>[]>;
   /** The same for `for await`, with one page in memory at a time. */
   readonly streamResults: <Value = unknown>() => AsyncIterable<DependencyResult<Value>>;
-  /** Reports the progress: `fraction` from 0 to 1 or null, and a short message. */
-  readonly progress: (fraction: number | null, message?: string | null) => void;
+  /**
+   * Reports the progress, with a short message. A number is the `fraction` from 0 to 1. Any other
+   * JSON value of at most 16 KiB is its `data`. Throws a NonRetryableError with the code
+   * `invalidProgress` for a value that is larger, is not JSON, or contains a secret.
+   */
+  readonly progress: (
+    value: number | string | boolean | object | null,
+    message?: string | null,
+  ) => void;
   /**
    * Writes a line to the log of this attempt. `quorate logs -f ID` shows it at once, and the last
    * 64 KiB stay with the result.

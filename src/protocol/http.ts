@@ -139,7 +139,11 @@ const TaskQuerySchema = Type.Object(
         description: 'Only instances of this service. Implies the kind instance',
       }),
     ),
-    state: Type.Optional(TaskStateSchema),
+    state: Type.Optional(
+      Type.Enum([...TaskStateSchema.enum, 'unfinished'], {
+        description: 'unfinished: pending, assigned or running',
+      }),
+    ),
     pendingReason: Type.Optional(
       Type.Enum([...PENDING_FILTERS], {
         description:

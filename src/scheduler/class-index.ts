@@ -7,6 +7,7 @@ import { Branch, MaxTree, refresh } from './max-tree.js';
 import type { IndexedNode } from './node-group.js';
 import type { NodeIndex, Scope } from './node-index.js';
 import { takesOneSlot } from './packing.js';
+import { placeOf } from '../model/model.js';
 
 /** Values are negated, so a subtree's maxima give its smallest request and earliest parking. */
 type ClassValues = [minusCpuMillis: number, minusMemoryMiB: number, minusParkedAt: number];
@@ -111,7 +112,7 @@ export class ClassIndex {
     const task = firstUngrouped(schedulingClass);
     const lane = openLanes.first ?? null;
     const ranks: (TurnRank | null)[] = [
-      task && { priority: task.options.priority, turn: 0, queuedSeq: task.queuedSeq },
+      task && { priority: task.options.priority, turn: 0, queuedSeq: placeOf(task) },
       lane && { priority: lane.priority, turn: lane.turn, queuedSeq: lane.queuedSeq },
     ];
     ranks.forEach((rank, i) => {

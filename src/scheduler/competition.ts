@@ -1,9 +1,8 @@
 import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
 import { urgentFirst } from '../cluster/state/queues/groups.js';
 import { findQueueHold } from '../cluster/state/queues/holds.js';
-import { olderFirst } from '../cluster/state/queue.js';
 import { countBefore, firstUngrouped } from '../cluster/state/walk.js';
-import type { Task } from '../model/model.js';
+import { placeOf, type Task } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
 import type { Scope } from './node-index.js';
@@ -12,6 +11,8 @@ import { isJob } from '../model/kind.js';
 
 type Competitor = Explanation['competing'][number];
 const MAX_LISTED_QUEUES = 10;
+
+const submittedFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
 
 /**
  * The other jobs on `nodes`, which are those that could run the due job.
@@ -37,14 +38,14 @@ export function findCompetition(
       if (isJob(schedulingClass.options)) rowOf(schedulingClass.queue).running++;
   const competes = createOverlapTest(scheduler, nodes);
   const lanes = own.queueEntry.groups.get(group)?.lanes;
-  const goesFirst = own.queueEntry.settings.ordered ? olderFirst : urgentFirst;
+  const goesFirst = own.queueEntry.settings.ordered ? submittedFirst : urgentFirst;
   let position = 1;
   for (const other of state.queues.active) {
     if (!isJob(other.options)) continue;
     const isSameQueue = other.queue === own.queue;
     if (!isSameQueue && findQueueHold(state, other.queueEntry, nowMs) !== null) continue;
     if (other !== own && !competes(other)) continue;
-    if (isSameQueue && group === '') position += countBefore(other, priority, task.queuedSeq);
+    if (isSameQueue && group === '') position += countBefore(other, priority, placeOf(task));
     for (const each of lanes?.get(other)?.due.items ?? []) if (goesFirst(each, task)) position++;
     const isCounted = other === own && isInOpenList(scheduler, task, own);
     const pending = other.placeable - other.heldByGroup - Number(isCounted);

@@ -316,6 +316,8 @@ function describeLimit(
 ): string {
   const end = until === null ? '' : ` until ${time(until)}`;
   if (limit === 'postponed') return `A handler has postponed its queue${end}.`;
+  if (limit === 'groupPostponed')
+    return `A handler has postponed its group ${task.own.group}${end}.`;
   if (limit === 'ordered')
     return `Its group ${task.own.group} runs in order, and ${ahead === null ? 'another task' : `task ${ahead}`} must finish first.`;
   return `The limit ${limit} of queue ${queueOf(task)} holds it back${end}.`;
@@ -395,7 +397,7 @@ function advice(
     help.push(`Let tasks of ${queue} start again: quorate resume --queue ${queue}.`);
   const hold = findHold(state, position, nowMs);
   if (hold?.ahead) help.push(`Wait for task ${hold.ahead}, or cancel it.`);
-  else if (hold?.limit === 'postponed')
+  else if (hold?.limit === 'postponed' || hold?.limit === 'groupPostponed')
     help.push(`Wait, or end that now: quorate queues resume ${queue}.`);
   else if (hold?.limit)
     help.push(`Wait, or change ${hold.limit} with quorate queues set ${queue}.`);
@@ -463,6 +465,9 @@ function advice(
   const draining = verdicts.find(only('nodeDraining'));
   if (draining !== undefined)
     help.push(`Undrain node ${draining.node.id}: nothing else keeps the task from it.`);
+  const idle = verdicts.find(only('nodePaused'));
+  if (idle !== undefined)
+    help.push(`Call worker.resume() on node ${idle.node.id}: nothing else keeps the task from it.`);
   const lostNodes = verdicts.filter(only('nodeLost'));
   const lost = lostNodes.find((verdict) => !unknownSize(verdict)) ?? lostNodes[0];
   if (lost !== undefined)

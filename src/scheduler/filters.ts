@@ -22,6 +22,7 @@ export type ReasonCode =
   | 'nodeLost'
   | 'nodeNotConnected'
   | 'nodeDraining'
+  | 'nodePaused'
   | 'nodeDegraded'
   | 'nodeAvoided'
   | 'handlerBusy'
@@ -56,6 +57,7 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     state === 'lost'
       ? { code: 'nodeLost', detail: 'the node is lost: its worker does not respond' }
       : { code: 'nodeDraining', detail: 'the node is draining: it gets no new tasks' },
+  nodePaused: () => ({ code: 'nodePaused', detail: 'its worker is paused: it gets no new tasks' }),
   outOfScope: ({ queues }, needed) => ({
     code: 'outOfScope',
     detail: `its join token does not cover ${findOutOfScope(queues, needed)}`,

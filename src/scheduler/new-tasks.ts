@@ -1,10 +1,10 @@
 import type { Requirements } from '../cluster/state/entries.js';
 import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
-import type { Task, TaskSpec } from '../model/model.js';
+import { NEW_STATUS, placeOf, type Task, type TaskSpec } from '../model/model.js';
 
 /** The part of a pending task that a plan uses. */
-export type WaitingTask = TaskSpec & Pick<Task, 'queuedSeq'>;
+export type WaitingTask = TaskSpec & Pick<Task, 'status' | 'queuedSeq'>;
 
 export const toWaiting = (
   { id, run, input, options, own }: TaskSpec,
@@ -15,6 +15,7 @@ export const toWaiting = (
   input,
   options,
   own,
+  status: NEW_STATUS,
   queuedSeq,
 });
 
@@ -47,7 +48,7 @@ export function* inOrder(
   state: ClusterState,
   tasks: WaitingTask[],
 ): Generator<WaitingTask, void, undefined> {
-  tasks.sort((a, b) => b.options.priority - a.options.priority || a.queuedSeq - b.queuedSeq);
+  tasks.sort((a, b) => b.options.priority - a.options.priority || placeOf(a) - placeOf(b));
   for (const task of tasks)
     if (task.own.links !== null || state.tasks.get(task.id) === undefined) yield task;
 }

@@ -111,7 +111,8 @@ export class NodeIndex {
     isClosed: boolean,
     force: boolean,
   ): 'nothing' | 'slots' | 'anything' {
-    const isReady = node.state === 'ready' && this.#state.nodes.get(node.id) === node;
+    const isReady =
+      node.state === 'ready' && !node.paused && this.#state.nodes.get(node.id) === node;
     const known = this.#nodes.get(node);
     if (known !== undefined && (!isReady || known.session !== node.session)) this.#delete(known);
     if (!isReady) return 'nothing';

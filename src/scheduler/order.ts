@@ -21,8 +21,9 @@ import { countAllowed } from '../model/rate.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import { ungroupedTasks } from '../cluster/state/walk.js';
 import type { TaskId } from '../model/ids.js';
-import type { TaskSpec } from '../model/model.js';
+import { placeOf, type TaskSpec } from '../model/model.js';
 import {
+  getGroupLimits,
   NO_LIMITS,
   QUEUE_SETTINGS,
   type QueueSettings,
@@ -82,8 +83,9 @@ interface PassQueue extends Contender {
 /** Further groups whose rate limit has just opened wait until a batch has indexed them. */
 const MAX_EARLY_GROUPS = 64;
 
-const hasLimits = ({ concurrency, rateLimit, perGroup }: QueueSettings): boolean =>
-  (concurrency ?? rateLimit ?? perGroup.concurrency ?? perGroup.rateLimit) !== null;
+const hasLimits = ({ concurrency, rateLimit, perGroup, groupLimits }: QueueSettings): boolean =>
+  (concurrency ?? rateLimit ?? perGroup.concurrency ?? perGroup.rateLimit) !== null ||
+  Object.keys(groupLimits).length > 0;
 
 const streamFirst = (a: Stream, b: Stream): boolean => urgentFirst(a.task, b.task);
 const cursorFirst = (a: LaneCursor, b: LaneCursor): boolean => ranksFirst(a.lane, b.lane);
@@ -358,16 +360,19 @@ export class TaskOrder {
   #getGroup(queue: PassQueue, name: string, known?: GroupEntry): PassGroup {
     let group = queue.groups.get(name);
     if (group !== undefined) return group;
-    const { ordered, perGroup } = queue.settings;
+    const own = getGroupLimits(queue.settings, name);
     const entry = known ?? queue.entry?.groups.get(name);
     const change = sumChanges(this.#changes, queue.name, name);
     const member = name === '' ? queue.entry?.ungrouped : entry;
-    const limits = ordered ? { ...perGroup, concurrency: 1 } : perGroup;
+    const limits = queue.settings.ordered ? { ...own, concurrency: 1 } : own;
+    const isHeld = (entry?.heldUntil ?? 0) > this.#nowMs;
     group = {
       priority: 0,
       turn: (queue.turns.get(name) ?? member)?.turn ?? 0,
       queuedSeq: 0,
-      allowed: countAllowed(name === '' ? NO_LIMITS : limits, entry, change, this.#nowMs),
+      allowed: isHeld
+        ? 0
+        : countAllowed(name === '' ? NO_LIMITS : limits, entry, change, this.#nowMs),
       heapIndex: -1,
       streams: new Heap(streamFirst),
       succeeded: change.succeeded,
@@ -389,7 +394,7 @@ function rankGroup({ ready }: PassQueue, group: PassGroup): void {
     return;
   }
   group.priority = task.options.priority;
-  group.queuedSeq = task.queuedSeq;
+  group.queuedSeq = placeOf(task);
   ready.upsert(group, group.heapIndex);
 }
 

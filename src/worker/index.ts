@@ -32,7 +32,13 @@ export {
   type MiddlewareResult,
   withMiddleware,
 } from './executors/handler/middleware.js';
-export { NonRetryableError, PostponeError, SkipError } from './executors/errors.js';
+export {
+  type DelayOptions,
+  NonRetryableError,
+  PostponeError,
+  RetryAfterError,
+  SkipError,
+} from './executors/errors.js';
 export { type Isolation, ISOLATION_MODES } from './executors/exec/launcher.js';
 export type { Resources } from '../model/model.js';
 export type { WorkerCloseOptions, WorkerOptions } from './options.js';

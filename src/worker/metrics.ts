@@ -12,7 +12,7 @@ import type { WorkerSession } from './session.js';
 
 export interface WorkerMetricsOptions {
   readonly listen: Endpoint;
-  readonly slots: number;
+  readonly getSlots: () => number;
   readonly listHandlers: () => readonly string[];
   readonly attempts: Attempts;
   readonly logs: TaskLogs;
@@ -94,13 +94,13 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
 }
 
 function createPage(options: WorkerMetricsOptions): MetricsPage {
-  const { attempts, logs, session, slots, listHandlers } = options;
+  const { attempts, logs, session, getSlots, listHandlers } = options;
   const page = new MetricsPage(packageVersion());
   const { counter, gauge } = page;
   gauge('worker_registered', '1 while this worker is registered with a leader', () =>
     session.isRegistered ? 1 : 0,
   );
-  gauge('worker_slots', 'Tasks that this worker offers to run at once', () => slots);
+  gauge('worker_slots', 'Tasks that this worker offers to run at once', getSlots);
   gauge('worker_running', 'Attempts that run here', () => attempts.size);
   counter(
     'worker_attempts_total',

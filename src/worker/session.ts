@@ -26,6 +26,7 @@ export interface SessionOptions {
   readonly nodeId: string;
   readonly labels: { readonly [label: string]: string };
   readonly capacity: Resources;
+  readonly paused: boolean;
   readonly devices: { readonly [kind: string]: readonly string[] };
   /** Programs are held to the memory and CPU that they asked for. */
   readonly limits: boolean;
@@ -104,6 +105,9 @@ export class WorkerSession {
   #withoutCapacity = false;
   /** Called once zero capacity is registered and all earlier assignments have arrived. */
   #onLastAssignments: (() => void) | null = null;
+
+  /** The callers of `updateSpec` whose change has not been sent, and those whose change has. */
+  readonly #specWaiters = { unsent: [] as (() => void)[], sent: [] as (() => void)[] };
 
   constructor(options: SessionOptions) {
     this.#options = options;
@@ -194,8 +198,17 @@ export class WorkerSession {
     this.#endServing?.('changed');
   }
 
+  /** Like `reregister`. Resolves when the cluster has stored the node spec, or after close(). */
+  async updateSpec(): Promise<void> {
+    if (this.#closing.signal.aborted) return;
+    const stored = new Promise<void>((resolve) => this.#specWaiters.unsent.push(resolve));
+    this.reregister();
+    return stored;
+  }
+
   close(): void {
     this.#closing.abort();
+    for (const resolve of Object.values(this.#specWaiters).flat()) resolve();
     this.#endServing?.('lost');
   }
 
@@ -292,6 +305,7 @@ export class WorkerSession {
       incarnation,
       ...(metrics === null ? {} : { metrics }),
       ...(this.#leaving || this.#stopping ? { stopping: true } : {}),
+      ...(this.#options.paused ? { paused: true } : {}),
       ...(this.#restarting ? { restarting: true } : {}),
       held: [...held.values()],
       ...(this.#session === null ? {} : { session: this.#session }),
@@ -302,6 +316,7 @@ export class WorkerSession {
     const { nodeId } = this.#options;
     this.#withoutCapacity = this.#leaving;
     this.#specChanged = false;
+    this.#specWaiters.sent.push(...this.#specWaiters.unsent.splice(0));
     const body = this.#registration();
     // Start heartbeats now: the lease begins when the registration is committed, and under load the
     // response can take longer than the lease.
@@ -382,6 +397,7 @@ export class WorkerSession {
       kept: keptEpochs.size,
       stopped,
     });
+    for (const resolve of this.#specWaiters.sent.splice(0)) resolve();
     this.#options.onRegistered();
   }
 

@@ -66,6 +66,7 @@ const LAST_REPORT_MS = 2000;
 /** The grace period of attempts that do not count any more. */
 const ABANDON_GRACE_MS = 5000;
 const DEFAULT_SLOTS = 10;
+const MAX_SLOTS = 100_000;
 
 /** Serves one node: runs the tasks that the leader assigns to it, and reports how they end. */
 export class Worker {
@@ -86,7 +87,8 @@ export class Worker {
   readonly #logs: TaskLogs;
   readonly #attempts: Attempts;
   readonly #session: WorkerSession;
-  readonly #slots: number;
+  #capacity: Resources;
+  #paused = false;
   readonly #devices: Devices;
   readonly #claims: DeviceClaims;
   #secrets: Secrets | null = null;
@@ -218,17 +220,21 @@ export class Worker {
     this.failed = new Promise((resolve) => {
       this.#fail = resolve;
     });
-    const capacity = resolveCapacity(
+    this.#capacity = resolveCapacity(
       { ...(maxMemoryMiB === null ? null : { memoryMiB: maxMemoryMiB }), ...options.capacity },
       options.handlers instanceof URL ? getThreadCount(options) : DEFAULT_SLOTS,
     );
-    this.#slots = capacity.slots;
     this.#session = new WorkerSession({
       get nodeId() {
         return worker.#identity.nodeId;
       },
       labels: options.labels ?? {},
-      capacity,
+      get capacity() {
+        return worker.#capacity;
+      },
+      get paused() {
+        return worker.#paused;
+      },
       get devices() {
         return worker.#devices.allocatable;
       },
@@ -287,6 +293,51 @@ export class Worker {
   /** The node that this worker serves. Final when start() has resolved. */
   get nodeId(): string {
     return this.#identity.nodeId;
+  }
+
+  /**
+   * Takes no new tasks until `resume`. Those that were assigned before still run. Resolves when the
+   * cluster has stored the pause, which needs a leader; before `start()` and after `close()`, at once.
+   */
+  pause(): Promise<void> {
+    this.#paused = true;
+    return this.#updateSpec();
+  }
+
+  /** Ends a pause. Resolves like `pause`. */
+  resume(): Promise<void> {
+    this.#paused = false;
+    return this.#updateSpec();
+  }
+
+  /** Whether `pause` was called, and `resume` has not been since. */
+  get isPaused(): boolean {
+    return this.#paused;
+  }
+
+  /**
+   * Changes how many tasks run here at once. A lower number stops none. Handlers in threads are also
+   * limited by `threads`. Resolves like `pause`.
+   *
+   * @throws QuorateError invalidRequest unless `slots` is an integer from 1 to 100,000.
+   */
+  async setSlots(slots: number): Promise<void> {
+    if (!Number.isInteger(slots) || slots < 1 || slots > MAX_SLOTS)
+      throw new QuorateError(
+        'invalidRequest',
+        `slots: expected an integer from 1 to ${MAX_SLOTS}, got ${slots}. To take no tasks, call pause()`,
+      );
+    this.#capacity = { ...this.#capacity, slots };
+    return this.#updateSpec();
+  }
+
+  /** The slots that the worker offers. */
+  get slots(): number {
+    return this.#capacity.slots;
+  }
+
+  async #updateSpec(): Promise<void> {
+    if (this.#running !== null) await this.#session.updateSpec();
   }
 
   async #run(): Promise<void> {
@@ -376,11 +427,18 @@ export class Worker {
     const attempts = this.#attempts;
     const logs = this.#logs;
     const session = this.#session;
-    const slots = this.#slots;
+    const getSlots = () => this.slots;
     try {
       const { serveMetrics } = await import('./metrics.js');
       const listHandlers = () => this.#handlerCapabilities.handlers;
-      this.#metrics = await serveMetrics({ listen, attempts, logs, session, slots, listHandlers });
+      this.#metrics = await serveMetrics({
+        listen,
+        attempts,
+        logs,
+        session,
+        getSlots,
+        listHandlers,
+      });
       return true;
     } catch (error) {
       this.#fatal(error as Error);

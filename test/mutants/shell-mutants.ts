@@ -195,7 +195,7 @@ const cluster: readonly Mutant[] = [
     'returned-costs-a-try',
     'an attempt that its worker returned counts against the attempt limit',
     'src/cluster/commands/tasks.ts',
-    '    changeTask(context, task, { attempt: task.status.attempt - 1 });\n    retry(context, task, delayMs);',
+    '    changeTask(context, task, { attempt: task.status.attempt - 1 });\n    retry(context, task, delayMs ?? 0);',
     '    retry(context, task, 0);',
     unit('an attempt that its worker returns does not count and causes no backoff'),
     unit('random histories keep every guarantee'),

@@ -129,6 +129,7 @@ export class Draw {
           key: one('k1', 'k2'),
           onConflict: one('reject', 'ignore', 'replace', 'coalesce'),
           ...(this.flag() && { ttl: duration() }),
+          ...(this.#random.chance(0.2) && { maxWait: duration() }),
         }),
         labels: () => ({ team: one('red', 'blue') }),
         allowFailure: this.flag,
@@ -177,6 +178,7 @@ export class Draw {
       {
         ...limits,
         perGroup: () => this.some(limits, 0.5),
+        groupLimits: () => ({ [one('g1', 'g2')]: one(null, this.some(limits, 0.7)) }),
         ordered: this.flag,
         maxPending: () => one(3, 20, null),
         weight: () => one(1, 2),
@@ -233,6 +235,7 @@ export class Draw {
         ? one(
             running,
             { ...running, progress: { fraction: 0.5, message: null } },
+            { ...running, progress: { fraction: null, message: null, data: { done: one(1, 2) } } },
             { ...running, stuck: {} },
           )
         : { ...running, instance: { ...status, ports: { http: 80 } } };
@@ -248,6 +251,10 @@ export class Draw {
         { state: 'failed', ...one({ rejected: true }, { lease: one('expired', 'held') }, {}) },
         { state: one('timedOut', 'cancelled', 'released') },
         { state: 'released', postpone: { delay: one(0, 1000, 3000), queue: this.flag() } },
+        {
+          state: one('released', 'failed'),
+          postpone: { delay: one(0, 1000, 3000), queue: false, group: this.flag() },
+        },
       ),
     };
   }
@@ -393,6 +400,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
           capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: draw.one(2, 4, 8) },
           volumes: draw.disk(id),
           labels: { zone: draw.one('east', 'west') },
+          paused: scene.random.chance(0.1),
           capabilities: {
             programs: true,
             containers: true,

@@ -30,6 +30,24 @@ t.test('loading keeps an expired hold of a queue whose rate limit is still close
   await t.resolves(run.finish());
 });
 
+t.test('a postponed group stays so without tasks and settings, until its time', async (t) => {
+  const run = await Run.open(1);
+  const { cluster } = run;
+  const { leader } = cluster;
+  const { session } = await cluster.wait(cluster.register(leader, 'n1', { reads: false }));
+  run.watch('n1', session);
+  await cluster.wait(cluster.submit(leader, { id: 't1', group: 'g', maxAttempts: 1 }));
+  await cluster.until(() => run.attempts.has(1), 'the task is assigned');
+  const postpone = { delay: 2000, queue: false, group: true };
+  const items = [{ taskId: 't1', epoch: 1, state: 'failed', postpone }];
+  await cluster.wait(cluster.report(leader, 'n1', session, items));
+  await cluster.wait(cluster.submit(leader, { id: 't2', group: 'g' }));
+  await cluster.elapse(1500);
+  t.equal(run.attempts.has(2), false);
+  await cluster.until(() => run.attempts.has(2), 'the next task is assigned');
+  await t.resolves(run.finish());
+});
+
 t.test('expired tokens that a rejected createToken deletes are deleted on disk too', async (t) => {
   const run = await Run.open(1);
   const { cluster } = run;

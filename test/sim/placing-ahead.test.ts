@@ -83,6 +83,10 @@ function simulate(seed: number, groupedQueue?: string) {
       reported.add(task.status.epoch);
       const fails = groupedQueue === undefined && random.chance(0.1);
       const items = [item(task.id, task.status.epoch, fails ? 'failed' : 'succeeded')];
+      if (groupedQueue === undefined && random.chance(0.1)) {
+        const postpone = { delay: random.pick([0, 60]), queue: false, group: random.chance(0.5) };
+        items[0] = Object.assign(item(task.id, task.status.epoch, 'released'), { postpone });
+      }
       return { type: 'report', nodeId: node.id, session: node.session, items };
     }
     if (leader.state.counts.pending > 15) return { type: 'tick' };

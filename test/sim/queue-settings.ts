@@ -15,6 +15,7 @@ export function drawQueueSettings(random: SimRandom, haste = 1) {
   return {
     ...drawLimits(2),
     perGroup: drawLimits(1),
+    groupLimits: { x: drawLimits(2) },
     ordered: random.chance(0.4),
     weight: random.pick([0.5, 1, 3]),
   };

@@ -220,9 +220,15 @@ export class SimWorker {
     try {
       if (this.#fault === 'broken') throw plainError('this node is broken');
       if (this.#world.plan.clients > 0 && context.epoch % 23 === 0)
-        throw new PostponeError(100, { queue: context.epoch % 2 === 0 });
+        throw new PostponeError(100, {
+          queue: context.epoch % 3 === 0,
+          group: context.epoch % 3 === 1,
+        });
       if (input.ms > 500 / this.#world.plan.haste && this.#random.chance(0.5))
-        context.progress(0.5, `half of ${context.taskId}`);
+        context.progress(
+          context.epoch % 2 === 0 ? 0.5 : { epoch: context.epoch },
+          `half of ${context.taskId}`,
+        );
       if (input.fate === 'deadly') {
         await sleep(process.clock, input.ms);
         // As systemd does.

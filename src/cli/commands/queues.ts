@@ -76,7 +76,12 @@ export function command(): Command {
       ),
     )
     .addCommand(toggle('pause', 'Stop starting the tasks of a queue. Running tasks continue.'))
-    .addCommand(toggle('resume', 'Start the tasks of a paused or postponed queue again.'));
+    .addCommand(
+      toggle(
+        'resume',
+        'Start the tasks of a paused or postponed queue again, and of its postponed groups.',
+      ),
+    );
 }
 
 const subcommand = (

@@ -198,6 +198,7 @@ export function formatProgress(progress: NonNullable<TaskView['progress']>): str
   return [
     progress.fraction === null ? '' : `${Math.floor(progress.fraction * 100)}%`,
     sanitize(progress.message ?? ''),
+    sanitize(JSON.stringify(progress.data) ?? ''),
   ]
     .filter((part) => part !== '')
     .join(' ');
@@ -229,7 +230,7 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
     ],
     nodes.map((node) => [
       node.id,
-      `${colorizeState(node.state)}${node.degraded.length > 0 ? ', degraded' : ''}${(node.busyMs ?? 0) > 0 ? `, busy for ${formatDuration(node.busyMs ?? 0)}` : ''}`,
+      `${colorizeState(node.state)}${node.paused ? ', paused' : ''}${node.degraded.length > 0 ? ', degraded' : ''}${(node.busyMs ?? 0) > 0 ? `, busy for ${formatDuration(node.busyMs ?? 0)}` : ''}`,
       String(node.tasks),
       ...(anyFailures ? [formatCount(node.recentFailures ?? 0)] : []),
       `${node.used.slots}/${node.capacity.slots}`,

@@ -56,7 +56,8 @@ export abstract class QueueClient extends ServiceClient {
 
   /**
    * Starts tasks again, and returns the remaining pauses. A queue that was paused by name must be
-   * resumed by name. Needs the role operate.
+   * resumed by name. That also ends the postponements of the queue and its groups. Needs the role
+   * operate.
    */
   resume(queue?: string): Promise<PausesResponse> {
     return this.request('resume', { body: queue === undefined ? {} : { queue } });

@@ -58,6 +58,16 @@ export interface ErrorGroupRetry {
   readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
 }
 
+/** The result of `cancelTasks`. */
+export interface CancelledTasks {
+  /** How many tasks were cancelled, or are being stopped. Others had finished meanwhile. */
+  readonly cancelled: number;
+  /** The tasks that the token may see, but not cancel. */
+  readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
+}
+
+const MAX_CONCURRENT_CANCELS = 64;
+
 /** The methods of `Client` for tasks. */
 export abstract class TaskClient<
   Name extends string,
@@ -136,6 +146,16 @@ export abstract class TaskClient<
       { params: { id }, query: { ...options } },
       this.limitsFor(options.wait),
     );
+  }
+
+  /**
+   * The newest unfinished task with this unique key, or else the last finished one that is kept, or
+   * null. Keys belong to a queue, which by default has the name of the handler.
+   */
+  async getTaskByKey(queue: string, key: string): Promise<TaskView | null> {
+    const filter = requireValues('getTaskByKey', { queue, key });
+    const { tasks } = await this.listTasks({ ...filter, kind: 'all', order: 'newest', limit: 1 });
+    return tasks[0] ?? null;
   }
 
   /**
@@ -252,6 +272,40 @@ export abstract class TaskClient<
       if (task.state === 'cancelled') return task;
     }
     throw fromProblem(result.problem);
+  }
+
+  /**
+   * Cancels the unfinished tasks that match, with the options of `cancel`. It is not atomic: it
+   * searches first, and then cancels the pending tasks before the running ones.
+   *
+   * @throws QuorateError invalidRequest if the filter is empty or has an undefined field; for all
+   * tasks, use `{ state: 'unfinished' }`. After any other error, repeat the call to continue.
+   */
+  async cancelTasks(
+    filter: Omit<TaskFilter<Name>, 'order' | 'limit' | 'cursor' | 'consistency'>,
+    options: { readonly reason?: string; readonly force?: boolean } = {},
+  ): Promise<CancelledTasks> {
+    checkOptions('cancelTasks', options, { reason: true, force: true });
+    const query = { state: 'unfinished', ...requireValues('cancelTasks', filter) } as const;
+    const [pending, active] = [new Set<string>(), new Set<string>()];
+    // Newest first, so that a cancel does not let the next task of an ordered group start.
+    for await (const task of this.tasks({ ...query, order: 'newest', limit: 1000 }))
+      if (task.finishedAt === null) (task.state === 'pending' ? pending : active).add(task.id);
+    const result = { cancelled: 0, rejected: [] as CancelledTasks['rejected'][number][] };
+    const cancelOne = async (id: string): Promise<void> => {
+      try {
+        await this.cancel(id, options);
+        result.cancelled++;
+      } catch (error) {
+        if (!(error instanceof QuorateError)) throw error;
+        if (error.code === 'permissionDenied') result.rejected.push({ id, error });
+        else if (error.code !== 'taskFinished' && error.code !== 'taskNotFound') throw error;
+      }
+    };
+    for (const ids of [[...pending], [...active]])
+      for (let at = 0; at < ids.length; at += MAX_CONCURRENT_CANCELS)
+        await Promise.all(ids.slice(at, at + MAX_CONCURRENT_CANCELS).map(cancelOne));
+    return result;
   }
 
   /**
@@ -408,6 +462,14 @@ export abstract class TaskClient<
     const bytes = estimateBytes(prepared);
     this.#batcher.add({ task: prepared, bytes, awaitsResult, settle, fail });
   }
+}
+
+/** A query leaves out a field without a value, and would then select more tasks than were meant. */
+function requireValues<Filter extends object>(owner: string, filter: Filter): Filter {
+  const entries = Object.entries(filter ?? {});
+  const missing = entries.length === 0 ? 'the filter' : entries.find(([, is]) => is == null)?.[0];
+  if (missing === undefined) return filter;
+  throw new QuorateError('invalidRequest', `${owner}: ${missing} is empty: give it a value`);
 }
 
 /** Callers without TypeScript can pass anything. */

@@ -19,6 +19,7 @@ import {
 import { isCommandType } from './table.js';
 import { toBytes } from '../codec/payload.js';
 import type { Payload } from '../../model/payload.js';
+import type { Progress } from '../../model/model.js';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;
@@ -147,8 +148,8 @@ function packItem(item: ReportItem): unknown[] {
   if (item.stuck !== undefined) return [taskId, epoch, state, packResult(item.stuck)];
   if (item.instance !== undefined) return [taskId, epoch, state, null, null, item.instance];
   if (item.progress === null) return [taskId, epoch, state];
-  assertJson(item.progress.fraction, 'fraction');
-  return [taskId, epoch, state, item.progress.fraction, item.progress.message];
+  assertJson(item.progress, 'progress');
+  return [taskId, epoch, state, null, item.progress];
 }
 
 function unpackItem(packed: readonly unknown[]): ReportItem {
@@ -163,15 +164,7 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
     return { taskId, epoch, state, progress: null, instance: packed[5] as InstanceStatus };
   if (packed.length === 4)
     return { taskId, epoch, state, progress: null, stuck: unpackResult(packed[3]) };
-  return {
-    taskId,
-    epoch,
-    state,
-    progress:
-      packed.length === 3
-        ? null
-        : { fraction: packed[3] as number | null, message: packed[4] as string | null },
-  };
+  return { taskId, epoch, state, progress: (packed[4] ?? null) as Progress | null };
 }
 
 function unpackPairs(packed: readonly string[]): { taskId: TaskId; nodeId: NodeId }[] {

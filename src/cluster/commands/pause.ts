@@ -1,5 +1,6 @@
 import { ALL_TASKS } from '../state/queues/paused.js';
 import type { ApplyContext } from '../state/state.js';
+import { holdGroup } from '../state/queues/groups.js';
 import { markQueue } from '../state/queues/queue-table.js';
 import type { Outcome } from '../../model/command.js';
 
@@ -12,7 +13,9 @@ export function pause(context: ApplyContext, queue: string | null, shouldPause: 
   const { paused } = state;
   const name = queue ?? ALL_TASKS;
   const entry = state.queues.byName.get(name);
-  // A resume also ends the hold of a handler that postponed the queue.
+  // A resume also ends the holds of handlers that postponed the queue or its groups.
+  if (!shouldPause)
+    for (const group of entry?.groups.values() ?? []) holdGroup(state.queues, group, 0);
   if (!shouldPause && entry !== undefined && entry.heldUntil !== 0) {
     entry.heldUntil = 0;
     markQueue(state.queues, entry);

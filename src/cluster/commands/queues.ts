@@ -2,7 +2,14 @@ import { fromTemplate } from '../../model/workflow.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { Task } from '../../model/model.js';
 import { isHeld } from '../state/graph.js';
-import { NO_LIMITS, QUEUE_SETTINGS, queueOf, type QueueSettings } from '../../model/queue.js';
+import { MAX_GROUP_LIMITS } from '../../model/options/queue.js';
+import {
+  getGroupLimits,
+  NO_LIMITS,
+  QUEUE_SETTINGS,
+  queueOf,
+  type QueueSettings,
+} from '../../model/queue.js';
 import { sameFields } from '../codec/fields.js';
 import type { QueueEntry } from '../state/entries.js';
 import { setGroupBucket, touchGroup } from '../state/queues/groups.js';
@@ -13,7 +20,7 @@ import {
   markQueue,
 } from '../state/queues/queue-table.js';
 import { convertBucket } from '../../model/rate.js';
-import { QUEUE_BYTES } from '../state/sizes.js';
+import { groupLimitsBytes, QUEUE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { checkSpace } from '../state/usage.js';
 
@@ -30,12 +37,16 @@ export const resolveSettings = (
 export function checkQueueSettings(state: ClusterState, command: Upsert): Outcome | null {
   const { queues } = state;
   const { name } = command;
-  if (!queues.byName.has(name)) {
-    const error = checkQueueCount(queues, name) ?? checkSpace(state, QUEUE_BYTES);
-    if (error !== null) return error;
-  }
-  const isOrdering =
-    resolveSettings(state, command).ordered && !getQueueSettings(queues, name).ordered;
+  const [current, next] = [getQueueSettings(queues, name), resolveSettings(state, command)];
+  if (Object.keys(next.groupLimits).length > MAX_GROUP_LIMITS)
+    return { code: 'tooManyGroupLimits', queue: name };
+  const bytes =
+    (queues.byName.has(name) ? 0 : QUEUE_BYTES) +
+    groupLimitsBytes(next) -
+    groupLimitsBytes(current);
+  const error = checkQueueCount(queues, name) ?? (bytes > 0 ? checkSpace(state, bytes) : null);
+  if (error !== null) return error;
+  const isOrdering = next.ordered && !current.ordered;
   const waiting = isOrdering ? countWaitingInGroups(state, name) : 0;
   return waiting > 0 ? { code: 'orderConflict', queue: name, waiting } : null;
 }
@@ -73,16 +84,16 @@ export function resetQueue({ state, index }: ApplyContext, name: string): Outcom
 
 /** A field whose default is an object is a section, which is patched in turn. */
 function patch<Table extends object>(defaults: Table, current: Table, changes: object): Table {
-  const result = { ...current };
-  for (const [key, value] of Object.entries(changes)) {
-    const name = key as keyof Table;
-    const fallback = defaults[name];
-    if (value === null && fallback === undefined) delete result[name];
+  // A Map, because the name of a group may be that of an inherited property.
+  const result = new Map(Object.entries(current));
+  for (const [name, value] of Object.entries(changes)) {
+    const fallback = Object.hasOwn(defaults, name) ? defaults[name as keyof Table] : undefined;
+    if (value === null && fallback === undefined) result.delete(name);
     else if (value !== null && typeof fallback === 'object' && fallback !== null)
-      result[name] = patch(fallback, current[name] as typeof fallback, value);
-    else result[name] = value ?? fallback;
+      result.set(name, patch(fallback, result.get(name), value));
+    else result.set(name, value ?? fallback);
   }
-  return result;
+  return Object.fromEntries(result) as Table;
 }
 
 function setSettings(
@@ -90,14 +101,20 @@ function setSettings(
   queue: QueueEntry,
   next: QueueSettings,
 ): void {
-  const { rateLimit, perGroup, ordered } = queue.settings;
+  const before = queue.settings;
+  const { rateLimit, perGroup, groupLimits, ordered } = before;
   queue.settings = next;
+  queues.bytes += groupLimitsBytes(next) - groupLimitsBytes(before);
   queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs);
   markQueue(queues, queue);
-  if (ordered === next.ordered && sameFields(NO_LIMITS, perGroup, next.perGroup)) return;
-  for (const group of queue.groups.values()) {
-    const bucket = convertBucket(group.bucket, perGroup.rateLimit, next.perGroup.rateLimit, nowMs);
-    setGroupBucket(queues, group, bucket);
+  const affectsAll = ordered !== next.ordered || !sameFields(NO_LIMITS, perGroup, next.perGroup);
+  const named = Object.keys({ ...groupLimits, ...next.groupLimits });
+  for (const name of affectsAll ? queue.groups.keys() : named) {
+    const group = queue.groups.get(name);
+    if (group === undefined) continue;
+    const from = getGroupLimits(before, name).rateLimit;
+    const to = getGroupLimits(next, name).rateLimit;
+    setGroupBucket(queues, group, convertBucket(group.bucket, from, to, nowMs));
     touchGroup(queues, group);
   }
 }

@@ -2,9 +2,11 @@ import { isJob } from '../../model/kind.js';
 import { onInstanceReleased, reportInstance } from './instances.js';
 import { changeTask } from '../state/change-task.js';
 import { hasUntriedNode, variantOf } from '../queries/avoid.js';
+import { holdGroup } from '../state/queues/groups.js';
+import { sameJson } from '../codec/json.js';
 import { holdQueue } from '../state/queues/queue-table.js';
 import { withStatus } from '../../model/spec.js';
-import { getStopCause } from '../../model/attempts.js';
+import { getStopCause, type Postponement } from '../../model/attempts.js';
 import { recordFailure, recordSuccess } from './health.js';
 import type { Outcome, ReportDecision, ReportItem, ReportVerdict } from '../../model/command.js';
 import { findFinished } from '../state/finished.js';
@@ -126,7 +128,7 @@ function applyFailure(
   context: ApplyContext,
   node: NodeEntry,
   task: TaskEntry,
-  { state, result, rejected }: FinalItem,
+  { state, result, rejected, postpone }: FinalItem,
 ): void {
   const wasStopped = state === 'cancelled' || (getStopCause(task) ?? 'timeout') !== 'timeout';
   const skip = state === 'failed' && !wasStopped ? toSkip(task, result) : null;
@@ -142,7 +144,25 @@ function applyFailure(
     !wasStopped &&
     (rejected === true || (blamesNode && task.options.maxAttempts > 1)) &&
     addRejection(context, task, { nodeId: node.id, variant: rejected ? variantOf(node) : null });
-  endAttempt(context, task, moves ? 'rejected' : state, formatReason(result), result, isFinal);
+  const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
+  const outcome = moves ? 'rejected' : state;
+  endAttempt(context, task, outcome, formatReason(result), result, isFinal, delayMs);
+}
+
+/**
+ * Holds the task's queue or group, if its handler asks for that. Returns the task's own delay. Under
+ * a hold it needs none, so `resume` frees it too.
+ */
+function applyDelay(
+  { state: { queues, nowMs } }: ApplyContext,
+  { schedulingClass, lane }: TaskEntry,
+  { delay, queue, group }: Postponement,
+): number {
+  if (queue) holdQueue(queues, schedulingClass.queueEntry, nowMs + delay);
+  else if (group && lane !== null)
+    holdGroup(queues, lane.group, Math.max(lane.group.heldUntil, nowMs + delay));
+  else return delay;
+  return 0;
 }
 
 /** The result with the code `skipped`, if its error or exit code asks for a skip; else null. */
@@ -179,21 +199,14 @@ function applyRelease(
   task: TaskEntry,
   { result, postpone, rejected }: FinalItem,
 ): void {
-  const { queues, nowMs } = context.state;
   if (task.options.kind === 'instance' && !rejected) onInstanceReleased(context, task);
   // A postponed instance would keep its service below strength, so it is only released.
   if (postpone !== undefined && isJob(task.options)) {
-    if (postpone.queue) holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);
-    // If the whole queue is postponed, the task needs no delay of its own: `resume` frees it too.
-    endAttempt(
-      context,
-      task,
-      'postponed',
-      formatReason(result),
-      result,
-      false,
-      postpone.queue ? 0 : postpone.delay,
-    );
+    const delayMs = applyDelay(context, task, postpone);
+    // Unless a hold makes the others wait too, it goes behind them. It may be waiting for their work.
+    if (delayMs === postpone.delay)
+      changeTask(context, task, { postponedSeq: ++context.state.queuedSeq });
+    endAttempt(context, task, 'postponed', formatReason(result), result, false, delayMs);
   } else if (task.status.evicted) {
     const reason = `the drain deadline of node ${task.status.nodeId} passed`;
     endAttempt(context, task, task.options.maxAttempts > 1 ? 'released' : 'lost', reason, {
@@ -216,11 +229,8 @@ function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress 
       stopTimeout: task.options.stopTimeout,
     });
   }
-  if (progress === null) return;
-  const { fraction, message } = progress;
-  const known = task.status.progress;
-  if (known !== null && fraction === known.fraction && message === known.message) return;
-  changeTask(context, task, { progress: { fraction, message } });
+  if (progress === null || sameJson(progress as never, task.status.progress as never)) return;
+  changeTask(context, task, { progress });
   events.push({ type: 'progressed', taskId: task.id });
 }
 

@@ -18,7 +18,7 @@ import { digestSpec } from './purge.js';
 import { workflowOf } from '../../model/workflow.js';
 import { planLinkedTasks } from './links.js';
 import { expandIfOrdered } from './workflows.js';
-import { checkRival, findRival, replaceRival } from './unique-keys.js';
+import { addInPlaceOf, checkRival, findRival } from './unique-keys.js';
 
 export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
   const { state, index } = context;
@@ -60,7 +60,7 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
   const makesRoom = rival?.state === 'pending' && spaceError?.code === 'queueFull';
   const refusal = (rival && checkRival(spec, rival)) ?? (makesRoom ? null : spaceError);
   if (refusal !== null) return refusal;
-  addTask(context, spec, rival && replaceRival(context, spec, rival));
+  addInPlaceOf(context, spec, rival);
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
 }
 
@@ -72,12 +72,12 @@ function submitLinked(context: ApplyContext, requested: TaskSpec): Outcome {
   if (refusal !== null) return refusal;
   const specs = planLinkedTasks(context, requested, (spec) => checkDeadlines(context, spec));
   if ('code' in specs) return specs;
-  // Members look at their keys later.
-  const carried = rival && replaceRival(context, requested, rival);
   for (const spec of specs) {
     const workflow = workflowOf(spec);
     if (workflow !== undefined) state.graph.openWorkflow(spec.id, workflow, null);
-    addTask(context, spec, spec.id === requested.id ? carried : null);
+    // Members look at their keys later.
+    if (spec.id === requested.id) addInPlaceOf(context, spec, rival);
+    else addTask(context, spec, null);
     if (workflow !== undefined) expandIfOrdered(context, spec.id);
   }
   return { code: 'submitted', taskId: requested.id, state: 'pending', revision: index };

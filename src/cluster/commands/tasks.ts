@@ -318,7 +318,7 @@ export function expireLease(context: ApplyContext, id: TaskId, expectedEpoch: Ep
 /**
  * Ends the current attempt, and decides what that costs the task (docs/decisions/attempts.md). A success
  * counts even if a cancel was requested meanwhile, but not after the deadline. `last` forbids
- * another attempt after one that counts, and `delayMs` follows one that does not.
+ * another attempt after one that counts, and `delayMs` replaces the backoff.
  */
 export function endAttempt(
   context: ApplyContext,
@@ -327,7 +327,7 @@ export function endAttempt(
   reason: string | null,
   reported: AttemptResult | null,
   last = false,
-  delayMs = 0,
+  delayMs: number | null = null,
 ): void {
   const { state } = context;
   const result = reported ?? task.status.result;
@@ -369,14 +369,17 @@ export function endAttempt(
     finishTask(context, task, 'failed', result && { ...result, error: null, errors: [] }, why);
   else if (isFree(outcome)) {
     changeTask(context, task, { attempt: task.status.attempt - 1 });
-    retry(context, task, delayMs);
+    retry(context, task, delayMs ?? 0);
   } else if (last || !hasBudget(task, outcome)) finishTask(context, task, 'failed', result, why);
   else if (outcome === 'lost') {
     changeTask(context, task, { lostAttempts: task.status.lostAttempts + 1 });
     // Back off after repeated losses, or two workers that keep taking one node from each other
     // would quickly use up the task's budget of lost attempts.
     retry(context, task, wasLostBefore(task) ? computeBackoff(task, task.status.lostAttempts) : 0);
-  } else retry(context, task, computeBackoff(task, task.status.attempt - task.status.lostAttempts));
+  } else {
+    const failures = task.status.attempt - task.status.lostAttempts;
+    retry(context, task, delayMs ?? computeBackoff(task, failures));
+  }
 }
 
 /** Whether another attempt may follow. Losses and failures have separate budgets. */

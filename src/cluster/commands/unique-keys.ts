@@ -8,7 +8,8 @@ import { sameJson } from '../codec/json.js';
 import { changeTask, findEnded } from '../state/change-task.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { scopedKey } from '../state/unique-keys.js';
-import { cancel, type CarriedOver } from './tasks.js';
+import { withOptions } from '../../model/spec.js';
+import { addTask, cancel, type CarriedOver } from './tasks.js';
 
 /* What happens when a unique key is taken: at a submit, or when a member of a workflow is ready. */
 
@@ -88,6 +89,29 @@ export function replaceRival(
   if (isCoalesced && !isWorkflow && spec.own.group === '')
     return { status: { backoffUntil, inheritsSeq: true }, queuedSeq: task.queuedSeq };
   return backoffUntil === 0 ? null : { status: { backoffUntil } };
+}
+
+/**
+ * Replaces the rival, if there is one, and adds the task. `unique.maxWait` shortens its delay, as an
+ * update would.
+ */
+export function addInPlaceOf(context: ApplyContext, spec: TaskSpec, rival: Rival | null): void {
+  const carried = rival && replaceRival(context, spec, rival);
+  const { unique, runAt, delay } = spec.own;
+  if (!unique?.maxWait) {
+    addTask(context, spec, carried);
+    return;
+  }
+  const now = context.submitted.at;
+  // A task that has begun to run has ended the wait of those before it.
+  const waiting = rival?.task?.status.attempts.length === 0 ? rival.task : null;
+  const debouncedSince = waiting?.status.debouncedSince || (waiting?.submitted.at ?? now);
+  const remainingMs = Math.max(0, debouncedSince + unique.maxWait - now);
+  const original = { priority: spec.options.priority, runAt, delay };
+  addTask(context, withOptions(spec, { delay: Math.min(delay, remainingMs) }), {
+    ...carried,
+    status: { ...carried?.status, debouncedSince, original },
+  });
 }
 
 export function replace(context: ApplyContext, task: TaskEntry, replacedBy: TaskId): void {

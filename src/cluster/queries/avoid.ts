@@ -154,7 +154,8 @@ function getCandidates({ nodes, health }: ClusterState, task: Requirements): Set
   if (candidates === undefined) {
     candidates = { requirements, groups: new Map() };
     for (const node of nodes.values())
-      if (node.state === 'ready' && isSuitable(node, requirements)) addCandidate(candidates, node);
+      if (node.state === 'ready' && !node.paused && isSuitable(node, requirements))
+        addCandidate(candidates, node);
     if (health.candidates.size >= MAX_CACHED_REQUIREMENTS) health.candidates.clear();
     health.candidates.set(key, candidates);
   }

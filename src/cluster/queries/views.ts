@@ -68,7 +68,14 @@ export const resultView = (
 
 type StatusView = Omit<
   TaskStatus,
-  'finishedSeq' | 'original' | 'inheritsSeq' | 'revision' | 'attempts' | 'result'
+  | 'finishedSeq'
+  | 'original'
+  | 'inheritsSeq'
+  | 'postponedSeq'
+  | 'debouncedSince'
+  | 'revision'
+  | 'attempts'
+  | 'result'
 >;
 export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   id: string;
@@ -91,6 +98,8 @@ const {
   finishedSeq: _,
   original: _original,
   inheritsSeq: _inheritsSeq,
+  postponedSeq: _postponedSeq,
+  debouncedSince: _debouncedSince,
   revision: _revision,
   attempts: _attempts,
   result: _result,

@@ -8,7 +8,7 @@ import { createTask } from '../../model/spec.js';
 import { createEntry } from './change-task.js';
 import { createNodeEntry } from './entries.js';
 import { restoreFinished, takeFinished } from './finished.js';
-import { getOrCreateGroup, toGroupId } from './queues/groups.js';
+import { getOrCreateGroup, toGroupId, toGroupRecord } from './queues/groups.js';
 import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/queue-table.js';
 import { addUsage } from './fit.js';
 import { addLabels } from './labels.js';
@@ -16,7 +16,7 @@ import type { ClusterState, TaskEntry } from './state.js';
 import { FinishedPack } from './finished-pack.js';
 import { type EarlyEnd, toEarlyEnd } from './graph.js';
 import { enqueueUnlessBlocked, settleLinkedTasks, type KeyHistory } from './unique-keys.js';
-import { nodeBytes } from './sizes.js';
+import { groupLimitsBytes, nodeBytes } from './sizes.js';
 import type { NodeOwner } from '../../model/access.js';
 import { DEFAULT_SETTINGS } from '../../model/settings.js';
 import { type QueueRecord, type GroupRecord, QUEUE_SETTINGS } from '../../model/queue.js';
@@ -172,6 +172,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     load({ queues }, { name, settings, ...fields }) {
       const queue = Object.assign(getOrCreateQueue(queues, name), fields);
       if (settings !== null) queue.settings = pickFields(queue.settings, settings);
+      queues.bytes += groupLimitsBytes(queue.settings);
       queues.touched.add(queue);
     },
     logical: ({ settings, ...queue }) => [
@@ -184,11 +185,13 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     dirty: ({ queues }) => queues.dirtyGroups,
     *entries({ queues }) {
       for (const [queue, { groups }] of queues.byName)
-        for (const { name, bucket } of groups.values())
-          if (bucket !== null) yield [toGroupId(queue, name), { queue, name, bucket }];
+        for (const group of groups.values()) {
+          const record = toGroupRecord(group);
+          if (record !== null) yield [toGroupId(queue, group.name), record];
+        }
     },
-    load({ queues }, { queue, name, bucket }) {
-      getOrCreateGroup(queues, getOrCreateQueue(queues, queue), name).bucket = bucket;
+    load({ queues }, { queue, name, ...fields }) {
+      Object.assign(getOrCreateGroup(queues, getOrCreateQueue(queues, queue), name), fields);
     },
   }),
   collection<Schedule>({

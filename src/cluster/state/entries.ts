@@ -147,7 +147,7 @@ export interface Queues {
   /** Closed until `wakeAt` by a rate limit or a hold. */
   readonly throttled: Heap<QueueEntry>;
   readonly throttledGroups: Heap<GroupEntry>;
-  /** Groups without tasks. Each is dropped at `wakeAt`, when its rate limit has recovered. */
+  /** Groups without tasks. Each is dropped at `wakeAt`, when its hold and rate limit are over. */
   readonly idleGroups: Heap<GroupEntry>;
   /** Records to write or, with null, to delete: queues by name, groups by record key. */
   readonly dirty: Map<string, QueueRecord | null>;
@@ -190,6 +190,8 @@ interface LimitedEntry {
   /** Its attempts that are on nodes. */
   active: number;
   bucket: RateBucket | null;
+  /** No task starts before this time; 0 if it is not postponed. */
+  heldUntil: ClusterTime;
   wakeAt: ClusterTime;
   heapIndex: number;
 }
@@ -199,8 +201,6 @@ export interface QueueEntry extends LimitedEntry {
   readonly kind: TaskKind;
   /** The object QUEUE_SETTINGS itself if the queue has none of its own. */
   settings: QueueSettings;
-  /** No task starts before this time; 0 if the queue is not postponed. */
-  heldUntil: ClusterTime;
   /** The slots of its active attempts. */
   slots: number;
   /** `Queues.turn` at its last start. The lowest goes first. */
@@ -242,6 +242,7 @@ export interface GroupEntry extends LimitedEntry, GroupTurn {
 export interface TurnRank {
   priority: number;
   turn: number;
+  /** The task's `placeOf`. */
   queuedSeq: number;
 }
 

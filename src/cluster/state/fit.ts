@@ -216,6 +216,7 @@ interface NodeCheck {
  */
 export const NODE_CHECKS = [
   { code: 'nodeNotReady', kind: 'state', fails: (node) => node.state !== 'ready' },
+  { code: 'nodePaused', kind: 'state', fails: (node) => node.paused },
   {
     code: 'outOfScope',
     kind: 'spec',

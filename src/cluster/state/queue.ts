@@ -13,6 +13,7 @@ import type {
 import {
   PLACEMENT_OPTIONS,
   type PlacementOptions,
+  placeOf,
   type Task,
   WORKFLOW_RUN,
 } from '../../model/model.js';
@@ -25,7 +26,7 @@ import { Heap, setHeapIndex } from './heap.js';
 import { StickyMap } from './sticky-map.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
 
-export const olderFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
+export const olderFirst = (a: Task, b: Task): boolean => placeOf(a) < placeOf(b);
 const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>
   dueAt(a) < dueAt(b) || (dueAt(a) === dueAt(b) && a.queuedSeq < b.queuedSeq);
 
@@ -202,7 +203,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
   }
   const queue = getOrCreatePriorityQueue(schedulingClass, task.options.priority);
   const { last } = queue;
-  if (last !== null && last.queuedSeq > task.queuedSeq) {
+  if (last !== null && olderFirst(task, last)) {
     task.queued = 'requeued';
     queue.requeued.push(task);
   } else {

@@ -21,6 +21,7 @@ import type { ScheduleSpec } from '../../model/schedule.js';
 import { payloadBytes, recordBytes } from '../codec/payload.js';
 import type { TaskId } from '../../model/ids.js';
 import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
+import type { QueueSettings } from '../../model/queue.js';
 
 /*
  * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
@@ -44,7 +45,7 @@ const FRAME_BYTES = 128;
 const PRIORITY_BYTES = 192;
 const DEADLINE_BYTES = 192;
 const SCHEDULING_CLASS_BYTES = 1024;
-/** The size of a queue, including its settings, whose size is bounded. */
+/** The size of a queue, including its settings, except for `groupLimits`. */
 export const QUEUE_BYTES = 2048;
 export const LANE_BYTES = 384;
 const GROUP_BYTES = 512;
@@ -201,6 +202,9 @@ export function expandedPayloadBytes(spec: TaskSpec): number {
 
 export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name);
 
+export const groupLimitsBytes = ({ groupLimits }: QueueSettings): number =>
+  Object.keys(groupLimits).reduce((bytes, name) => bytes + groupBytes(name), 0);
+
 /** A task has no status of its own before its first change. Its final result is only on disk. */
 export function statusBytes(status: TaskStatus): number {
   if (status === NEW_STATUS) return 0;
@@ -208,7 +212,8 @@ export function statusBytes(status: TaskStatus): number {
   let bytes = STATUS_BYTES + rejections.length * ENTRY_BYTES + valueBytes(replacedBy);
   for (const { nodeId, reason, errors } of attempts)
     bytes += ATTEMPT_BYTES + nodeId.length + valueBytes(reason) + errorsBytes(errors);
-  if (progress !== null) bytes += PROPERTY_BYTES + valueBytes(progress.message);
+  if (progress !== null)
+    bytes += PROPERTY_BYTES + valueBytes(progress.message) + valueBytes(progress.data);
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
   return stuckAt > 0 ? bytes + valueBytes(result) : bytes;
 }

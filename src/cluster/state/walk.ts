@@ -2,7 +2,7 @@ import type { Queues, SchedulingClass, TaskEntry } from './entries.js';
 import { Heap } from './heap.js';
 import type { ClusterTime } from '../../model/time.js';
 import { isPaused } from './queues/paused.js';
-import type { Task } from '../../model/model.js';
+import { placeOf, type Task } from '../../model/model.js';
 import { olderFirst } from './queue.js';
 
 /** Due tasks without a group, by priority and age. The state must not change. */
@@ -73,14 +73,14 @@ export function* byAge(items: readonly TaskEntry[]): Generator<TaskEntry, void, 
 export function countBefore(
   { priorityQueues }: SchedulingClass,
   priority: number,
-  queuedSeq: number,
+  place: number,
 ): number {
   let before = 0;
   for (const { priority: queuePriority, first, requeued } of priorityQueues) {
     if (queuePriority < priority) break;
     const all = queuePriority > priority;
-    for (const task of requeued.items) if (all || task.queuedSeq < queuedSeq) before++;
-    for (let task = first; task !== null && (all || task.queuedSeq < queuedSeq); task = task.next)
+    for (const task of requeued.items) if (all || placeOf(task) < place) before++;
+    for (let task = first; task !== null && (all || placeOf(task) < place); task = task.next)
       before++;
   }
   return before;

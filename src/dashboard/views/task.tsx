@@ -111,13 +111,14 @@ function Notices({ task }: PartProps) {
 }
 
 function Progress({ task: { progress, finishedAt } }: PartProps) {
-  const { fraction = null, message = null } = (finishedAt === null ? progress : null) ?? {};
-  if (fraction === null && message === null) return null;
+  const { fraction = null, message = null, data } = (finishedAt === null ? progress : null) ?? {};
+  if (fraction === null && message === null && data === undefined) return null;
   return (
     <Section title="Progress">
       <p>
         {fraction !== null && <progress value={fraction} max={1} aria-label="Done" />} {message}
       </p>
+      {data !== undefined && <TextBlock title="Data" text={stringifyJson(data, 2)} />}
     </Section>
   );
 }

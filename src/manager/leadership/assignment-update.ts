@@ -3,24 +3,26 @@ import type { Services } from '../../cluster/state/services/services.js';
 import { MAX_JSON_DEPTH } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Queues } from '../../cluster/state/entries.js';
-import type { TaskSpec } from '../../model/model.js';
+import type { Task, TaskSpec } from '../../model/model.js';
 import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
-import { queueOf } from '../../model/queue.js';
+import { getGroupLimits, queueOf } from '../../model/queue.js';
 import { measureJson } from '../shared/json-size.js';
 import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
 import { fillRun, getCombination } from '../../model/parameters.js';
 import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
 import { measureView } from '../shared/page-size.js';
+import { toWallTime } from '../../model/dates.js';
+import { EMPTY_MAP } from '../../model/options/types.js';
 
-/** Adds what depends on more than the task: its rate limits, and its graph or service. */
+/** Adds what depends on more than the task: its date, its rate limits, and its graph or service. */
 export function withContext(
   given: Assignment,
-  spec: TaskSpec,
+  spec: Task,
   { state, lookup }: Reader,
 ): Assignment {
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
-  const limited = withRateLimits(assignment, spec, state.queues);
+  const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state.queues);
   if (spec.options.serviceId !== null) {
     const service = state.services.byId.get(spec.options.serviceId) as Service;
     const version = service.versions.find(({ hold }) => hold?.taskId === spec.id);
@@ -43,6 +45,22 @@ const withVolumes = (assignment: Assignment, spec: TaskSpec, { volumes }: Reader
     id: volumes.byName.get(use.name)?.id ?? '',
   })),
 });
+
+/** Adds what a handler's context tells about the submit. PERF: leaves out empty fields. */
+function withSubmit(
+  assignment: Assignment,
+  { run, options: { queue }, own: { group, labels }, submitted }: Task,
+  { clockSegments }: Reader['state'],
+): Assignment {
+  if (run.type !== 'handler') return assignment;
+  return {
+    ...assignment,
+    submittedAt: toWallTime(clockSegments, submitted.at),
+    ...(queue !== '' && { queue }),
+    ...(group !== '' && { group }),
+    ...(labels !== EMPTY_MAP && { labels }),
+  };
+}
 
 /** Adds what a task gets from its array and its workflow. They are unfinished while it is. */
 function withParents(
@@ -103,7 +121,8 @@ function withInstance(
 function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues): Assignment {
   const name = queueOf(spec);
   const settings = getQueueSettings(queues, name);
-  const groupLimit = spec.own.group === '' ? null : settings.perGroup.rateLimit;
+  const groupLimit =
+    spec.own.group === '' ? null : getGroupLimits(settings, spec.own.group).rateLimit;
   if (settings.rateLimit === null && groupLimit === null) return assignment;
   const rateLimits = [
     settings.rateLimit && { key: name, ...settings.rateLimit },
@@ -113,10 +132,17 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues):
 }
 
 /** The approximate size of an assignment as JSON. */
-export function assignmentBytes({ run, headers, rateLimits, parameters }: Assignment): number {
+export function assignmentBytes({
+  run,
+  headers,
+  labels,
+  rateLimits,
+  parameters,
+}: Assignment): number {
   return (
     OVERHEAD_BYTES +
     (headers === undefined ? 0 : measureJson(headers, MAX_JSON_DEPTH)) +
+    (labels === undefined ? 0 : measureJson(labels, MAX_JSON_DEPTH)) +
     (parameters === undefined ? 0 : measureJson(parameters, MAX_JSON_DEPTH)) +
     (rateLimits === undefined ? 0 : measureJson(rateLimits, MAX_JSON_DEPTH)) +
     measureView(run)

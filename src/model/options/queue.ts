@@ -10,6 +10,7 @@ import {
   type Rows,
   storeOptions,
   type Values,
+  type ValueType,
 } from './option.js';
 import { TASK_ROWS } from './task.js';
 import {
@@ -17,6 +18,8 @@ import {
   boolean,
   duration,
   integer,
+  map,
+  type MapOf,
   nullable,
   number,
   object,
@@ -80,6 +83,22 @@ const limits = (whose: string) => ({
 });
 const GROUP_ROWS = limits('each group');
 
+/** The most entries of `groupLimits`. They are written with each change of their queue's record. */
+export const MAX_GROUP_LIMITS = 256;
+
+type GroupLimits = Values<typeof GROUP_ROWS>;
+/** The command that merges them removes an entry that is null. */
+const GROUP_LIMITS = {
+  ...map('^[\\s\\S]{1,128}$', nullable(object(orNull(GROUP_ROWS))), MAX_GROUP_LIMITS),
+  syntax: 'json',
+  format: (groups: MapOf<GroupLimits>, formatTime) =>
+    Object.entries(groups)
+      .map(
+        ([name, own]) => `${JSON.stringify(name)}: ${object(GROUP_ROWS).format(own, formatTime)}`,
+      )
+      .join('; '),
+} as ValueType<MapOf<Patch<typeof GROUP_ROWS> | null>, MapOf<GroupLimits>>;
+
 const retention = (outcome: string) =>
   option(duration({ max: '36500d' }), {
     default: null,
@@ -99,6 +118,11 @@ export const QUEUE_ROWS = {
   perGroup: section(GROUP_ROWS, defaultsOf(GROUP_ROWS), {
     description: 'Limits for each group. Tasks without a group are exempt',
     flag: 'group',
+  }),
+  groupLimits: option(GROUP_LIMITS, {
+    default: {},
+    description:
+      'Limits of single groups, in place of those for each group, such as {"acme":{"concurrency":9}}. null removes an entry',
   }),
   ordered: option(boolean, {
     default: false,

@@ -130,6 +130,12 @@ const UNIQUE = object({
     flag: 'on-conflict',
     placeholder: 'what',
   }),
+  maxWait: option(duration({ max: '36500d' }), {
+    default: 0,
+    defaultText: '0, no limit',
+    description:
+      'The longest that a debounce waits: the delay ends this long after the first submit that has not run',
+  }),
 });
 
 /** After the submit, only commands/update-task.ts changes them. */

@@ -150,8 +150,8 @@ export const list = <Input, Stored>(
 
 export type MapOf<Value> = { readonly [key: string]: Value };
 
-/** Strings or numbers by name. */
-export const map = <Input, Stored extends string | number>(
+/** Values by name. Its flag and its format suit only strings and numbers. */
+export const map = <Input, Stored>(
   keyPattern: string,
   value: ValueType<Input, Stored>,
   maxProperties: number,

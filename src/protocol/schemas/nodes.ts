@@ -91,6 +91,7 @@ export const NodeViewSchema = Type.Object({
   drainDeadline: Type.Number({ description: 'When its remaining tasks will be stopped, or 0' }),
   stopping: Type.Boolean({ description: 'Whether its worker is shutting down' }),
   restarting: Type.Boolean({ description: 'Whether that shutdown leaves its containers running' }),
+  paused: Type.Boolean({ description: 'Whether its worker has asked for no new tasks' }),
   tasks: Type.Integer(),
   /** How long a handler has blocked the worker's main loop, or 0. Null in a follower's view. */
   busyMs: Nullable(Type.Integer()),

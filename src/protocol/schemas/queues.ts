@@ -65,7 +65,9 @@ export const QueueViewSchema = Type.Object({
   oldestDueAgeMs: Type.Integer({
     description: 'The longest wait in the backlog, up to a second too high; 0 without a backlog',
   }),
-  groups: Type.Integer({ description: 'Groups with unfinished tasks or a partly used rate limit' }),
+  groups: Type.Integer({
+    description: 'Groups with unfinished tasks, a postponement or a partly used rate limit',
+  }),
   bottleneck: Type.Optional(Nullable(BottleneckSchema)),
   /** Only the leader counts it. */
   recent: Type.Optional(QueueActivitySchema),

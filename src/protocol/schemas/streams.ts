@@ -44,6 +44,12 @@ export const AssignmentSchema = Type.Object({
   ),
   devices: Type.Optional(task.devices),
   secrets: Type.Optional(task.secrets),
+  submittedAt: Type.Optional(Type.Number({ description: 'Set for a handler' })),
+  queue: Type.Optional(
+    Type.String({ description: "For a handler, unless it is the handler's name" }),
+  ),
+  group: Type.Optional(Type.String()),
+  labels: Type.Optional(Type.Record(Type.String(), Type.String())),
   headers: Type.Optional(task.headers),
   leaseDuration: Type.Optional(
     Type.Integer({

@@ -219,6 +219,7 @@ export const SubmitResponseSchema = Type.Union([
 export const ProgressSchema = Type.Object({
   fraction: Nullable(Type.Number({ minimum: 0, maximum: 1 })),
   message: Nullable(Type.String({ maxLength: 1024 })),
+  data: Type.Optional(Type.Unknown({ description: 'Any JSON value of at most 16 KiB' })),
 });
 
 const PendingReasonSchema = Type.Unsafe<PendingReason | null>(

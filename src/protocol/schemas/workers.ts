@@ -53,6 +53,8 @@ export const RegisterBodySchema = Type.Object({
   stopping: Type.Optional(Type.Boolean()),
   /** With `stopping`: the instances that the next worker process can adopt stay where they are. */
   restarting: Type.Optional(Type.Boolean()),
+  /** The node gets no new tasks, and keeps those that it has. */
+  paused: Type.Optional(Type.Boolean()),
   /** HOST:PORT of its metrics. */
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
   /**
@@ -114,11 +116,12 @@ export const ReportItemSchema = Type.Union([
     rejected: Type.Optional(Type.Boolean()),
     /** For an exclusive attempt. expired: stopped for want of a lease. held: it may still run. */
     lease: Type.Optional(Type.Enum(['expired', 'held'])),
-    /** With `released`: the task, or its whole queue, must wait for `delay` milliseconds. */
+    /** With `released` or `failed`: the task, its queue or its group waits `delay` milliseconds. */
     postpone: Type.Optional(
       Type.Object({
         delay: Type.Integer({ minimum: 0, maximum: MAX_POSTPONE_MS }),
         queue: Type.Boolean(),
+        group: Type.Optional(Type.Boolean()),
       }),
     ),
   }),
@@ -171,6 +174,12 @@ export interface Assignment extends RunOptions {
   readonly secrets?: readonly string[];
   readonly volumes?: readonly (VolumeUse & VolumeRef)[];
   readonly headers?: { readonly [name: string]: string };
+  /** Set for a handler: milliseconds since 1970. */
+  readonly submittedAt?: number;
+  /** For a handler. Missing if the queue has the handler's name, or if the others are empty. */
+  readonly queue?: string;
+  readonly group?: string;
+  readonly labels?: { readonly [name: string]: string };
   /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */
   readonly leaseDuration?: number;
   /** Missing unless it, or its array, is a step of a workflow. `step` is its name there. */

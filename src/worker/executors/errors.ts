@@ -9,7 +9,8 @@ import {
   formatTitle,
   omitStacks,
 } from '../../model/error-text.js';
-import { MAX_POSTPONE_MS } from '../../model/attempts.js';
+import { MAX_POSTPONE_MS, type Postponement } from '../../model/attempts.js';
+import { toMilliseconds } from '../../model/durations.js';
 import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
 import { parseStack } from '../../v8-stack.js';
 
@@ -43,45 +44,68 @@ export class SkipError extends NonRetryableError {
 
 /** Global, because the `quorate` command and a handler module each have a copy of this code. */
 const POSTPONE = Symbol.for('quorate.postpone');
+const RETRY_AFTER = Symbol.for('quorate.retryAfter');
+
+/** The options of `PostponeError` and `RetryAfterError`. `resume` ends a wait of a queue or group. */
+export interface DelayOptions extends ErrorOptions {
+  /** No task of the queue starts until the delay is over. */
+  readonly queue?: boolean;
+  /** The same for the task's group. A task without a group waits alone. */
+  readonly group?: boolean;
+}
+
+function parseDelay(owner: string, delay: number | string, options: DelayOptions): Postponement {
+  checkOptions(owner, options, { cause: true, queue: true, group: true });
+  const ms = parseDurationOption(owner, typeof delay === 'number' ? Math.max(0, delay) : delay);
+  return {
+    delay: Math.min(toMilliseconds(ms), MAX_POSTPONE_MS),
+    queue: options.queue === true,
+    ...(options.group === true && { group: true }),
+  };
+}
 
 /**
- * A handler throws this to run again after `delay` (`'30s'`, or milliseconds; at most a year),
- * without using an attempt. With `queue: true`, no task of its queue starts until then. The
- * constructor throws `invalidRequest` if `delay` is not a duration.
+ * A handler throws this to run again after a delay, without using an attempt. The task goes behind
+ * those that are waiting, unless it postpones its whole queue or group.
  */
 export class PostponeError extends Error {
   /**
-   * `delay` is a string like `'30s'`, or milliseconds.
+   * `delay` is a string like `'30s'`, or milliseconds. More than a year counts as a year.
    *
    * @throws QuorateError invalidRequest if it is not a duration.
    */
-  constructor(delay: number | string, options: ErrorOptions & { readonly queue?: boolean } = {}) {
-    checkOptions('PostponeError', options, { cause: true, queue: true });
-    const requestedMs = parseDurationOption(
-      'PostponeError',
-      typeof delay === 'number' ? Math.max(0, delay) : delay,
-    );
-    const postpone = {
-      delay: Math.min(Math.ceil(requestedMs), MAX_POSTPONE_MS),
-      queue: options.queue === true,
-    };
-    super(`the ${postpone.queue ? 'queue' : 'task'} is postponed by ${postpone.delay} ms`, options);
+  constructor(delay: number | string, options: DelayOptions = {}) {
+    const postpone = parseDelay('PostponeError', delay, options);
+    const subject = postpone.queue ? 'queue' : postpone.group ? 'group' : 'task';
+    super(`the ${subject} is postponed by ${postpone.delay} ms`, options);
     this.name = 'PostponeError';
     Object.defineProperty(this, POSTPONE, { value: postpone });
+  }
+}
+
+/**
+ * A handler throws this for a failure that knows when to try again, as from a `Retry-After` header.
+ * It uses an attempt like any other error, but its delay replaces the backoff.
+ */
+export class RetryAfterError extends Error {
+  /**
+   * `delay` is as for `PostponeError`.
+   *
+   * @throws QuorateError invalidRequest if it is not a duration.
+   */
+  constructor(message: string, delay: number | string, options: DelayOptions = {}) {
+    super(message, options);
+    this.name = 'RetryAfterError';
+    Object.defineProperty(this, RETRY_AFTER, { value: parseDelay(this.name, delay, options) });
   }
 }
 
 /** The errors of input schemas. The same error from inside a handler is not a rejection. */
 export const schemaErrors = new WeakSet<object>();
 
-function toPostponement(error: unknown): ExecutionOutcome | null {
-  try {
-    const postpone = Reflect.get(Object(error), POSTPONE) as ExecutionOutcome['postpone'];
-    if (typeof postpone?.delay !== 'number') return null;
-    return { ...createOutcome('released', { error: (error as Error).message }), postpone };
-  } catch {
-    return null;
-  }
+function readDelay(error: unknown, kind: symbol): Postponement | null {
+  const postpone = readProperty(error, kind);
+  return typeof readProperty(postpone, 'delay') === 'number' ? (postpone as Postponement) : null;
 }
 
 /** How many errors are reported: the thrown one and its causes. */
@@ -97,9 +121,18 @@ const MAX_FRAME_CHARS = 1000;
 
 /** The outcome of an attempt whose handler threw `error`. */
 export function errorToOutcome(error: unknown): ExecutionOutcome {
-  const outcome =
-    toPostponement(error) ??
-    createOutcome('failed', { ...describeThrown(error), nonRetryable: isNonRetryable(error) });
+  const postpone = readDelay(error, POSTPONE);
+  if (postpone !== null)
+    return {
+      ...createOutcome('released', { error: safeString(readProperty(error, 'message')) }),
+      postpone,
+    };
+  const outcome = createOutcome('failed', {
+    ...describeThrown(error),
+    nonRetryable: isNonRetryable(error),
+  });
+  const retryAfter = readDelay(error, RETRY_AFTER);
+  if (retryAfter !== null) return { ...outcome, postpone: retryAfter };
   return schemaErrors.has(error as object) ? { ...outcome, rejected: true } : outcome;
 }
 
@@ -253,7 +286,7 @@ function getMembers(error: unknown): unknown[] {
   return members.slice(0, MAX_MEMBERS).filter((member) => isAggregate || isError(member));
 }
 
-function readProperty(value: unknown, name: string): unknown {
+function readProperty(value: unknown, name: PropertyKey): unknown {
   try {
     return Reflect.get(Object(value), name);
   } catch {

@@ -75,8 +75,8 @@ export interface ExecutorHooks {
   onStarted?(container?: StartedContainer): void;
   /** Called while an instance cannot start, because another writes to one of its mounts. */
   onWaiting?(reason: string): void;
-  /** Reports the progress: `fraction` from 0 to 1, and a short message. Each may be null. */
-  progress(fraction: number | null, message: string | null): void;
+  /** Reports the progress: `fraction` from 0 to 1, a short message, and checked JSON `data`. */
+  progress(fraction: number | null, message: string | null, data?: unknown): void;
   /** Receives what the attempt writes. */
   readonly output: AttemptOutput;
   /** Undefined if the task has no dependencies. */

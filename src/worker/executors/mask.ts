@@ -76,6 +76,11 @@ export class SecretMask {
     return { ...outcome, result: { ...outcome.result, ...this.error(result) } };
   }
 
+  /** Returns the name of a secret in this JSON text, or null. */
+  findInJson(text: string): string | null {
+    return this.#search(text);
+  }
+
   error({ error, errors }: ErrorReport): ErrorReport {
     const mask = (each: SerializedError): SerializedError => ({
       ...each,

@@ -518,11 +518,12 @@ export class Attempts {
       const output = this.#logs.begin(assignment);
       if (attempt.mask !== null) output.mask(attempt.mask);
       const hooks: ExecutorHooks = {
-        progress: (fraction, message) => {
+        progress: (fraction, message, data) => {
           if (attempt.reason === null)
             this.#outbox.running(taskId, epoch, {
               fraction,
               message: message === null ? null : (attempt.mask?.text(message) ?? message),
+              ...(data !== undefined && { data }),
             });
         },
         output,

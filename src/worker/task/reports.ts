@@ -59,7 +59,7 @@ export class Outbox {
     if (this.#outcomes.has(epoch)) return;
     this.#pending.set(epoch, {
       item: { taskId, epoch, state: 'running', progress },
-      bytes: RUNNING_BYTES + (progress?.message?.length ?? 0),
+      bytes: RUNNING_BYTES + (progress === null ? 0 : JSON.stringify(progress).length),
     });
     this.onItem(progress === null);
   }

@@ -98,5 +98,11 @@ export class QueueChecker {
   }
 }
 
-const getLimits = (settings: QueuePatch | undefined, group: string | null) =>
-  (group === null ? settings : settings?.perGroup) ?? {};
+function getLimits(settings: QueuePatch | undefined, group: string | null) {
+  const own = group === null ? settings : settings?.groupLimits?.[group];
+  const usual = group === null ? null : settings?.perGroup;
+  return {
+    concurrency: own?.concurrency ?? usual?.concurrency,
+    rateLimit: own?.rateLimit ?? usual?.rateLimit,
+  };
+}

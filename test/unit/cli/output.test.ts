@@ -435,7 +435,7 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
     priority: 7,
     timeout: 5,
     labels: { a: 'b' },
-    unique: { key: 'k', ttl: 9, onConflict: 'ignore' },
+    unique: { key: 'k', ttl: 9, maxWait: 0, onConflict: 'ignore' },
     submittedBy: 'ann',
   } as const;
   for (const run of [
@@ -482,6 +482,10 @@ t.test('the example handlers of quorate dev work', async (t) => {
     secrets: {},
     volumes: {},
     handler: 'h',
+    queue: 'h',
+    group: '',
+    labels: {},
+    submittedAt: 0,
     headers: {},
     maxAttempts: 3,
     arrayIndex: null,

@@ -75,7 +75,7 @@ t.test("the response to a report has the cluster's decision, also if it is repea
 t.test('a stuck task holds its key and slot, and keeps its output however it ends', async (t) => {
   for (const end of ['force', 'restart', 'silence'] as const) {
     const c = new Cluster();
-    const unique = { key: 'k', ttl: 0, onConflict: 'reject' } as const;
+    const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'reject' } as const;
     c.register('n', { capacity: { slots: 1 } });
     c.submit('a', { unique, deadline: c.at + 10 });
     c.submit('next');

@@ -11,7 +11,11 @@ const keyed = (
   onConflict: Unique['onConflict'] = 'coalesce',
   request: Partial<SpecRequest> = {},
 ) =>
-  submit(id, { unique: { key: 'k', ttl: 0, onConflict }, backoff: { delay: 60_000 }, ...request });
+  submit(id, {
+    unique: { key: 'k', ttl: 0, maxWait: 0, onConflict },
+    backoff: { delay: 60_000 },
+    ...request,
+  });
 const start = (c: Cluster): string[] => Object.keys(c.place());
 
 function withRunning(request: Partial<SpecRequest> = {}): Cluster {
@@ -139,7 +143,7 @@ t.test('a key that changes all the time keeps its position in a backlog', async 
 });
 
 t.test("keys belong to their queue, and never lead to another handler's task", async (t) => {
-  const c = withRunning({ unique: { key: 'k', ttl: 1000, onConflict: 'reject' } });
+  const c = withRunning({ unique: { key: 'k', ttl: 1000, maxWait: 0, onConflict: 'reject' } });
   const run = { ...handler, name: 'count' };
   c.one(keyed('own-queue', 'ignore', { run }), 'submitted');
   for (const mode of MODES) c.one(keyed('a', mode, { run, queue: 'work' }), 'uniqueConflict');

@@ -122,7 +122,7 @@ t.test(
       { type: 'pause', queue: null, actor: 'alice' },
       { type: 'resume', queue: null, actor: 'alice' },
     );
-    const unique = { key: 'k', ttl: 0, onConflict: 'replace' } as const;
+    const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } as const;
     cluster.submit('c', { unique });
     cluster.submit('d', { unique });
     cluster.submit('e', { startDeadline: cluster.at + 10 });

@@ -50,11 +50,11 @@ t.test('an exclusive attempt without proof of its end waits for its lease', asyn
 });
 
 t.test('nothing shortens the wait for a revoked lease', async (t) => {
-  const c = start({ timeout: 10, unique: { key: 'k', ttl: 0, onConflict: 'replace' } });
+  const c = start({ timeout: 10, unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } });
   const { epoch } = c.task('a').status;
   c.one({ type: 'removeNode', nodeId: n }, 'ok');
   c.register('n');
-  c.submit('b', { run, unique: { key: 'k', ttl: 0, onConflict: 'replace' } });
+  c.submit('b', { run, unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } });
   c.one({ type: 'cancel', taskId: a, reason: '', force: true }, 'ok');
   c.one({ type: 'retry', taskId: a }, 'taskNotFinished');
   c.one({ type: 'timeoutAttempt', taskId: a, epoch }, 'stale');

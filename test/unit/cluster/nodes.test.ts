@@ -58,6 +58,7 @@ t.test('every registration gets a new session, and sets labels and capacity', as
     metrics: null,
     stopping: false,
     restarting: false,
+    paused: false,
     degraded: [],
     stuckTasks: 0,
     drainDeadline: 0,
@@ -144,6 +145,7 @@ t.test(
       metrics: null,
       stopping: false,
       restarting: false,
+      paused: false,
       held: [],
       session: session(of),
     });

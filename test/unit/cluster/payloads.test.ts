@@ -82,7 +82,7 @@ t.test('a repeated submit is compared as bytes, and stores nothing', async (t) =
 
 t.test('a task that takes the place of another keeps its own input', async (t) => {
   const c = new Cluster();
-  const unique = { key: 'k', ttl: 0, onConflict: 'coalesce' } as const;
+  const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'coalesce' } as const;
   c.submit('a', { ...large('a'), unique });
   c.submit('b', { ...large('b'), unique });
   c.one(submit('c', { ...large('c'), unique: { ...unique, onConflict: 'ignore' } }), 'existing');

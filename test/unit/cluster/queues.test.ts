@@ -381,7 +381,7 @@ t.test('an update merges settings, and an upsert replaces them', async (t) => {
 t.test(
   'each pending task is counted under one reason, and only due ones are backlog',
   async (t) => {
-    const unique = { key: 'k', ttl: 0, onConflict: 'replace' } as const;
+    const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } as const;
     const c = new Queues(
       3,
       upsert({ perGroup: { concurrency: 1 } }),

@@ -128,9 +128,16 @@ function commandOf(replica: Replica, what: Step): Command {
         { delay: 60 },
         { startDeadline: state.nowMs + 60 },
         { deadline: state.nowMs + 120, startDeadline: state.nowMs + 90 },
-        { unique: { key: 'k', ttl: 0, onConflict: 'reject' as const }, maxAttempts: 2 },
-        { unique: { key: 'k', ttl: 90, onConflict: 'ignore' as const }, maxAttempts: 1 },
-        { unique: { key: 'k', ttl: 30, onConflict: 'replace' as const }, maxAttempts: 2, delay: 5 },
+        { unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'reject' as const }, maxAttempts: 2 },
+        {
+          unique: { key: 'k', ttl: 90, maxWait: 0, onConflict: 'ignore' as const },
+          maxAttempts: 1,
+        },
+        {
+          unique: { key: 'k', ttl: 30, maxWait: 0, onConflict: 'replace' as const },
+          maxAttempts: 2,
+          delay: 5,
+        },
       ];
       return submit(TASKS[what.task] as string, {
         run: handler,

@@ -148,7 +148,7 @@ t.test('a pack that changes during its write stays in memory until the next one'
 
 t.test('a task is kept while callers can join it', async (t) => {
   const c = createCluster({ retention: { succeeded: 0 } });
-  run(c, ['a'], { unique: { key: 'k', ttl: HOUR_MS, onConflict: 'ignore' } });
+  run(c, ['a'], { unique: { key: 'k', ttl: HOUR_MS, maxWait: 0, onConflict: 'ignore' } });
   sweep(c.wait(HOUR_MS));
   t.ok(has(c, 'a'));
   sweep(c.wait(WINDOW_MS));
@@ -163,7 +163,7 @@ t.test('history decides nothing: the same tasks start if each is deleted at its 
       const onConflict =
         (['reject', 'ignore', 'replace', 'coalesce'] as const)[step % 4] ?? 'reject';
       c.wait(1000).apply(
-        submit(`t${step}`, { unique: { key: `k${step % 3}`, ttl: 4000, onConflict } }),
+        submit(`t${step}`, { unique: { key: `k${step % 3}`, ttl: 4000, maxWait: 0, onConflict } }),
       );
       for (const id of Object.keys(c.place())) {
         starts.push(`${id} at ${step}`);

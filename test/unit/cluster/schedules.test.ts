@@ -128,7 +128,9 @@ t.test(
     const c = new Story();
     c.put({
       overlap: 'skip',
-      task: withOptions(BLANK_SPEC, { unique: { key: 'k', ttl: 0, onConflict: 'reject' } }),
+      task: withOptions(BLANK_SPEC, {
+        unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'reject' },
+      }),
     });
     t.same(c.wait(HOUR).run(['a', 'b']), ['a']);
     t.same(c.wait(HOUR).run(['c']), []);

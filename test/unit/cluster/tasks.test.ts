@@ -874,7 +874,7 @@ t.test(
 
 t.test('a taken unique key and too many pauses have their own outcomes', async (t) => {
   const c = new Cluster();
-  const unique = { key: 'k', ttl: 0, onConflict: 'reject' } as const;
+  const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'reject' } as const;
   c.submit('a', { unique });
   c.one(submit('b', { unique }), 'uniqueConflict');
   const pauses = Array.from(
@@ -937,6 +937,7 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'volumeNotFound'
       | 'volumeConflict'
       | 'tooManyQueues'
+      | 'tooManyGroupLimits'
       | 'taskNotFinished'
       | 'taskNotPending'
       | 'outOfScope'

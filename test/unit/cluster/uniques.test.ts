@@ -10,7 +10,7 @@ const unique = (
   onConflict: Unique['onConflict'] = 'reject',
   forMs = 0,
   key = 'k',
-): { unique: Unique } => ({ unique: { key, ttl: forMs, onConflict } });
+): { unique: Unique } => ({ unique: { key, ttl: forMs, maxWait: 0, onConflict } });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
 t.test('reject: a second task is rejected until the first has finished', async (t) => {

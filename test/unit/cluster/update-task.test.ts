@@ -27,7 +27,7 @@ for (const group of ['', 'g'])
 
 t.test('now ends a delay and a backoff, but no pause and no wait for a key', async (t) => {
   const c = new Cluster();
-  const unique = { key: 'k', ttl: 0, onConflict: 'coalesce' } as const;
+  const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'coalesce' } as const;
   c.register('n');
   c.submit('a', { delay: 5000, deadline: c.at + 9000, unique });
   c.one(update('a', { runAt: c.at + 9000, priority: 3 }), 'deadlineExceeded');

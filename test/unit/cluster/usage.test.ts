@@ -17,13 +17,19 @@ t.test(
   'a full state rejects submits and retries; repeats, cancels, registrations and reports go on',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { unique: { key: 'k', ttl: 0, onConflict: 'reject' } });
+    c.submit('a', { unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'reject' } });
     c.submit('b');
     leaveSpace(c, 0);
     c.one(submit('c'), 'stateFull');
     c.one(submit('b'), 'existing');
-    c.one(submit('c', { unique: { key: 'k', ttl: 0, onConflict: 'ignore' } }), 'existing');
-    c.one(submit('c', { unique: { key: 'k', ttl: 0, onConflict: 'replace' } }), 'stateFull');
+    c.one(
+      submit('c', { unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'ignore' } }),
+      'existing',
+    );
+    c.one(
+      submit('c', { unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } }),
+      'stateFull',
+    );
     t.equal(c.stateOf('a'), 'pending', 'a rejected task replaces nothing');
     cancel(c, 'b');
     c.submit('c');
@@ -55,7 +61,7 @@ t.test('text counts in bytes, wherever it is in a task', async () => {
 t.test('a unique key counts until it expires', async () => {
   const c = new Cluster();
   leaveSpace(c, 1000);
-  c.submit('a', { unique: { key: 'k', ttl: 1000, onConflict: 'reject' } });
+  c.submit('a', { unique: { key: 'k', ttl: 1000, maxWait: 0, onConflict: 'reject' } });
   cancel(c, 'a');
   c.one(submit('b'), 'stateFull');
   c.wait(1000).submit('b');

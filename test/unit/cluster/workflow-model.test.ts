@@ -44,7 +44,7 @@ function toSpec(definition: Step, prefix = ''): TaskSpec {
     const own = {
       id,
       labels: {},
-      unique: unique && { ...unique, ttl: 0 },
+      unique: unique && { ...unique, ttl: 0, maxWait: 0 },
       submittedBy: '',
       tokenId: '',
     };
@@ -354,7 +354,7 @@ const step = (id: string, needs: Record<string, On> = {}, more: Partial<Step> = 
   ...more,
 });
 const SHARED = { unique: { key: 'k', onConflict: 'ignore' } } as const;
-const RETAINED = { options: { unique: { ...SHARED.unique, ttl: 3_600_000 } } };
+const RETAINED = { options: { unique: { ...SHARED.unique, ttl: 3_600_000, maxWait: 0 } } };
 const LATE = { options: { startDeadline: START_MS + 1000 } };
 
 t.test('an array shares the end only of one with the same elements', async () => {

@@ -60,7 +60,14 @@ const SAMPLES: { readonly [Name in Exclude<Syntax, 'choice'>]: readonly Sample[]
   exitCodes: [['64,78', [64, 78]]],
   id: same('other'),
   integer: same(7, 1, 1000),
-  json: [['{"timeout":"1s"}', { timeout: '1s' }, { timeout: 1000 }]],
+  json: [
+    ['{"timeout":"1s"}', { timeout: '1s' }, { timeout: 1000 }],
+    [
+      '{"a":{"concurrency":2}}',
+      { a: { concurrency: 2 } },
+      { a: { concurrency: 2, rateLimit: null } },
+    ],
+  ],
   mount: [['/a:/b', [MOUNT], [{ ...MOUNT, readOnly: false }]]],
   number: same(0.5, 7),
   pair: [['A=1', { A: '1' }]],

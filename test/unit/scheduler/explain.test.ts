@@ -17,7 +17,7 @@ t.test('a pending task has one reason, on leader and follower', async (t) => {
     { type: 'pause', queue: 'paused' },
     { type: 'upsertQueue', name: 'one', settings: { concurrency: 1 }, merge: false },
   );
-  const unique = { key: 'k', ttl: 0, onConflict: 'replace' } as const;
+  const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } as const;
   c.apply(submit('backoff'), submit('holder', { unique }), submit('first', { queue: 'one' }));
   c.place();
   c.report('backoff', 'failed');

@@ -12,6 +12,7 @@ import {
   type Worker,
   withMiddleware,
 } from '../../../src/index.js';
+import { MAX_JSON_DEPTH } from '../../../src/model/model.js';
 
 export interface Subject {
   createClient(options?: Pick<QuorateClientOptions, 'handlers' | 'middleware'>): QuorateClient;
@@ -88,6 +89,59 @@ export async function sdkContract(
       t.same(seen, [0, 0.5]);
     },
   );
+
+  await t.test(
+    'progress can be any JSON value, and one that cannot be stored throws',
+    async (t) => {
+      const gate = createGate();
+      const nest = (levels: number): object => (levels === 1 ? [] : [nest(levels - 1)]);
+      const data = { nodes: ['a', null], value: 2 ** 60, deep: nest(MAX_JSON_DEPTH - 1) };
+      await serve({
+        async reports(_, { progress }) {
+          progress(data, 'two nodes');
+          await gate.opened;
+        },
+        long: (_, { progress }) => progress('x'.repeat(16 << 10)),
+        deep: (_, { progress }) => progress(nest(MAX_JSON_DEPTH + 1)),
+        notJson: (_, { progress }) => progress({ at: new Date() }),
+      });
+      const seen: unknown[] = [];
+      await client.run('reports', null, {
+        onProgress: (progress) => {
+          seen.push(progress);
+          gate.open();
+        },
+      });
+      t.same(seen, [{ fraction: null, message: 'two nodes', data }]);
+      for (const name of ['long', 'deep', 'notJson'])
+        await t.rejects(client.run(name, null), { code: 'invalidProgress', task: { attempt: 1 } });
+    },
+  );
+
+  await t.test('the context has the time of the submit, the queue, group and labels', async (t) => {
+    await serve({
+      about: (_, { submittedAt, queue, group, labels }) => ({ submittedAt, queue, group, labels }),
+    });
+    const given = { queue: 'other', group: 'ann', labels: { team: 'red' } };
+    for (const [options, expected] of [
+      [given, given],
+      [{}, { queue: 'about', group: '', labels: {} }],
+    ] as const) {
+      const { id } = await client.submit('about', null, options);
+      const { submittedAt, result } = await client.waitFor(id);
+      t.same(result?.value, { submittedAt, ...expected });
+    }
+  });
+
+  await t.test('a paused worker takes no task, not even one without slots', async (t) => {
+    const worker = await serve({ held: () => 'ran' });
+    await worker.pause();
+    const { id } = await client.submit('held', null, { resources: { slots: 0 } });
+    t.match(await client.getNode(worker.nodeId), { state: 'ready', paused: true });
+    t.match(await client.explain(id), { unblock: [/^Call worker\.resume\(\) on node /] });
+    await worker.resume();
+    t.equal((await client.waitFor(id)).result?.value, 'ran');
+  });
 
   await t.test('a result that cannot be stored fails once', async (t) => {
     const circle: unknown[] = [];

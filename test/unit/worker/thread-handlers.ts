@@ -1,5 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises';
-import { defineHandlers } from '../../../src/worker/index.js';
+import { defineHandlers, RetryAfterError } from '../../../src/worker/index.js';
 
 /** The module that threads.test.ts runs in threads. */
 export default defineHandlers({
@@ -10,6 +10,10 @@ export default defineHandlers({
   },
   throws: () => {
     throw new TypeError('wrong input');
+  },
+  busy: (_input: unknown, { progress, submittedAt, queue, group, labels, secrets }) => {
+    progress({ submittedAt, queue, group, labels, secrets });
+    throw new RetryAfterError('busy', '1s', { group: true });
   },
   given: (_input: unknown, { devices, secrets }) => ({ devices, secrets }),
   /** Blocks its thread forever. */

@@ -164,3 +164,19 @@ t.test('an invalid module and invalid options are rejected', async (t) => {
     /whole number/,
   );
 });
+
+t.test('data as progress and the delay of a failure leave a thread, but no secret', async (t) => {
+  const { executor, start, progress } = open(t, 1);
+  const about = { submittedAt: 7, queue: 'q', group: 'g', labels: { team: 'red' } };
+  t.match(await start('busy', about).done, {
+    state: 'failed',
+    postpone: { delay: 1000, queue: false, group: true },
+  });
+  const leaking = executor.start(
+    { ...assignment(99), run: handler('busy') },
+    { progress: (...told) => progress.push(told), output: new AttemptOutput() },
+    { devices: {}, secrets: { TOKEN: 'hunter2-hunter2' } },
+  );
+  t.match(await leaking.done, { result: { error: /contains the secret TOKEN/ } });
+  t.same(progress, [[null, null, { ...about, secrets: {} }]]);
+});

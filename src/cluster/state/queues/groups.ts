@@ -1,5 +1,5 @@
-import type { Task } from '../../../model/model.js';
-import type { RateBucket } from '../../../model/queue.js';
+import { placeOf, type Task } from '../../../model/model.js';
+import { getGroupLimits, type GroupRecord, type RateBucket } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type {
   GroupEntry,
@@ -19,10 +19,10 @@ import { groupBytes, LANE_BYTES } from '../sizes.js';
 export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>
   (b.priority - a.priority || a.turn - b.turn || a.queuedSeq - b.queuedSeq) < 0;
 
-type Ranked = Pick<Task, 'options' | 'queuedSeq'>;
+type Ranked = Pick<Task, 'options' | 'status' | 'queuedSeq'>;
 /** The order of tasks within a group. */
 export const urgentFirst = (a: Ranked, b: Ranked): boolean =>
-  (b.options.priority - a.options.priority || a.queuedSeq - b.queuedSeq) < 0;
+  (b.options.priority - a.options.priority || placeOf(a) - placeOf(b)) < 0;
 
 /** The turn of a new queue: just before the one that started last, so it starves none. */
 export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
@@ -67,6 +67,7 @@ export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string
       queue,
       active: 0,
       bucket: null,
+      heldUntil: 0,
       turn: 0,
       due: 0,
       isBusy: false,
@@ -95,11 +96,25 @@ export function touchGroup(queues: Queues, group: GroupEntry): void {
 export function setGroupBucket(queues: Queues, group: GroupEntry, bucket: RateBucket | null): void {
   if (group.bucket === bucket) return;
   group.bucket = bucket;
-  const { name, queue } = group;
-  queues.dirtyGroups.set(
-    toGroupId(queue.name, name),
-    bucket && { queue: queue.name, name, bucket },
-  );
+  markGroup(queues, group);
+}
+
+/** Starts no task of the group before `until`. 0 ends a hold. */
+export function holdGroup(queues: Queues, group: GroupEntry, until: ClusterTime): void {
+  if (group.heldUntil === until) return;
+  group.heldUntil = until;
+  markGroup(queues, group);
+  touchGroup(queues, group);
+}
+
+/** Returns null if the group has nothing to store. */
+export function toGroupRecord({ queue, name, bucket, heldUntil }: GroupEntry): GroupRecord | null {
+  if (heldUntil !== 0) return { queue: queue.name, name, bucket, heldUntil };
+  return bucket && { queue: queue.name, name, bucket };
+}
+
+function markGroup({ dirtyGroups }: Queues, group: GroupEntry): void {
+  dirtyGroups.set(toGroupId(group.queue.name, group.name), toGroupRecord(group));
 }
 
 /** Adds an unfinished task to its group. */
@@ -152,27 +167,37 @@ function link(group: GroupEntry, previous: TaskEntry | null, next: TaskEntry | n
   else next.previous = previous;
 }
 
-/** The setting that allows the group no start now, or null. */
-export function findGroupLimit({ queue, active, bucket }: GroupEntry, nowMs: ClusterTime) {
+/** The hold or setting that allows the group no start now, or null. */
+export function findGroupLimit(group: GroupEntry, nowMs: ClusterTime) {
+  const { queue, name, active, bucket } = group;
   const { ordered, perGroup } = queue.settings;
+  const { concurrency, rateLimit } = getGroupLimits(queue.settings, name);
+  if (group.heldUntil > nowMs) return 'groupPostponed';
   if (ordered && active > 0) return 'ordered';
-  if (perGroup.concurrency !== null && active >= perGroup.concurrency)
-    return 'perGroup.concurrency';
-  return rateOpensAt(bucket, perGroup.rateLimit) > nowMs ? 'perGroup.rateLimit' : null;
+  if (concurrency !== null && active >= concurrency)
+    return concurrency === perGroup.concurrency ? 'perGroup.concurrency' : 'groupLimits';
+  if (rateOpensAt(bucket, rateLimit) <= nowMs) return null;
+  return rateLimit === perGroup.rateLimit ? 'perGroup.rateLimit' : 'groupLimits';
 }
+
+/** When the group's hold and rate limit allow a start. */
+export const groupOpensAt = ({ queue, name, bucket, heldUntil }: GroupEntry): ClusterTime =>
+  Math.max(heldUntil, rateOpensAt(bucket, getGroupLimits(queue.settings, name).rateLimit));
 
 /** Updates the lanes and the timer of a changed group. Returns whether it can start a task. */
 export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTime): boolean {
-  const { first, bucket } = group;
-  const { ordered, perGroup } = group.queue.settings;
-  const { rateLimit } = perGroup;
+  const { first, bucket, heldUntil } = group;
+  const { settings } = group.queue;
+  const { ordered } = settings;
   group.touched = false;
   if (first === null && group.active === 0) {
-    if (bucket === null || rateLimit === null) dropGroup(queues, group);
-    else setTimer(group, queues.idleGroups, rateOpensAt(bucket, rateLimit, rateLimit.burst));
+    const { rateLimit } = getGroupLimits(settings, group.name);
+    const recoversAt = rateOpensAt(bucket, rateLimit, rateLimit?.burst);
+    if (bucket === null && heldUntil === 0) dropGroup(queues, group);
+    else setTimer(group, queues.idleGroups, Math.max(heldUntil, recoversAt));
     return false;
   }
-  const opensAt = rateOpensAt(bucket, rateLimit);
+  const opensAt = groupOpensAt(group);
   setTimer(group, opensAt > nowMs ? queues.throttledGroups : null, opensAt);
   const isOpen = findGroupLimit(group, nowMs) === null;
   let canStart = false;
@@ -196,7 +221,7 @@ function indexLane(queues: Queues, lane: Lane, next: TaskEntry | undefined, held
   else {
     lane.priority = next.options.priority;
     lane.turn = lane.group.turn;
-    lane.queuedSeq = next.queuedSeq;
+    lane.queuedSeq = placeOf(next);
     schedulingClass.openLanes.upsert(lane, lane.heapIndex);
   }
   queues.observer?.classChanged(schedulingClass);
@@ -212,7 +237,7 @@ function setTimer(group: GroupEntry, timers: GroupEntry['timers'], wakeAt: Clust
 export function dropGroup(queues: Queues, group: GroupEntry): void {
   const { queue, name } = group;
   setTimer(group, null, 0);
-  setGroupBucket(queues, group, null);
+  if (toGroupRecord(group) !== null) queues.dirtyGroups.set(toGroupId(queue.name, name), null);
   queue.groups.delete(name);
   queues.bytes -= groupBytes(name);
   if (queue.groups.size === 0) queues.touched.add(queue);

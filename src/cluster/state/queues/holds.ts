@@ -3,7 +3,7 @@ import type { Task } from '../../../model/model.js';
 import type { PendingReason } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Lane, QueueEntry, TaskEntry } from '../entries.js';
-import { findGroupLimit } from './groups.js';
+import { findGroupLimit, groupOpensAt } from './groups.js';
 import { isPaused } from './paused.js';
 import { delayReason, dueAt } from '../queue.js';
 import { rateOpensAt } from '../../../model/rate.js';
@@ -12,7 +12,7 @@ import type { ClusterState } from '../state.js';
 /** Why a pending task may not start on any node. */
 export interface Hold {
   readonly reason: Exclude<PendingReason, 'capacity' | 'noSuchNode'>;
-  /** With reason `limit`: the setting that binds, or `postponed` if a handler holds the queue. */
+  /** With reason `limit`: the setting that binds, or the hold of a handler on the queue or group. */
   readonly limit: 'postponed' | 'concurrency' | 'rateLimit' | ReturnType<typeof findGroupLimit>;
   /** When it ends by itself, or null. */
   readonly until: ClusterTime | null;
@@ -41,14 +41,13 @@ export function findHold(state: ClusterState, task: TaskEntry, nowMs: ClusterTim
   const queue = task.schedulingClass.queueEntry;
   const queueHold = findQueueHold(state, queue, nowMs);
   if (queueHold !== null || task.own.group === '') return queueHold;
-  const { ordered, perGroup } = queue.settings;
   const group = (task.lane as Lane).group;
   const oldest = (group.first as Task).id;
-  if (ordered && oldest !== task.id) return hold('limit', 'ordered', null, oldest);
+  if (queue.settings.ordered && oldest !== task.id) return hold('limit', 'ordered', null, oldest);
   const limit = findGroupLimit(group, nowMs);
-  if (limit === 'perGroup.rateLimit')
-    return hold('limit', limit, rateOpensAt(group.bucket, perGroup.rateLimit));
-  return limit === null ? null : hold('limit', limit);
+  if (limit === null) return null;
+  const opensAt = groupOpensAt(group);
+  return hold('limit', limit, opensAt > nowMs ? opensAt : null);
 }
 
 /** The hold on all due tasks of the queue, or null. */

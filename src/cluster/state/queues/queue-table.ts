@@ -1,6 +1,7 @@
 import type { Outcome } from '../../../model/command.js';
 import type { Resources, TaskState } from '../../../model/model.js';
 import {
+  getGroupLimits,
   MAX_QUEUES,
   QUEUE_SETTINGS,
   queueOf,
@@ -167,13 +168,14 @@ export function chargeRateLimits(
   nowMs: ClusterTime,
 ): void {
   const queue = schedulingClass.queueEntry;
-  const { rateLimit, perGroup } = queue.settings;
+  const { rateLimit } = queue.settings;
   if (rateLimit !== null) {
     queue.bucket = chargeStart(queue.bucket, rateLimit, nowMs);
     markQueue(queues, queue);
   }
-  if (lane !== null && perGroup.rateLimit !== null)
-    setGroupBucket(queues, lane.group, chargeStart(lane.group.bucket, perGroup.rateLimit, nowMs));
+  const groupLimit = lane && getGroupLimits(queue.settings, lane.group.name).rateLimit;
+  if (lane !== null && groupLimit !== null)
+    setGroupBucket(queues, lane.group, chargeStart(lane.group.bucket, groupLimit, nowMs));
 }
 
 /** When the next rate limit opens or the next hold ends; Infinity if none is closed. */

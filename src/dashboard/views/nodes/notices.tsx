@@ -48,6 +48,11 @@ export function Notices({ node }: { readonly node: NodeView }) {
           </p>
         </Notice>
       )}
+      {node.paused && (
+        <Notice level="warn" title="Its worker is paused.">
+          It gets no new tasks until its own process resumes it.
+        </Notice>
+      )}
       {state === 'draining' && <Draining node={node} />}
       {stuckTasks > 0 && (
         <Notice level="warn" title={`${pluralize(stuckTasks, 'task is', 'tasks are')} stuck.`}>

@@ -65,6 +65,7 @@ export interface TaskPageOptions {
   readonly filter: TaskQuery;
   /** A further condition, for facts that are not stored with the task. */
   readonly accepts?: (task: Task) => boolean;
+  readonly onlyUnfinished?: boolean;
   /** Only the failed tasks of this error group. */
   readonly fingerprint?: string | undefined;
   readonly limit: number;
@@ -111,7 +112,9 @@ export async function readTaskPage(
     };
   }
   if (next.part === 'finished')
-    next = state === null || FINISHED.has(state) ? await scanFinished(source, page, next) : null;
+    next = (state === null ? !options.onlyUnfinished : FINISHED.has(state))
+      ? await scanFinished(source, page, next)
+      : null;
   // Yield first, because building the response may take longer than the search did.
   await page.yieldIfDue();
   return {

@@ -12,16 +12,16 @@ import { parseOptions } from './task-options.js';
 import { inScope } from '../../../model/scope.js';
 import { requireQueueInScope } from '../access/roles.js';
 import { QUEUE_CHANGES } from '../../../model/options/queue.js';
+import { MAX_TEXT_DEPTH, measureJson } from '../../shared/json-size.js';
 
 const CURSOR_PREFIX = 'q:';
-const COMMAND_BYTES = 1024;
 
 export function queueHandlers({ replica }: HandlersOptions) {
   const getView = (name: string) => requireLeadership(replica).describeQueue(name);
   const change = async (command: Command & { readonly name: string }, { caller }: CallContext) => {
     // Get the leadership before proposing, so that losing it cannot fail a committed change.
     const leadership = requireLeadership(replica);
-    await proposeOrThrow(replica, command, caller, COMMAND_BYTES);
+    await proposeOrThrow(replica, command, caller, measureJson(command, MAX_TEXT_DEPTH));
     return leadership.describeQueue(command.name);
   };
   const upsert =

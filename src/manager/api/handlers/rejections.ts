@@ -1,5 +1,6 @@
 import { getRule } from '../../../cluster/commands/table.js';
 import type { Command, Rejection } from '../../../model/command.js';
+import { MAX_GROUP_LIMITS } from '../../../model/options/queue.js';
 import { MAX_QUEUES } from '../../../model/queue.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
@@ -93,6 +94,10 @@ const REJECTIONS: {
   tooManyPauses: ({ code }, { command }) => ({
     code,
     message: `${nameSubject(command)}: too many queues are paused already; pause everything, or resume some`,
+  }),
+  tooManyGroupLimits: ({ queue }) => ({
+    code: 'invalidRequest',
+    message: `groupLimits: queue ${queue} would have more than ${MAX_GROUP_LIMITS} entries. Nothing was changed: remove some with null, or use several queues`,
   }),
   orderConflict: ({ code, queue, waiting }) => ({
     code,

@@ -4,7 +4,7 @@ import { epoch, taskId as toTaskId } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
 import type { RequestInput } from '../../../protocol/http.js';
-import { MAX_JSON_DEPTH } from '../../../model/model.js';
+import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES, type Progress } from '../../../model/model.js';
 import { measureJson } from '../../shared/json-size.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
 import { acceptValue, limitedBytes } from '../../../payload.js';
@@ -48,9 +48,11 @@ export function splitReport(
       };
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, instance };
       bytes += measureJson(instance, MAX_JSON_DEPTH);
-    } else if (item.state === 'running')
-      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: item.progress };
-    else {
+    } else if (item.state === 'running') {
+      const progress = item.progress && normalizeProgress(item.progress);
+      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress };
+      bytes += measureJson(progress, MAX_JSON_DEPTH + 1);
+    } else {
       const result: AttemptResult =
         item.result === undefined
           ? NO_RESULT
@@ -72,6 +74,19 @@ export function splitReport(
     batch.bytes += bytes;
   }
   return batches;
+}
+
+/** Quorate's own workers check the data. For others, the message says why it is missing. */
+function normalizeProgress({ fraction, message, data }: Progress): Progress {
+  if (data === undefined) return { fraction, message };
+  const text = measureJson(data, MAX_JSON_DEPTH) < 0 ? null : JSON.stringify(data);
+  // Parsed again to round its numbers, as reading the log does on every other manager.
+  if (text !== null && Buffer.byteLength(text) <= MAX_PROGRESS_BYTES)
+    return { fraction, message, data: JSON.parse(text) };
+  return {
+    fraction,
+    message: `the data of this progress was dropped: it must be JSON of at most ${MAX_PROGRESS_BYTES} bytes and ${MAX_JSON_DEPTH} levels`,
+  };
 }
 
 type ReportedResult = NonNullable<Exclude<Reported, { state: 'running' }>['result']>;

@@ -38,8 +38,8 @@ export function taskFilter(
 }
 
 function parseState({ state, pendingReason }: QueryOf<'listTasks'>): TaskQuery['state'] {
-  if (pendingReason === undefined) return state ?? null;
-  if (state !== undefined && state !== 'pending')
+  if (pendingReason === undefined) return state === 'unfinished' ? null : (state ?? null);
+  if (state !== undefined && state !== 'pending' && state !== 'unfinished')
     throw fieldError(
       ['state'],
       `only pending tasks have a pendingReason, and not ${state} ones: leave out one of them`,

@@ -19,6 +19,13 @@ import type { Replica } from '../../replica/replica.js';
 import { formatTooEarly } from './errors.js';
 import { toVolumeVariable } from '../../../model/volumes/volume.js';
 
+export const hasMaxWait = ({ unique }: Pick<TaskRequest, 'unique'>): boolean =>
+  typeof unique === 'object' && toMilliseconds(unique?.maxWait ?? 0) > 0;
+export const MAX_WAIT_PROBLEM: Problem = {
+  path: ['unique', 'maxWait'],
+  reason: 'only a single task can be debounced, and not an array, a workflow or one of its steps',
+};
+
 /** Returns what is wrong with the first invalid option, or null. */
 export function validateTaskOptions(request: TaskRequest): Problem | null {
   const problem = findProblem(REQUEST_ROWS, request, timeMs);
@@ -35,6 +42,7 @@ export function validateTaskOptions(request: TaskRequest): Problem | null {
     };
   const volumeProblem = request.volumes === undefined ? null : validateVolumes(request);
   if (volumeProblem !== null) return volumeProblem;
+  if (request.array !== undefined && hasMaxWait(request)) return MAX_WAIT_PROBLEM;
   const hasLease =
     leaseDuration !== undefined && toMilliseconds(leaseDuration) !== TASK_OPTIONS.leaseDuration;
   if (hasLease && exclusive !== true)

@@ -83,6 +83,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         ...(pendingReason && {
           accepts: (task) => matchesPendingFilter(pendingReason, getPendingReason(task.id)),
         }),
+        onlyUnfinished: query.state === 'unfinished',
         fingerprint: query.fingerprint,
         limit: query.limit ?? DEFAULT_PAGE_SIZE,
         order: query.order ?? null,

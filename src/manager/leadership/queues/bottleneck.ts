@@ -40,9 +40,10 @@ export function findBottleneck(
   if (hold === 'rateLimit' || isThrottled)
     return { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
   if (capacity > limit) return { code: 'capacity', detail: 'no node has room' };
-  return ordered
-    ? { code: 'ordered', detail: 'order: one task at a time in each group' }
-    : { code: 'perGroup', detail: `limit for each group: ${formatLimits(perGroup)}` };
+  if (ordered) return { code: 'ordered', detail: 'order: one task at a time in each group' };
+  const limits = formatLimits(perGroup);
+  const detail = limits && `limit for each group: ${limits}`;
+  return { code: 'perGroup', detail: detail || 'single groups are postponed, or at their limits' };
 }
 
 const PERIODS: { readonly [ms: number]: string } = {

@@ -4,7 +4,7 @@ import { describeHandlers } from './describe.js';
 import { systemClock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { ResultReader, RunningAttempt } from '../executor.js';
+import type { ExecutorHooks, ResultReader, RunningAttempt } from '../executor.js';
 import { createHandlerExecutor } from './handler.js';
 import { loadHandlers } from './load-handlers.js';
 import type { OutputStream } from '../exec/launcher.js';
@@ -68,9 +68,8 @@ try {
       return;
     }
     assignment = command.assignment;
-    const hooks = {
-      progress: (fraction: number | null, message: string | null) =>
-        emit({ type: 'progress', fraction, message }),
+    const hooks: ExecutorHooks = {
+      progress: (...values) => emit({ type: 'progress', values }),
       output: new ForwardedOutput(),
       readResults: assignment.hasResults === true ? createResultReader(assignment) : undefined,
     };

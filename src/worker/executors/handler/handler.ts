@@ -37,6 +37,8 @@ import { describeThrown, errorToOutcome, schemaErrors } from '../errors.js';
 import { collectResults, streamResults } from '../results.js';
 import { formatErrorChain } from '../../../model/error-text.js';
 import { decodeValue, encodeValue, isBytes, nestsDeeper, receivedBytes } from '../../../payload.js';
+import { EMPTY_MAP } from '../../../model/options/types.js';
+import { toProgressData } from './progress.js';
 
 /**
  * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
@@ -124,7 +126,6 @@ export function createHandlerExecutor(options: {
   };
 }
 
-const NO_PARAMETERS = Object.freeze({});
 const noResults: HandlerContext['results'] = () => collectResults(undefined);
 const streamNoResults: HandlerContext['streamResults'] = () => streamResults(undefined);
 
@@ -211,10 +212,15 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #createContext(): HandlerContext {
     const { taskId, epoch, attempt, maxAttempts, run, headers = NO_HEADERS } = this.#assignment;
+    const { name } = run as { readonly name: string };
     const read = this.#hooks.readResults;
     const context: Omit<HandlerContext, 'signal'> & LazySignal = {
       taskId,
-      handler: (run as { readonly name: string }).name,
+      handler: name,
+      queue: this.#assignment.queue ?? name,
+      group: this.#assignment.group ?? '',
+      labels: this.#assignment.labels ?? EMPTY_MAP,
+      submittedAt: this.#assignment.submittedAt ?? 0,
       headers,
       epoch,
       attempt,
@@ -228,11 +234,11 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       arraySize: this.#assignment.arraySize ?? null,
       workflowId: this.#assignment.workflowId ?? null,
       step: this.#assignment.step ?? null,
-      parameters: this.#assignment.parameters ?? NO_PARAMETERS,
+      parameters: this.#assignment.parameters ?? EMPTY_MAP,
       dependencyTraces: this.#assignment.dependencyTraces ?? null,
       results: read === undefined ? noResults : () => collectResults(read),
       streamResults: read === undefined ? streamNoResults : () => streamResults(read),
-      progress: (fraction, message) => this.#progress(fraction, message),
+      progress: (value, message) => this.#progress(value, message),
       log: (text) => {
         if (!this.#finished)
           this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
@@ -250,13 +256,15 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     return this.#controller.signal;
   }
 
-  #progress(fraction: number | null, message: string | null = null): void {
+  #progress(value: unknown = null, message: string | null = null): void {
     if (this.#finished || this.#stopReason !== null) return;
-    const valid = typeof fraction === 'number' && Number.isFinite(fraction);
-    this.#hooks.progress(
-      valid ? Math.min(1, Math.max(0, fraction)) : null,
-      message === null ? null : String(message).slice(0, MAX_MESSAGE_CHARS),
-    );
+    const text = message === null ? null : String(message).slice(0, MAX_MESSAGE_CHARS);
+    if (value === null || typeof value === 'number')
+      this.#hooks.progress(
+        Number.isFinite(value) ? Math.min(1, Math.max(0, value as number)) : null,
+        text,
+      );
+    else this.#hooks.progress(null, text, toProgressData(value, this.#resources.secrets));
   }
 
   stop(reason: StopReason, graceMs: number): void {

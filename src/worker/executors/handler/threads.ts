@@ -33,7 +33,7 @@ export type ThreadCommand =
   | { readonly type: 'results'; readonly request: number; readonly page: ResultsPage | string };
 export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: HandlerInfo }
-  | { readonly type: 'progress'; readonly fraction: number | null; readonly message: string | null }
+  | { readonly type: 'progress'; readonly values: Parameters<ExecutorHooks['progress']> }
   | { readonly type: 'output'; readonly stream: OutputStream; readonly chunk: Uint8Array }
   | {
       readonly type: 'log';
@@ -128,7 +128,7 @@ class HandlerThread {
             resolve(event.handlers);
             return;
           case 'progress':
-            this.#attempt?.hooks.progress(event.fraction, event.message);
+            this.#attempt?.hooks.progress(...event.values);
             return;
           case 'output':
             this.#attempt?.hooks.output.write(event.stream, event.chunk);

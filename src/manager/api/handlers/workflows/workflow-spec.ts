@@ -36,7 +36,7 @@ import {
 import { fillKey } from './parameters.js';
 import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
 import { TASK_ROWS } from '../../../../model/options/task.js';
-import { parseOptions } from '../task-options.js';
+import { hasMaxWait, MAX_WAIT_PROBLEM, parseOptions } from '../task-options.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { Rejection } from '../../../../model/command.js';
 
@@ -75,6 +75,7 @@ export async function toWorkflowSpec(
   const parameters = given && (sortedKeys(given) as ParameterValues);
   const keyed = fillKey(definition, parameters, (why) => invalid(['unique'], why));
   const { unique = null } = parseOptions(deps.replica, { unique: TASK_ROWS.unique }, keyed);
+  if (hasMaxWait(keyed)) throw invalid([...MAX_WAIT_PROBLEM.path], MAX_WAIT_PROBLEM.reason);
   const parametersText = JSON.stringify(parameters) ?? '';
   const indexes = new Map(tasks.map((task, index) => [task.id, index]));
   const earlier = new Set<string>(parseDependencies(dependsOn).map(dependencyId));
@@ -113,6 +114,8 @@ export async function toWorkflowSpec(
       links.workflow = { ...links.workflow, failFast };
     members.push(spec.own.links === null ? spec : withOptions(spec, { links }));
     edges.push(local);
+    if (hasMaxWait(task))
+      throw invalid(['tasks', index, ...MAX_WAIT_PROBLEM.path], MAX_WAIT_PROBLEM.reason);
     if (spec.own.unique !== null) {
       const key = scopedKey(spec, spec.own.unique.key);
       if (keys.has(key) || spec.own.unique.key === unique?.key)

@@ -1,0 +1,225 @@
+/** What an application controls at run time: its worker, delays, groups, debounces and cancels. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t, { type Test } from '../../exact-tap.js';
+import { type Handlers, PostponeError, RetryAfterError } from '../../../src/index.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+import { packageRoot } from '../../package-root.js';
+
+const START = Date.parse('2030-01-01T00:00:00Z');
+
+/** `note` logs `INPUT@SECONDS` at its start, and then takes `takes`. */
+async function start(t: Test, handlers: Handlers = {}, slots = 10, takes = '0') {
+  const cluster = await createTestCluster({ now: START, handlerWait: '1m' });
+  t.teardown(() => cluster.close());
+  const log: string[] = [];
+  const note = (name: string): number => log.push(`${name}@${(cluster.now() - START) / 1000}`);
+  const worker = await cluster.startWorker({
+    capacity: { slots },
+    handlers: {
+      ...handlers,
+      async note(name: string) {
+        note(name);
+        if (takes !== '0') await cluster.sleep(takes);
+      },
+    },
+  });
+  return { cluster, client: cluster.client, worker, log, note };
+}
+
+t.test(
+  'a pause and a change of slots stop no task, and survive the loss of the node',
+  async (t) => {
+    const { cluster, client, worker, log } = await start(t, {}, 1, '10s');
+    for (const name of 'abcdefg') await client.submit('note', name);
+    await cluster.advance('1s');
+    await worker.pause();
+    await cluster.advance('19s');
+    t.match(await client.getQueue('note'), { counts: { succeeded: 1, pending: 6 } });
+    await cluster.loseWorker();
+    await cluster.advance('10s');
+    t.match(await client.getNode(worker.nodeId), { state: 'ready', paused: true });
+    await Promise.all([worker.setSlots(3), worker.resume()]);
+    await cluster.advance('1s');
+    await worker.setSlots(1);
+    await cluster.advance('1m');
+    t.same(log, ['a@0', 'b@30', 'c@30', 'd@30', 'e@40', 'f@50', 'g@60']);
+    t.same([worker.slots, worker.isPaused], [1, false]);
+    for (const slots of [0, 1.5, 1e6, '2'])
+      await t.rejects(worker.setSlots(slots as number), { code: 'invalidRequest' });
+    await cluster.close();
+    await worker.pause();
+  },
+);
+
+t.test(
+  'a failure that names its delay uses an attempt, and a fraction is rounded up',
+  async (t) => {
+    const delays = ['1m', 0.4, '1h'];
+    const { cluster, client, log, note } = await start(t, {
+      busy(_, { attempt }) {
+        note(String(attempt));
+        throw new RetryAfterError('too many requests', delays[attempt - 1] as string);
+      },
+      fails() {
+        throw new Error('again');
+      },
+    });
+    const { id } = await client.submit('busy', null, { backoff: { delay: '1s' } });
+    const backoff = { delay: 1000 / 3, jitter: 1 / 3 };
+    await client.submit('fails', null, { id: 'third', maxAttempts: 4, backoff });
+    await cluster.advance('2h');
+    t.same(log, ['1@0', '2@60', '3@60.001']);
+    t.match(await client.getTask(id), { state: 'failed', result: { error: /too many requests/ } });
+    const { attempts } = await client.getTask('third');
+    t.same(
+      attempts.map(({ assignedAt }) => Number.isInteger(assignedAt)),
+      [true, true, true, true],
+    );
+  },
+);
+
+for (const group of ['', 'ann'])
+  t.test(`postponed tasks go behind the one that they wait for (group '${group}')`, async (t) => {
+    const { cluster, client, worker, log, note } = await start(
+      t,
+      {
+        step(name: string) {
+          note(name);
+          // The bound makes a wrong order fail the test, and not hang it.
+          if (name !== 'c' && !log.includes('c@0') && log.length < 9) throw new PostponeError(0);
+        },
+      },
+      1,
+    );
+    await worker.pause();
+    for (const name of 'abc') await client.submit('step', name, { group });
+    await worker.resume();
+    await cluster.advance(0);
+    t.same(log, ['a@0', 'b@0', 'c@0', 'a@0', 'b@0']);
+  });
+
+t.test('a postponed group waits alone and in order, until its time or a resume', async (t) => {
+  const errors = new Map<string, Error>([
+    ['a1', new PostponeError('1m', { group: true })],
+    ['b1', new RetryAfterError('limited', '1h', { group: true })],
+    ['x1', new PostponeError('5s', { group: true })],
+  ]);
+  const { cluster, client, log, note } = await start(
+    t,
+    {
+      call(name: string) {
+        note(name);
+        const error = errors.get(name);
+        if (errors.delete(name)) throw error;
+      },
+    },
+    1,
+  );
+  const submit = (id: string, group: string, maxAttempts = 3) =>
+    client.submit('call', id, { id, group, maxAttempts }).then(() => cluster.advance(0));
+  await submit('a1', 'a');
+  await submit('b1', 'b', 1);
+  await submit('x1', '');
+  await cluster.advance('1s');
+  for (const [id, group] of Object.entries({ a2: 'a', b2: 'b', c1: 'c', x2: '' }))
+    await submit(id, group);
+  t.match(await client.explain('b2'), { summary: /postponed its group b until 2030-01-01 01:00/ });
+  t.match(await client.getQueue('call'), {
+    pendingReasons: { limit: 3, backoff: 1 },
+    bottleneck: { detail: 'single groups are postponed, or at their limits' },
+  });
+  await cluster.advance('119s');
+  await client.resume('call');
+  await cluster.advance(0);
+  t.same(log, ['a1@0', 'b1@0', 'x1@0', 'c1@1', 'x2@1', 'x1@5', 'a1@60', 'a2@60', 'b2@120']);
+  t.equal((await client.getQueue('call')).groups, 0);
+});
+
+t.test('a group can have limits of its own, which are changed one by one', async (t) => {
+  const { cluster, client, log } = await start(t, {}, 10, '10s');
+  const rateLimit = { max: 1, per: '1h' };
+  await client.upsertQueue('note', {
+    perGroup: { concurrency: 1 },
+    groupLimits: { constructor: { concurrency: 3 }, slow: { rateLimit } },
+  });
+  const groups = ['constructor', 'slow', 'toString'];
+  for (const group of [...groups, ...groups, ...groups])
+    await client.submit('note', group[0], { group });
+  await cluster.advance('30s');
+  t.same(log.splice(0).sort(), ['c@0', 'c@0', 'c@0', 's@0', 't@0', 't@10', 't@20']);
+  const [waiting] = (await client.listTasks({ state: 'unfinished' })).tasks;
+  t.match(await client.explain(waiting?.id as string), { summary: /groupLimits of queue note/ });
+  const { settings } = await client.updateQueue('note', { groupLimits: { slow: null } });
+  t.same(Object.entries(settings.groupLimits), [['constructor', { concurrency: 3, rateLimit: null }]]);
+  await cluster.advance('30s');
+  t.same(log, ['s@30', 's@40']);
+  const repeated = await client.upsertQueue('note', settings);
+  t.equal(JSON.stringify(repeated.settings), JSON.stringify(settings));
+  const groupLimits = Object.fromEntries(Array.from({ length: 256 }, (_, n) => [`g${n}`, {}]));
+  await t.rejects(client.updateQueue('note', { groupLimits }), {
+    code: 'invalidRequest',
+    message: /more than 256 entries/,
+  });
+});
+
+for (const onConflict of ['coalesce', 'replace'] as const)
+  t.test(`a debounce with ${onConflict} waits no longer than maxWait`, async (t) => {
+    const { cluster, client, log } = await start(t);
+    const options = { delay: '10s', unique: { key: 'k', onConflict, maxWait: '25s' } };
+    const submit = (n: number) => client.submit('note', `${n}`, { id: `t${n}`, ...options });
+    for (let n = 0; n < 9; n++) {
+      await submit(n);
+      await cluster.advance('7s');
+    }
+    await cluster.advance('1m');
+    t.same(log, ['3@25', '7@53', '8@66']);
+    t.match(await submit(3), { existing: true }, 'a repeat matches, although its delay was cut');
+    const task = { run: { type: 'handler', name: 'note' }, ...options } as const;
+    const problem = { code: 'invalidRequest', message: /maxWait: only a single task/ };
+    await t.rejects(client.submit({ ...task, id: 'a', array: { from: 0, to: 1 } }), problem);
+    await t.rejects(client.submitWorkflow({ id: 'w', tasks: [{ ...task, id: 'a' }] }), problem);
+  });
+
+t.test('a key finds its newest task, also after that has finished', async (t) => {
+  const { cluster, client } = await start(t, {}, 10, '10s');
+  const find = async (queue = 'note') => (await client.getTaskByKey(queue, 'k'))?.id ?? null;
+  const found = [await find()];
+  for (const id of ['a', 'b', 'c']) {
+    await client.submit('note', id, { id, unique: { key: 'k', onConflict: 'coalesce' } });
+    await cluster.advance('1s');
+    found.push(await find());
+  }
+  await cluster.advance('1m');
+  t.same([...found, await find(), await find('other')], [null, 'a', 'b', 'c', 'c', null]);
+  await t.rejects(client.getTaskByKey('note', undefined as never), { code: 'invalidRequest' });
+});
+
+t.test('a cancel by filter ends what matches, and lets no task of it start', async (t) => {
+  const { cluster, client, log } = await start(t, {}, 10, '10s');
+  await client.upsertQueue('note', { ordered: true });
+  for (let n = 0; n < 70; n++) await client.submit('note', `a${n}`, { group: 'a' });
+  await client.submit('note', 'b', { group: 'b' });
+  await cluster.advance('15s');
+  for (const filter of [{}, { queue: 'note', group: undefined as never }])
+    await t.rejects(client.cancelTasks(filter), { code: 'invalidRequest' });
+  await client.submit('note', 'c', { group: 'c', delay: '1s' });
+  const result = await client.cancelTasks({ queue: 'note', group: 'a' }, { reason: 'gone' });
+  t.same(result, { cancelled: 69, rejected: [] });
+  await cluster.advance('1m');
+  t.same(log, ['a0@0', 'b@0', 'a1@10', 'c@16']);
+  t.match(await client.getQueue('note'), { counts: { succeeded: 3, cancelled: 69 } });
+  t.same(await client.cancelTasks({ state: 'succeeded' }), { cancelled: 0, rejected: [] });
+});
+
+t.test('the limiter of from-bullmq.md starts ten tasks in each minute', async (t) => {
+  const page = readFileSync(join(packageRoot(), 'docs/from-bullmq.md'), 'utf8');
+  const row = /^\| `limiter: \{ max: 10, duration: 60000 \}` \|.*?rateLimit: (\{.*?\})/m.exec(page);
+  const { cluster, client, log } = await start(t);
+  await client.upsertQueue('note', { rateLimit: new Function(`return ${row?.[1]}`)() });
+  for (let n = 0; n < 30; n++) await client.submit('note', '');
+  await cluster.advance(59_999);
+  t.equal(log.length, 10);
+  await cluster.advance(60_000);
+  t.equal(log.length, 20);
+});

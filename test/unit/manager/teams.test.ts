@@ -557,32 +557,38 @@ t.test('a repeated change is recorded under the name of its subject', async (t) 
   t.strictSame(ids.slice(0, 2), ['twice', 'twice']);
 });
 
-t.test("a team's worker stays paused over a failover, and its filters keep to its tasks", async (t) => {
-  const queue = 'billing-paused';
-  const worker = await startWorker('n-paused', [queue, 'billing-echo'], { paused: 'yes' });
-  await worker.pause();
-  const constraints = [{ label: 'paused', operator: 'exists' }] as const;
-  const options = { queue, constraints, labels: { sweep: 'yes' } };
-  const { id } = await team.submit('billing-echo', 1, { queue, constraints, unique: 'kept' });
-  await team.submit('billing-echo', 2, options);
-  const program = await admin.submit({ run: { type: 'exec', argv: ['true'] }, ...options });
-  const foreign = await admin.submit(FOREIGN, 3, { ...options, queue: FOREIGN, unique: 'kept' });
-  const { managers: members } = await admin.listManagers();
-  const [first, other] = ['leader', 'voter'].map((is) => members.find(({ role }) => role === is));
-  await admin.transferLeadership(other?.name as string);
-  await worker.setSlots(2);
-  t.match(await admin.getNode('n-paused'), { paused: true, tasks: 0, capacity: { slots: 2 } });
-  const submitter = closing(
-    new QuorateClient({ managers: [m1.apiAddress], token: await createToken('sweeper', 'submit') }),
-  );
-  t.match(await submitter.cancelTasks({ label: 'sweep=yes' }), {
-    cancelled: 1,
-    rejected: [{ id: program.id, error: DENIED }],
-  });
-  t.equal((await admin.getTask(foreign.id)).state, 'pending');
-  t.equal(await submitter.getTaskByKey(FOREIGN, 'kept'), null);
-  t.match(await submitter.getTaskByKey(queue, 'kept'), { id, state: 'pending' });
-  await worker.resume();
-  t.equal((await team.waitFor(id)).state, 'succeeded');
-  await admin.transferLeadership(first?.name as string);
-});
+t.test(
+  "a team's worker stays paused over a failover, and its filters keep to its tasks",
+  async (t) => {
+    const queue = 'billing-paused';
+    const worker = await startWorker('n-paused', [queue, 'billing-echo'], { paused: 'yes' });
+    await worker.pause();
+    const constraints = [{ label: 'paused', operator: 'exists' }] as const;
+    const options = { queue, constraints, labels: { sweep: 'yes' } };
+    const { id } = await team.submit('billing-echo', 1, { queue, constraints, unique: 'kept' });
+    await team.submit('billing-echo', 2, options);
+    const program = await admin.submit({ run: { type: 'exec', argv: ['true'] }, ...options });
+    const foreign = await admin.submit(FOREIGN, 3, { ...options, queue: FOREIGN, unique: 'kept' });
+    const { managers: members } = await admin.listManagers();
+    const [first, other] = ['leader', 'voter'].map((is) => members.find(({ role }) => role === is));
+    await admin.transferLeadership(other?.name as string);
+    await worker.setSlots(2);
+    t.match(await admin.getNode('n-paused'), { paused: true, tasks: 0, capacity: { slots: 2 } });
+    const submitter = closing(
+      new QuorateClient({
+        managers: [m1.apiAddress],
+        token: await createToken('sweeper', 'submit'),
+      }),
+    );
+    t.match(await submitter.cancelTasks({ label: 'sweep=yes' }), {
+      cancelled: 1,
+      rejected: [{ id: program.id, error: DENIED }],
+    });
+    t.equal((await admin.getTask(foreign.id)).state, 'pending');
+    t.equal(await submitter.getTaskByKey(FOREIGN, 'kept'), null);
+    t.match(await submitter.getTaskByKey(queue, 'kept'), { id, state: 'pending' });
+    await worker.resume();
+    t.equal((await team.waitFor(id)).state, 'succeeded');
+    await admin.transferLeadership(first?.name as string);
+  },
+);

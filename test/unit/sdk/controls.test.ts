@@ -151,7 +151,9 @@ t.test('a group can have limits of its own, which are changed one by one', async
   const [waiting] = (await client.listTasks({ state: 'unfinished' })).tasks;
   t.match(await client.explain(waiting?.id as string), { summary: /groupLimits of queue note/ });
   const { settings } = await client.updateQueue('note', { groupLimits: { slow: null } });
-  t.same(Object.entries(settings.groupLimits), [['constructor', { concurrency: 3, rateLimit: null }]]);
+  t.same(Object.entries(settings.groupLimits), [
+    ['constructor', { concurrency: 3, rateLimit: null }],
+  ]);
   await cluster.advance('30s');
   t.same(log, ['s@30', 's@40']);
   const repeated = await client.upsertQueue('note', settings);

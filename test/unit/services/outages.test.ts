@@ -24,6 +24,17 @@ for (const [kind, definition] of Object.entries(KINDS)) {
     c.sim.checkAll();
   });
 
+  t.test(`paused workers keep their instances, also during an update (${kind})`, async (t) => {
+    const c = await ServiceCluster.open(['a', 'a', 'a']);
+    const ids = idsOf(await c.deploy('api', definition));
+    for (const id of NODES) await c.join(id, 'a', 10, { paused: true });
+    await c.apply('api', { ...definition, env: { VERSION: '2' } });
+    await c.elapse(3000);
+    t.strictSame(await c.listed('api'), ids);
+    for (const id of NODES) await c.join(id, 'a');
+    t.match(await c.settle('api'), { version: 2, rollout: { state: 'complete' } });
+  });
+
   t.test(`a short outage of a dependency kills no instance (${kind})`, async (t) => {
     const c = await ServiceCluster.open(['a', 'a', 'a']);
     const ids = idsOf(await c.deploy('api', definition));

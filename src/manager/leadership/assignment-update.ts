@@ -15,11 +15,7 @@ import { toWallTime } from '../../model/dates.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
 
 /** Adds what depends on more than the task: its date, its rate limits, and its graph or service. */
-export function withContext(
-  given: Assignment,
-  spec: Task,
-  { state, lookup }: Reader,
-): Assignment {
+export function withContext(given: Assignment, spec: Task, { state, lookup }: Reader): Assignment {
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
   const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state.queues);

@@ -24,7 +24,14 @@ import { BLANK_SPEC, readInline } from '../cluster/helpers.js';
 
 /** A task with this status, for a state in which only `tasks` is filled. */
 const fakeTask = (id: string, status: object, input = 'null'): never =>
-  ({ ...BLANK_SPEC, id, input, submitted: { at: 0 }, queuedSeq: 1, status: { ...NEW_STATUS, ...status } }) as never;
+  ({
+    ...BLANK_SPEC,
+    id,
+    input,
+    submitted: { at: 0 },
+    queuedSeq: 1,
+    status: { ...NEW_STATUS, ...status },
+  }) as never;
 
 t.test(
   'an unread watch omits assignments that were withdrawn again, but keeps the stop of an earlier one',

@@ -28,7 +28,8 @@ for (const [kind, definition] of Object.entries(KINDS)) {
     const c = await ServiceCluster.open(['a', 'a', 'a']);
     const ids = idsOf(await c.deploy('api', definition));
     for (const id of NODES) await c.join(id, 'a', 10, { paused: true });
-    await c.apply('api', { ...definition, env: { VERSION: '2' } });
+    const update = { minHealthyTime: 500, ...definition.update };
+    await c.apply('api', { ...definition, update, env: { VERSION: '2' } });
     await c.elapse(3000);
     t.strictSame(await c.listed('api'), ids);
     for (const id of NODES) await c.join(id, 'a');

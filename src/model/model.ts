@@ -516,8 +516,12 @@ export interface FailureStreak {
   firstEpoch: Epoch;
   readonly firstFailedAt: ClusterTime;
   lastFailedAt: ClusterTime;
+  /** How long the last failed attempt took. */
+  failedAfterMs: number;
   /** How many different tasks failed. */
   tasks: number;
+  /** How many different kinds of work failed. Above 1 only in the streak for all work. */
+  kinds: number;
   /** How many of those tasks then succeeded elsewhere, minus those that failed elsewhere too. */
   confirmed: number;
   /** How often a success elsewhere was followed by a new attempt that failed here. */
@@ -530,7 +534,7 @@ export interface FailureStreak {
   delayMs: number;
   /** The cluster's epoch when it tripped. */
   tripEpoch: number;
-  /** The longest of `getProbeWaits` that has passed since `lastProbeAt`, or 0. */
+  /** The longest of `getAllProbeWaits` that has passed since `lastProbeAt`, or 0. */
   waitedMs: number;
   /** When the last probe began or failed. */
   lastProbeAt: ClusterTime;

@@ -88,7 +88,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.#changedNodes.add(node);
   }
 
-  instanceAssigned(): void {
+  exclusionsChanged(): void {
     this.#exclusionsVersion = -1;
   }
 

@@ -4,7 +4,6 @@ import type { FailureStreak } from '../../model/model.js';
 import {
   failsOnMostNodes,
   hasOtherNode,
-  isFailure,
   isProbe,
   regroupCandidate,
 } from '../queries/avoid.js';
@@ -14,7 +13,8 @@ import {
   findStreak,
   findStreaks,
   findTripped,
-  getProbeWaits,
+  getAllProbeWaits,
+  hasFailedIn,
   isDegraded,
   isSuspect,
   MAX_PROBE_DELAY_MS,
@@ -27,15 +27,19 @@ import { checkNodeSpace } from '../state/usage.js';
 
 /*
  * The circuit breaker of a node (docs/decisions/attempts.md). Failures in a row trip it, for one kind
- * of work or for all. The node then takes such tasks only as probes, at a delay that each failed
- * probe doubles. Two kinds of evidence also mark it as degraded. A *confirmation* is a task that
+ * of work or for all. The node then takes such tasks only as probes, at a delay that grows with
+ * each failure. Two kinds of evidence also mark it as degraded. A *confirmation* is a task that
  * failed here and then succeeded elsewhere; a broken task gives none. A *round* is a success
  * elsewhere followed by a new failure here; an outage gives none.
  */
 
 const TRIP_TASKS = 3;
-const MIN_DELAY_MS = 200;
-/** The longest delay while most nodes fail, so that the end of an outage is noticed. */
+/** Three failures in a row are often chance, so they cost next to nothing. */
+const MIN_DELAY_MS = 2;
+/**
+ * The longest delay while most nodes fail, so that the end of an outage is noticed. Up to here, each
+ * failure makes the delay four times as long, and then twice.
+ */
 const SHARED_DELAY_MS = 2000;
 /** The longest delay once the node's failures are under one in CHEAP_STARTS of all starts. */
 const CHEAP_DELAY_MS = 60_000;
@@ -92,6 +96,9 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
   const isOver = (streak: FailureStreak): boolean =>
     state.nowMs - streak.lastFailedAt >= STREAK_TTL_MS;
   endStreaks(context, node, ...node.streaks.filter(isOver));
+  const all = findStreak(node, ALL_WORK);
+  if (all !== undefined && (findStreak(node, work)?.lastFailedAt ?? -1) < all.firstFailedAt)
+    all.kinds++;
   for (const each of [work, ALL_WORK]) {
     const streak = findStreak(node, each) ?? addStreak(context, task, node, each);
     if (streak !== null) extendStreak(context, task, node, streak);
@@ -107,13 +114,14 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
 export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
   if (!isProbe(context.state, task, node)) return;
   for (const streak of findTripped(node, task)) {
-    // While the last probe is still running, the node may be working again.
-    const isLastProbe = (each: TaskEntry): boolean =>
-      assignedAt(each) === streak.lastProbeAt &&
-      each.status.stuckAt === 0 &&
-      findTripped(node, each).includes(streak);
-    const isPromising =
-      streak.lastFailedAt < streak.lastProbeAt && [...node.assigned.values()].some(isLastProbe);
+    // While a probe runs longer than the last failure took, the node may be working again.
+    const isPromising = [...node.assigned.values()].some(
+      (each) =>
+        assignedAt(each) > streak.lastFailedAt &&
+        assignedAt(each) + streak.failedAfterMs < context.state.nowMs &&
+        each.status.stuckAt === 0 &&
+        findTripped(node, each).includes(streak),
+    );
     awaitProbe(context, node, streak, isPromising ? streak.delayMs >> 2 : streak.delayMs);
   }
 }
@@ -123,7 +131,7 @@ export function advanceStreaks(context: ApplyContext, node: NodeEntry): void {
   const { nowMs } = context.state;
   for (const streak of node.streaks) {
     if (streakDueAt(streak) > nowMs) continue;
-    const passed = getProbeWaits(streak).filter((ms) => streak.lastProbeAt + ms <= nowMs);
+    const passed = getAllProbeWaits(streak).filter((ms) => streak.lastProbeAt + ms <= nowMs);
     streak.waitedMs = Math.max(0, ...passed);
     if (nowMs - streak.lastFailedAt >= STREAK_TTL_MS) endStreaks(context, node, streak);
     notifyScheduler(context, node);
@@ -144,6 +152,7 @@ export function endStreaks(
     node.streaks.filter((streak) => !ended.includes(streak)),
   );
   if (wasSuspect) rankAgain(context, node);
+  else context.state.queues.observer?.exclusionsChanged();
   if (ended.some(isDegraded)) context.state.recorder.recordNode(node);
 }
 
@@ -158,17 +167,23 @@ function extendStreak(
   if (epoch !== streak.firstEpoch && !hasFailedIn(streak, task, node)) streak.tasks++;
   if (epoch < streak.firstEpoch) streak.firstEpoch = epoch;
   streak.lastFailedAt = state.nowMs;
+  streak.failedAfterMs = state.nowMs - assignedAt(task);
   if (streak.roundEpoch > 0 && epoch > streak.roundEpoch) {
     streak.roundEpoch = 0;
     streak.rounds++;
   }
+  const delayMs = Math.max(2 * streak.delayMs, Math.min(4 * streak.delayMs, SHARED_DELAY_MS));
   if (!isSuspect(streak)) {
-    if (shouldTrip(streak, node)) {
+    // One kind of work alone never trips the breaker for all.
+    if (streak.tasks >= TRIP_TASKS && (streak.work !== ALL_WORK || streak.kinds > 1)) {
       streak.tripEpoch = state.epoch;
       awaitProbe(context, node, streak, MIN_DELAY_MS);
       rankAgain(context, node);
     }
-  } else if (epoch > streak.tripEpoch && isProbe(state, task, node)) {
+  } else if (epoch <= streak.tripEpoch) {
+    // Attempts that began together may fail for one brief cause.
+    if (delayMs <= SHARED_DELAY_MS) awaitProbe(context, node, streak, delayMs);
+  } else if (isProbe(state, task, node)) {
     if (!isDegraded(streak) && isProven(streak, task, node)) {
       streak.degradedAt = state.nowMs;
       rankAgain(context, node);
@@ -177,17 +192,10 @@ function extendStreak(
     const isShared = !isDegraded(streak) && failsOnMostNodes(state, task);
     const isCheap = state.epoch - streak.firstEpoch >= CHEAP_STARTS * streak.tasks;
     const maxDelayMs = isShared ? SHARED_DELAY_MS : isCheap ? CHEAP_DELAY_MS : MAX_PROBE_DELAY_MS;
-    awaitProbe(context, node, streak, Math.min(2 * streak.delayMs, maxDelayMs));
+    awaitProbe(context, node, streak, Math.min(delayMs, maxDelayMs));
   }
   save(context, node);
 }
-
-/** One kind of work alone never trips the breaker for all. */
-const shouldTrip = ({ tasks, work, firstFailedAt }: FailureStreak, node: NodeEntry): boolean =>
-  tasks >= TRIP_TASKS &&
-  (work !== ALL_WORK ||
-    node.streaks.filter((each) => each.work !== ALL_WORK && each.lastFailedAt >= firstFailedAt)
-      .length > 1);
 
 function isProven(streak: FailureStreak, task: TaskEntry, node: NodeEntry): boolean {
   const hasEvidence =
@@ -232,11 +240,6 @@ function findRelatedStreaks(
   return related.filter(([node]) => node !== reporter).sort(([a], [b]) => a.session - b.session);
 }
 
-const hasFailedIn = ({ firstEpoch }: FailureStreak, task: TaskEntry, node: NodeEntry): boolean =>
-  task.status.attempts.some(
-    (each) => each.nodeId === node.id && each.epoch >= firstEpoch && isFailure(each),
-  );
-
 const assignedAt = ({ status }: TaskEntry): number => status.attempts.at(-1)?.assignedAt ?? 0;
 
 /** Exempts the task's work from the node's breaker for all work, until such a task fails there. */
@@ -277,7 +280,9 @@ function addStreak(
     firstEpoch: task.status.epoch,
     firstFailedAt: state.nowMs,
     lastFailedAt: state.nowMs,
+    failedAfterMs: 0,
     tasks: 1,
+    kinds: 1,
     confirmed: 0,
     rounds: 0,
     roundEpoch: 0,

@@ -242,7 +242,7 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
   chargeRateLimits(state.queues, task, state.nowMs);
   state.queues.observer?.nodeChanged(node);
   if (task.options.kind === 'instance') {
-    state.queues.observer?.instanceAssigned();
+    state.queues.observer?.exclusionsChanged();
     context.placeable = true;
   }
   context.events.push({

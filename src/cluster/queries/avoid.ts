@@ -1,6 +1,5 @@
 import { attemptLimit } from '../../model/attempts.js';
 import {
-  type Attempt,
   type FailureStreak,
   PLACEMENT_OPTIONS,
   type Resources,
@@ -14,9 +13,12 @@ import {
   type Candidates,
   describeWork,
   findStreak,
+  findStreaks,
   findTripped,
+  getProbeWaits,
+  hasFailedIn,
   isDegraded,
-  PROBE_WAITS,
+  isFailure,
 } from '../state/health.js';
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
@@ -39,15 +41,14 @@ type AnyTask = Task | TaskSpec | Requirements;
 
 export const variantOf = (node: NodeEntry): string => node.capabilities?.variant ?? '';
 
-export const isFailure = ({ outcome }: Attempt): boolean =>
-  outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected';
-
 /** Whether the task has failed on this node, and so uses it only if no other node is free. */
 export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
   task.status.attempts.some((attempt) => attempt.nodeId === node.id && isFailure(attempt));
 
 /** Whether the task waits for a better node, even if this one is free. */
 export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntry): boolean {
+  if (node.streaks.length > 0 && isAtLastAttempt(task) && keepsLastAttempt(state, task, node))
+    return true;
   const penalty = getPenalty(task, node);
   if (penalty === 0) return false;
   const mayProbe = findTripped(node, task).every(
@@ -56,26 +57,39 @@ export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntr
   return hasNodeBelow(state, task, mayProbe ? penalty & ~(SUSPECT | DEGRADED) : penalty);
 }
 
+const isAtLastAttempt = (task: Task | TaskSpec): task is Task =>
+  'status' in task && task.status.attempt + 1 >= attemptLimit(task);
+
+/**
+ * Whether the task waits for a healthy node, however busy that is, because it has failed here and
+ * nothing has succeeded since. A single failure may be chance, unless the breaker has tripped.
+ */
+function keepsLastAttempt(state: ClusterState, task: Task, node: NodeEntry): boolean {
+  const hasFailedOn = (each: NodeEntry): boolean =>
+    findStreaks(each, task).some((streak) => hasFailedIn(streak, task, each));
+  const isHealthy = (each: NodeEntry): boolean =>
+    getPenalty(task, each) === 0 && !hasFailedOn(each) && couldRun(state, each, task);
+  return (
+    hasFailedOn(node) &&
+    (task.status.attempts.filter(isFailure).length > 1 || findTripped(node, task).length > 0) &&
+    !failsOnMostNodes(state, task) &&
+    getCandidates(state, task).some((nodes) => some(nodes, isHealthy))
+  );
+}
+
 function getProbeWait(
   state: ClusterState,
-  task: Task | TaskSpec,
+  task: TaskSpec,
   node: NodeEntry,
   streak: FailureStreak,
 ): number {
+  const isUntried = findStreak(node, describeWork(task)) === undefined;
+  const runsElsewhere = (state.queues.byName.get(queueOf(task))?.active ?? 0) > 0;
+  const hasOneAttempt = task.options.maxAttempts === 1;
   // On a degraded node, a failure costs none of several attempts.
-  const isLast =
-    'status' in task && task.status.attempt + 1 >= attemptLimit(task) && !isDegraded(streak);
-  // A task that has failed here keeps its last attempt for a better node, however busy that is.
-  if (isLast && avoidsNode(task, node) && !failsOnMostNodes(state, task))
-    return Number.POSITIVE_INFINITY;
-  const kind =
-    task.options.maxAttempts === 1 ? 'singleAttempt' : isLast ? 'lastAttempt' : 'spareAttempts';
-  // Work that runs elsewhere and has not failed here goes first, or a few bad handlers would take
-  // all probes, and keep the node from the good ones.
-  const isPromising =
-    findStreak(node, describeWork(task)) === undefined &&
-    (state.queues.byName.get(queueOf(task))?.active ?? 0) > 0;
-  return PROBE_WAITS[kind](streak.delayMs) >> (isPromising ? 1 : 0);
+  const isLast = isAtLastAttempt(task) && !isDegraded(streak);
+  const cost = hasOneAttempt ? 'singleAttempt' : isLast ? 'lastAttempt' : 'spareAttempts';
+  return getProbeWaits(streak, cost)[isUntried ? (runsElsewhere ? 2 : 1) : 0] as number;
 }
 
 /**

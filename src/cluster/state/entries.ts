@@ -178,8 +178,8 @@ export interface Queues {
 export interface PlacementObserver {
   classChanged(schedulingClass: SchedulingClass): void;
   nodeChanged(node: NodeEntry): void;
-  /** Its node may no longer be a better one for the tasks that avoid others. */
-  instanceAssigned(): void;
+  /** Tasks may exclude other nodes than before, because a streak has ended or an instance begun. */
+  exclusionsChanged(): void;
   /** A limit or pause of the queue may have ended; null stands for all queues. */
   queueOpened(name: string | null): void;
 }

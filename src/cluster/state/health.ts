@@ -1,4 +1,4 @@
-import { type FailureStreak, NO_DEVICES } from '../../model/model.js';
+import { type Attempt, type FailureStreak, NO_DEVICES, type Task } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeEntry, Requirements } from './entries.js';
@@ -44,6 +44,15 @@ export function findTripped(node: NodeEntry, task: Requirements): readonly Failu
     : NO_STREAKS;
 }
 
+/** Whether the task is one of those that have failed in this streak of the node. */
+export const hasFailedIn = ({ firstEpoch }: FailureStreak, task: Task, node: NodeEntry): boolean =>
+  task.status.attempts.some(
+    (each) => each.nodeId === node.id && each.epoch >= firstEpoch && isFailure(each),
+  );
+
+export const isFailure = ({ outcome }: Attempt): boolean =>
+  outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected';
+
 /** Whether the streak has tripped the breaker. That proves nothing against the node yet. */
 export const isSuspect = (streak: FailureStreak | undefined): boolean =>
   streak !== undefined && streak.delayMs > 0;
@@ -52,23 +61,34 @@ export const isDegraded = (streak: FailureStreak | undefined): boolean =>
   streak !== undefined && streak.degradedAt > 0;
 
 /** The more a failure costs a task, the longer it waits before it may be a probe. */
-export const PROBE_WAITS = {
+const PROBE_WAITS = {
   spareAttempts: (delayMs: number) => Math.min(delayMs, MAX_SPARE_WAIT_MS),
   singleAttempt: (delayMs: number) => delayMs,
   lastAttempt: (delayMs: number) =>
     Math.min(Math.max(8 * delayMs, MIN_LAST_WAIT_MS), MAX_PROBE_DELAY_MS),
 };
+type ProbeCost = keyof typeof PROBE_WAITS;
 
-/** All waits after which the node admits more tasks. For their halves, see `getProbeWait`. */
-export function getProbeWaits({ work, delayMs }: FailureStreak): number[] {
-  const waits = Object.values(PROBE_WAITS).map((getWait) => getWait(delayMs));
-  return work === ALL_WORK ? waits.flatMap((ms) => [ms >> 1, ms]) : waits;
+/**
+ * The waits before a probe, for work that has failed on the node, for other work, and for other work
+ * that runs elsewhere. Each gets its probe before the former, and the last two wait only for the
+ * number of kinds that have failed. Otherwise a few bad handlers would keep the node from good ones.
+ */
+export function getProbeWaits({ delayMs, kinds }: FailureStreak, cost: ProbeCost): number[] {
+  const getWait = PROBE_WAITS[cost];
+  const untriedMs = getWait(Math.min(delayMs, 2 ** kinds));
+  const all = [getWait(delayMs), (7 * untriedMs) >> 3, (6 * untriedMs) >> 3];
+  return kinds > 1 ? all : all.fill(getWait(delayMs));
 }
+
+/** All waits after which the node admits more tasks. */
+export const getAllProbeWaits = (streak: FailureStreak): number[] =>
+  (Object.keys(PROBE_WAITS) as ProbeCost[]).flatMap((cost) => getProbeWaits(streak, cost));
 
 /** When time alone changes the streak next. */
 export function streakDueAt(streak: FailureStreak): ClusterTime {
   if (!isSuspect(streak)) return Number.POSITIVE_INFINITY;
-  const waitMs = Math.min(...getProbeWaits(streak).filter((ms) => ms > streak.waitedMs));
+  const waitMs = Math.min(...getAllProbeWaits(streak).filter((ms) => ms > streak.waitedMs));
   return Math.min(streak.lastProbeAt + waitMs, streak.lastFailedAt + STREAK_TTL_MS);
 }
 

@@ -7,7 +7,7 @@ import { describeTrouble, findDegradedNodes } from '../../../src/cluster/queries
 import { checkNodeSpace, getNodeLimit } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
+import { handlerOf, type Task } from '../../../src/model/model.js';
 import { DEFAULT_UPDATE, type Service } from '../../../src/model/service.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
@@ -293,7 +293,7 @@ t.test(
     fleet.fate = (node, _, ms) => failIf(node === 'n0' && times.add(ms).size > 0);
     fleet.submit(300, { maxAttempts: 1 }).run(60_000);
     const gaps = [...times].slice(1).map((ms, i) => ms - ([...times][i] as number) - fleet.failMs);
-    t.same(gaps, [200, 400, 800, 1600, 3200, 6400, 12_800, 25_600]);
+    t.same(gaps, [2000, 4000, 8000, 16_000]);
     t.same([...fleet.everDegraded], []);
   },
 );
@@ -327,6 +327,48 @@ t.test('a task keeps its last attempt for a healthy node, although all are busy'
     fleet.fate = (node) => failIf(node === 'n0');
     fleet.submit(35, (i) => run(`h${i % handlers}`)).run(1e9);
     t.equal(fleet.state.counts.succeeded, 35, `${handlers} handlers`);
+  }
+});
+
+t.test('a task keeps its last attempt although too few tasks fail to trip a breaker', async (t) => {
+  for (const broken of [['n0'], ['n0', 'n1']])
+    for (const spare of [1, 2, 3])
+      for (const handlers of [1, 100]) {
+        const fleet = Object.assign(new Fleet(4, undefined, 2), { runMs: 1_800_000 });
+        fleet.fate = (node) => failIf(broken.includes(node));
+        const count = 2 * (4 - broken.length) + spare;
+        fleet.submit(count, (i) => run(`h${i % handlers}`)).run(1e9);
+        t.equal(fleet.state.counts.succeeded, count, `${broken}, ${spare}, ${handlers} handlers`);
+      }
+});
+
+t.test('a last attempt returns to its node once such work has succeeded there', async (t) => {
+  const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
+  fleet.submit(10, on('n1')).run(1);
+  fleet.fate = () => 'fail';
+  t.equal(fleet.submit(1).run(60_000).starts['n0'], 2);
+  Object.assign(fleet, { runMs: 100, fate: () => 'ok' });
+  t.equal(fleet.submit(1).run(201).state.counts.succeeded, 2);
+});
+
+t.test('work that is new on a node does not wait behind the bad handlers', async (t) => {
+  for (const handlers of [2, 8])
+    for (const maxAttempts of [1, 3]) {
+      const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
+      fleet.submit(10, on('n1')).run(1);
+      fleet.fate = (_, task) => failIf(handlerOf(task.run) !== 'other');
+      fleet.submit(100, (i) => ({ ...run(`h${i % handlers}`), maxAttempts })).run(300_000);
+      fleet.submit(10, { ...run('other'), maxAttempts });
+      t.same(fleet.run(2000).loads(), [10, 10], `${handlers} handlers, ${maxAttempts} attempts`);
+    }
+});
+
+t.test('a broken node fails the tasks that fill its slots, and few more', async (t) => {
+  for (const [slots, failMs] of [[1, 10], [4, 10], [16, 5000], [32, 10], [32, 5000]] as const) {
+    const fleet = Object.assign(new Fleet(4, undefined, slots), { failMs });
+    fleet.fate = (node) => failIf(node === 'n0');
+    const { failed } = fleet.submit(300, { maxAttempts: 1 }).run().state.counts;
+    t.ok(failed <= Math.max(20, slots + 8), `${slots} slots, ${failMs} ms: ${failed} fail`);
   }
 });
 
@@ -412,9 +454,9 @@ t.test('only a probe that still runs shortens the delay', async (t) => {
   fleet.submit(600, { maxAttempts: 1 }).run(20_000);
   fleet.fate = () => 'failForGood';
   fleet.starts['n0'] = 0;
-  t.equal(fleet.run(60_000).starts['n0'], 5, 'one probe in 12.8 s');
+  t.equal(fleet.run(60_000).starts['n0'], 4, 'one probe in 16 s');
   fleet.fate = () => 'ok';
-  t.same(fleet.run(30_000).loads(), [10, 10]);
+  t.same(fleet.run(40_000).loads(), [10, 10]);
 });
 
 t.test('the work that went well on a node counts towards the limit of the nodes', async (t) => {
@@ -457,6 +499,16 @@ t.test('tasks that fail at random cost nodes of one slot little time', async (t)
   fleet.fate = (_, { queuedSeq }) => failIf(Math.abs(Math.sin(queuedSeq) * 1e4) % 1 < 0.4);
   fleet.submit(800, { maxAttempts: 1 }).run();
   t.ok(fleet.at - START < 1.1 * 200_000, `${fleet.at - START} ms`);
+});
+
+t.test('tasks of 1 ms that fail at random cost little time', async (t) => {
+  for (const [share, slots] of [[0.05, 4], [0.2, 1], [0.2, 10]] as const) {
+    const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs: 1, failMs: 1 });
+    fleet.fate = (_, { queuedSeq }) => failIf(Math.abs(Math.sin(queuedSeq) * 1e4) % 1 < share);
+    const ms = fleet.submit(2000, { maxAttempts: 1 }).run().at - START;
+    t.ok(ms <= (1.1 * 500) / slots, `${share} on ${slots} slots: ${ms} ms`);
+    t.same([...fleet.everDegraded], []);
+  }
 });
 
 t.test('a rejected task waits for a node that differs, at no cost', async (t) => {

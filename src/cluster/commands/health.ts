@@ -1,12 +1,7 @@
 import { attemptLimit } from '../../model/attempts.js';
 import { isJob } from '../../model/kind.js';
 import type { FailureStreak } from '../../model/model.js';
-import {
-  failsOnMostNodes,
-  hasOtherNode,
-  isProbe,
-  regroupCandidate,
-} from '../queries/avoid.js';
+import { failsOnMostNodes, hasOtherNode, isProbe, regroupCandidate } from '../queries/avoid.js';
 import {
   ALL_WORK,
   describeWork,

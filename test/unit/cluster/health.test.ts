@@ -364,7 +364,13 @@ t.test('work that is new on a node does not wait behind the bad handlers', async
 });
 
 t.test('a broken node fails the tasks that fill its slots, and few more', async (t) => {
-  for (const [slots, failMs] of [[1, 10], [4, 10], [16, 5000], [32, 10], [32, 5000]] as const) {
+  for (const [slots, failMs] of [
+    [1, 10],
+    [4, 10],
+    [16, 5000],
+    [32, 10],
+    [32, 5000],
+  ] as const) {
     const fleet = Object.assign(new Fleet(4, undefined, slots), { failMs });
     fleet.fate = (node) => failIf(node === 'n0');
     const { failed } = fleet.submit(300, { maxAttempts: 1 }).run().state.counts;
@@ -502,7 +508,11 @@ t.test('tasks that fail at random cost nodes of one slot little time', async (t)
 });
 
 t.test('tasks of 1 ms that fail at random cost little time', async (t) => {
-  for (const [share, slots] of [[0.05, 4], [0.2, 1], [0.2, 10]] as const) {
+  for (const [share, slots] of [
+    [0.05, 4],
+    [0.2, 1],
+    [0.2, 10],
+  ] as const) {
     const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs: 1, failMs: 1 });
     fleet.fate = (_, { queuedSeq }) => failIf(Math.abs(Math.sin(queuedSeq) * 1e4) % 1 < share);
     const ms = fleet.submit(2000, { maxAttempts: 1 }).run().at - START;

@@ -32,9 +32,11 @@ const TRIP_TASKS = 3;
 /** Three failures in a row are often chance, so they cost next to nothing. */
 const MIN_DELAY_MS = 2;
 /**
- * The longest delay while most nodes fail, so that the end of an outage is noticed. Up to here, each
- * failure makes the delay four times as long, and then twice.
+ * Up to these delays each failure makes it four times as long, and then twice. A task with several
+ * attempts is a cheap probe, which lets a node recover sooner.
  */
+const FAST_GROWTH_MS = { oneAttempt: 2000, several: 128 };
+/** The longest delay while most nodes fail, so that the end of an outage is noticed. */
 const SHARED_DELAY_MS = 2000;
 /** The longest delay once the node's failures are under one in CHEAP_STARTS of all starts. */
 const CHEAP_DELAY_MS = 60_000;
@@ -167,7 +169,8 @@ function extendStreak(
     streak.roundEpoch = 0;
     streak.rounds++;
   }
-  const delayMs = Math.max(2 * streak.delayMs, Math.min(4 * streak.delayMs, SHARED_DELAY_MS));
+  const fastMs = FAST_GROWTH_MS[task.options.maxAttempts === 1 ? 'oneAttempt' : 'several'];
+  const delayMs = Math.max(2 * streak.delayMs, Math.min(4 * streak.delayMs, fastMs));
   if (!isSuspect(streak)) {
     // One kind of work alone never trips the breaker for all.
     if (streak.tasks >= TRIP_TASKS && (streak.work !== ALL_WORK || streak.kinds > 1)) {
@@ -177,7 +180,7 @@ function extendStreak(
     }
   } else if (epoch <= streak.tripEpoch) {
     // Attempts that began together may fail for one brief cause.
-    if (delayMs <= SHARED_DELAY_MS) awaitProbe(context, node, streak, delayMs);
+    if (delayMs <= fastMs) awaitProbe(context, node, streak, delayMs);
   } else if (isProbe(state, task, node)) {
     if (!isDegraded(streak) && isProven(streak, task, node)) {
       streak.degradedAt = state.nowMs;

@@ -45,9 +45,10 @@ t.test('attempts on real processes', async (t) => {
   await t.test('one of four nodes fails every task, and none of 300 fails for good', async (t) => {
     const gate = join(directory, 'work');
     const all = runMany(300, 'work', { gate });
-    await waitFor('retries to be due while the other nodes are full', async () => {
+    // Each probe doubles the wait for the next, so waiting for more retries would take a minute.
+    await waitFor('a retry to fail while the other nodes are full', async () => {
       const { tasks } = await client.listTasks({ state: 'pending', limit: 5, order: 'oldest' });
-      return tasks.filter(({ attempt }) => attempt === 2).length >= 4;
+      return tasks.some(({ attempt }) => attempt === 2);
     });
     writeFileSync(gate, '');
     t.same(

@@ -111,6 +111,18 @@ t.test('a changed overlap applies to the runs that have begun', async (t) => {
   }
 });
 
+t.test('an array that was replaced cannot be retried beside its successor', async (t) => {
+  const { cluster, client } = await start(t, 4);
+  const unique = { key: 'key', onConflict: 'replace' } as const;
+  for (const id of ['A1', 'A2', 'A3']) {
+    await client.submit(task(id, { id, unique, array: { from: 1, to: 2 } }, { ms: 5000 }));
+    await cluster.advance(100);
+  }
+  await t.rejects(client.retry('A2'), { code: 'uniqueConflict' }, 'while A3 waits');
+  await cluster.advance('6s');
+  await t.rejects(client.retry('A2'), { code: 'uniqueConflict' }, 'while A3 runs');
+});
+
 t.test('a manual run replaces the runs from before `overlap: replace`', async (t) => {
   const cases = [
     [{ overlap: 'allow' }, {}],

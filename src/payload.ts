@@ -54,11 +54,13 @@ function describe(type: EncodedPayload['type'], plain: Buffer): EncodedPayload {
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what it looks for
 const NOT_VERBATIM = /^#|^$|[\0-\x1f\ud800-\udfff]/u;
 
+/** Whether it stays in the record of its task. */
+export const isInline = (payload: SerializedValue): boolean =>
+  typeof payload === 'string' && payload.length <= MAX_INLINE_CHARS && !NOT_VERBATIM.test(payload);
+
 /** Returns a short text as it is, and any other as an EncodedPayload. It need not be valid JSON. */
 export const encodeText = (text: string): SerializedValue =>
-  text.length > MAX_INLINE_CHARS || NOT_VERBATIM.test(text)
-    ? describe('json', Buffer.from(text))
-    : text;
+  isInline(text) ? text : describe('json', Buffer.from(text));
 
 /** For the API: the form to store of a `payload` or, without one, of a value in plain JSON. */
 export const acceptValue = (

@@ -107,6 +107,8 @@ t.test('each element of an array has its own input, of any size or of bytes', as
   t.equal((await submit('plain-each', { payloads: ['2', describe(TEXT)] })).code, 'taskConflict');
   const payloads = Array(2).fill(describe(TEXT, { length: 600_000 }));
   t.equal((await submit('large-each', { payloads })).code, 'bodyTooLarge');
+  const empty = await submit('empty-each', { payloads: Array(10_000).fill('') });
+  t.equal(empty.code, 'bodyTooLarge', 'their headers count');
 });
 
 t.test('a text that the log cannot hold verbatim is the same on all managers', async (t) => {

@@ -1,7 +1,7 @@
 import type { CommandOf, Outcome, Rejection as CommandRejection } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
 import { toStoredValue } from '../../../cluster/codec/payload.js';
-import { encodeText, limitedBytes, receivedBytes } from '../../../payload.js';
+import { encodeText, isInline, limitedBytes, receivedBytes } from '../../../payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
 import { FINISHED, NO_RESULT, type ParameterValues, type TaskSpec } from '../../../model/model.js';
@@ -45,6 +45,8 @@ const REQUEST_LEVELS = 2;
 const MAX_BATCH_COMMANDS = 1000;
 const MAX_BATCH_BYTES = 256 << 10;
 const COMMAND_OVERHEAD = 64;
+/** What the log has for a payload in an array, beside its data. */
+const PAYLOAD_HEADER_BYTES = 160;
 
 type Submit = CommandOf<'submit'>;
 
@@ -291,9 +293,12 @@ function splitPayloads(request: TaskRequest) {
     run: { ...run, payload: null },
     array: array && { ...array, payloads: null },
   };
-  for (const payload of [run.payload ?? '', ...(array?.payloads ?? [])]) {
-    sizes.storedBytes += receivedBytes(payload);
-    sizes.plainBytes += limitedBytes(payload);
+  sizes.storedBytes = receivedBytes(run.payload ?? '');
+  sizes.plainBytes = limitedBytes(run.payload ?? '');
+  for (const payload of array?.payloads ?? []) {
+    const overhead = isInline(payload) ? 1 : PAYLOAD_HEADER_BYTES;
+    sizes.storedBytes += overhead + receivedBytes(payload);
+    sizes.plainBytes += overhead + limitedBytes(payload);
   }
   return sizes;
 }

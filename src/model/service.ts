@@ -48,6 +48,19 @@ export interface RunConfig {
   /** The secret of each variable. Without it, each secret is a variable of the same name. */
   readonly secretEnv?: ParameterValues;
   readonly files?: readonly InstanceFile[];
+  /** Only in an assignment: HOST:PORT for each reference to a service. */
+  readonly references?: ParameterValues;
+}
+
+/** Where a reference such as `${services.db.sql}` leads. */
+export interface ServiceAddress {
+  readonly name: string;
+  readonly service: string;
+  /** A later service of this name in another queue is not the same one. */
+  readonly queue: string;
+  readonly port: number;
+  /** null until that service has run. A version is held until then. */
+  readonly host: string | null;
 }
 
 /** Durations are milliseconds. `port` is the name of a Port. */
@@ -76,6 +89,7 @@ interface CheckTiming {
 /** What instances are made from. A change of it replaces them. */
 export interface InstanceTemplate extends RunConfig {
   readonly task: TaskTemplate;
+  readonly addresses?: readonly ServiceAddress[];
   readonly ports: readonly Port[];
   /** null: the check of its image, else TCP on its default port, else none. */
   readonly healthCheck: HealthCheck | null;
@@ -87,7 +101,7 @@ export interface InstanceTemplate extends RunConfig {
 
 /** What a worker needs, beside the task, to run an instance. */
 export interface InstanceOptions
-  extends Omit<InstanceTemplate, 'task' | 'beforeRollout' | keyof RunConfig> {
+  extends Omit<InstanceTemplate, 'task' | 'beforeRollout' | 'addresses' | keyof RunConfig> {
   readonly service: string;
   readonly version: number;
   /** It is unhealthy unless it becomes healthy within this many milliseconds of its start. */
@@ -265,6 +279,8 @@ export interface Service extends ServiceSettings {
   readonly hasUnstableRun: boolean;
   /** The nodes that have the data of a single writer. Its instances run on the first `replicas`. */
   readonly dataNodeIds: readonly NodeId[];
+  /** Where the latest instance with a volume was reached. It stays while none runs. */
+  readonly host?: string;
   /** Oldest first. The newest is always kept, so that no number is used twice. */
   readonly versions: readonly ServiceVersion[];
   readonly rollout: Rollout;

@@ -1,7 +1,7 @@
 /** Static ports, references, secrets and files, with real programs and containers. */
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
@@ -10,6 +10,8 @@ import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
+
+const WAIT = { timeout: '1m' };
 
 /** Responds over TCP and UDP with what it was given. Its argument is the path of a file. */
 const SERVER = `
@@ -32,6 +34,8 @@ function writeSecrets(folder: string): string {
 
 t.test('programs', { timeout: 0 }, async (t) => {
   const folder = temporary(t);
+  const volumes = temporary(t);
+  chmodSync(volumes, 0o755);
   const isRoot = process.getuid?.() === 0;
   const lowPort = 512 + (process.pid % 500);
   const cluster = await TestCluster.start(t, {
@@ -39,11 +43,12 @@ t.test('programs', { timeout: 0 }, async (t) => {
     workers: ['w1'],
     workerArgs: [
       ...['--secrets', writeSecrets(folder), '--allow-port', String(lowPort)],
+      ...['--volumes', volumes],
       ...(isRoot ? ['--exec-user', '65534'] : []),
     ],
   });
   const port = await freePort(new Set(), null);
-  const apply = (conf: string, ...flags: string[]) => {
+  const apply = (conf: string) => {
     writeFileSync(join(folder, 'a.conf'), conf);
     writeFileSync(
       join(folder, 'f.yaml'),
@@ -58,7 +63,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
     update: { minHealthyTime: 0s, maxFailures: 0 }
 `,
     );
-    return cluster.cli('apply', join(folder, 'f.yaml'), ...flags);
+    return cluster.cli('apply', join(folder, 'f.yaml'), '--timeout', '1m');
   };
   const expected = { PASSWORD: 'db-password', KEPT: '${ports.http} ${A} $B', key: 'private-key\n' };
   const ask = async () =>
@@ -77,6 +82,31 @@ t.test('programs', { timeout: 0 }, async (t) => {
     t.match(await apply('${ports.sql}'), { code: 2, stderr: /f\.yaml:6: .*no \$\{ports\.sql\}/ });
   });
 
+  await t.test('a program and its beforeRollout get the address of another', async (t) => {
+    const sql = await freePort(new Set([port]), null);
+    const common = { shutdownDelay: 0, update: { minHealthyTime: 0 } };
+    const connect = `const [host, port] = process.argv[1].split(':');
+      require('node:net').connect(port, host, function () { this.end(); })`;
+    const command = [process.execPath, '-e', connect, '${services.db.sql}'];
+    const listen = "require('node:net').createServer().listen(process.argv[1])";
+    const db = {
+      ...common,
+      command: [process.execPath, '-e', listen, '${ports.sql}'],
+      ports: [{ name: 'sql', static: sql }],
+      volumes: [{ name: 'db' }],
+    };
+    const api = {
+      ...common,
+      command: ['sleep', '600'],
+      env: { DB: '${services.db.sql}' },
+      healthCheck: { command: ['sh', '-c', `[ $DB = 127.0.0.1:${sql} ]`], timeout: '30s' },
+      dependsOn: ['db'],
+      beforeRollout: { command },
+    };
+    await cluster.client.apply({ services: { api, db } });
+    t.match(await cluster.client.waitForService('api', WAIT), { counts: { healthy: 1 } });
+  });
+
   await t.test('another process on the port does not pass for the instance', async (t) => {
     const server = createServer((socket) => socket.destroy()).listen(0);
     t.teardown(() => void server.close());
@@ -87,7 +117,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
       ports,
       update: { maxFailures: 0 },
     });
-    await t.rejects(cluster.client.waitForService('b'), {
+    await t.rejects(cluster.client.waitForService('b', WAIT), {
       message: /another process has the port/,
     });
     await cluster.client.removeService('b');
@@ -104,7 +134,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
       update: { minHealthyTime: 0 },
     });
     await cluster.client.upsertService('low', low(lowPort));
-    await cluster.client.waitForService('low');
+    await cluster.client.waitForService('low', WAIT);
     const status = await (await fetch(`http://127.0.0.1:${lowPort}/`)).text();
     t.match(status, /^Uid:(\t65534){4}$.*^CapPrm:\t0+400$.*^CapAmb:\t0+400$/ms);
     t.match(await cluster.client.apply({ services: { c: low(80) } }, { dryRun: true }), {
@@ -143,7 +173,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
     stopTimeout: 0,
     update: { minHealthyTime: 0 },
   });
-  await client.waitForService('a');
+  await client.waitForService('a', WAIT);
   const findContainer = (): string => engine.docker('ps', '-q');
   const look = (): string =>
     engine.docker(

@@ -209,6 +209,7 @@ export class Draw {
       progressDeadline: this.one(1000, 60_000),
     },
     ...this.some({ volumes: this.volumes }, 0.2),
+    ...this.some({ env: () => ({ PEER: `\${services.${this.service()}.http}` }) }, 0.1),
     ...this.some(
       {
         ports: () => [this.one('http', { name: 'http', static: 8080 })],

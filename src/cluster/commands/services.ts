@@ -31,6 +31,7 @@ import {
   restoreVersion,
   switchVersion,
   withAwaitedTask,
+  withVersion,
 } from './rollouts.js';
 import { abandonAttempt, addTask, cancel } from './tasks.js';
 
@@ -121,7 +122,8 @@ function createHold(
   existing: Service | undefined,
 ): ServiceVersion['hold'] {
   const isMigrating = existing !== undefined && findBeforeRollout(state, existing) !== null;
-  if (!settings.dependsOn?.length && !template.beforeRollout && !isMigrating) return undefined;
+  const mustWait = settings.dependsOn?.length || template.addresses?.some(({ host }) => !host);
+  if (!mustWait && !template.beforeRollout && !isMigrating) return undefined;
   if (existing === undefined || existing.isRemoving) return { previous: null, taskId: null };
   const { hold } = getVersion(existing);
   return { previous: hold ? hold.previous : existing.version, taskId: null };
@@ -316,8 +318,20 @@ export function reconcileService(
   return { code: 'ok', revision: index };
 }
 
-function takeHoldAction(context: ApplyContext, service: Service): void {
+/** Records the hosts that the desired version has waited for, so that a change of them shows. */
+function withHosts({ services }: ClusterState, service: Service): Service {
+  const version = getVersion(service);
+  const addresses = version.template.addresses?.map((each) => ({
+    ...each,
+    host: each.host ?? services.findHost(each),
+  }));
+  const template = { ...version.template, ...(addresses && { addresses }) };
+  return { ...service, versions: withVersion(service, { ...version, template }) };
+}
+
+function takeHoldAction(context: ApplyContext, held: Service): void {
   const { state } = context;
+  const service = withHosts(state, held);
   const action = findHoldAction(state, service);
   if (action === 'release') releaseVersion(context, service);
   else if (action === 'cancelTask')

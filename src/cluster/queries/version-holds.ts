@@ -27,12 +27,16 @@ function checkDependency(state: ClusterState, id: string): DependencyProblem | n
 }
 
 /** The first dependency that is not ready, or null. */
-export function findAwaitedService(state: ClusterState, { dependsOn = [] }: Service) {
-  for (const id of dependsOn) {
+export function findAwaitedService(state: ClusterState, service: Service) {
+  for (const id of service.dependsOn ?? []) {
     const problem = checkDependency(state, id);
     if (problem !== null) return { id, problem };
   }
-  return null;
+  const { addresses } = getVersion(service).template;
+  const unknown = addresses?.find((each) => state.services.findHost(each) === null);
+  return unknown
+    ? { id: unknown.service, problem: 'has not run yet, and so has no address' }
+    : null;
 }
 
 /** What to do now about the hold of the desired version or about a `beforeRollout` task, or null. */

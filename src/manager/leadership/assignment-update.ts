@@ -1,4 +1,11 @@
-import { getVersion, type RunConfig, type Service, type Instance } from '../../model/service.js';
+import { formatEndpoint } from '../shared/config.js';
+import {
+  getVersion,
+  type RunConfig,
+  type Service,
+  type Instance,
+  type InstanceTemplate,
+} from '../../model/service.js';
 import type { Services } from '../../cluster/state/services/services.js';
 import { MAX_JSON_DEPTH } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -22,7 +29,10 @@ export function withContext(given: Assignment, spec: Task, { state, lookup }: Re
   if (spec.options.serviceId !== null) {
     const service = state.services.byId.get(spec.options.serviceId) as Service;
     const version = service.versions.find(({ hold }) => hold?.taskId === spec.id);
-    return { ...limited, config: getRunConfig((version ?? getVersion(service)).template) };
+    return {
+      ...limited,
+      config: getRunConfig((version ?? getVersion(service)).template, state.services),
+    };
   }
   if (spec.own.links === null) return limited;
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
@@ -87,7 +97,18 @@ function withParents(
 }
 
 /** For an instance, and for the `beforeRollout` task of its version. */
-const getRunConfig = ({ secretEnv, files }: RunConfig): RunConfig => ({
+const getRunConfig = (
+  { secretEnv, files, addresses }: InstanceTemplate,
+  services: Services,
+): RunConfig => ({
+  ...(addresses && {
+    references: Object.fromEntries(
+      addresses.map((each) => [
+        each.name,
+        formatEndpoint({ ...each, host: services.findHost(each) ?? '' }),
+      ]),
+    ),
+  }),
   ...(secretEnv && { secretEnv }),
   ...(files && { files }),
 });
@@ -106,7 +127,7 @@ function withInstance(
   return {
     ...assignment,
     ...(task.devices && { devices: task.devices }),
-    config: getRunConfig(template),
+    config: getRunConfig(template, services),
     // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
     // during the delay. The worker needs the timeout without it.
     stopTimeout: assignment.stopTimeout - shutdownDelay,

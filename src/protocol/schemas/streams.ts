@@ -100,7 +100,8 @@ export const AssignmentSchema = Type.Object({
   ),
   config: Type.Optional(
     Type.Record(Type.String(), Type.Unknown(), {
-      description: 'For the run of a service: its files, and the secrets of its variables',
+      description:
+        'For the run of a service: its files, references, and the secrets of its variables',
     }),
   ),
   volumes: Type.Optional(

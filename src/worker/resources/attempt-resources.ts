@@ -90,7 +90,7 @@ export interface ResolvedFile {
 
 /** Returns the files of a service's run, and the function that fills in its references. */
 export function resolveConfig(config: RunConfig, resources: AttemptResources, filesDir: string) {
-  const values = new Map([['files.dir', filesDir]]);
+  const values = new Map([['files.dir', filesDir], ...Object.entries(config.references ?? {})]);
   for (const { name, port } of resources.instance?.ports ?? [])
     values.set(`ports.${name}`, String(port));
   const fill = (text: string): string => fillReferences(text, (name) => values.get(name));

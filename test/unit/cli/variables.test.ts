@@ -110,6 +110,8 @@ t.test('a value never changes the structure, and has the type of its field', asy
 t.test('references, parameters and the names of a matrix are left to the cluster', async (t) => {
   const words = ['${ports.http}', '$${ports.http}', '${services.db.sql}'];
   t.same(readService([`run: ${JSON.stringify(words)}`]), { command: words });
+  const beforeRollout = { command: words };
+  t.same(readService([`beforeRollout: ${JSON.stringify(beforeRollout)}`]), { beforeRollout });
   const workflow = (first: string[], second: string[]) => ({
     parameters: { S: 'x' },
     tasks: [

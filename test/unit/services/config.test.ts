@@ -124,6 +124,69 @@ t.test('secrets and files reach the worker, and a change makes a version', async
   t.notMatch(JSON.stringify(seen), /"one"|"two"/);
 });
 
+const DB = { ports: [{ name: 'sql', static: 5432 }], volumes: [{ name: 'db' }] };
+const API = { env: { DB: '${services.db.sql}' } };
+const referencesOf = (c: ServiceCluster) =>
+  listAssignments(c).flatMap(({ config }) => config?.references?.['services.db.sql'] ?? []);
+
+t.test('a reference waits for the address, and apply shows when that changes', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b']);
+  const common = { command: ['serve'], update: { minHealthyTime: 0 } };
+  const apply = async (db: ServiceDefinition) => {
+    const services = { api: { ...common, ...API }, db: { ...common, ...DB, ...db } };
+    const { changes } = await c.call('apply', { body: { services } });
+    return [changes[0]?.action, ...(changes[0]?.fields.map(formatDifference) ?? [])];
+  };
+  const on = (id: string): ServiceDefinition => ({
+    constraints: [{ label: 'node.id', operator: 'in', values: [id] }],
+  });
+  await apply(on('w3'));
+  await c.elapse(2000);
+  t.match(await c.get('api'), { instances: [], blocked: /service db, which has not run yet/ });
+  await c.join('w3', 'c');
+  await c.settle('api');
+  t.same(referencesOf(c), ['w3:5432']);
+  t.same(await apply(on('w3')), ['none']);
+
+  const ports = [{ name: 'sql', static: 5433 }];
+  t.same(await apply({ ...on('w3'), ports }), ['update', 'services.db.sql: w3:5432 -> w3:5433']);
+  await c.settle('api');
+  t.same(referencesOf(c), ['w3:5433']);
+
+  const moved = { ...on('w1'), ports, volumes: [{ name: 'copy' }] };
+  await c.deploy('db', moved);
+  t.same(await apply(moved), ['update', 'services.db.sql: w3:5433 -> w1:5433']);
+  await c.settle('api');
+  t.same(referencesOf(c), ['w1:5433']);
+});
+
+t.test("a team cannot learn another's address, nor attract its references", async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const team = callerOf('execute', ['api']);
+  const missing = { message: /env\.DB: there is no other service db:/ };
+  await t.rejects(c.apply('api', API, team), missing);
+  await c.deploy('db', { ...DB, volumes: [] });
+  await t.rejects(c.apply('api', API), { message: /needs a volume and a static port/ });
+  await c.deploy('db', DB);
+  await t.rejects(c.apply('api', API, team), missing);
+  await t.rejects(c.apply('db', { ...DB, ...API }), missing);
+  const services = { api: { command: ['x'], ...API }, db: { command: ['x'], ...DB } };
+  await t.rejects(c.call('apply', { body: { services }, query: { dryRun: true } }, team), {
+    code: 'permissionDenied',
+  });
+
+  await c.deploy('api', API);
+  await c.call('removeService', { params: { id: 'db' } });
+  await c.elapse(2000);
+  await c.join('w2', 'b');
+  const constraints = [{ label: 'node.id', operator: 'in', values: ['w2'] }] as const;
+  await c.deploy('db', { ...DB, volumes: [{ name: 'other' }], queue: 'other', constraints });
+  await c.scale('api', 2);
+  await c.settle('api');
+  t.same(referencesOf(c), ['w1:5432', 'w1:5432']);
+  t.notMatch(JSON.stringify(await c.apply('api', {}, team)), /5432/);
+});
+
 t.test('a wrong port, file or reference names its field', async (t) => {
   const c = await ServiceCluster.open([]);
   const file = (target: string, content = '') => ({ target, content });

@@ -82,8 +82,9 @@ const escapeDeferred = (value: string, scope: Scope): string =>
 
 const isReference = (name: string): boolean => `\${${name}}`.search(SERVICE_REFERENCE) === 0;
 
-/** The fields of a service, and of a task's run, into which the cluster fills its own names. */
-const SERVICE_TEXTS = /^(command|entrypoint|env|files\.\d+\.content|healthCheck\.command)(\.|$)/;
+/** The fields of a service that can have references. */
+const SERVICE_TEXTS =
+  /^(command|entrypoint|env|files\.\d+\.content|(healthCheck|beforeRollout)\.command)(\.|$)/;
 
 /** Returns the test for the names that the cluster fills into the field at `path` of `content`. */
 export function findDeferred(content: object, path: FieldPath): Scope['isDeferred'] {

@@ -38,8 +38,16 @@ import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
 import { parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService } from './definition.js';
-import { checkDependencies } from './dependencies.js';
-import { diff, diffServices, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
+import { checkDependencies, createServiceFinder } from './dependencies.js';
+import type { ServiceFinder } from './run-config.js';
+import {
+  diff,
+  diffAddresses,
+  diffServices,
+  keyFiles,
+  SCHEDULE_SHAPE,
+  SERVICE_SHAPE,
+} from './diff.js';
 import { describeRejection } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
 import type { PayloadHeader } from '../../../../model/payload.js';
@@ -100,9 +108,10 @@ export async function applyManifest(
   }
   await add('queues', manifest.queues, (id, value) => planQueue(options, id, value, caller));
   const definitions = new Map(Object.entries(manifest.services ?? {}));
+  const find = createServiceFinder(replica.state, definitions, caller);
   await add('services', manifest.services, (id, value) => {
-    const item = planService(options, id, value, caller, loads);
-    checkDependencies(replica.state, definitions, id, caller);
+    const item = planService(options, id, value, caller, loads, find);
+    checkDependencies(id, find, [...definitions.keys(), ...replica.state.services.byId.keys()]);
     return item;
   });
   await add('schedules', manifest.schedules, (id, value) =>
@@ -304,10 +313,11 @@ function planService(
   definition: ServiceDefinition,
   caller: Caller | null,
   loads: Map<NodeEntry, NodeLoad>,
+  find: ServiceFinder,
 ): Item {
   if (caller !== null && !allows(caller.role, 'execute')) throw permissionDenied(caller, 'execute');
   const { state } = replica;
-  const parsed = parseService(replica, id, definition, caller);
+  const parsed = parseService(replica, id, definition, caller, find);
   const command = { type: 'upsertService', ...parsed, tokenId: caller?.token ?? '' } as const;
   const existing = state.services.byId.get(id);
   const current = existing && getVersion(existing);
@@ -318,8 +328,8 @@ function planService(
   const rollouts = rollout ? [{ rollout: existing?.rollout.state }, { rollout }] : [];
   const isNew = current === undefined || existing?.isRemoving;
   const fields = isNew
-    ? diff(null, definition, SERVICE_SHAPE)
-    : diffServices([current, parsed], ...rollouts);
+    ? diff(null, keyFiles(definition), SERVICE_SHAPE)
+    : [...diffServices([current, parsed], ...rollouts), ...diffAddresses(current, parsed)];
   return {
     change: {
       kind: 'service',

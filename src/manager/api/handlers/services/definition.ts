@@ -32,7 +32,8 @@ import {
 import { CONTAINER_ROWS } from '../../../../model/options/run.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import {
-  checkReferences,
+  parseReferences,
+  type ServiceFinder,
   omitPortVariables,
   parseRunConfig,
   toConfigFields,
@@ -57,6 +58,7 @@ export function parseService(
   id: string,
   definition: ServiceDefinition,
   caller: Caller | null,
+  find: ServiceFinder = () => undefined,
 ): ParsedService {
   const found = replica.state.services.byId.get(id);
   // Take no defaults from a service outside the caller's scope, because an error could reveal them.
@@ -73,7 +75,9 @@ export function parseService(
     throw fieldError(['spreadBy'], 'a global service runs on every matching node: remove it');
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
   const { config, ...variables } = parseRunConfig(definition);
-  checkReferences(definition, ports);
+  const addresses = parseReferences(definition, ports, (other) =>
+    other === id ? undefined : find(other),
+  );
   const plain = { ...definition, ...variables };
   const task = parseTask(replica, id, queue, plain, caller);
   const update = parseUpdate(definition, options.update, findSingleWriterData(task));
@@ -84,6 +88,7 @@ export function parseService(
     settings: { id, queue, replicas, spreadBy, update, route, dependsOn },
     template: {
       ...config,
+      ...(addresses.length > 0 && { addresses }),
       task,
       ports,
       healthCheck: parseHealthCheck(definition, options.healthCheck, ports),

@@ -1,24 +1,31 @@
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { inScope } from '../../../../model/scope.js';
+import { getVersion } from '../../../../model/service.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import type { Caller } from '../../access/roles.js';
+import { toDefinition } from './definition.js';
+import type { ServiceFinder } from './run-config.js';
 
-/** Throws unless the `dependsOn` of service `id` names known services, and forms no cycle. */
-export function checkDependencies(
+/** Finds a service in the file, or else in the cluster. Those of other teams do not exist. */
+export function createServiceFinder(
   { services }: ClusterState,
   file: ReadonlyMap<string, ServiceDefinition>,
-  id: string,
   caller: Caller | null,
-): void {
-  // The services of other teams do not exist for the caller.
-  const findStored = (name: string) => {
-    const service = services.byId.get(name);
-    const isVisible = service && !service.isRemoving && inScope(caller?.queues, service.queue);
-    return isVisible ? service : undefined;
+): ServiceFinder {
+  return (id) => {
+    const found = services.byId.get(id);
+    const stored = found && inScope(caller?.queues, found.queue) ? found : undefined;
+    const kept = stored?.isRemoving ? undefined : stored;
+    const definition =
+      file.get(id) ?? (kept && toDefinition({ ...getVersion(kept), settings: kept }));
+    return definition && { queue: stored?.queue ?? id, ...definition, host: stored?.host };
   };
-  const find = (name: string) => file.get(name) ?? findStored(name);
+}
+
+/** Throws unless the `dependsOn` of service `id` names known services, and forms no cycle. */
+export function checkDependencies(id: string, find: ServiceFinder, ids: readonly string[]): void {
   const visited = new Set<string>();
   const findPathBack = (name: string): string[] | null => {
     if (name === id) return [name];
@@ -33,8 +40,8 @@ export function checkDependencies(
   for (const [index, name] of (find(id)?.dependsOn ?? []).entries()) {
     const field = ['dependsOn', index];
     if (find(name) === undefined) {
-      const known = [...file.keys(), ...services.byId.keys()].filter(find);
-      const advice = didYouMean(name, known) || ': add it to the file, or apply it first';
+      const advice =
+        didYouMean(name, ids.filter(find)) || ': add it to the file, or apply it first';
       throw fieldError(field, `there is no service ${name}${advice}`);
     }
     const cycle = findPathBack(name)?.join(' -> ');

@@ -1,4 +1,5 @@
 import { isSame } from '../../../../cluster/queries/services.js';
+import { formatEndpoint } from '../../../shared/config.js';
 import { HIDDEN } from '../../../../model/access.js';
 import { formatExactDuration } from '../../../../model/durations.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../../model/options/run.js';
@@ -10,7 +11,7 @@ import {
 } from '../../../../model/options/service.js';
 import { getDefaultMaxDelay, TASK_ROWS } from '../../../../model/options/task.js';
 import { RawNumber } from '../../../../model/json-numbers.js';
-import type { ApplyResult } from '../../../../protocol/schemas/services.js';
+import type { ApplyResult, ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import { findDerived, type ParsedService, toDefinition } from './definition.js';
 
 type Field = ApplyResult['changes'][number]['fields'][number];
@@ -30,8 +31,6 @@ export interface Shape {
   readonly fields?: { readonly [name: string]: Shape } | undefined;
   /** For a section whose fields have names of the user's choice. */
   readonly each?: Shape;
-  /** For a list that is compared item by item: the field that names an item. */
-  readonly key?: string;
 }
 
 /**
@@ -47,16 +46,6 @@ export function diff(
 ): Field[] {
   if (isSame(before, after)) return [];
   const field = path.join('.');
-  if (shape.key !== undefined) {
-    const toEntry = ({ [shape.key as string]: key, ...rest }: Record<string, unknown>) => [
-      key,
-      rest,
-    ];
-    const [a, b] = [before, after].map((list) =>
-      Object.fromEntries(((list ?? []) as []).map(toEntry)),
-    );
-    return diff(a, b, {}, path);
-  }
   if (isSection(before ?? {}) && isSection(after ?? {})) {
     const shapes = new Map(Object.entries(shape.fields ?? {}));
     const [a, b] = [before, after].map((value) => {
@@ -89,10 +78,16 @@ export function diff(
   return [{ field, before: show(before), after: show(after) }];
 }
 
+/** A definition with its files by target, so that they are compared one by one. */
+export const keyFiles = ({ files = [], ...definition }: ServiceDefinition): object => ({
+  ...definition,
+  files: Object.fromEntries(files.map(({ target, ...file }) => [target, file])),
+});
+
 /** Without the fields that follow from others in both versions. `extras` are compared too. */
 export function diffServices(versions: readonly ParsedService[], ...extras: object[]): Field[] {
   const [before, after] = versions.map((each, index) => ({
-    ...toDefinition(each),
+    ...keyFiles(toDefinition(each)),
     ...extras[index],
   }));
   const derived = versions.map(findDerived);
@@ -101,12 +96,23 @@ export function diffServices(versions: readonly ParsedService[], ...extras: obje
   );
 }
 
+/** The changed addresses of references that both have: the caller may not see those of others. */
+export const diffAddresses = (before: ParsedService, after: ParsedService): Field[] =>
+  (after.template.addresses ?? []).flatMap((next) => {
+    const last = before.template.addresses?.find(
+      ({ name, queue }) => name === next.name && queue === next.queue,
+    );
+    const [a, b] = [last ?? next, next].map(
+      ({ host, port }) => host && formatEndpoint({ host, port }),
+    );
+    return diff(a, b, {}, [next.name]);
+  });
+
 export const SERVICE_SHAPE: Shape = {
   fields: {
     ...INSTANCE_RUN_ROWS,
     ...INSTANCE_ROWS,
     ...SERVICE_ROWS,
-    files: { key: 'target' },
     // A service has defaults of its own for these.
     shutdownDelay: { syntax: 'duration' },
     stopTimeout: { syntax: 'duration' },

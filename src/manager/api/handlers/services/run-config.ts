@@ -2,7 +2,13 @@
 import { isWithin } from '../../../../cluster/queries/services.js';
 import { sortedKeys } from '../../../../model/options/types.js';
 import { fillReferences } from '../../../../model/parameters.js';
-import type { InstanceFile, InstanceTemplate, Port, RunConfig } from '../../../../model/service.js';
+import type {
+  InstanceFile,
+  InstanceTemplate,
+  Port,
+  RunConfig,
+  ServiceAddress,
+} from '../../../../model/service.js';
 import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
@@ -88,16 +94,48 @@ function forEachReference(
   walk(beforeRollout, ['beforeRollout']);
 }
 
-/** Throws for a reference that an instance could not resolve. */
-export function checkReferences(definition: ServiceDefinition, ports: readonly Port[]): void {
+/** Another service as it will be after the request, or undefined if the caller cannot see one. */
+export type ServiceFinder = (
+  id: string,
+) => (ServiceDefinition & { queue: string; host?: string | undefined }) | undefined;
+
+function toAddress(name: string, path: FieldPath, find: ServiceFinder): ServiceAddress {
+  const [, service = '', ...rest] = name.split('.');
+  const other = find(service);
+  if (other === undefined)
+    throw fieldError(
+      path,
+      `there is no other service ${service}: add it to the file, or apply it first`,
+    );
+  const port = other.ports?.find(
+    (each) => typeof each !== 'string' && each.name === rest.join('.'),
+  );
+  if (typeof port !== 'object' || port.static === undefined || !other.volumes?.length)
+    throw fieldError(
+      path,
+      `\${${name}} needs a volume and a static port of that name: reach other services through a proxy`,
+    );
+  return { name, service, queue: other.queue, port: port.static, host: other.host ?? null };
+}
+
+/** Returns the addresses of other services. Throws for a reference that leads nowhere. */
+export function parseReferences(
+  definition: ServiceDefinition,
+  ports: readonly Port[],
+  find: ServiceFinder,
+): ServiceAddress[] {
+  const addresses = new Map<string, ServiceAddress>();
   const known = ['files.dir', ...ports.map(({ name }) => `ports.${name}`)];
   forEachReference(definition, (name, path) => {
     if (path[0] === 'beforeRollout' && name.startsWith('ports.'))
       throw fieldError(path, 'beforeRollout has no ports: remove the reference');
-    if (known.includes(name)) return;
+    if (name.startsWith('services.') && !addresses.has(name))
+      addresses.set(name, toAddress(name, path, find));
+    if (known.includes(name) || addresses.has(name)) return;
     throw fieldError(
       path,
       `there is no \${${name}}${didYouMean(name, known) || `: write $\${${name}} to keep the text`}`,
     );
   });
+  return [...addresses.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
 }

@@ -167,6 +167,7 @@ const PATH_FIELDS = [
   'run',
   'result',
   'results',
+  'checkpoints',
   'task',
   'tasks',
   'schedules',

@@ -1,6 +1,6 @@
 import type { GroupEntry, QueueEntry, TaskEntry } from '../src/cluster/state/entries.js';
 import { findGroupLimit } from '../src/cluster/state/queues/groups.js';
-import { dueSinceMs } from '../src/cluster/state/queue.js';
+import { delayReason, dueSinceMs } from '../src/cluster/state/queue.js';
 import { classBytes, groupBytes, LANE_BYTES, QUEUE_BYTES } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
 import { findHold } from '../src/cluster/state/queues/holds.js';
@@ -37,14 +37,14 @@ const same = (rule: string, actual: number, expected: number): void =>
   invariant(actual === expected, rule, actual, expected);
 
 function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task[]): void {
-  const counts = { pending: 0, assigned: 0, running: 0, scheduled: 0, backoff: 0 };
+  const counts = { pending: 0, assigned: 0, running: 0, scheduled: 0, backoff: 0, suspended: 0 };
   let [slots, due, grouped, oldestAt] = [0, 0, 0, Number.POSITIVE_INFINITY];
   for (const task of tasks) {
     const { queued } = task as TaskEntry;
     counts[task.status.state as 'pending']++;
     if (task.own.group !== '') grouped++;
     if (task.status.state !== 'pending') slots += Math.max(1, task.options.resources.slots);
-    else if (queued === 'delayed') counts[task.status.backoffUntil > 0 ? 'backoff' : 'scheduled']++;
+    else if (queued === 'delayed') counts[delayReason(task)]++;
     else if (queued !== 'blocked') {
       due++;
       oldestAt = Math.min(oldestAt, dueSinceMs(state.queues, task));

@@ -110,6 +110,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/tasks/retry.js'),
     },
     {
+      name: 'signal',
+      summary: 'send a signal to a handler that waits for it',
+      load: () => import('./commands/tasks/signal.js'),
+    },
+    {
       name: 'update',
       summary: 'change the priority or start time of pending tasks',
       load: () => import('./commands/tasks/update.js'),

@@ -7,6 +7,7 @@ export type { EventView } from '../protocol/events.js';
 export { CompactedError, QuorateError, type ErrorCode } from '../protocol/errors.js';
 export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.js';
 export type {
+  CheckpointView,
   Explanation,
   RetriedTask,
   SubmitResult,

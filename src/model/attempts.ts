@@ -23,7 +23,10 @@ export const attemptLimit = (
 
 /** Whether an attempt with this outcome is not counted at all. */
 export const isFree = (outcome: AttemptOutcome | null): boolean =>
-  outcome === 'released' || outcome === 'postponed' || outcome === 'rejected';
+  outcome === 'released' ||
+  outcome === 'postponed' ||
+  outcome === 'suspended' ||
+  outcome === 'rejected';
 
 export const MAX_POSTPONE_MS = 365 * 86_400_000;
 

@@ -1,9 +1,18 @@
 import type { InstanceStatus, InstanceTemplate, ServiceSettings, ServiceStep } from './service.js';
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { RetryHints } from './attempts.js';
+import type { CheckpointWrite, Wait } from './steps/checkpoints.js';
+import type { SerializedValue } from './payload.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { ClusterTime } from './time.js';
-import type { AttemptResult, NodeSpec, Progress, TaskSpec, TaskState } from './model.js';
+import type {
+  AttemptResult,
+  NodeSpec,
+  Progress,
+  TaskSpec,
+  TaskState,
+  TaskTemplate,
+} from './model.js';
 import type { QueuePatch } from './queue.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
 import type { ClusterVersion } from './versions.js';
@@ -34,9 +43,21 @@ type CommandBody =
     }
   /**
    * Retries a task that failed or was cancelled, or ends the backoff of a pending one. With
-   * `dependents`, the members that have succeeded behind an allowed failure run again too.
+   * `dependents`, the members that have succeeded behind an allowed failure run again too. With
+   * `fresh`, the task loses its checkpoints.
    */
-  | { readonly type: 'retry'; readonly taskId: TaskId; readonly dependents?: true }
+  | {
+      readonly type: 'retry';
+      readonly taskId: TaskId;
+      readonly dependents?: true;
+      readonly fresh?: true;
+    }
+  | {
+      readonly type: 'signal';
+      readonly taskId: TaskId;
+      readonly name: string;
+      readonly payload: SerializedValue;
+    }
   /** Stops or allows new starts of this queue; null means all tasks. Running tasks continue. */
   | { readonly type: 'pause'; readonly queue: string | null }
   | { readonly type: 'resume'; readonly queue: string | null }
@@ -228,16 +249,22 @@ export type ReportItem =
       readonly stuck?: AttemptResult;
       /** For an instance of a service. Ignored beside `stuck`. */
       readonly instance?: InstanceStatus;
+      /** Comes without the other fields. */
+      readonly checkpoint?: CheckpointWrite;
     }
   | ({
       readonly taskId: TaskId;
       readonly epoch: Epoch;
       readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
       readonly result: AttemptResult;
+      /** With `released`: the task is suspended until one of these has ended. */
+      readonly suspend?: readonly Wait<TaskTemplate>[];
     } & RetryHints);
 
 /** superseded: the worker must stop the attempt. unknown: the node never had it. */
-export type ReportVerdict = 'accepted' | 'superseded' | 'unknown';
+export type ReportVerdict = 'accepted' | 'superseded' | 'unknown' | CheckpointRefusal;
+/** Why a checkpoint was not stored: the limits of its task, or that of the state. */
+export type CheckpointRefusal = 'tooLarge' | 'stateFull';
 
 /** The state in which an accepted outcome has left its task. pending: it runs again. */
 export interface ReportDecision {
@@ -300,6 +327,11 @@ export type Outcome =
   | { readonly code: 'dependencyNotFound'; readonly taskId: TaskId; readonly dependency: TaskId }
   /** Its workflow, or its order among other tasks, does not allow a retry. */
   | { readonly code: 'retryRejected'; readonly taskId: TaskId; readonly reason: string }
+  | {
+      readonly code: 'signalRejected';
+      readonly taskId: TaskId;
+      readonly reason: CheckpointRefusal | 'noHandler';
+    }
   /** The queue cannot become `ordered` while that many of its grouped tasks wait for others. */
   | { readonly code: 'orderConflict'; readonly queue: string; readonly waiting: number }
   | { readonly code: 'tooManyPauses' }

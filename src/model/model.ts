@@ -1,3 +1,4 @@
+import type { Checkpoint, Suspension } from './steps/checkpoints.js';
 import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
 import { defaultsOf, having, type Values } from './options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
@@ -188,6 +189,8 @@ export interface TaskLinks extends LinkState {
   /** The workflow or array of which it is a member. */
   readonly parent?: TaskId;
   readonly isElement?: true;
+  /** For the workflow of a handler's children: the task of that handler. */
+  readonly owner?: TaskId;
   /** Only a task of the kind `workflow` has it. */
   readonly workflow?: WorkflowSpec;
   /** Only in a submit or schedule: the queues in which its dependencies must be. */
@@ -210,6 +213,8 @@ export const STORED_OPTIONS = {
   inheritedMask: 0,
   /** The schedule that has submitted it, or empty. Unlike its label, no caller can set this. */
   scheduleId: '',
+  /** The queues of its submitter's token at that time, which limit its children; null for all. */
+  submitterScope: null as readonly string[] | null,
   /** null for a task that is in no workflow and has no dependencies. */
   links: null as TaskLinks | null,
 };
@@ -257,7 +262,7 @@ export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 
 /**
  * lost: its node was lost, removed or came back without it. released: its worker gave it up.
  * postponed: its handler asked for a later run. rejected: this node could not run it; another may.
- * skipped: its code found that there is nothing to do.
+ * skipped: its code found that there is nothing to do. suspended: its handler waits for something.
  */
 export type AttemptOutcome =
   | 'succeeded'
@@ -266,6 +271,7 @@ export type AttemptOutcome =
   | 'cancelled'
   | 'released'
   | 'postponed'
+  | 'suspended'
   | 'rejected'
   | 'skipped'
   | 'lost';
@@ -415,6 +421,10 @@ export const NEW_STATUS = {
   /** The last 10 attempts. */
   attempts: [] as readonly Attempt[],
   progress: null as Progress | null,
+  /** In the order of their creation. */
+  checkpoints: [] as readonly Checkpoint[],
+  /** Set from an attempt that suspends the task until the next one. */
+  suspension: null as Suspension | null,
   /** The result of the attempt that finished the task, or the output of a stuck attempt. */
   result: null as AttemptResult | null,
 };

@@ -113,6 +113,7 @@ export interface GroupRecord {
 export const PENDING_REASONS = [
   'scheduled',
   'backoff',
+  'suspended',
   'paused',
   'limit',
   'dependency',

@@ -14,6 +14,7 @@ import type { ClientMiddleware } from '../client/quorate-client.js';
 import { peekReason } from '../worker/executors/handler/abort.js';
 import type { StoppedError } from '../worker/executors/handler/handler.js';
 import type { Middleware } from '../worker/executors/handler/middleware.js';
+import type { HandlerContext } from '../worker/index.js';
 
 /** Client middleware: a producer span for each task, whose context goes into its `headers`. */
 export function traceSubmits(): ClientMiddleware {
@@ -39,10 +40,12 @@ export function traceSubmits(): ClientMiddleware {
 
 /**
  * Handler middleware: a consumer span for each attempt, as `context.span`. Its parent is the
- * submit. A task without a trace, such as the run of a schedule, begins a new one.
+ * submit. A task without a trace, such as the run of a schedule, begins a new one. Each step whose
+ * body runs has a span, and children continue the trace.
  */
 export function traceAttempts(): Middleware<{ readonly span: Span }> {
-  return (_input, { handler, taskId, attempt, epoch, headers, signal, dependencyTraces }, next) => {
+  return (_input, given, next) => {
+    const { handler, taskId, attempt, epoch, headers, signal, dependencyTraces } = given;
     const attributes = {
       ...describe('process', handler, taskId),
       'quorate.attempt': attempt,
@@ -58,7 +61,7 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
         propagation.extract(ROOT_CONTEXT, headers),
         (span) =>
           record(span, async () => {
-            const result = await next({ span });
+            const result = await next({ span, ...traceSteps(given) });
             // The attempt has failed, although its handler returned.
             const stop = peekReason(signal) as StoppedError | undefined;
             if (stop?.reason === 'timeout' || stop?.reason === 'deadline')
@@ -67,6 +70,26 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
           }),
       );
   };
+}
+
+function traceSteps({ step, runChildren }: HandlerContext): object {
+  const traced: Pick<HandlerContext, 'step' | 'runChildren'> = {
+    step: (name, body) =>
+      step(name, (own) =>
+        trace
+          .getTracer('quorate')
+          .startActiveSpan(`step ${name}`, (span) => record(span, async () => body(own))),
+      ) as never,
+    runChildren(name, children) {
+      const headers = {};
+      propagation.inject(context.active(), headers);
+      return runChildren(
+        name,
+        children.map((child) => ({ ...child, headers: { ...headers, ...child.headers } })),
+      );
+    },
+  };
+  return traced;
 }
 
 function toLink(traceparent: string): Link[] {
@@ -91,8 +114,9 @@ async function record<Result>(span: Span, run: () => Promise<Result>): Promise<R
     return await run();
   } catch (error) {
     const { name = '_OTHER', message = String(error) } = Object(error) as Partial<Error>;
-    // A task that is postponed or skipped has not failed.
-    if (name === 'PostponeError' || name === 'SkipError') throw error;
+    if (name === 'SuspendedError') span.setAttribute('quorate.suspended', message);
+    // A task that is postponed, skipped or suspended has not failed.
+    if (['PostponeError', 'SkipError', 'SuspendedError'].includes(name)) throw error;
     span.recordException(error instanceof Error ? error : message);
     markFailed(span, name, message);
     throw error;

@@ -1,4 +1,5 @@
 import type { TaskState } from '../model/model.js';
+import type { TaskRequest } from './schemas/tasks.js';
 
 /** The types of handlers, for workers that have them and clients that call them. */
 
@@ -17,6 +18,18 @@ export interface DependencyResult<Value = unknown> {
   /** Why it failed or was cancelled, or null. */
   readonly error: string | null;
 }
+
+/** The argument of a step's body. */
+export interface StepContext {
+  /** `TASK/STEP`, the same in every run of the body. Pass it to systems that drop repeats. */
+  readonly idempotencyKey: string;
+}
+
+/** A child for `runChildren`: a handler, its input, and the options of a task. */
+export type ChildTask = Omit<TaskRequest, 'id' | 'run' | 'dependsOn' | 'array' | 'failFast'> & {
+  readonly name: string;
+  readonly input?: unknown;
+};
 
 /** The second argument of a handler: a read-only object, which can be spread. */
 export interface HandlerContext {
@@ -61,7 +74,7 @@ export interface HandlerContext {
   /** The id of the workflow of which it, or its array, is a step; else null. */
   readonly workflowId: string | null;
   /** The name of that step, or null. */
-  readonly step: string | null;
+  readonly workflowStep: string | null;
   /** The parameters of its workflow, and its values of the array's matrix. */
   readonly parameters: { readonly [name: string]: string };
   /** For the links of a span. null unless it has dependencies and a `traceparent` header. */
@@ -73,6 +86,36 @@ export interface HandlerContext {
   readonly results: <Value = unknown>() => Promise<DependencyResult<Value>[]>;
   /** The same for `for await`, with one page in memory at a time. */
   readonly streamResults: <Value = unknown>() => AsyncIterable<DependencyResult<Value>>;
+  /**
+   * Runs `body` and stores its value, which later attempts get without running it. The body runs at
+   * least once. Each step, sleep, wait and call of `runChildren` needs a name of its own.
+   */
+  readonly step: <Value>(
+    name: string,
+    body: (context: StepContext) => Value,
+  ) => Promise<AsReceived<Awaited<Value>>>;
+  /** Suspends the task for `'3d'`, or milliseconds. The handler then runs again from its start. */
+  readonly sleep: (name: string, duration: number | string) => Promise<void>;
+  /**
+   * Suspends the task until `client.signal` sends this name, and returns the value. After `timeout`
+   * it throws an error with the code `signalTimeout`.
+   */
+  readonly waitForSignal: <Value = unknown>(
+    name: string,
+    options?: { readonly timeout?: number | string },
+  ) => Promise<Value>;
+  /**
+   * Suspends the task until all children have ended, and returns their values in order. Throws an
+   * error with the code `childFailed` if one was cancelled, or failed without `allowFailure`.
+   */
+  readonly runChildren: <Value = unknown>(
+    name: string,
+    children: readonly ChildTask[],
+  ) => Promise<Value[]>;
+  /** The value that `setCheckpoint` has stored last, in any attempt; or undefined. */
+  readonly getCheckpoint: <Value = unknown>(name: string) => Value | undefined;
+  /** Stores a JSON value or a Uint8Array with the task. Rejects if a later attempt has begun. */
+  readonly setCheckpoint: (name: string, value: unknown) => Promise<void>;
   /**
    * Reports the progress, with a short message. A number is the `fraction` from 0 to 1. Any other
    * JSON value of at most 16 KiB is its `data`. Throws a NonRetryableError with the code

@@ -13,7 +13,10 @@ import {
 } from './schemas/cluster.js';
 import { Duration, Id, TargetsResponseSchema, closed } from './schemas/common.js';
 import {
+  CheckpointName,
+  CheckpointsSchema,
   ExplanationSchema,
+  SignalBodySchema,
   PurgeResponseSchema,
   PurgeBodySchema,
   RetriedTaskSchema,
@@ -238,6 +241,11 @@ const ROWS = {
             description: 'What happens to the tasks that ended because of it. Default: report',
           }),
         ),
+        checkpoints: Type.Optional(
+          Type.Enum(['keep', 'drop'], {
+            description: 'drop: a handler starts afresh. Default: keep',
+          }),
+        ),
       },
       closed,
     ),
@@ -246,6 +254,8 @@ const ROWS = {
   updateTask: { body: TaskUpdateSchema, response: TaskViewSchema },
   deleteTask: { response: RevisionSchema },
   getLog: { query: LogQuerySchema, response: LogPageSchema },
+  signalTask: { body: SignalBodySchema, response: RevisionSchema },
+  listCheckpoints: { response: CheckpointsSchema },
   explainTask: { response: ExplanationSchema },
   purgeTasks: { body: PurgeBodySchema, response: PurgeResponseSchema },
   submitWorkflow: { body: WorkflowRequestSchema, response: SubmittedWorkflowSchema },
@@ -413,7 +423,10 @@ const ROWS = {
   reportNode: { body: ReportsBodySchema, response: ReportsResponseSchema },
   renewLeases: { body: RenewLeasesBodySchema, response: RenewLeasesResponseSchema },
   listResults: {
-    query: Type.Object({ task: Id, epoch: Session, cursor: Cursor }, closed),
+    query: Type.Object(
+      { task: Id, epoch: Session, children: Type.Optional(CheckpointName), cursor: Cursor },
+      closed,
+    ),
     response: ResultsResponseSchema,
   },
   leaveNode: { body: bySession, response: RevisionSchema },

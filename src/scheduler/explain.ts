@@ -32,6 +32,7 @@ import type { Explanation } from '../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
 import { isJob } from '../model/kind.js';
 import { findVolumeObstacle } from '../cluster/queries/volumes.js';
+import { describeSteps, explainSuspension } from './explain-steps.js';
 
 const MAX_LISTED_NODES = 100;
 const MAX_PRIORITY = 1000;
@@ -51,7 +52,7 @@ export function explain(
     pendingReason: findPendingReason(state, id, nowMs, null),
     summary: stateSummary(task),
     unblock: [],
-    facts: [],
+    facts: describeSteps(task),
     position: null,
     competing: [],
     reservation: null,
@@ -60,6 +61,8 @@ export function explain(
   };
   const position = task.status.state === 'pending' ? state.tasks.get(id) : undefined;
   if (position === undefined) return result;
+  if (result.pendingReason === 'suspended')
+    return { ...result, ...explainSuspension(state, task, context) };
   const chain = explainChain(state, task, context, (holder) => explain(state, holder, context));
   if (chain !== null) return { ...result, ...chain };
   const { schedulingClass, queued } = position;
@@ -99,7 +102,7 @@ export function explain(
       ...advice(state, task, position, verdicts, context),
       ...priorityAdvice(task, result, verdicts),
     ],
-    facts: formatFacts(task, result),
+    facts: [...result.facts, ...formatFacts(task, result)],
     nodes: verdicts
       .slice(0, MAX_LISTED_NODES)
       .map(({ node, reasons }) => ({ nodeId: node.id, fits: reasons.length === 0, reasons })),
@@ -232,7 +235,7 @@ function stateSummary(task: Task): string {
         : `Failed after ${tries}: the last outcome was ${last.outcome}${formatReason(last.reason)}.`;
     case 'cancelled':
       return last === undefined || task.status.nodeId === null
-        ? `Cancelled before it ran${formatReason(task.status.result?.error)}.`
+        ? `Cancelled ${last?.outcome === 'suspended' ? 'while suspended' : 'before it ran'}${formatReason(task.status.result?.error)}.`
         : `Cancelled during ${tries} on node ${task.status.nodeId}${formatReason(last.reason)}.`;
   }
 }

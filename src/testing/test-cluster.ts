@@ -14,6 +14,7 @@ import { Worker } from '../worker/worker.js';
 import { connectInMemory, type MemoryConnection } from './memory-connection.js';
 import { ADDRESS, type MemoryManager, startMemoryManager } from './memory-manager.js';
 import { VirtualClock } from './virtual-clock.js';
+import { NO_RESULT } from '../model/model.js';
 
 /** The options of `createTestCluster`. */
 export interface TestClusterOptions<HandlerMap extends Handlers = Handlers> {
@@ -79,6 +80,8 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   readonly #busy = new Map<number, { readonly done: Promise<void>; resolve(): void }>();
   /** The names of the handlers whose next success is lost. */
   readonly #faults: string[] = [];
+  /** For each handler of `loseWorkerAtEachStep`: the idempotency keys of the steps that were lost. */
+  readonly #lostSteps = new Map<string, Set<string>>();
   #lastChange = { revision: 0, at: 0 };
   #closing: Promise<void> | null = null;
 
@@ -174,17 +177,38 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   }
 
   /**
+   * Orders a fault for every step of this handler: the first time that a task runs the body, the
+   * worker is lost before it can store the value. So each body runs twice, and the handler begins
+   * again after each. These losses use none of the task's attempts.
+   */
+  loseWorkerAtEachStep(handler: NameOf<HandlerMap>): void {
+    this.#lostSteps.set(handler, new Set());
+  }
+
+  /**
    * Declares a worker (by default the first) lost now, as after a network partition. Its attempts
    * do not count, their signals abort, and their tasks run again. The worker then reconnects.
    */
   async loseWorker(worker: Worker | undefined = this.workers[0]): Promise<void> {
+    await this.#lose(worker, false);
+  }
+
+  async #lose(worker: Worker | undefined, isFree: boolean): Promise<void> {
     const { replica } = this.#manager;
     const node = worker && replica.state.nodes.get(nodeId(worker.nodeId));
     if (node === undefined)
       throw new QuorateError('nodeNotFound', 'there is no such worker to lose: start it first');
     const reason = 'the test ordered it';
+    const target = { nodeId: node.id, session: node.session };
+    const items = [...(isFree ? node.assigned.values() : [])].map(
+      ({ id, status: { epoch } }) =>
+        ({ taskId: id, epoch, state: 'released', result: NO_RESULT }) as const,
+    );
     await replica.propose(
-      [{ type: 'loseNode', nodeId: node.id, session: node.session, reason }],
+      [
+        { type: 'report', ...target, items },
+        { type: 'loseNode', ...target, reason },
+      ],
       128,
       'internal',
     );
@@ -206,6 +230,9 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       throw new Error(
         `loseWorkerAfter('${this.#faults[0]}') had no effect: that handler did not return`,
       );
+    for (const [handler, lost] of this.#lostSteps)
+      if (lost.size === 0)
+        throw new Error(`loseWorkerAtEachStep('${handler}') had no effect: no step of it returned`);
   }
 
   #connect(): MemoryConnection {
@@ -226,10 +253,20 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   }
 
   #supervise(getWorker: () => Worker): Middleware {
-    return async (_input, { epoch, handler }, next) => {
+    return async (_input, { epoch, handler, step }, next) => {
+      const lost = this.#lostSteps.get(handler);
+      const faultyStep: typeof step = (name, body) =>
+        step(name, async (context) => {
+          const value = await body(context);
+          if (lost?.has(context.idempotencyKey) === false) {
+            lost.add(context.idempotencyKey);
+            await this.#lose(getWorker(), true);
+          }
+          return value;
+        }) as never;
       this.#markBusy(epoch);
       try {
-        const result = await next();
+        const result = await next(lost && { step: faultyStep });
         const fault = this.#faults.indexOf(handler);
         if (fault >= 0) {
           this.#faults.splice(fault, 1);

@@ -5,6 +5,7 @@ export type { Transport, RequestResult } from '../protocol/transport.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
   type CheckedHandler,
+  type ChildTask,
   type DependencyResult,
   type DependencyTraces,
   type Handler,
@@ -12,6 +13,7 @@ export {
   type Handlers,
   InvalidInputError,
   type StandardSchema,
+  type StepContext,
 } from '../protocol/handlers.js';
 export type { Random } from '../random.js';
 export type { Executors } from './task/attempts.js';

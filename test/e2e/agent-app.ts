@@ -8,6 +8,10 @@ import { defineHandlers } from '../../src/worker/index.js';
 let blocks = 0;
 const handlers = defineHandlers({
   echo: (input: unknown) => input,
+  steps: async (_, { step, waitForSignal }) => [
+    await step('pid', () => process.pid),
+    await waitForSignal('go'),
+  ],
   /** Only the first attempt hangs. */
   async hangs(path: string) {
     if (existsSync(path)) return;

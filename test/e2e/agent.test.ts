@@ -238,6 +238,9 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
 
   t.comment('a second process, and a restart after each way to die');
   const second = startApp(t, options);
+  const { pid } = app.child;
+  await client.submit('steps', null, { id: 'stepped' });
+  await waitFor('the wait', async () => (await client.checkpoints('stepped')).length === 2);
   await second.printed(/is in use by another agent/);
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     const begun = join(terminal.home, signal);
@@ -248,6 +251,8 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
     t.equal((await client.waitFor(id)).state, 'succeeded');
   }
   t.equal((await client.listNodes()).length, 1);
+  await terminal.run('quorate signal stepped go 7 --managers data');
+  t.same((await client.waitFor('stepped')).result?.value, [pid, 7], 'a step outlives its process');
 });
 
 t.test('three embedded copies survive kill -9 of each in turn', async (t) => {

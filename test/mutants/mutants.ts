@@ -13,6 +13,7 @@ import { SDK } from './sdk-mutants.js';
 import { SCHEDULER } from './scheduler-mutants.js';
 import { SERVICES } from './service-mutants.js';
 import { SHELL } from './shell-mutants.js';
+import { STEPS } from './step-mutants.js';
 import { UPGRADE } from './upgrade-mutants.js';
 import { WORKFLOWS } from './workflow-mutants.js';
 
@@ -33,4 +34,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...UPGRADE,
   ...WORKFLOWS,
   ...SERVICES,
+  ...STEPS,
 ];

@@ -223,6 +223,28 @@ export class Draw {
     ),
   });
 
+  #checkpoint = () => ({
+    kind: this.one('step', 'failure', 'value'),
+    name: this.one(...STEPS),
+    payload: JSON.stringify(this.one(1, LARGE_TEXT)),
+    seq: this.one(1, 2),
+  });
+
+  #child = () => {
+    const { array: _, ...child } = this.template();
+    return child;
+  };
+
+  #wait = () => ({
+    name: this.one(...STEPS),
+    ...this.one(
+      { kind: 'sleep', delay: this.duration() },
+      { kind: 'wait', ...(this.flag() && { delay: this.duration() }) },
+      { kind: 'children', children: this.many(3, this.#child) },
+      { kind: 'children', children: this.many(1, this.#child) },
+    ),
+  });
+
   /** A report about the attempt. Forgets it if that is its end. */
   report({ taskId, epoch, instance }: Assignment): BodyOf<'reportNode'>['items'][number] {
     const { one } = this;
@@ -238,6 +260,7 @@ export class Draw {
             { ...running, progress: { fraction: 0.5, message: null } },
             { ...running, progress: { fraction: null, message: null, data: { done: one(1, 2) } } },
             { ...running, stuck: {} },
+            { ...running, checkpoint: this.#checkpoint() },
           )
         : { ...running, instance: { ...status, ports: { http: 80 } } };
     }
@@ -251,6 +274,8 @@ export class Draw {
         { state: 'failed', result: { error: 'broken', nonRetryable: this.flag() } },
         { state: 'failed', ...one({ rejected: true }, { lease: one('expired', 'held') }, {}) },
         { state: one('timedOut', 'cancelled', 'released') },
+        { state: 'released', suspend: this.many(2, this.#wait) },
+        { state: 'released', suspend: this.many(1, this.#wait) },
         { state: 'released', postpone: { delay: one(0, 1000, 3000), queue: this.flag() } },
         {
           state: one('released', 'failed'),
@@ -300,9 +325,20 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
     weight: 8,
     request: (_, { taskId, one }) => ({
       ...byId(taskId()),
-      query: { dependents: one('report', 'retry') },
+      query: {
+        dependents: one('report', 'retry'),
+        checkpoints: one('keep', 'keep', 'keep', 'drop'),
+      },
     }),
   },
+  signalTask: {
+    weight: 4,
+    request: (_, { taskId, one }) => ({
+      ...byId(taskId()),
+      body: { name: one(...STEPS), value: one(1, LARGE_TEXT) },
+    }),
+  },
+  listCheckpoints: { weight: 1, request: (_, { taskId }) => byId(taskId()) },
   updateTask: {
     weight: 3,
     request: (_, { taskId, one, date }) => ({

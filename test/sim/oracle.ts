@@ -31,13 +31,14 @@ import { Ledger } from './checkers/ledger.js';
 import { ReadChecker } from './checkers/reads.js';
 import { ScheduleChecker } from './checkers/schedules.js';
 import { RolloutChecker } from './checkers/rollouts.js';
-import { isInstanceId, ServiceChecker } from './checkers/services.js';
+import { ServiceChecker } from './checkers/services.js';
 import { SimFailure } from './failure.js';
 import { RecordDigest, type Share, getShare } from './record-digest.js';
 import { getSlot } from '../../src/cluster/state/pack-header.js';
-import { isWorkflowId, withoutWorkflows, WorkflowChecker } from './checkers/workflows.js';
+import { isManaged, withoutWorkflows, WorkflowChecker } from './checkers/workflows.js';
 import { isTaskEvent } from '../../src/model/kind.js';
 import { decodeToJson, decodeValue, expand } from '../../src/payload.js';
+import { StepChecker } from './checkers/steps.js';
 
 const DIGESTS_KEPT = 4000;
 
@@ -54,6 +55,7 @@ export class Oracle {
   readonly schedules = new ScheduleChecker();
   readonly queues = new QueueChecker();
   readonly workflows = new WorkflowChecker();
+  readonly steps = new StepChecker();
   readonly services = new ServiceChecker();
   readonly rollouts = new RolloutChecker();
   readonly events = new EventChecker();
@@ -112,6 +114,7 @@ export class Oracle {
         ...block,
         commands: block.commands.map((command) => this.#withoutPayloads(command)),
       };
+      this.steps.batch(block, outcomes, this.state);
       const plain = withoutWorkflows(block, outcomes);
       this.workflows.batch(block, outcomes);
       this.ledger.block(...plain, entry.index);
@@ -129,8 +132,7 @@ export class Oracle {
           this.events.committed(change);
           this.queues.event(change);
           this.workflows.event(change);
-          if (isTaskEvent(change) && (isWorkflowId(change.id) || isInstanceId(change.id)))
-            touched.add(change.id);
+          if (isTaskEvent(change) && isManaged(change.id)) touched.add(change.id);
         }
       }
       const { changes, writeSeq: mark } = takeChanges(this.state);
@@ -193,7 +195,7 @@ export class Oracle {
 
   #changed(id: TaskId, index: number): void {
     const stored = findTask(this.state, id, this.finished);
-    if (isWorkflowId(id) || isInstanceId(id)) {
+    if (isManaged(id)) {
       this.reads.changed(
         id,
         stored === null ? index : revisionOf(stored),

@@ -229,6 +229,8 @@ export interface Plan {
   readonly exclusive: boolean;
   /** The first client keeps changing services. */
   readonly services: boolean;
+  /** Clients also submit handlers with steps, waits and children. */
+  readonly steps: boolean;
 }
 
 /**
@@ -291,6 +293,7 @@ export function getPlan(
     clockDrift: random.pick([0, 0.001, exclusive ? 0.04 : 0.01]),
     exclusive,
     services: false,
+    steps: false,
     hurried:
       name !== 'slow' && !exclusive && new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
   };

@@ -142,6 +142,7 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   take('tasks.', oracle.ledger.stats);
   take('queues.', oracle.queues.stats);
   take('workflows.', oracle.workflows.stats);
+  take('steps.', oracle.steps.stats);
   take('services.', oracle.services.stats);
   take('services.', oracle.rollouts.stats);
   take('asked.', oracle.asked.stats);

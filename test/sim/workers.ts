@@ -17,6 +17,7 @@ import type { WorkInput } from './workload.js';
 import type { World } from './world.js';
 import { isWorkflowId } from './checkers/workflows.js';
 import { checkResults } from './graphs.js';
+import { createStepHandlers } from './steps.js';
 
 /**
  * A machine that serves one node: the real worker, with handlers that sleep, fail or hang, and
@@ -51,6 +52,7 @@ export class SimWorker {
     this.process = process;
     process.at(0, 'worker', () => {
       const handlers: Handlers = {
+        ...(world.plan.steps && createStepHandlers(world, process)),
         work: {
           concurrency: this.nodeId === 'w2' ? 4 : 6,
           input: {

@@ -18,6 +18,7 @@ import type { World } from './world.js';
 import { TEAM } from './calls.js';
 import { ServiceWorkload, silenceWorker } from './services.js';
 import { GraphWorkload } from './graphs.js';
+import { StepWorkload } from './steps.js';
 
 /** The input of the `work` handler that every worker has. */
 export interface WorkInput {
@@ -180,6 +181,10 @@ export class Workload {
       const random = new SimRandom(plan.seed, 'services');
       this.#keepServices(new ServiceWorkload(this.client, random, plan.workers), random);
     }
+    if (plan.steps) {
+      const random = new SimRandom(plan.seed, `steps of ${this.name}`);
+      this.#keepGraphs(new StepWorkload(this.name, this.client, random), random, 250);
+    }
     if (this.#world.plan.profile.name === 'upgrades') this.#tryNewFeature();
     if (this.#world.plan.exclusive)
       this.#submitExclusive(
@@ -295,11 +300,11 @@ export class Workload {
   }
 
   /** In the background, works on workflows until the cluster is healed. */
-  #keepGraphs(graphs: GraphWorkload, random: SimRandom): void {
-    this.process.at(random.exponential(1000 / this.#world.plan.haste), 'client', () => {
+  #keepGraphs(graphs: GraphWorkload | StepWorkload, random: SimRandom, everyMs = 1000): void {
+    this.process.at(random.exponential(everyMs / this.#world.plan.haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
       this.#operation('submit', () => graphs.operate());
-      this.#keepGraphs(graphs, random);
+      this.#keepGraphs(graphs, random, everyMs);
     });
   }
 

@@ -28,7 +28,11 @@ const COLUMNS: readonly QueueColumn[] = [
   { title: 'STATE', format: formatState },
   count('RUNNING', ({ counts }) => counts.assigned + counts.running),
   count('BACKLOG', ({ backlog }) => backlog),
-  count('DELAYED', ({ pendingReasons }) => pendingReasons.scheduled + pendingReasons.backoff),
+  count(
+    'DELAYED',
+    ({ pendingReasons }) =>
+      pendingReasons.scheduled + pendingReasons.backoff + pendingReasons.suspended,
+  ),
   count('BLOCKED', ({ pendingReasons }) => pendingReasons.dependency),
   count('SUCCEEDED', ({ counts }) => counts.succeeded),
   count('FAILED', ({ counts }) => counts.failed),

@@ -2,6 +2,7 @@ import { type ErrorGroup, ErrorGroupTotals } from '../../model/error-groups.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError, fromProblem } from '../../protocol/errors.js';
 import type { QueryOf, ResponseOf } from '../../protocol/http.js';
 import type {
+  CheckpointView,
   Explanation,
   PurgeFilter,
   RetriedTask,
@@ -19,6 +20,8 @@ import { toQuery } from '../request.js';
 import { estimateBytes, SubmitBatcher, withPayload } from '../submit-batcher.js';
 import { TaskWaiter, type WaitOptions } from '../wait.js';
 import { ScheduleClient } from './schedules.js';
+import { encodeValue } from '../../payload.js';
+import { checkJsonInput } from '../check-input.js';
 
 /** The options of `getTask` and `getWorkflow`. */
 export interface GetTaskOptions {
@@ -311,19 +314,48 @@ export abstract class TaskClient<
   /**
    * Reruns a failed or cancelled task with all its attempts, or ends a pending task's backoff. Of a
    * workflow or array it reruns what did not succeed. The response names the tasks that ended
-   * because of it, and `dependents: true` reruns those too.
+   * because of it, and `dependents: true` reruns those too. A handler continues after its finished
+   * steps; with `fresh: true` it loses its checkpoints and signals.
    *
    * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
    * is being cancelled; retryRejected, and what `submit` throws.
    */
-  async retry(id: string, options: { readonly dependents?: boolean } = {}): Promise<RetriedTask> {
-    checkOptions('retry', options, { dependents: true });
-    const query = options.dependents === true ? ({ dependents: 'retry' } as const) : {};
+  async retry(
+    id: string,
+    options: { readonly dependents?: boolean; readonly fresh?: boolean } = {},
+  ): Promise<RetriedTask> {
+    checkOptions('retry', options, { dependents: true, fresh: true });
+    const query: QueryOf<'retryTask'> = {
+      ...(options.dependents === true && { dependents: 'retry' }),
+      ...(options.fresh === true && { checkpoints: 'drop' }),
+    };
     const result = await this.execute('retryTask', { params: { id }, query });
     if (result.kind === 'ok') return result.response;
     // The task may have succeeded after an earlier attempt of this call.
     if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
     throw fromProblem(result.problem);
+  }
+
+  /**
+   * Sends a JSON value or a Uint8Array to a handler's `waitForSignal`. A signal that comes early is
+   * kept. Only the first with this name counts, so it is safe to repeat.
+   *
+   * @throws QuorateError taskNotFound; taskFinished if it has ended without this signal;
+   * invalidRequest if it runs no handler, or has no room for the value.
+   */
+  async signal(id: string, name: string, value: unknown = null): Promise<void> {
+    checkJsonInput(name, value);
+    const body = { name, payload: encodeValue(value) ?? 'null' };
+    await this.request('signalTask', { params: { id }, body });
+  }
+
+  /**
+   * The steps, waits, signals and values of a handler's task, oldest first.
+   *
+   * @throws QuorateError taskNotFound.
+   */
+  async checkpoints(id: string): Promise<CheckpointView[]> {
+    return (await this.request('listCheckpoints', { params: { id } })).checkpoints;
   }
 
   /**

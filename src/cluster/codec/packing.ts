@@ -209,6 +209,7 @@ const LETTERS: { readonly [state in State]: string } = {
   released: 'b',
   lost: 'l',
   postponed: 'w',
+  suspended: 'z',
   rejected: 'j',
   skipped: 'k',
 };

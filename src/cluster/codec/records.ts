@@ -142,7 +142,7 @@ export interface FinishedHeader {
   readonly finishedAt: ClusterTime[];
   /** The slot does not expire before this time; usually 0. */
   readonly heldUntil: ClusterTime[];
-  /** The offsets of the slots whose task is or was a member of a workflow. */
+  /** The offsets of the slots whose task is or was a member of a workflow, or stands for children. */
   readonly members: number[];
   /** Hashes by which lists find the tasks (state/pack-header.ts). */
   readonly hashes: number[];

@@ -20,6 +20,7 @@ import { isCommandType } from './table.js';
 import { toBytes } from '../codec/payload.js';
 import type { Payload } from '../../model/payload.js';
 import type { Progress } from '../../model/model.js';
+import type { CheckpointWrite } from '../../model/steps/checkpoints.js';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;
@@ -137,14 +138,18 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
   );
 }
 
+/** In place of the letter of a state. */
+const CHECKPOINT_TAG = '+';
+
 function packItem(item: ReportItem): unknown[] {
   const { taskId, epoch } = item;
   const state = stateLetter(item.state);
   if (item.state !== 'running') {
     const packed = [taskId, epoch, state, packResult(item.result)];
-    const hints = pickHints(item);
+    const hints = item.suspend === undefined ? pickHints(item) : { suspend: item.suspend };
     return hints === null ? packed : [...packed, hints];
   }
+  if (item.checkpoint !== undefined) return [taskId, epoch, CHECKPOINT_TAG, item.checkpoint];
   if (item.stuck !== undefined) return [taskId, epoch, state, packResult(item.stuck)];
   if (item.instance !== undefined) return [taskId, epoch, state, null, null, item.instance];
   if (item.progress === null) return [taskId, epoch, state];
@@ -155,6 +160,14 @@ function packItem(item: ReportItem): unknown[] {
 function unpackItem(packed: readonly unknown[]): ReportItem {
   const taskId = packed[0] as TaskId;
   const epoch = packed[1] as Epoch;
+  if (packed[2] === CHECKPOINT_TAG)
+    return {
+      taskId,
+      epoch,
+      state: 'running',
+      progress: null,
+      checkpoint: packed[3] as CheckpointWrite,
+    };
   const state = stateFromLetter(packed[2]) as ReportItem['state'];
   if (state !== 'running') {
     const item = { taskId, epoch, state, result: unpackResult(packed[3]) };

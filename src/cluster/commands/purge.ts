@@ -15,6 +15,7 @@ import { holdsTask } from '../codec/records.js';
 import type { FinishedPack, Tombstone } from '../state/finished-pack.js';
 import {
   findHead,
+  findRemains,
   findSlot,
   getPackCache,
   readPack,
@@ -171,7 +172,8 @@ export class Needs {
     if (states[offset] === 'retried' || (!isDependency && !members.includes(offset))) return null;
     const task = pack.getTask(offset);
     const workflow = this.#findNeededParent(task);
-    if (task.status.finishedAt === null || !(isDependency || workflow !== null)) return null;
+    const isNeeded = isDependency || workflow !== null || this.#isNeededByOwner(task);
+    if (task.status.finishedAt === null || !isNeeded) return null;
     const mayRerun = task.status.state !== 'succeeded' || workflow?.rerunsSuccesses === true;
     const isKept =
       states[offset] === 'deleted' || (workflow !== null && this.#keepsInputs && mayRerun);
@@ -198,6 +200,15 @@ export class Needs {
     return (hasInput || hasUnusedResult) && this.#findNeededParent(task) === null;
   }
 
+  /** Whether it is the workflow of children whose parent is unfinished, or can be retried. */
+  #isNeededByOwner({ id, own: { links } }: Task): boolean {
+    const { state } = this.#context;
+    const owner =
+      links?.owner && (state.tasks.get(links.owner) ?? findRemains(this.#context, links.owner));
+    if (!owner || owner.status.state === 'succeeded') return false;
+    return owner.status.checkpoints.some(({ workflowId }) => workflowId === id);
+  }
+
   #findNeededParent(task: Task): NeededWorkflow | null {
     const { revision: submittedRevision } = task.submitted;
     const id = task.own.links?.parent;
@@ -218,6 +229,7 @@ export class Needs {
     const isNeeded =
       (slot?.isDeleted !== true && !isComplete(task)) ||
       state.graph.targets.has(id) ||
+      this.#isNeededByOwner(task) ||
       parent !== null;
     const rerunsSuccesses = (parent ?? workflowOf(task))?.rerunsSuccesses === true;
     return isNeeded ? { since: task.submitted.revision, rerunsSuccesses } : null;
@@ -255,7 +267,7 @@ export function digestSpec(spec: TaskSpec): TaskSpec {
 }
 
 const digestTask = (task: Task): Task =>
-  createTask(digestSpec(task), task.submitted, task.queuedSeq, task.status);
+  createTask(digestSpec(task), task.submitted, task.queuedSeq, { ...task.status, checkpoints: [] });
 
 /** What recognizes a repeated submit. No task can come to depend on it. */
 function withoutOutcome(digest: Task): Task {

@@ -66,6 +66,9 @@ export function upsertQueue({ state, index }: ApplyContext, command: Upsert): Ou
 function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): number {
   let count = 0;
   for (const node of graph.nodes.values()) {
+    const ownerId = node.workflow && tasks.get(node.id)?.own.links?.owner;
+    const owner = ownerId && tasks.get(ownerId);
+    if (owner && owner.own.group !== '' && queueOf(owner) === queue) count++;
     const unexpanded = node.workflow?.record.unexpanded ?? 0;
     if (node.workflow === null ? !isHeld(node) : unexpanded === 0) continue;
     const template = node.workflow?.spec?.template;

@@ -27,12 +27,15 @@ import {
   type ApplyContext,
 } from '../state/state.js';
 import { abandonAttempt, endAttempt, lastAttempt, markStuck, withLastAttempt } from './tasks.js';
+import { suspend } from './checkpoints/suspend.js';
+import { writeCheckpoint } from './checkpoints/write.js';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
 
 /** The outcomes that the cluster derives from a report with another state. */
 const REPORTED_AS: { readonly [Outcome in AttemptOutcome]?: FinalItem['state'] } = {
   postponed: 'released',
+  suspended: 'released',
   rejected: 'failed',
   skipped: 'failed',
 };
@@ -70,7 +73,8 @@ function reportItem(
   if (task !== undefined && task.status.epoch === item.epoch) {
     applyToCurrent(context, node, task, item);
     addDecision(decisions, task, item);
-    return 'accepted';
+    if (item.state !== 'running' || item.checkpoint === undefined) return 'accepted';
+    return writeCheckpoint(context, task, item.checkpoint) ?? 'accepted';
   }
   const existing =
     context.state.tasks.get(item.taskId) ??
@@ -117,7 +121,10 @@ function applyToCurrent(
       applyFailure(context, node, task, item);
       break;
     case 'released':
-      applyRelease(context, task, item);
+      // A task that is about to end must not get children.
+      if (item.suspend === undefined || task.status.cancelRequested || task.status.deadlineMissed)
+        applyRelease(context, task, item);
+      else suspend(context, task, item.suspend, item.result);
       break;
     default:
       unreachable(item);

@@ -14,7 +14,7 @@ import type { LinkState, Task, TaskSpec, WorkflowSpec } from '../../model/model.
 import { findAwaited } from '../queries/waits.js';
 import { recheckJoins } from './members/keys.js';
 import { EDGES_PER_STEP, getSearchCost } from './members/steps.js';
-import { addTask, requeue } from './tasks.js';
+import { addTask, cancelChildren, requeue } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { checkTaskSpace } from '../state/usage.js';
@@ -27,11 +27,15 @@ import {
   isComplete,
   memberId,
   NO_LINK_STATE,
+  RETRY_GRACE_MS,
   withLinkState,
   workflowOf,
   type WorkflowRetry,
   workflowSize,
 } from '../../model/workflow.js';
+import { type Checkpoint, findCheckpoint } from '../../model/steps/checkpoints.js';
+import { findChildren, findEnd, listOpenChildren } from '../queries/checkpoints.js';
+import { findTask } from '../queries/views.js';
 
 /** A retry writes a pack of finished tasks again. */
 const STEPS_PER_RETRY = 4;
@@ -43,14 +47,27 @@ type Cost = { steps: number };
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
  * cancelled goes to the end of the queue with all its attempts available again. It keeps its id,
  * its last attempts and the time of its submit. What follows it in its workflow runs again too.
+ * A handler continues after its finished steps, unless it is to start `fresh`.
  */
-export function retryTask(context: ApplyContext, id: TaskId, dependents: boolean): Outcome {
+export function retryTask(
+  context: ApplyContext,
+  id: TaskId,
+  dependents: boolean,
+  fresh = false,
+): Outcome {
   const { state, index } = context;
   const unfinished = state.tasks.get(id);
   // The task is about to be cancelled, which would undo the retry.
   if (unfinished?.status.cancelRequested === true)
     return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
+  if (fresh && findTask(state, id, context.lookup)?.options.kind === 'workflow')
+    return rejected(id, 'a workflow has no checkpoints: start its tasks afresh instead');
   if (unfinished !== undefined) {
+    // A repeat of the request finds the task retried, and perhaps with its first checkpoints.
+    const isRepeat =
+      state.nowMs - unfinished.status.retriedAt < RETRY_GRACE_MS && unfinished.status.retriedAt > 0;
+    if (fresh && unfinished.status.checkpoints.length > 0 && !isRepeat)
+      return rejected(id, 'it is unfinished, and keeps its checkpoints: cancel it first');
     if (state.graph.workflows.get(id)?.record.stop != null)
       return rejected(id, 'it is stopping its tasks: wait until it has finished');
     retryMembers(context, id, 'failed', dependents);
@@ -60,7 +77,7 @@ export function retryTask(context: ApplyContext, id: TaskId, dependents: boolean
   const finished = findFinished(state.finished, id, context.lookup);
   if (finished === null) return { code: 'taskNotFound', taskId: id };
   if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
-  const rejection = reopenOnRequest(context, finished, dependents);
+  const rejection = reopenOnRequest(context, finished, dependents, fresh);
   if (rejection !== null) return rejection;
   retryMembers(context, id, selectMembers(finished), dependents);
   return { code: 'ok', revision: index };
@@ -135,6 +152,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
   const mustWait =
     (isOutdated && node?.isActive === true) || ((isOutdated || wantsFailed) && isStopping);
   if (!mustWait) next++;
+  if (node !== undefined && !mustWait && isOutdated) dropCheckpoints(context, member as TaskEntry);
   if (node?.joined && !mustWait && isOutdated)
     changeLinks(context, member as TaskEntry, { joined: undefined });
   if (node !== undefined && !mustWait && (isOutdated || wantsFailed))
@@ -151,7 +169,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
       );
       const retriedSeq = needsGrace ? context.state.finishedSeq : undefined;
       if (checkRetry(context, member, cost) === null) {
-        reopen(context, member, { retriedSeq, keepsFollowers });
+        reopen(context, member, { retriedSeq, keepsFollowers }, isOutdated);
         retryMembers(context, id, isOutdated ? 'all' : selectMembers(member), retry.dependents);
       } else notRetried++;
     }
@@ -177,7 +195,12 @@ function holdFollowers(context: ApplyContext, member: Task, before: Task[], cost
 }
 
 /** Reopens a task after its workflows. Returns null, or why nothing was changed. */
-function reopenOnRequest(context: ApplyContext, task: Task, dependents: boolean): Outcome | null {
+function reopenOnRequest(
+  context: ApplyContext,
+  task: Task,
+  dependents: boolean,
+  fresh = false,
+): Outcome | null {
   const { state } = context;
   const rejection =
     checkKey(state, task) ??
@@ -198,17 +221,28 @@ function reopenOnRequest(context: ApplyContext, task: Task, dependents: boolean)
       names.indexOf(task.id.slice(parent.length + 1)) + 1,
     );
   const keepsFollowers = (getEnding(task).isAllowed && !dependents) || undefined;
-  reopen(context, task, { retriedSeq: state.finishedSeq, keepsFollowers });
+  reopen(context, task, { retriedSeq: state.finishedSeq, keepsFollowers }, fresh);
   if (state.graph.targets.has(task.id)) recheckJoins(context, task.id);
   return null;
 }
 
 /** Makes a finished task pending again. Its workflow must be unfinished. */
-function reopen(context: ApplyContext, finished: Task, changes: LinkState): void {
+function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh: boolean): void {
   const { state } = context;
   const { epoch, attempts, original } = finished.status;
   const { links, unique } = finished.own;
   const workflow = workflowOf(finished);
+  const { checkpoints: all } = finished.status;
+  // A wait or children whose failure the handler has not caught get another chance.
+  const failed = all.filter(
+    (each) =>
+      !fresh &&
+      findEnd(context, finished, each)?.error &&
+      findCheckpoint(all, 'failure', each.name) < 0,
+  );
+  const checkpoints = fresh
+    ? []
+    : all.filter((each) => each.kind !== 'wait' || !failed.includes(each));
   markRetried(context, finished);
   state.graph.onRetried(finished);
   if (workflow !== undefined) state.graph.openWorkflow(finished.id, workflow, getTally(finished));
@@ -217,11 +251,28 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState): void
     links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
   });
   addTask(context, spec, {
-    status: { epoch, attempts, retriedAt: state.nowMs, original },
+    status: { epoch, attempts, retriedAt: state.nowMs, original, checkpoints },
     submitted: finished.submitted,
     previousState: finished.status.state,
   });
+  for (const { workflowId } of failed)
+    if (workflowId && findChildren(context, finished.id, workflowId))
+      retryTask(context, workflowId, false);
 }
+
+/** Lets a pending task begin again, because its steps have used results that are outdated. */
+function dropCheckpoints(context: ApplyContext, task: TaskEntry): void {
+  if (task.status.checkpoints.every(isSignal)) return;
+  cancelChildren(context, task, 'starts afresh');
+  dequeue(context.state.queues, task);
+  changeTask(context, task, {
+    checkpoints: task.status.checkpoints.filter(isSignal),
+    suspension: null,
+  });
+  requeue(context, task);
+}
+
+const isSignal = ({ kind }: Checkpoint): boolean => kind === 'signal';
 
 const rejected = (taskId: TaskId, reason: string): Outcome => ({
   code: 'retryRejected',
@@ -330,6 +381,8 @@ function checkRetry(context: ApplyContext, finished: Task, cost: Cost): Outcome 
     return rejected(id, `it was an instance of service ${serviceId}, which replaces it`);
   if (serviceId !== null)
     return rejected(id, `it was the beforeRollout of service ${serviceId}: apply that again`);
+  if (listOpenChildren(state, finished).some(({ status }) => status.cancelRequested))
+    return rejected(id, 'its children are still being cancelled: wait for their end');
   const retried = withStatus(finished, { state: 'pending', finishedAt: null, result: null });
   if (isOverdue(retried, state.nowMs))
     return {

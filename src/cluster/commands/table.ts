@@ -46,6 +46,7 @@ import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/ev
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
 import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes/volumes.js';
+import { signal } from './checkpoints/write.js';
 
 /** All that the managers need to know about one type of command. */
 export interface CommandRule<C extends Command = Command> {
@@ -95,11 +96,13 @@ const COMMANDS: {
     permit: checkTask,
   },
   retry: {
-    apply: (context, { taskId, dependents }) => retryTask(context, taskId, dependents === true),
+    apply: (context, { taskId, dependents, fresh }) =>
+      retryTask(context, taskId, dependents === true, fresh === true),
     subject: task,
     permit: checkTask,
     grows: true,
   },
+  signal: { apply: signal, subject: task, permit: checkTask, grows: true },
   updateTask: { apply: updateTask, subject: task, permit: checkTask },
   deleteTask: {
     apply: (context, { taskId, retryWindowMs }) => deleteTask(context, taskId, retryWindowMs),

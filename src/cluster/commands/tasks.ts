@@ -48,6 +48,7 @@ import { checkSpace } from '../state/usage.js';
 import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
 import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
 import { isBeforeRollout, isJob } from '../../model/kind.js';
+import { listOpenChildren } from '../queries/checkpoints.js';
 
 /** What a task takes over from the one that it replaces, or from its own life before a retry. */
 export interface CarriedOver {
@@ -88,6 +89,23 @@ export function requeue(context: ApplyContext, task: TaskEntry): void {
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
 
+/** Makes a suspended task due, if it waits for the checkpoint at this index. */
+export function resume(context: ApplyContext, task: TaskEntry, index: number): void {
+  const { queues, nowMs } = context.state;
+  const { suspension } = task.status;
+  if (suspension === null || suspension.until <= nowMs || !suspension.waitsFor.includes(index))
+    return;
+  dequeue(queues, task);
+  changeTask(context, task, { suspension: { ...suspension, until: nowMs } });
+  requeue(context, task);
+}
+
+/** Only marks their workflows, so a deep tree is cancelled in steps (workflows.ts). */
+export function cancelChildren(context: ApplyContext, task: TaskEntry, reason: string): void {
+  for (const { id } of listOpenChildren(context.state, task))
+    cancel(context, id, `its parent ${task.id} ${reason}`);
+}
+
 /** Lets a pending task take its unique key or wait for it, or makes it give up that wait. */
 export function setKeyClaim(context: ApplyContext, task: TaskEntry, isClaimed: boolean): void {
   const { state } = context;
@@ -116,13 +134,8 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       level: force ? STOP_LEVELS.force : STOP_LEVELS.cancel,
     });
   else if (task.status.state === 'pending') {
-    finishTask(
-      context,
-      task,
-      'cancelled',
-      null,
-      reason === '' ? 'cancelled before it was started' : reason,
-    );
+    const when = task.status.suspension === null ? 'before it was started' : 'while suspended';
+    finishTask(context, task, 'cancelled', null, reason === '' ? `cancelled ${when}` : reason);
   } else if (force || isOnLostNode(state, task)) {
     const attempts = withReason(task, reason === '' ? 'cancelled by force' : reason);
     changeTask(context, task, { cancelRequested: true, attempts });
@@ -231,6 +244,7 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
     epoch: state.epoch,
     nodeId: node.id,
     backoffUntil: 0,
+    suspension: null,
     attempts:
       attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
   });
@@ -460,6 +474,7 @@ export function finishTask(
   changeTask(context, task, {
     state: finalState,
     backoffUntil: 0,
+    suspension: null,
     deadlineMissed: false,
     quarantinedUntil: 0,
     finishedAt: state.nowMs,
@@ -493,6 +508,11 @@ export function finishTask(
     queue: task.schedulingClass.queue,
     ranMs,
   });
+  if (task.status.checkpoints.length > 0) cancelChildren(context, task, 'has ended');
+  const owner = links?.owner && state.tasks.get(links.owner);
+  if (!owner) return;
+  const index = owner.status.checkpoints.findIndex(({ workflowId }) => workflowId === task.id);
+  resume(context, owner, index);
 }
 
 /**

@@ -78,7 +78,9 @@ export function replaceRival(
   const isCoalesced = spec.own.unique?.onConflict === 'coalesce';
   const isWorkflow = spec.options.kind === 'workflow';
   // A workflow is pending until it ends, so it counts as running once it has the key.
-  const isRunning = isWorkflow ? taskId === holderId : state !== 'pending';
+  const isRunning = isWorkflow
+    ? taskId === holderId
+    : state !== 'pending' || task?.status.suspension != null;
   if (task === null || (isCoalesced && isRunning)) return null;
   let backoffUntil: ClusterTime = 0;
   for (const id of isCoalesced ? [taskId] : new Set([taskId, holderId])) {

@@ -54,9 +54,9 @@ function countReasons(
   nowMs: ClusterTime,
   isFeasible: IsFeasible,
 ): ReasonCounts {
-  const { pending, scheduled, backoff } = queue.counts;
-  const dependency = pending - scheduled - backoff - queue.due.size;
-  const reasons = { ...NO_REASONS, scheduled, backoff, dependency };
+  const { pending, scheduled, backoff, suspended } = queue.counts;
+  const dependency = pending - scheduled - backoff - suspended - queue.due.size;
+  const reasons = { ...NO_REASONS, scheduled, backoff, suspended, dependency };
   const hold = findQueueHold(state, queue, nowMs);
   if (hold !== null) return { ...reasons, [hold.reason]: queue.due.size };
   const nodeReason = (of: SchedulingClass) => (isFeasible(of) ? 'capacity' : 'noSuchNode');

@@ -76,6 +76,8 @@ type StatusView = Omit<
   | 'revision'
   | 'attempts'
   | 'result'
+  | 'checkpoints'
+  | 'suspension'
 >;
 export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   id: string;
@@ -103,6 +105,8 @@ const {
   revision: _revision,
   attempts: _attempts,
   result: _result,
+  checkpoints: _checkpoints,
+  suspension: _suspension,
   ...VIEW_FIELDS
 } = NEW_STATUS;
 
@@ -130,6 +134,7 @@ export function taskView(task: Task, readPayload: PayloadReader): TaskSnapshot {
 interface LinksView {
   dependsOn?: ReturnType<typeof dependencyView>[];
   workflowId?: string;
+  parentId?: string;
   causedBy?: string;
   joined?: string;
 }
@@ -139,6 +144,7 @@ const linksView = (task: TaskSpec, causedBy: TaskId | null): LinksView => ({
     ? { dependsOn: task.own.links.dependsOn.map(dependencyView) }
     : null),
   ...(task.own.links?.parent === undefined ? null : { workflowId: task.own.links.parent }),
+  ...(task.own.links?.owner && { parentId: task.own.links.owner }),
   ...(causedBy === null ? null : { causedBy }),
   ...(task.own.links?.joined && { joined: task.own.links.joined }),
 });

@@ -2,16 +2,18 @@ import type { TaskId } from '../../model/ids.js';
 import type { GraphNode } from '../state/graph.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ClusterState } from '../state/state.js';
+import { listOpenChildren } from './checkpoints.js';
 
 /** More than the edges and elements of the largest workflow. */
 const MAX_VISITS = 250_000;
 
 /**
- * Everything for which these tasks wait, directly or not: through dependencies, workflows, unique
+ * Everything for which these tasks wait, directly or not: through dependencies, workflows, children, unique
  * keys and ordered groups. `ends` must end first, and `parents` must be allowed to start. Returns
  * null if there is too much to visit. The result does not depend on the order of any index.
  */
-export function findAwaited({ tasks, graph, queues, uniqueKeys }: ClusterState, ids: TaskId[]) {
+export function findAwaited(state: ClusterState, ids: TaskId[]) {
+  const { tasks, graph, queues, uniqueKeys } = state;
   const ends = new Set(ids);
   const parents = new Set<TaskId>();
   let visits = 0;
@@ -34,6 +36,9 @@ export function findAwaited({ tasks, graph, queues, uniqueKeys }: ClusterState, 
   for (const id of ends) {
     const node = graph.nodes.get(id) ?? graph.earlyEnds.get(id);
     for (const member of node?.workflow?.members ?? []) reach(member.id);
+    const task = tasks.get(id);
+    for (const children of task === undefined ? [] : listOpenChildren(state, task))
+      reach(children.id);
     reachConditions(id, node);
     if (visits > MAX_VISITS) return null;
   }

@@ -187,7 +187,7 @@ export function* listResults(reader: Reader, spec: TaskSpec, [first = 0, ...rest
   }
 }
 
-function* resultsOf(
+export function* resultsOf(
   reader: Reader,
   id: TaskId,
   task: Task | null,

@@ -209,8 +209,11 @@ export interface QueueEntry extends LimitedEntry {
   readonly round: { turn: number; newTurn: number; busyGroups: number };
   /** Tasks without a group take their turns as one group. */
   readonly ungrouped: GroupTurn;
-  /** `scheduled` and `backoff` are part of `pending`. */
-  readonly counts: Record<'pending' | 'assigned' | 'running' | 'scheduled' | 'backoff', number>;
+  /** `scheduled`, `backoff` and `suspended` are part of `pending`. */
+  readonly counts: Record<
+    'pending' | 'assigned' | 'running' | 'scheduled' | 'backoff' | 'suspended',
+    number
+  >;
   /** The pending tasks that wait neither for a time nor for another task. */
   readonly due: WaitTimes;
   readonly classes: Set<SchedulingClass>;

@@ -91,7 +91,7 @@ export class FinishedPack {
       if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
     }
     this.#length += this.#bytes.write(line, this.#length);
-    if (task.own.links?.parent !== undefined) header.members.push(header.ids.length);
+    if (task.own.links?.parent ?? task.own.links?.owner) header.members.push(header.ids.length);
     header.ids.push(task.id);
     header.states.push(task.status.state as FinishedState);
     header.kinds.push(task.options.kind);

@@ -36,10 +36,18 @@ const quarantineEndsFirst = (a: TaskEntry, b: TaskEntry): boolean =>
 
 /** The cluster time before which a pending task is not placed. */
 export const dueAt = ({ own, submitted, status }: Task): ClusterTime =>
-  Math.max(own.runAt, own.delay === 0 ? 0 : submitted.at + own.delay, status.backoffUntil);
+  Math.max(
+    own.runAt,
+    own.delay === 0 ? 0 : submitted.at + own.delay,
+    status.backoffUntil,
+    status.suspension?.until ?? 0,
+  );
 
 /** Why a task is not due yet. */
-export const delayReason = (task: Task) => (task.status.backoffUntil > 0 ? 'backoff' : 'scheduled');
+export function delayReason(task: Task) {
+  if (task.status.suspension?.until === dueAt(task)) return 'suspended';
+  return task.status.backoffUntil > 0 ? 'backoff' : 'scheduled';
+}
 
 /** Since when a pending task has been waiting for a node. */
 export const waitsSinceMs = (task: Task): ClusterTime =>

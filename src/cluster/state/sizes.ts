@@ -39,6 +39,8 @@ const SHARED_OPTIONS_BYTES = 512;
 /** With its entry among the tasks of its node. */
 const STATUS_BYTES = 448;
 const ATTEMPT_BYTES = 192;
+/** With its place in a suspension. */
+const CHECKPOINT_BYTES = 320;
 const ERROR_BYTES = 256;
 const FRAME_BYTES = 128;
 /** A task may be the only one of its priority in its scheduling class. */
@@ -214,6 +216,7 @@ export function statusBytes(status: TaskStatus): number {
     bytes += ATTEMPT_BYTES + nodeId.length + valueBytes(reason) + errorsBytes(errors);
   if (progress !== null)
     bytes += PROPERTY_BYTES + valueBytes(progress.message) + valueBytes(progress.data);
+  for (const checkpoint of status.checkpoints) bytes += CHECKPOINT_BYTES + 2 * checkpoint.bytes;
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
   return stuckAt > 0 ? bytes + valueBytes(result) : bytes;
 }

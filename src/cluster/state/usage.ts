@@ -105,6 +105,9 @@ export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | 
     getNodeLimit(state),
   );
 
-/** Instances may exceed the limit by a tenth, so that a backlog cannot keep them from starting. */
+/** Instances and checkpoints may exceed the limit by a tenth, so that a backlog cannot block them. */
+export const mayOverdraw = (state: ClusterState, bytes: number): boolean =>
+  stateBytes(state) + bytes <= 1.1 * getStateLimit(state.settings);
+
 export const hasRoomForInstance = (state: ClusterState, spec: TaskSpec): boolean =>
-  stateBytes(state) + specBytes(spec) <= 1.1 * getStateLimit(state.settings);
+  mayOverdraw(state, specBytes(spec));

@@ -1,7 +1,7 @@
 import { useEffect, useMemo } from 'preact/hooks';
 import { stringifyJson } from '../../model/json-numbers.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { ErrorMessage, Section, State } from '../components/common.js';
+import { ErrorMessage, Section, State, TaskLink } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
 import { Log } from '../components/log.js';
 import { TextBlock } from '../components/text-block.js';
@@ -16,6 +16,7 @@ import { TaskButtons } from './tasks/buttons.js';
 import { Details } from './tasks/details.js';
 import { isWorkflow, runOf } from './tasks/facts.js';
 import { describePayload } from '../../model/payload.js';
+import { Steps } from './tasks/steps.js';
 
 const POLL_MS = 5000;
 
@@ -70,6 +71,7 @@ function Body({ task, exists }: { readonly task: TaskView; readonly exists: bool
         <Progress task={task} />
         <Result task={task} />
         {!isWorkflow(task) && <Input task={task} />}
+        {exists && runOf(task).type === 'handler' && <Steps task={task} />}
         {hasRun && <Attempts task={task} />}
         {hasRun && <Log id={task.id} key={task.retriedAt} />}
       </div>
@@ -98,6 +100,11 @@ function Notices({ task }: PartProps) {
       {isWorkflow(task) && (
         <p class="task-notice">
           This is a workflow or an array. <a href={linkTo(['workflows', task.id])}>See its tasks</a>
+          {task.parentId !== undefined && (
+            <>
+              . They are the children of <TaskLink id={task.parentId} />
+            </>
+          )}
         </p>
       )}
       {service !== undefined && task.kind === 'instance' && (

@@ -20,12 +20,15 @@ import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
 import { measureView } from '../shared/page-size.js';
 import { toWallTime } from '../../model/dates.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
+import { listReplay } from '../../cluster/queries/checkpoints.js';
 
 /** Adds what depends on more than the task: its date, its rate limits, and its graph or service. */
 export function withContext(given: Assignment, spec: Task, { state, lookup }: Reader): Assignment {
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
-  const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state.queues);
+  let limited = withRateLimits(withSubmit(assignment, spec, state), spec, state.queues);
+  if (spec.status.checkpoints.length > 0)
+    limited = { ...limited, replay: listReplay({ state, lookup }, spec) };
   if (spec.options.serviceId !== null) {
     const service = state.services.byId.get(spec.options.serviceId) as Service;
     const version = service.versions.find(({ hold }) => hold?.taskId === spec.id);
@@ -155,9 +158,11 @@ export function assignmentBytes({
   labels,
   rateLimits,
   parameters,
+  replay,
 }: Assignment): number {
   return (
     OVERHEAD_BYTES +
+    (replay === undefined ? 0 : measureJson(replay, MAX_JSON_DEPTH)) +
     (headers === undefined ? 0 : measureJson(headers, MAX_JSON_DEPTH)) +
     (labels === undefined ? 0 : measureJson(labels, MAX_JSON_DEPTH)) +
     (parameters === undefined ? 0 : measureJson(parameters, MAX_JSON_DEPTH)) +

@@ -86,7 +86,7 @@ export const nodeRoutes = {
     scoped: 'filter',
     onWorkerConnection: true,
     summary:
-      'A worker reads the results of the dependencies of one of its attempts, a page at a time',
+      'A worker reads the results of the dependencies of one of its attempts, or of its `children` with this name, a page at a time',
   },
   leaveNode: {
     method: 'POST',

@@ -54,6 +54,23 @@ export const taskRoutes = {
     summary:
       'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once. A workflow or array reruns only what did not succeed',
   },
+  signalTask: {
+    method: 'POST',
+    path: '/v1/tasks/:id/signal',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary:
+      'Send a signal to an unfinished handler task. It is kept if it comes early, and only the first with its name counts',
+  },
+  listCheckpoints: {
+    method: 'GET',
+    path: '/v1/tasks/:id/checkpoints',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'The steps, waits, signals and values of a handler task, oldest first',
+  },
   updateTask: {
     method: 'POST',
     path: '/v1/tasks/:id/update',

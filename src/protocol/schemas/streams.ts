@@ -8,6 +8,7 @@ import type { Assignment } from './workers.js';
 import { viewFields } from './options.js';
 import { WORKER_ROWS } from '../../model/options/task.js';
 import { VolumeRefSchema } from './volumes.js';
+import { PayloadSchema } from './run.js';
 
 const task = TaskViewFields;
 const [program, container, handler] = RunSchema.anyOf;
@@ -68,6 +69,17 @@ export const AssignmentSchema = Type.Object({
   ),
   arrayIndex: Type.Optional(Type.Integer()),
   arraySize: Type.Optional(Type.Integer()),
+  replay: Type.Optional(
+    Type.Array(
+      Type.Object({
+        kind: Type.String({ description: 'step, failure, value, sleep, wait or children' }),
+        name: Type.String(),
+        payload: Type.Optional(PayloadSchema),
+        error: Type.Optional(Type.String({ description: 'Why a wait or children have failed' })),
+      }),
+      { description: 'The checkpoints of a handler that have ended, oldest first' },
+    ),
+  ),
   hasResults: Type.Optional(
     Type.Boolean({ description: 'The results of its dependencies are at /v1/nodes/{id}/results' }),
   ),

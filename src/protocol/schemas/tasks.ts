@@ -8,6 +8,7 @@ import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
 import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
+import { CHECKPOINT_KINDS, MAX_CHECKPOINT_NAME_CHARS } from '../../model/steps/checkpoints.js';
 
 /** Exported so that OpenAPI has it as a named schema. */
 export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);
@@ -126,6 +127,7 @@ export const AttemptOutcomeSchema = Type.Enum([
   'cancelled',
   'released',
   'postponed',
+  'suspended',
   'skipped',
   'rejected',
   'lost',
@@ -290,6 +292,7 @@ const TaskLinksSchema = Type.Partial(
   Type.Object({
     dependsOn: Type.Array(DependencyViewSchema),
     workflowId: Type.String({ description: 'The workflow or array to which it belongs' }),
+    parentId: Type.String({ description: 'For a workflow of children: the task that runs them' }),
     serviceId: Type.String({
       description: 'The service of which it is an instance, or the beforeRollout task',
     }),
@@ -327,6 +330,30 @@ export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
     ),
   }),
 );
+
+export const CheckpointName = Type.String({ minLength: 1, maxLength: MAX_CHECKPOINT_NAME_CHARS });
+const CheckpointViewSchema = Type.Object({
+  kind: Type.Enum(CHECKPOINT_KINDS, {
+    description:
+      'failure: an error that the handler has caught. value: set by `setCheckpoint`. wait: for the signal with this name',
+  }),
+  name: Type.String(),
+  createdAt: Type.Number(),
+  until: Nullable(Type.Number({ description: 'When a sleep or wait ends at the latest' })),
+  endedAt: Nullable(Type.Number({ description: 'null while it is awaited' })),
+  workflowId: Nullable(Type.String({ description: 'The workflow that holds the children' })),
+  error: Nullable(Type.String({ description: 'Why a wait or the children have failed' })),
+  value: Type.Unknown(),
+  ...PAYLOAD_FIELDS,
+});
+/** A step, wait, signal or value of a handler's task. Times are milliseconds since 1970. */
+export type CheckpointView = Static<typeof CheckpointViewSchema>;
+export const CheckpointsSchema = Type.Object({ checkpoints: Type.Array(CheckpointViewSchema) });
+export const SignalBodySchema = Type.Object(
+  { name: CheckpointName, value: Type.Optional(Type.Unknown()), ...PAYLOAD_FIELDS },
+  closed,
+);
+
 export const PurgeBodySchema = Type.Object(
   {
     olderThan: Duration('olderThan', 'The minimum time since the tasks finished'),

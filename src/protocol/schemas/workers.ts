@@ -12,12 +12,27 @@ import type {
 } from '../../model/model.js';
 import type { KeyedRateLimit } from '../../model/queue.js';
 import { CapabilitiesSchema } from './nodes.js';
-import { AttemptResultSchema, ProgressSchema } from './tasks.js';
+import {
+  AttemptResultSchema,
+  CheckpointName,
+  ProgressSchema,
+  type TaskRequest,
+  TaskRequestSchema,
+} from './tasks.js';
 import { ClusterRefSchema } from './cluster.js';
-import { DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
+import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
 import type { SerializedValue } from '../../model/payload.js';
 import type { VolumeChanges, VolumeRef, VolumeUse } from '../../model/volumes/volume.js';
 import { VolumeRefSchema } from './volumes.js';
+import {
+  MAX_CHECKPOINTS,
+  MAX_CHILDREN,
+  MAX_WAIT_MS,
+  type ReplayEntry,
+  WAIT_KINDS,
+  WRITTEN_KINDS,
+} from '../../model/steps/checkpoints.js';
+import { PayloadSchema } from './run.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
@@ -95,6 +110,23 @@ export const RegistrationSchema = Type.Object({
 /** The result of an attempt in a report. A missing field is null, empty or false. */
 export const ReportedResultSchema = Type.Partial(AttemptResultSchema);
 
+const {
+  id: _id,
+  dependsOn: _on,
+  array: _array,
+  failFast: _fast,
+  ...CHILD_FIELDS
+} = TaskRequestSchema.properties;
+export type ChildRequest = Omit<TaskRequest, 'id' | 'dependsOn' | 'array' | 'failFast'>;
+const ChildSchema = Type.Unsafe<ChildRequest>(Type.Object(CHILD_FIELDS, closed));
+
+const WaitSchema = Type.Object({
+  kind: Type.Enum(WAIT_KINDS),
+  name: CheckpointName,
+  delay: Type.Optional(Type.Integer({ minimum: 1, maximum: MAX_WAIT_MS })),
+  children: Type.Optional(Type.Array(ChildSchema, { maxItems: MAX_CHILDREN })),
+});
+
 export const ReportItemSchema = Type.Union([
   Type.Object({
     taskId: Id,
@@ -105,6 +137,15 @@ export const ReportItemSchema = Type.Union([
     stuck: Type.Optional(ReportedResultSchema),
     /** For an instance of a service, whenever it changes. It replaces `progress`. */
     instance: Type.Optional(InstanceStatusSchema),
+    /** A handler's checkpoint to store. `seq` counts the writes of the attempt, from 1. */
+    checkpoint: Type.Optional(
+      Type.Object({
+        kind: Type.Enum(WRITTEN_KINDS),
+        name: CheckpointName,
+        payload: PayloadSchema,
+        seq: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
+      }),
+    ),
   }),
   Type.Object({
     taskId: Id,
@@ -116,6 +157,8 @@ export const ReportItemSchema = Type.Union([
     rejected: Type.Optional(Type.Boolean()),
     /** For an exclusive attempt. expired: stopped for want of a lease. held: it may still run. */
     lease: Type.Optional(Type.Enum(['expired', 'held'])),
+    /** With `released`: a handler's task is suspended until one of these has ended. */
+    suspend: Type.Optional(Type.Array(WaitSchema, { minItems: 1, maxItems: MAX_CHECKPOINTS })),
     /** With `released` or `failed`: the task, its queue or its group waits `delay` milliseconds. */
     postpone: Type.Optional(
       Type.Object({
@@ -133,7 +176,8 @@ export const ReportsBodySchema = Type.Object({
 export type ReportsBody = Static<typeof ReportsBodySchema>;
 /** `verdicts[i]` belongs to `items[i]`. A report without items is a heartbeat. */
 export const ReportsResponseSchema = Type.Object({
-  verdicts: Type.Array(Type.Enum(['accepted', 'superseded', 'unknown'])),
+  /** tooLarge, stateFull: a checkpoint was not stored, and the attempt goes on. */
+  verdicts: Type.Array(Type.Enum(['accepted', 'superseded', 'unknown', 'tooLarge', 'stateFull'])),
   /** The task's state after each accepted outcome, unless it succeeded. pending: it runs again. */
   decisions: Type.Optional(
     Type.Array(
@@ -193,6 +237,8 @@ export interface Assignment extends RunOptions {
   /** It has dependencies, whose results are at GET /v1/nodes/{id}/results. */
   readonly hasResults?: boolean;
   readonly dependencyTraces?: DependencyTraces;
+  /** The checkpoints of a handler that have ended, oldest first. */
+  readonly replay?: readonly ReplayEntry[];
   /** Missing unless it is an instance of a service. */
   readonly instance?: InstanceOptions;
   /** Missing unless its run is that of a service, whose references the worker resolves. */

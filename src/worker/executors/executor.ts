@@ -4,10 +4,16 @@ import { nonDefaultFields } from '../../cluster/codec/fields.js';
 import { type AttemptResult as ResultWith, NO_RESULT } from '../../model/model.js';
 import type { SerializedValue } from '../../model/payload.js';
 import type { HealthCheck } from '../../model/service.js';
-import type { Assignment, ReportedResultSchema } from '../../protocol/schemas/workers.js';
+import type {
+  Assignment,
+  ChildRequest,
+  ReportedResultSchema,
+} from '../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { AttemptOutput } from './output.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
+import type { CheckpointWrite, Wait } from '../../model/steps/checkpoints.js';
+import type { ReportVerdict } from '../../model/command.js';
 
 /** What an attempt has left: its exit code or signal, the end of its output, and its value or error. */
 export type AttemptResult = ResultWith<SerializedValue>;
@@ -24,6 +30,8 @@ export interface ExecutionOutcome extends RetryHints {
   readonly result: AttemptResult;
   /** The approximate length of `result` as JSON, by which reports are split. */
   readonly bytes: number;
+  /** With `released`: what a handler waits for. */
+  readonly suspend?: Wait<ChildRequest[]>[];
 }
 
 /** An attempt that an executor has started. */
@@ -51,8 +59,11 @@ export interface AdoptedAttempt {
   readonly resources: AttemptResources;
 }
 
-/** Reads the page of results at `cursor`, or with null the first. Rejects if the attempt is stopped. */
-export type ResultReader = (cursor: string | null) => Promise<ResultsPage>;
+/**
+ * Reads the page of results at `cursor`, or with null the first: those of the dependencies, or of the
+ * `children` with this name. Rejects if the attempt is stopped.
+ */
+export type ResultReader = (cursor: string | null, children?: string) => Promise<ResultsPage>;
 
 /** Runs a health check beside an attempt. `error` is null if it has succeeded. */
 export type CommandRunner = (
@@ -79,8 +90,10 @@ export interface ExecutorHooks {
   progress(fraction: number | null, message: string | null, data?: unknown): void;
   /** Receives what the attempt writes. */
   readonly output: AttemptOutput;
-  /** Undefined if the task has no dependencies. */
+  /** Undefined if the task has neither dependencies nor checkpoints. */
   readonly readResults?: ResultReader | undefined;
+  /** Stores a handler's checkpoint. Waits for a leader, and never rejects. */
+  checkpoint?(write: CheckpointWrite): Promise<ReportVerdict>;
 }
 
 /** Runs attempts of one task type. `start` must not throw: it returns a failed attempt instead. */

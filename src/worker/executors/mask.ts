@@ -4,6 +4,7 @@ import type { ErrorReport } from '../../model/error-text.js';
 import type { SerializedError } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { expand } from '../../payload.js';
+import type { SerializedValue } from '../../model/payload.js';
 
 /** Replaces a secret. */
 const MASK = '***';
@@ -66,7 +67,7 @@ export class SecretMask {
   /** Returns the outcome to report. Its output is masked already, as a stream. */
   outcome(outcome: ExecutionOutcome): ExecutionOutcome {
     const { payload, ...result } = outcome.result;
-    const leaked = payload === undefined ? null : this.#search(expand(payload));
+    const leaked = payload === undefined ? null : this.findLeak(payload);
     if (leaked !== null)
       return codedFailure(
         'secretInResult',
@@ -76,9 +77,9 @@ export class SecretMask {
     return { ...outcome, result: { ...outcome.result, ...this.error(result) } };
   }
 
-  /** Returns the name of a secret in this JSON text, or null. */
-  findInJson(text: string): string | null {
-    return this.#search(text);
+  /** Returns the name of a secret in this value, or null. */
+  findLeak(payload: SerializedValue): string | null {
+    return this.#forbidden.size === 0 ? null : this.#search(expand(payload));
   }
 
   error({ error, errors }: ErrorReport): ErrorReport {

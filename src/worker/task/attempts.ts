@@ -247,7 +247,7 @@ export class Attempts {
       next: null,
       abandoned: false,
       stopWaiting: null,
-      reading: assignment.hasResults === true ? new AbortController() : null,
+      reading: assignment.hasResults || assignment.replay ? new AbortController() : null,
     };
     this.#byEpoch.set(assignment.epoch, attempt);
     const earlier = this.#byTask.get(assignment.taskId);
@@ -530,7 +530,9 @@ export class Attempts {
         readResults:
           reading === null
             ? undefined
-            : (cursor) => fetchResults(this.#resultSource(), assignment, cursor, reading.signal),
+            : (cursor, children) =>
+                fetchResults(this.#resultSource(), assignment, cursor, reading.signal, children),
+        checkpoint: (write) => this.#outbox.checkpoint(taskId, epoch, write),
       };
       if (executor === undefined)
         attempt.run = finishedAttempt(
@@ -676,6 +678,7 @@ export class Attempts {
         state: outcome.state,
         result,
         ...pickHints(holdsLease ? { lease: 'held' } : hints),
+        ...(outcome.suspend && { suspend: outcome.suspend }),
       },
       outcome.bytes,
       this.#events.prepare(assignment, outcome),

@@ -113,7 +113,7 @@ export class ReportSender {
       const { taskId, epoch, state } = items[index] as PendingReport;
       const verdict = verdicts[index];
       if (state !== 'running') this.#finishedEpochs.add(epoch, revision);
-      if (verdict === 'accepted') continue;
+      if (verdict !== 'superseded' && verdict !== 'unknown') continue;
       logger.log('info', 'the cluster did not accept the report of an attempt', {
         taskId,
         epoch,

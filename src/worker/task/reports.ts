@@ -3,6 +3,9 @@ import type { ReportedResult } from '../executors/executor.js';
 import type { ReportsBody, ReportsResponse } from '../../protocol/schemas/workers.js';
 import type { Progress } from '../../model/model.js';
 import type { InstanceStatus } from '../../model/service.js';
+import type { CheckpointWrite } from '../../model/steps/checkpoints.js';
+import type { ReportVerdict } from '../../model/command.js';
+import { receivedBytes } from '../../payload.js';
 
 export type PendingReport = ReportsBody['items'][number];
 export type OutcomeItem = Exclude<PendingReport, { readonly state: 'running' }>;
@@ -14,13 +17,15 @@ interface Entry {
   readonly item: PendingReport;
   readonly bytes: number;
   readonly onDecided?: OnDecided | null;
+  /** Only for a checkpoint. Each has a negative key of its own, so that no item replaces it. */
+  readonly write?: { readonly key: number; resolve(verdict: ReportVerdict): void };
 }
 
 const isOutcome = (item: PendingReport): item is OutcomeItem => item.state !== 'running';
 const RUNNING_BYTES = 150;
 
 /**
- * The reports that the cluster still needs: the latest item of each attempt. The outcome of an
+ * The reports that the cluster still needs: the latest item of each attempt, and its checkpoints. The outcome of an
  * attempt stays here until a leader has acknowledged it, also over a failover. PERF: a few map
  * operations per task.
  */
@@ -32,6 +37,7 @@ export class Outbox {
   #inFlight: Entry[] = [];
   /** Outcomes that were not acknowledged yet, pending or in flight. */
   readonly #outcomes = new TransientMap<number, Entry>();
+  #lastWriteKey = 0;
   readonly #drainWaiters: (() => void)[] = [];
 
   /** The number of items to send. */
@@ -75,6 +81,20 @@ export class Outbox {
     this.onItem(true);
   }
 
+  /** Resolves with the cluster's verdict. The checkpoints of all attempts share the next report. */
+  checkpoint(taskId: string, epoch: number, checkpoint: CheckpointWrite): Promise<ReportVerdict> {
+    return new Promise((resolve) => {
+      const key = --this.#lastWriteKey;
+      const { name, payload } = checkpoint;
+      this.#pending.set(key, {
+        item: { taskId, epoch, state: 'running', progress: null, checkpoint },
+        bytes: RUNNING_BYTES + name.length + 2 * receivedBytes(payload),
+        write: { key, resolve },
+      });
+      this.onItem(true);
+    });
+  }
+
   /** Reports that the code runs beyond its stop timeout. `bytes` is the size of `stuck`. */
   stuck(taskId: string, epoch: number, stuck: ReportedResult, bytes: number): void {
     this.#pending.set(epoch, {
@@ -98,6 +118,12 @@ export class Outbox {
 
   /** Removes the items of an attempt that does not count any more. */
   drop(epoch: number): void {
+    // PERF: a worker without checkpoints needs no scan.
+    for (const [key, { item, write }] of this.#lastWriteKey === 0 ? [] : [...this.#pending]) {
+      if (item.epoch !== epoch) continue;
+      write?.resolve('superseded');
+      this.#pending.delete(key);
+    }
     this.#pending.delete(epoch);
     this.#outcomes.delete(epoch);
     this.#wakeIfDrained();
@@ -119,7 +145,8 @@ export class Outbox {
 
   /** The items in flight were acknowledged. Whatever the verdicts, they are not sent again. */
   acknowledge({ verdicts, decisions = [] }: Pick<ReportsResponse, 'verdicts' | 'decisions'>): void {
-    this.#inFlight.forEach(({ item, onDecided }, index) => {
+    this.#inFlight.forEach(({ item, onDecided, write }, index) => {
+      write?.resolve(verdicts[index] as ReportVerdict);
       if (isOutcome(item)) this.#outcomes.delete(item.epoch);
       if (verdicts[index] === 'accepted')
         onDecided?.(decisions.find(({ epoch }) => epoch === item.epoch)?.state ?? 'succeeded');
@@ -133,8 +160,9 @@ export class Outbox {
     if (this.#inFlight.length === 0) return;
     const requeued = new TransientMap<number, Entry>();
     for (const entry of this.#inFlight) {
-      const { item } = entry;
-      if (
+      const { item, write } = entry;
+      if (write !== undefined) requeued.set(write.key, entry);
+      else if (
         isOutcome(item)
           ? this.#outcomes.get(item.epoch) === entry
           : !this.#pending.has(item.epoch) && !this.#outcomes.has(item.epoch)

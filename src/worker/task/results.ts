@@ -14,7 +14,7 @@ export interface ResultSource {
 }
 
 /**
- * Fetches a page of the results of an attempt's dependencies, and waits for a leader if there is none.
+ * Fetches a page of the results of an attempt's dependencies or children, and waits for a leader if there is none.
  * Rejects when `signal` aborts, or with a QuorateError if the attempt is not current any more.
  */
 export async function fetchResults(
@@ -22,8 +22,14 @@ export async function fetchResults(
   { taskId, epoch }: Assignment,
   cursor: string | null,
   signal: AbortSignal,
+  children?: string,
 ): Promise<ResultsPage> {
-  const query = { task: taskId, epoch, ...(cursor === null ? null : { cursor }) };
+  const query = {
+    task: taskId,
+    epoch,
+    ...(children && { children }),
+    ...(cursor === null ? null : { cursor }),
+  };
   const input = { params: { id: nodeId }, query, body: null };
   for (; ; await pause(clock, RETRY_MS, signal)) {
     signal.throwIfAborted();

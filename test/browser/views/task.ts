@@ -30,6 +30,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     await t.test('input, result, run now and deletion', (t) => checkData(t, demo, show, page));
     await t.test('errors, cancel and retry', (t) => checkErrors(t, demo, show));
     await t.test('programs, containers, workflows, services', (t) => checkKinds(t, demo, show));
+    await t.test('signals', (t) => checkSignals(t, demo, show));
     await t.test('tokens', (t) => checkTokens(t, demo));
   } finally {
     await deleteTasks(demo.client, 'test=page');
@@ -37,6 +38,14 @@ export default async (t: Test, demo: Demo): Promise<void> => {
 };
 
 type Show = (id: string) => Promise<Page>;
+
+async function checkSignals(t: Test, { client }: Demo, show: Show): Promise<void> {
+  await client.submit({ ...own, id: 'order', run: handler('chargeInvoice', null), delay: '3d' });
+  await client.signal('order', 'packed', { box: 7 });
+  const steps = section(await show('order'), 'Steps');
+  await steps.waitFor();
+  t.match(await steps.innerText(), /packed.*signal.*\{"box":7\}/s);
+}
 
 async function checkData(t: Test, demo: Demo, show: Show, page: Page): Promise<void> {
   const { client } = demo;

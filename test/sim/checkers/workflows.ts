@@ -6,9 +6,14 @@ import { fromTemplate } from '../../../src/model/workflow.js';
 import { fail } from '../failure.js';
 import { isInstanceId } from './services.js';
 import { isTaskEvent } from '../../../src/model/kind.js';
+import { isChildId } from './steps.js';
 
 /** The other checkers know nothing of tasks that the cluster creates or ends by itself. */
 export const isWorkflowId = (id: string): boolean => id.startsWith('wf-');
+
+/** Whether the cluster creates or ends the task by itself. */
+export const isManaged = (id: string): boolean =>
+  isWorkflowId(id) || isInstanceId(id) || isChildId(id);
 
 const GRACE_MS = 60_000;
 
@@ -217,8 +222,7 @@ export function withoutWorkflows(
   { at, commands }: CommandBatch,
   outcomes: readonly Outcome[],
 ): [CommandBatch, Outcome[]] {
-  const isPlain = ({ taskId }: { readonly taskId: string }): boolean =>
-    !(isWorkflowId(taskId) || isInstanceId(taskId));
+  const isPlain = ({ taskId }: { readonly taskId: string }): boolean => !isManaged(taskId);
   const kept = commands.flatMap((command, index): [typeof command, Outcome][] => {
     const outcome = outcomes[index] as Outcome;
     if (command.type === 'assign' && outcome.code === 'assigned') {
@@ -243,7 +247,7 @@ export function withoutWorkflows(
       return [[command, { ...outcome, keep: outcome.keep.filter(isPlain) }]];
     const id =
       command.type === 'submit' ? command.task.id : 'taskId' in command ? command.taskId : '';
-    return isWorkflowId(id) || isInstanceId(id) ? [] : [[command, outcome]];
+    return isManaged(id) ? [] : [[command, outcome]];
   });
   return [{ at, commands: kept.map(([command]) => command) }, kept.map(([, outcome]) => outcome)];
 }

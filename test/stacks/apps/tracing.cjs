@@ -19,6 +19,11 @@ const handlers = withMiddleware(traceAttempts()).defineHandlers({
     if (attempt === 1) throw new RangeError('not yet');
   },
   tick() {},
+  async stepped(_, { step, runChildren }) {
+    await step('first', () => 1);
+    await runChildren('parts', [{ name: 'part' }]);
+  },
+  part() {},
   merge() {},
   slow: (_, { signal }) => once(signal, 'abort'),
   later() {
@@ -40,7 +45,15 @@ async function main() {
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const traceparent = await (await fetch(`http://127.0.0.1:${server.address().port}`, { method: 'PUT' })).text();
   server.close();
+  await client.run('stepped');
   await worker.close();
+
+  // A step has one span, a suspension is no error, and children continue the trace.
+  const stepped = spans('process stepped');
+  assert.equal(spans('step first').length, 1);
+  assert.equal(traces([...stepped, ...spans('step first'), ...spans('process part')]), 1);
+  assert.equal(stepped[0].attributes['quorate.suspended'], 'the task waits for children "parts"');
+  assert.equal(stepped[0].status.code, SpanStatusCode.UNSET);
 
   // One trace from the request to every attempt, whose parent is the submit.
   const [[request], [send], attempts] = ['PUT', 'send flaky', 'process flaky'].map(spans);

@@ -28,6 +28,7 @@ import {
   type TaskView,
 } from '../../../src/protocol/schemas/tasks.js';
 import { TASK_ROWS } from '../../../src/model/options/task.js';
+import type { HandlerContext } from '../../../src/protocol/handlers.js';
 
 const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);
 
@@ -478,25 +479,7 @@ t.test('the example handlers of quorate dev work', async (t) => {
     signal: new AbortController().signal,
     progress: () => {},
     log: () => {},
-    devices: {},
-    secrets: {},
-    volumes: {},
-    handler: 'h',
-    queue: 'h',
-    group: '',
-    labels: {},
-    submittedAt: 0,
-    headers: {},
-    maxAttempts: 3,
-    arrayIndex: null,
-    arraySize: null,
-    workflowId: null,
-    step: null,
-    parameters: {},
-    dependencyTraces: null,
-    results: async () => [],
-    async *streamResults() {},
-  };
+  } as unknown as HandlerContext;
   t.strictSame(await handlers.echo([1, 2]), [1, 2]);
   t.match(await handlers.sha256({ path: new URL(import.meta.url).pathname }, context), {
     sha256: /^[0-9a-f]{64}$/,

@@ -11,7 +11,7 @@ const read = (path: string): string => readFileSync(join(packageRoot(), path), '
 const OUTCOMES = ['failed', 'timedOut', 'lost', 'cancelled'];
 
 /**
- * No table lists these codes. They are the first argument of `codedFailure`, or the `code` field of
+ * No table lists these codes. They are the first argument of `codedFailure` or `codedError`, or the `code` field of
  * an error class.
  */
 function codesInSources(): string[] {
@@ -23,7 +23,9 @@ function codesInSources(): string[] {
     )
     .filter((path) => path.endsWith('.ts'))
     .flatMap(
-      (path) => read(path).match(/\bcodedFailure\(\s*'\w+'|^ {2}readonly code(?::| =) '.*/gm) ?? [],
+      (path) =>
+        read(path).match(/\bcoded(?:Failure|Error)\(\s*'\w+'|^ {2}readonly code(?::| =) '.*/gm) ??
+        [],
     )
     .flatMap((text) => [...text.matchAll(/'(\w+)'/g)].map(([, code]) => code as string));
 }

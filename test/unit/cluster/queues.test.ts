@@ -406,6 +406,7 @@ t.test(
       counts: { pending: 7, assigned: 1, running: 1, cancelled: 1 },
       pendingReasons: {
         scheduled: 1,
+        suspended: 0,
         backoff: 1,
         paused: 0,
         limit: 2,

@@ -943,6 +943,7 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'outOfScope'
       | 'dependencyNotFound'
       | 'retryRejected'
+      | 'signalRejected'
     >,
     true
   > = {

@@ -54,6 +54,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   },
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
+  signalTask: { input: { ...named('a'), body: { name: 'go' } }, told: 'signal task.changed a' },
   updateTask: {
     input: { ...named('a'), body: { priority: 1 } },
     told: 'updateTask task.changed a',

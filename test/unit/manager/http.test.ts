@@ -46,6 +46,7 @@ t.test(
         pause: { queue: 'resize' },
         resume: {},
         submitWorkflow: { tasks: [{ ...TASK, id: 'a' }] },
+        signalTask: { name: 'go' },
         updateTask: { priority: 1 },
         triggerSchedule: {},
         apply: {},

@@ -34,6 +34,7 @@ const getRequests = (
   ],
   getTask: eachConsistency((query) => sim.call(manager, 'getTask', { params: { id: 'a' }, query })),
   getLog: eachConsistency((query) => sim.call(manager, 'getLog', { params: { id: 'a' }, query })),
+  listCheckpoints: [() => sim.call(manager, 'listCheckpoints', { params: { id: 'a' } })],
   explainTask: [() => sim.call(manager, 'explainTask', { params: { id: 'a' } })],
   listWorkflows: eachConsistency((query) => sim.call(manager, 'listWorkflows', { query })),
   getWorkflow: eachConsistency((query) =>
@@ -172,6 +173,7 @@ const NOTHING_THERE = {
   getTask: 'taskNotFound',
   getLog: 'taskNotFound',
   explainTask: 'taskNotFound',
+  listCheckpoints: 'taskNotFound',
   getNode: 'nodeNotFound',
   watchAssignments: 'nodeNotFound',
 } as const;

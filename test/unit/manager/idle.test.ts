@@ -7,6 +7,7 @@ import type { SubmitResult } from '../../../src/protocol/schemas/tasks.js';
 import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { running, succeeded, VirtualCluster, type VirtualManager } from './helpers.js';
+import { isQuick } from '../../slow.js';
 
 const MINUTE_MS = 60_000;
 const TICK_MS = 50;
@@ -140,6 +141,55 @@ t.test('a single manager at rest wakes twice a second, and writes nothing', asyn
   await sim.elapse(MINUTE_MS);
   t.equal(timers.fired, 120);
   t.strictSame(work(), { entries: 0, syncs: 0, messages: 0, iterations: 120 });
+});
+
+t.test('sleeping tasks add no timer, pass or write', async (t) => {
+  const count = isQuick ? 1000 : 100_000;
+  const { sim, session } = await openIdle(1);
+  const { leader } = sim;
+  const { state } = leader.replica;
+  const { scheduler } = (leader.replica.leadership as Leadership).placement;
+  const passes = t.capture(scheduler, 'plan', scheduler.plan);
+  const timers = countTimers(leader);
+  const measureMinute = async () => {
+    await sim.elapse(1000);
+    timers.fired = 0;
+    passes();
+    const work = measureWork(leader);
+    await sim.elapse(MINUTE_MS);
+    return { ...work(), timers: timers.fired, passes: passes().length };
+  };
+  const empty = await measureMinute();
+  const capacity = { slots: 1000 };
+  const { session: larger } = await sim.wait(sim.register(leader, 'n2', capacity));
+  const run = { type: 'handler', name: 'work' };
+  const body = Array.from({ length: 1000 }, () => ({ run }));
+  const waits = [
+    { kind: 'sleep', name: 'nap', delay: 60 * MINUTE_MS },
+    { kind: 'wait', name: 'go' },
+  ];
+  for (let done = 0; done < count; done += body.length) {
+    await sim.wait(sim.call(leader, 'submitTasks', { body }));
+    await sim.until(() => state.counts.assigned === body.length, 'all are assigned');
+    for (const [id, each] of [
+      ['n1', session],
+      ['n2', larger],
+    ] as const) {
+      const items = [...(state.nodes.get(nodeId(id))?.assigned.values() ?? [])].map(
+        ({ id: taskId, status: { epoch } }) => ({
+          taskId,
+          epoch,
+          state: 'released',
+          suspend: [waits[epoch % 2]],
+        }),
+      );
+      await sim.wait(sim.report(leader, id, each, items));
+    }
+  }
+  await sim.wait(sim.call(leader, 'removeNode', { params: { id: 'n2' } }));
+  await sim.elapse(MINUTE_MS);
+  t.equal(state.queues.byName.get('work')?.counts.suspended, count);
+  t.strictSame(await measureMinute(), empty);
 });
 
 t.test('three managers at rest wake only for heartbeats', async (t) => {

@@ -56,6 +56,7 @@ async function startWorker(id: string, queues: string[], labels = {}): Promise<W
           log('live');
           return once(signal, 'abort');
         },
+        'billing-parent': (name: string, { runChildren }) => runChildren('c', [{ name, input: 1 }]),
         [FOREIGN]: () => null,
         [FINISHED]: () => Promise.reject(new Error(FOREIGN)),
       },
@@ -163,6 +164,7 @@ t.test("no route shows or changes another team's work", async (t) => {
   const bodies = (id: string): Partial<Record<RouteName, object>> => ({
     submitTasks: { id: 'new', run: handler(id) },
     submitWorkflow: { id: 'new', tasks: [{ id: 'a', run: handler(id) }] },
+    signalTask: { name: 'go' },
     updateTask: { priority: 1 },
     upsertSchedule: { id: 'new', every: '1h', task: { run: handler(id) } },
     apply: { services: { new: { command: ['true'], queue: id } } },
@@ -592,3 +594,16 @@ t.test(
     await admin.transferLeadership(first?.name as string);
   },
 );
+t.test('children stay within the scope of the submitter, and of the worker', async (t) => {
+  const token = await createToken('narrow', 'submit', ['billing-parent']);
+  const narrow = closing(new QuorateClient({ managers: [m1.apiAddress], token }));
+  t.strictSame(await team.run('billing-parent', 'billing-echo'), [1]);
+  await t.rejects(narrow.run('billing-parent', 'billing-echo'), {
+    code: 'childRefused',
+    message: containing('narrow is limited to billing-parent'),
+  });
+  await t.rejects(admin.run('billing-parent', FOREIGN), {
+    code: 'childRefused',
+    message: containing('the join token of node n2 does not cover queue foreign'),
+  });
+});

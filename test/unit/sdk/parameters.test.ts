@@ -20,7 +20,7 @@ async function start(t: Test) {
     },
     double: { input: z.number(), run: (input) => 2 * input },
     where: (_: undefined, context: HandlerContext) => {
-      const { workflowId, step, arrayIndex, arraySize, parameters } = context;
+      const { workflowId, workflowStep: step, arrayIndex, arraySize, parameters } = context;
       return { workflowId, step, arrayIndex, arraySize, parameters };
     },
     values: async (_: undefined, { results }: HandlerContext) =>

@@ -10,7 +10,7 @@ import {
 
 const MAX_SHOWN = 10;
 
-export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean }> = {
+export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean; fresh?: boolean }> = {
   name: 'retry',
   description:
     'Run failed or cancelled tasks again, with all their attempts: the given ones, or all that match the flags. In a workflow, what follows them runs again too.',
@@ -18,9 +18,9 @@ export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean }> = {
   done: 'tried again',
   example: '--state failed --handler resize --since 2h',
   keepsOrder: true,
-  act: async (client, taskId, { dependents = false, state }) => {
+  act: async (client, taskId, { dependents = false, fresh = false, state }) => {
     const task = await client
-      .retry(taskId, { dependents })
+      .retry(taskId, { dependents, fresh })
       .catch((error: unknown): Promise<RetriedTask> => {
         // A selected task may have run again already, with an earlier one of its workflow.
         if (
@@ -43,7 +43,12 @@ export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean }> = {
 };
 
 export const command = (): Command =>
-  createBulkCommand(RETRY).option(
-    '--dependents',
-    'also run the tasks again that ended because of it outside its workflow, and those that succeeded behind its allowed failure',
-  );
+  createBulkCommand(RETRY)
+    .option(
+      '--dependents',
+      'also run the tasks again that ended because of it outside its workflow, and those that succeeded behind its allowed failure',
+    )
+    .option(
+      '--fresh',
+      'forget the steps and signals of a handler, so that it starts from its beginning',
+    );

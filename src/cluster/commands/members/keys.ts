@@ -10,6 +10,7 @@ import { replacesOthers, scopedKey } from '../../state/unique-keys.js';
 import { BYTES_PER_STEP, endTask, getSearchCost } from './steps.js';
 import { finishTask, setKeyClaim, stopWorkflow } from '../tasks.js';
 import { checkRival, findRival, replace, replaceRival, type Rival } from '../unique-keys.js';
+import { listOpenChildren } from '../../queries/checkpoints.js';
 
 /* A member of a workflow looks at its unique key when its dependencies are met. */
 
@@ -54,8 +55,10 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
 function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): number {
   const { onConflict } = task.own.unique as Unique;
   // Only a holder that is not cancelled can make the task wait for ever.
-  const isKept =
-    onConflict === 'ignore' || (onConflict === 'coalesce' && task.options.kind === 'workflow');
+  const hasMembers =
+    task.options.kind === 'workflow' ||
+    listOpenChildren(context.state, context.state.tasks.get(rival.holderId) as Task).length > 0;
+  const isKept = onConflict === 'ignore' || (onConflict === 'coalesce' && hasMembers);
   const awaited = findAwaited(context.state, isKept ? [rival.holderId, rival.taskId] : []);
   if (awaited === null || awaited.ends.has(task.id) || awaited.parents.has(task.id))
     refuse(context, task, rival.taskId, ', and waits for this task or for too many others');

@@ -56,7 +56,7 @@ export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 
       turn: newcomerTurn(queues),
       round: { turn: 0, newTurn: 0, busyGroups: 0 },
       ungrouped: { turn: 0, due: 0, isBusy: false },
-      counts: { pending: 0, assigned: 0, running: 0, scheduled: 0, backoff: 0 },
+      counts: { pending: 0, assigned: 0, running: 0, scheduled: 0, backoff: 0, suspended: 0 },
       due: new WaitTimes(),
       classes: new Set(),
       groups: new Map(),

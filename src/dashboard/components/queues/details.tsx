@@ -74,6 +74,7 @@ const REASONS: { readonly [Reason in PendingReason]: string } = {
   paused: 'Backlog: paused',
   scheduled: 'Delayed: not due yet',
   backoff: 'Delayed: before another attempt',
+  suspended: 'Delayed: suspended by its handler',
   dependency: 'Blocked: waiting for other tasks',
 };
 

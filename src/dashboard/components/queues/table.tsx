@@ -18,7 +18,8 @@ const COLUMNS: { readonly [title: string]: (queue: QueueView) => string } = {
   Running: (queue) => count(countRunning(queue)),
   Backlog: ({ backlog, paused }) =>
     paused && backlog > 0 ? `${count(backlog)} paused` : count(backlog),
-  Delayed: ({ pendingReasons }) => count(pendingReasons.scheduled + pendingReasons.backoff),
+  Delayed: ({ pendingReasons }) =>
+    count(pendingReasons.scheduled + pendingReasons.backoff + pendingReasons.suspended),
   Blocked: ({ pendingReasons }) => count(pendingReasons.dependency),
   Wait: ({ backlog, oldestDueAgeMs, recent }) => {
     const waitMs = backlog > 0 ? oldestDueAgeMs : recent?.meanWaitMs;

@@ -20,6 +20,7 @@ export const dueAt = ({ runAt, delay, submittedAt, backoffUntil }: TaskView): nu
 const WAITS: { readonly [Reason in PendingReason]: string } = {
   scheduled: 'Due',
   backoff: 'Next attempt',
+  suspended: 'Suspended by its handler',
   paused: 'Waits for the end of a pause',
   limit: 'Waits for a limit of its queue',
   dependency: 'Waits for another task',

@@ -8,6 +8,7 @@ const PENDING_TITLES: { readonly [Name in PendingFilter]: string } = {
   backlog: 'backlog',
   scheduled: 'due later',
   backoff: 'retrying',
+  suspended: 'suspended',
   paused: 'paused',
   limit: 'held by a limit',
   dependency: 'waiting for a task',

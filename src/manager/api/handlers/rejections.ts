@@ -15,6 +15,7 @@ import {
   superseded,
   taskNotFound,
 } from './errors.js';
+import { CHECKPOINT_LIMITS } from '../../../model/steps/checkpoints.js';
 
 /** A command, and who has proposed it where. */
 export interface Proposal {
@@ -33,6 +34,12 @@ interface Reason {
 export const STATE_FULL_RETRY_MS = 5000;
 const QUEUE_FULL_RETRY_MS = 1000;
 
+const SIGNAL_REASONS = {
+  noHandler: 'only handlers wait for signals',
+  tooLarge: CHECKPOINT_LIMITS,
+  stateFull: 'the state of the cluster is full. Try again when tasks have finished',
+};
+
 /** One row for each way in which `apply` can reject a command. */
 const REJECTIONS: {
   readonly [Code in Rejection['code']]: (
@@ -50,9 +57,9 @@ const REJECTIONS: {
   taskFinished: ({ code, taskId, state }, { command }) => ({
     code,
     message:
-      command.type === 'cancel'
-        ? `task ${taskId} is ${state} already: there is nothing to cancel`
-        : `task ${taskId} has succeeded: to run it again, submit it under another id`,
+      command.type === 'retry'
+        ? `task ${taskId} has succeeded: to run it again, submit it under another id`
+        : `task ${taskId} is ${state} already: there is nothing to ${command.type}`,
   }),
   taskNotFinished: ({ code, taskId, state }, { command }) => ({
     code,
@@ -68,6 +75,10 @@ const REJECTIONS: {
   retryRejected: ({ code, taskId, reason }) => ({
     code,
     message: `task ${taskId} cannot be retried: ${reason}`,
+  }),
+  signalRejected: ({ taskId, reason }) => ({
+    code: reason === 'stateFull' ? reason : 'invalidRequest',
+    message: `task ${taskId} cannot get the signal: ${SIGNAL_REASONS[reason]}`,
   }),
   uniqueConflict: ({ code, taskId, key, holder }) => ({
     code,

@@ -3,7 +3,7 @@ import { pickHints } from '../../../model/attempts.js';
 import { epoch, taskId as toTaskId } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
-import type { RequestInput } from '../../../protocol/http.js';
+import type { PreparedItem } from './workflows/children.js';
 import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES, type Progress } from '../../../model/model.js';
 import { measureJson } from '../../shared/json-size.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
@@ -13,14 +13,12 @@ import { acceptValue, limitedBytes } from '../../../payload.js';
 const MAX_BATCH_BYTES = 1 << 20;
 const ITEM_OVERHEAD = 64;
 
-type Reported = RequestInput<'reportNode'>['body']['items'][number];
-
 /** Larger `errors` lose their frames and members. Quorate's own workers stay below it. */
 const MAX_ERRORS_BYTES = 128 << 10;
 
 /** Splits a report into commands. Unstorable values (too deep or large, 1e999) become errors. */
 export function splitReport(
-  items: readonly Reported[],
+  items: readonly PreparedItem[],
   maxValueBytes: number,
   allowed: (result: AttemptResult) => AttemptResult,
 ): { items: ReportItem[]; bytes: number }[] {
@@ -32,7 +30,12 @@ export function splitReport(
     let stored: ReportItem;
     const id = toTaskId(item.taskId);
     const attemptEpoch = epoch(item.epoch);
-    if (item.state === 'running' && item.stuck !== undefined) {
+    if (item.state === 'running' && item.checkpoint !== undefined) {
+      const { kind, name, payload, seq } = item.checkpoint;
+      const checkpoint = { kind, name, payload, seq };
+      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, checkpoint };
+      bytes += measureJson(checkpoint, MAX_JSON_DEPTH);
+    } else if (item.state === 'running' && item.stuck !== undefined) {
       const stuck = allowed(withoutValue(item.stuck));
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, stuck };
       bytes += measureJson(stuck, MAX_JSON_DEPTH);
@@ -58,7 +61,8 @@ export function splitReport(
           ? NO_RESULT
           : withValue(allowed(withoutValue(item.result)), item.result, maxValueBytes);
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, result };
-      const hints = pickHints(item);
+      const hints = item.suspend === undefined ? pickHints(item) : { suspend: item.suspend };
+      if (item.suspend !== undefined) bytes += measureJson(item.suspend, MAX_JSON_DEPTH);
       if (hints !== null) stored = { ...stored, ...hints };
       bytes +=
         result.output.length +
@@ -89,7 +93,7 @@ function normalizeProgress({ fraction, message, data }: Progress): Progress {
   };
 }
 
-type ReportedResult = NonNullable<Exclude<Reported, { state: 'running' }>['result']>;
+type ReportedResult = NonNullable<Exclude<PreparedItem, { state: 'running' }>['result']>;
 
 function withoutValue(reported: ReportedResult): AttemptResult {
   const result = pickFields(NO_RESULT, reported as Partial<typeof NO_RESULT>);

@@ -38,6 +38,7 @@ import { validateReferences } from './workflows/parameters.js';
 import { requireSuccess, resolveConflict } from './outcomes.js';
 import { type Proposal, describeRejection, STATE_FULL_RETRY_MS } from './rejections.js';
 import { toClusterTime } from '../../../model/dates.js';
+import { withOptions } from '../../../model/spec.js';
 
 /** The nesting levels that a request adds around the task's input. */
 const REQUEST_LEVELS = 2;
@@ -236,6 +237,7 @@ export const toTaskSpec = (
     const input = encodeText(spec.input);
     if (input !== spec.input) spec = { ...spec, input: toStoredValue(input) };
   }
+  if (caller?.queues !== undefined) spec = withOptions(spec, { submitterScope: caller.queues });
   return hasLinks(request) ? withLinks(spec, request, caller) : spec;
 };
 

@@ -1,5 +1,5 @@
 import { taskId as toTaskId } from '../../../model/ids.js';
-import { FINISHED } from '../../../model/model.js';
+import { FINISHED, MAX_JSON_DEPTH } from '../../../model/model.js';
 import { matchesPendingFilter, type PendingReason } from '../../../model/queue.js';
 import { toWallTime, toClusterTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
@@ -26,6 +26,9 @@ import { visitDependents } from './workflows/cascades.js';
 import type { Command } from '../../../model/command.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { findDenial } from '../../../model/permissions.js';
+import { checkpointViews } from '../../../cluster/queries/checkpoints.js';
+import { acceptValue, limitedBytes } from '../../../payload.js';
+import { measureJson } from '../../shared/json-size.js';
 
 /** `2026-12-24 17:00:00` */
 const formatTime = (at: WallTime): string =>
@@ -154,6 +157,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         type: 'retry',
         taskId: task.id,
         ...(shouldRetry && { dependents: true }),
+        ...(query.checkpoints === 'drop' && { fresh: true }),
       };
       const outcome = await proposeOne(replica, command, caller, taskBytes(task));
       if (outcome.code !== 'taskFinished') requireSuccess(outcome, { replica, command, caller });
@@ -164,6 +168,26 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (!shouldRetry || dependents.length === 0)
         requireSuccess(outcome, { replica, command, caller });
       return dependents.length === 0 ? view : { ...view, dependents };
+    },
+
+    signalTask: async ({ params, body: { name, value = null, payload: given } }, { caller }) => {
+      if (measureJson(value, MAX_JSON_DEPTH) < 0)
+        throw fieldError(['value'], 'it nests too deeply, or has a number too large for JSON');
+      const payload = acceptValue(given, value);
+      if (limitedBytes(payload) > config.limits.maxTaskBytes)
+        throw new QuorateError(
+          'bodyTooLarge',
+          `the signal is larger than ${config.limits.maxTaskBytes} bytes`,
+        );
+      const command: Command = { type: 'signal', taskId: toTaskId(params.id), name, payload };
+      const bytes = measureJson(command, MAX_JSON_DEPTH);
+      return { revision: (await proposeOrThrow(replica, command, caller, bytes)).revision };
+    },
+
+    listCheckpoints: async ({ params }, { caller }) => {
+      await replica.read();
+      const reader = { state: replica.state, lookup: replica.finished };
+      return { checkpoints: checkpointViews(reader, requireTask(replica, params.id, caller)) };
     },
 
     updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {

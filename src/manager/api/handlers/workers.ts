@@ -29,10 +29,14 @@ import { unexpected, requireSuccess } from './outcomes.js';
 import { getClusterRef, requireLeadership, requireNode } from './reads.js';
 import { superseded } from './errors.js';
 import { splitReport } from './reports.js';
+import { TaskIds } from './task-ids.js';
+import { type PreparedItem, prepareSuspensions, suspends } from './workflows/children.js';
 
 /** The routes for workers. The leader handles them. */
 export function workerHandlers(options: HandlersOptions) {
-  const { replica, config } = options;
+  const { replica, config, clock, random } = options;
+  const { maxTaskBytes } = config.limits;
+  const submitDeps = { replica, ids: new TaskIds(clock, random), maxTaskBytes };
   const versions = replica.members.versions.own;
   const allowedResult = (result: AttemptResult): AttemptResult =>
     resetGatedFields(NO_RESULT, result, versions.results, replica.state.version.number);
@@ -117,15 +121,16 @@ export function workerHandlers(options: HandlersOptions) {
       const node = requireSession(replica, params.id, body.session, caller);
       leadership.recordHeartbeat(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
+      const prepared = body.items.some(suspends)
+        ? await prepareSuspensions(submitDeps, node, body.items)
+        : (body.items as PreparedItem[]);
       const outcomes = await Promise.all(
-        splitReport(body.items, config.limits.maxTaskBytes, allowedResult).map(
-          async ({ items, bytes }) => {
-            const session = toSession(body.session);
-            const command: Command = { type: 'report', nodeId: node.id, session, items };
-            const [outcome] = await replica.propose([command], bytes, 'worker');
-            return requireSuccess(outcome, { replica, command, caller });
-          },
-        ),
+        splitReport(prepared, maxTaskBytes, allowedResult).map(async ({ items, bytes }) => {
+          const session = toSession(body.session);
+          const command: Command = { type: 'report', nodeId: node.id, session, items };
+          const [outcome] = await replica.propose([command], bytes, 'worker');
+          return requireSuccess(outcome, { replica, command, caller });
+        }),
       );
       const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
       const decisions: ReportDecision[] = [];

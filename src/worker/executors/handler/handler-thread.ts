@@ -4,15 +4,14 @@ import { describeHandlers } from './describe.js';
 import { systemClock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { ExecutorHooks, ResultReader, RunningAttempt } from '../executor.js';
+import type { ExecutorHooks, RunningAttempt } from '../executor.js';
 import { createHandlerExecutor } from './handler.js';
 import { loadHandlers } from './load-handlers.js';
 import type { OutputStream } from '../exec/launcher.js';
 import { AttemptOutput } from '../output.js';
 import { describeThrown } from '../errors.js';
 import { getCurrentOwner } from './code-owner.js';
-import type { ThreadCommand, ThreadEvent } from './threads.js';
-import type { ResultsPage } from '../../../protocol/schemas/workflows.js';
+import type { CalledHook, ThreadCommand, ThreadEvent } from './threads.js';
 
 /** The longest timer in Node.js. The main thread enforces limits by terminating this one. */
 const NO_LIMIT_MS = 2 ** 31 - 1;
@@ -33,20 +32,20 @@ class ForwardedOutput extends AttemptOutput {
 let assignment: Assignment | null = null;
 let running: RunningAttempt | null = null;
 
-const requests = new Map<number, (page: ResultsPage | string) => void>();
+const requests = new Map<number, (response: { value?: unknown; error?: string }) => void>();
 let lastRequest = 0;
 
-/** Code that outlives its attempt must not get the results of the next one. */
-const createResultReader =
-  (owner: Assignment): ResultReader =>
-  (cursor) =>
-    new Promise((resolve, reject) => {
+/** Code that outlives its attempt must not call the hooks of the next one. */
+const forwardHook =
+  (owner: Assignment, hook: CalledHook) =>
+  (...args: unknown[]) =>
+    new Promise<never>((resolve, reject) => {
       if (owner !== assignment) throw new Error('the attempt has ended');
       const request = ++lastRequest;
-      requests.set(request, (page) =>
-        typeof page === 'string' ? reject(new Error(page)) : resolve(page),
+      requests.set(request, ({ value, error }) =>
+        error === undefined ? resolve(value as never) : reject(new Error(error)),
       );
-      emit({ type: 'readResults', request, cursor });
+      emit({ type: 'call', request, hook, args });
     });
 
 try {
@@ -62,8 +61,8 @@ try {
       running?.stop(command.reason, NO_LIMIT_MS);
       return;
     }
-    if (command.type === 'results') {
-      requests.get(command.request)?.(command.page);
+    if (command.type === 'response') {
+      requests.get(command.request)?.(command);
       requests.delete(command.request);
       return;
     }
@@ -71,7 +70,11 @@ try {
     const hooks: ExecutorHooks = {
       progress: (...values) => emit({ type: 'progress', values }),
       output: new ForwardedOutput(),
-      readResults: assignment.hasResults === true ? createResultReader(assignment) : undefined,
+      readResults:
+        assignment.hasResults || assignment.replay
+          ? forwardHook(assignment, 'readResults')
+          : undefined,
+      checkpoint: forwardHook(assignment, 'checkpoint'),
     };
     running = executor.start(assignment, hooks, command.resources);
     void running.done.then((outcome) => {

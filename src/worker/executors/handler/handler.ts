@@ -31,7 +31,9 @@ import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/att
 import { SecretMask } from '../mask.js';
 import { abortAndWatch } from './abort.js';
 import { checkHandlers } from './describe.js';
-import { applyMiddleware, getMiddleware } from './middleware.js';
+import { Steps, type Waits } from './steps.js';
+import { describeWaits } from '../../../model/steps/checkpoints.js';
+import { applyMiddleware, getMiddleware, ON_SUSPENDED, type Suspendable } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { describeThrown, errorToOutcome, schemaErrors } from '../errors.js';
 import { collectResults, streamResults } from '../results.js';
@@ -164,6 +166,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #noticedStop = false;
   #controller: AbortController | null = null;
   #timer: Timer | null = null;
+  #steps: Steps | null = null;
+  /** Of the innermost middleware, which passes the error outwards. */
+  #onSuspended: ((error: Error) => void) | null = null;
 
   constructor(
     assignment: Assignment,
@@ -214,7 +219,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const { taskId, epoch, attempt, maxAttempts, run, headers = NO_HEADERS } = this.#assignment;
     const { name } = run as { readonly name: string };
     const read = this.#hooks.readResults;
-    const context: Omit<HandlerContext, 'signal'> & LazySignal = {
+    const context: Omit<HandlerContext, 'signal'> & LazySignal & Suspendable = {
       taskId,
       handler: name,
       queue: this.#assignment.queue ?? name,
@@ -233,11 +238,20 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       arrayIndex: this.#assignment.arrayIndex ?? null,
       arraySize: this.#assignment.arraySize ?? null,
       workflowId: this.#assignment.workflowId ?? null,
-      step: this.#assignment.step ?? null,
+      workflowStep: this.#assignment.step ?? null,
       parameters: this.#assignment.parameters ?? EMPTY_MAP,
       dependencyTraces: this.#assignment.dependencyTraces ?? null,
       results: read === undefined ? noResults : () => collectResults(read),
       streamResults: read === undefined ? streamNoResults : () => streamResults(read),
+      step: (name, body) => this.#getSteps().step(name, body) as never,
+      sleep: (name, duration) => this.#getSteps().sleep(name, duration),
+      waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
+      runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
+      getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
+      setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
+      [ON_SUSPENDED]: (listener) => {
+        this.#onSuspended = listener;
+      },
       progress: (value, message) => this.#progress(value, message),
       log: (text) => {
         if (!this.#finished)
@@ -246,6 +260,42 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       [GET_SIGNAL]: () => this.#getSignal(),
     };
     return Object.defineProperty(context, 'signal', SIGNAL_PROPERTY) as never;
+  }
+
+  #getSteps(): Steps {
+    this.#steps ??= new Steps({
+      assignment: this.#assignment,
+      hooks: this.#hooks,
+      secrets: this.#resources.secrets,
+      clock: this.#clock,
+      throwIfStopped: () => {
+        if (this.#stopReason === null && !this.#finished) return;
+        this.#noticedStop = true;
+        throw this.#stoppedError(this.#stopReason ?? 'superseded');
+      },
+      suspend: (waits) => this.#suspend(waits),
+      fail: (error) => this.#onThrow(error),
+    });
+    return this.#steps;
+  }
+
+  /** The handler stays where it waits, and is collected as garbage. */
+  #suspend(waits: Waits): void {
+    this.#settled = true;
+    this.#onSettled?.();
+    const message = `the task waits for ${describeWaits(waits)}`;
+    this.#onSuspended?.(Object.assign(new Error(message), { name: 'SuspendedError' }));
+    if (this.#finished) return;
+    this.#checkTimeout();
+    const bytes = JSON.stringify(waits).length;
+    const outcome = { ...createOutcome('released', {}, bytes), suspend: waits };
+    this.#end(this.#hasCompleted ? outcome : this.#stoppedOutcome());
+    this.#abort(new StoppedError('superseded', message));
+  }
+
+  /** A handler that has noticed its signal may have ended early. */
+  get #hasCompleted(): boolean {
+    return this.#stopReason === null || (this.#stopReason === 'shutdown' && !this.#noticedStop);
   }
 
   #getSignal(): AbortSignal {
@@ -329,17 +379,16 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #onReturn(value: unknown): void {
+    if (this.#steps?.finish(() => this.#onReturn(value))) return;
     this.#settled = true;
     this.#onSettled?.();
     if (this.#finished) return;
     this.#checkTimeout();
-    // A handler that has noticed its signal may have returned early.
-    const completed =
-      this.#stopReason === null || (this.#stopReason === 'shutdown' && !this.#noticedStop);
-    this.#end(completed ? valueToOutcome(value) : this.#stoppedOutcome());
+    this.#end(this.#hasCompleted ? valueToOutcome(value) : this.#stoppedOutcome());
   }
 
   #onThrow(error: unknown): void {
+    if (this.#steps?.finish(() => this.#onThrow(error))) return;
     this.#settled = true;
     this.#onSettled?.();
     if (this.#finished) return;

@@ -16,7 +16,8 @@ export interface MiddlewareResult<Added> {
 
 /**
  * Wraps each attempt of a handler, including the check of its input. `next` runs the rest, with the
- * fields of `added` in the context, and settles as the handler does. Return its result.
+ * fields of `added` in the context, and settles as the handler does. Return its result. If the
+ * task is suspended, `next` rejects with an error named `SuspendedError`; catching it changes nothing.
  */
 export type Middleware<Added extends object = object, Context = HandlerContext> = (
   input: unknown,
@@ -78,14 +79,25 @@ function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Con
   };
 }
 
+/** Global, like MIDDLEWARE. */
+export const ON_SUSPENDED = Symbol.for('quorate.onSuspended');
+/** A suspended handler never settles, so its middleware gets a SuspendedError from `next` instead. */
+export interface Suspendable {
+  readonly [ON_SUSPENDED]: (listener: (error: Error) => void) => void;
+}
+
 export const applyMiddleware = (chain: readonly Middleware[], handler: Handler): Handler =>
   chain.reduceRight<Handler>(
     (inner, middleware) => (input, context) =>
       middleware(
         input,
         context,
-        async (added) =>
-          inner(input, added === undefined ? context : { ...context, ...added }) as never,
+        (added) =>
+          new Promise((resolve, reject) => {
+            (context as Partial<Suspendable>)[ON_SUSPENDED]?.(reject);
+            const result = inner(input, added === undefined ? context : { ...context, ...added });
+            Promise.resolve(result as never).then(resolve, reject);
+          }),
       ),
     handler,
   );

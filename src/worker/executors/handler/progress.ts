@@ -22,7 +22,7 @@ export function toProgressData(value: unknown, secrets: AttemptResources['secret
     throw invalidProgress(
       `it has ${bytes} bytes of JSON; at most ${MAX_PROGRESS_BYTES} are allowed`,
     );
-  const secret = new SecretMask(secrets).findInJson(text);
+  const secret = new SecretMask(secrets).findLeak(text);
   if (secret !== null) throw invalidProgress(`it contains the secret ${secret}: remove that`);
   return JSON.parse(text);
 }

@@ -18,7 +18,6 @@ import {
   withOutput,
 } from '../executor.js';
 import type { OutputStream } from '../exec/launcher.js';
-import type { ResultsPage } from '../../../protocol/schemas/workflows.js';
 import type { ErrorReport } from '../../../model/error-text.js';
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
@@ -29,8 +28,15 @@ export type ThreadCommand =
       readonly resources: AttemptResources;
     }
   | { readonly type: 'stop'; readonly reason: StopReason }
-  /** The response to `readResults`: a page, or the message of an error. */
-  | { readonly type: 'results'; readonly request: number; readonly page: ResultsPage | string };
+  /** The response to a `call`: a value, or the message of an error. */
+  | {
+      readonly type: 'response';
+      readonly request: number;
+      readonly value?: unknown;
+      readonly error?: string;
+    };
+/** The hooks that have a response. */
+export type CalledHook = 'readResults' | 'checkpoint';
 export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: HandlerInfo }
   | { readonly type: 'progress'; readonly values: Parameters<ExecutorHooks['progress']> }
@@ -41,7 +47,12 @@ export type ThreadEvent =
       readonly message: string;
       readonly fields: Record<string, unknown> | undefined;
     }
-  | { readonly type: 'readResults'; readonly request: number; readonly cursor: string | null }
+  | {
+      readonly type: 'call';
+      readonly request: number;
+      readonly hook: CalledHook;
+      readonly args: unknown[];
+    }
   | { readonly type: 'end'; readonly end: ExecutionOutcome }
   /** The thread cannot continue. `epoch` is the attempt at fault, maybe finished, if known. */
   | ({ readonly type: 'broken'; readonly epoch: number | null } & ErrorReport);
@@ -136,8 +147,8 @@ class HandlerThread {
           case 'log':
             logger.log(event.level, event.message, event.fields);
             return;
-          case 'readResults':
-            void this.#readResults(event.request, event.cursor);
+          case 'call':
+            void this.#callHook(event);
             return;
           case 'end':
             this.#onFinished(event.end);
@@ -187,9 +198,14 @@ class HandlerThread {
     void this.#thread.terminate();
   }
 
-  async #readResults(request: number, cursor: string | null): Promise<void> {
-    const page = await this.#attempt?.hooks.readResults?.(cursor).catch(safeString);
-    this.send({ type: 'results', request, page: page ?? 'the attempt has ended' });
+  async #callHook({ request, hook, args }: Extract<ThreadEvent, { type: 'call' }>): Promise<void> {
+    try {
+      const call = this.#attempt?.hooks[hook];
+      if (call === undefined) throw new Error('the attempt has ended');
+      this.send({ type: 'response', request, value: await Reflect.apply(call, null, args) });
+    } catch (error) {
+      this.send({ type: 'response', request, error: safeString(error) });
+    }
   }
 
   #onFinished(outcome: ExecutionOutcome): void {

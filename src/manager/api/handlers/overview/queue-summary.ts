@@ -34,7 +34,7 @@ export function summarizeQueues(
     if (rank[0] === Tier.late) late++;
     const queue = queues.byName.get(name);
     if (queue === undefined) continue;
-    const delayed = queue.counts.scheduled + queue.counts.backoff;
+    const delayed = queue.counts.scheduled + queue.counts.backoff + queue.counts.suspended;
     pending[isPaused(paused, name) ? 'paused' : 'backlog'] += queue.due.size;
     pending.delayed += delayed;
     pending.blocked += queue.counts.pending - delayed - queue.due.size;

@@ -32,6 +32,7 @@ import { requireDuration } from '../task-options.js';
 import { WorkflowGraphs } from './graphs.js';
 import { toWorkflowSpec, locateRejection } from './workflow-spec.js';
 import { findDenial } from '../../../../model/permissions.js';
+import { listChildResults } from '../../../../cluster/queries/checkpoints.js';
 
 const MAX_RESULTS = 1000;
 const MAX_PAGE_BYTES = 1 << 20;
@@ -198,8 +199,11 @@ export function workflowHandlers(options: HandlersOptions) {
           'taskNotFound',
           `node ${node.id} does not run task ${query.task} under epoch ${query.epoch}: the attempt is over`,
         );
+      const position = parsePosition(query.cursor ?? null);
       const { views, next } = takePage(
-        listResults(createReader(), task, parsePosition(query.cursor ?? null)),
+        query.children === undefined
+          ? listResults(createReader(), task, position)
+          : listChildResults(createReader(), task, query.children, position),
         MAX_RESULTS,
         ({ result: { payload, ...result } }) =>
           payload === undefined

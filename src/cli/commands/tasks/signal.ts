@@ -1,0 +1,31 @@
+import type { Command } from 'commander';
+import { parsePayload } from '../../../model/json-numbers.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { UsageError } from '../../lib/exit.js';
+import { print, printJson } from '../../lib/output.js';
+import { parseId } from '../../lib/parse.js';
+
+export const command = (): Command =>
+  createClusterCommand(
+    'signal',
+    'Send a signal to a handler, which gets it from waitForSignal. It is kept if it comes early, and repeating it changes nothing.',
+  )
+    .argument('<id>', 'the task')
+    .argument('<name>', 'the name of the signal')
+    .argument('[value]', 'its value, as JSON', 'null')
+    .action(async (id: string, name: string, text: string, flags: ClusterFlags) => {
+      const [taskId, value] = [parseId(id, 'task'), parseValue(text)];
+      await withClient(flags, async (client) => {
+        await client.signal(taskId, name, value);
+        if (flags.json === true) printJson({ id: taskId, name });
+        else print(`${taskId}  signalled`);
+      });
+    });
+
+function parseValue(text: string): unknown {
+  try {
+    return parsePayload(text);
+  } catch {
+    throw new UsageError(`the value is not JSON: ${text}. Write a string in quotes, as '"yes"'`);
+  }
+}

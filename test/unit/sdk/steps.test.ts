@@ -1,0 +1,357 @@
+/** Steps, waits and children (docs/steps.md), through the SDK and the API, on `quorate/testing`. */
+import { randomBytes } from 'node:crypto';
+import t, { type Test } from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { slow } from '../../slow.js';
+import {
+  type Handlers,
+  type HandlerContext,
+  NonRetryableError,
+  withMiddleware,
+} from '../../../src/index.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+
+type Run = (input: never, context: HandlerContext) => unknown;
+
+/** A cluster with one slot, so a task that waited on its node would block all others. */
+async function start(t: Test, handlers: Record<string, Run>, slots = 1) {
+  const cluster = await createTestCluster({ now: 2e12, handlerWait: '1m' });
+  t.teardown(() => cluster.close());
+  await cluster.startWorker({
+    handlers: { echo: (input: unknown) => input, ...handlers } as Handlers,
+    capacity: { slots },
+  });
+  const { client } = cluster;
+  const submit = (id: string, input: unknown = null, options = {}) =>
+    client.submit(id.replace(/\d+$/, ''), input, { id, ...options });
+  /** The value, the code of the error, or why it is pending, after this much time. */
+  const outcomeOf = async (id: string, after: number | string = '1s'): Promise<unknown> => {
+    await cluster.advance(after);
+    const { state, result, pendingReason } = await client.getTask(id);
+    if (state === 'succeeded') return result?.value;
+    return pendingReason ?? result?.errors[0]?.code ?? state;
+  };
+  const childrenOf = async (id: string): Promise<string> =>
+    (await client.checkpoints(id)).findLast(({ kind }) => kind === 'children')?.workflowId ?? '';
+  return { cluster, client, submit, outcomeOf, childrenOf };
+}
+
+/** A step's body that notes its run. */
+const note =
+  <Value>(log: string[], name: string, value?: Value) =>
+  (): Value | undefined => {
+    log.push(name);
+    return value;
+  };
+const refuse = (message = 'as ordered'): never => {
+  throw Object.assign(new NonRetryableError(message), { code: 'refused' });
+};
+
+t.test('a handler continues through children, a signal and a sleep, on one attempt', async (t) => {
+  const log: string[] = [];
+  const { client, submit, outcomeOf, childrenOf } = await start(t, {
+    async fulfil(_, { step, sleep, runChildren, waitForSignal }) {
+      const items = await step('charge', ({ idempotencyKey }) => {
+        log.push(idempotencyKey);
+        return ['a', 'b'];
+      });
+      const labels = await runChildren(
+        'labels',
+        items.map((input) => ({ name: 'echo', input })),
+      );
+      const box = await waitForSignal('packed', { timeout: '2d' });
+      await sleep('delivery', '3d');
+      return [labels, box, await step('review', note(log, 'review'))];
+    },
+  });
+  await submit('fulfil', null, { maxAttempts: 1, unique: 'order' });
+  t.equal(await outcomeOf('fulfil', '1d'), 'suspended');
+  t.match(await client.explain('fulfil'), {
+    summary: /^Suspended, without a slot\. It waits for signal "packed", at most until 2033-05-20/,
+    facts: ['Finished steps: "charge".'],
+    unblock: ['Send the signal: quorate signal fulfil "packed".'],
+  });
+  await t.rejects(submit('fulfil2', null, { unique: 'order' }), { code: 'uniqueConflict' });
+  await submit('fulfil3', null, { unique: { key: 'order', onConflict: 'coalesce' } });
+  t.equal(await outcomeOf('fulfil3'), 'dependency', 'it waits, and does not replace');
+  await client.cancel('fulfil3');
+  await client.signal('fulfil', 'packed', { box: 7 });
+  t.equal(await outcomeOf('fulfil', '71h'), 'suspended');
+  t.strictSame(await outcomeOf('fulfil', '2h'), [['a', 'b'], { box: 7 }, null]);
+  t.strictSame(log, ['fulfil/charge', 'review']);
+  t.match(await client.getTask('fulfil'), { attempt: 1 });
+  t.strictSame(
+    (await client.checkpoints('fulfil')).map(({ kind, name, value }) => [kind, name, value]),
+    [
+      ['step', 'charge', ['a', 'b']],
+      ['children', 'labels', null],
+      ['wait', 'packed', null],
+      ['signal', 'packed', { box: 7 }],
+      ['sleep', 'delivery', null],
+      ['step', 'review', null],
+    ],
+  );
+  t.match(await client.getTask(await childrenOf('fulfil')), { parentId: 'fulfil' });
+  await client.signal('fulfil', 'packed', 'a repeat after the end');
+  await t.rejects(client.signal('fulfil', 'other'), { code: 'taskFinished' });
+});
+
+t.test('a suspension passes catch and finally, waits for steps, and ends middleware', async (t) => {
+  const log: string[] = [];
+  const { wrapped } = withMiddleware(async (_input, _context, next) =>
+    next().catch((error: Error) => log.push(error.name) as never),
+  ).defineHandlers({
+    async wrapped(_: unknown, { step, sleep }: HandlerContext) {
+      try {
+        await Promise.all([
+          sleep('nap', '1m'),
+          step('slow', () => cluster.sleep('10s').then(note(log, 'slow'))),
+        ]);
+      } catch {
+        log.push('caught');
+      } finally {
+        log.push('finally');
+      }
+      return 'done';
+    },
+  });
+  const { cluster, submit, outcomeOf } = await start(t, { wrapped });
+  await submit('wrapped');
+  t.equal(await outcomeOf('wrapped', '5s'), 'running');
+  t.equal(await outcomeOf('wrapped', '10s'), 'suspended');
+  t.equal(await outcomeOf('wrapped', '1m'), 'done');
+  t.strictSame(log, ['slow', 'SuspendedError', 'finally']);
+});
+
+t.test('J1: a name that is used twice, or inside a step, is an error that names it', async (t) => {
+  const { client, submit, outcomeOf } = await start(t, {
+    twice: (_, { step, sleep }) =>
+      Promise.all([1, 2].map((n) => step('fetch', () => n).then(() => sleep(`nap ${n}`, 10)))),
+    nested: (_, { step, sleep }) => step('outer', () => sleep('inner', 10)),
+  });
+  await submit('twice');
+  await submit('nested');
+  t.equal(await outcomeOf('twice'), 'duplicateStep');
+  t.match((await client.getTask('twice')).result, { error: containing("'fetch' is used twice") });
+  t.equal(await outcomeOf('nested'), 'nestedStep');
+});
+
+t.test('an early signal is kept, the first counts, and a late one changes no path', async (t) => {
+  const { client, submit, outcomeOf } = await start(t, {
+    async ask(_, { waitForSignal, sleep }) {
+      const answer = await waitForSignal('answer', { timeout: '1m' }).catch(({ code }) => code);
+      await sleep('nap', '1h');
+      return answer;
+    },
+    async race(_, { waitForSignal, sleep }) {
+      const winner = await Promise.race([
+        waitForSignal('a'),
+        sleep('limit', '1m').then(() => 'limit'),
+      ]);
+      await sleep('nap', '1h');
+      return winner;
+    },
+  });
+  await submit('ask1', null, { delay: '10s' });
+  await client.signal('ask1', 'answer', 'first');
+  await client.signal('ask1', 'answer', 'second');
+  for (const id of ['ask2', 'race1', 'race2']) await submit(id);
+  await outcomeOf('race1');
+  await client.signal('race1', 'a', 'in time');
+  await outcomeOf('ask2', '2m');
+  await client.signal('ask2', 'answer', 'late');
+  await client.signal('race2', 'a', 'late');
+  t.equal(await outcomeOf('ask1', '2h'), 'first');
+  t.equal(await outcomeOf('ask2'), 'signalTimeout');
+  t.equal(await outcomeOf('race1'), 'in time');
+  t.equal(await outcomeOf('race2'), 'limit');
+  await client.submit({ id: 'program', run: { type: 'exec', argv: ['true'] } });
+  await t.rejects(client.signal('program', 'a'), { code: 'invalidRequest' });
+  await t.rejects(client.signal('nobody', 'a'), { code: 'taskNotFound' });
+});
+
+t.test('a failed step runs again, unless the handler has caught it and gone on', async (t) => {
+  const log: string[] = [];
+  const { submit, outcomeOf } = await start(t, {
+    async flaky(_, { step, attempt }) {
+      await step('once', note(log, 'once'));
+      return step('twice', () => (attempt === 1 ? Promise.reject(new Error('down')) : attempt));
+    },
+    async saga(_, { step, sleep }) {
+      const code = await step('book', () => refuse(note(log, 'book', 'full')())).catch(
+        ({ code }) => code,
+      );
+      await sleep('nap', '1s');
+      return code;
+    },
+  });
+  await submit('flaky');
+  t.equal(await outcomeOf('flaky', '1m'), 2);
+  await submit('saga');
+  t.equal(await outcomeOf('saga', '1m'), 'refused');
+  t.strictSame(log, ['once', 'book']);
+});
+
+t.test('retry continues, with the failed children and a new wait, or starts afresh', async (t) => {
+  const log: string[] = [];
+  let isBroken = true;
+  const { client, submit, outcomeOf } = await start(t, {
+    part: (name: string) => (name === 'bad' && isBroken ? refuse() : note(log, name, name)()),
+    async parent(_, { step, runChildren, waitForSignal }) {
+      await step('first', note(log, 'first'));
+      const parts = ['good', 'bad'].map((input) => ({ name: 'part', input }));
+      return [await runChildren('parts', parts), await waitForSignal('go', { timeout: '1m' })];
+    },
+  });
+  await submit('parent');
+  t.equal(await outcomeOf('parent'), 'childFailed');
+  t.match((await client.getTask('parent')).result, { error: /'parts': task \S+:1: .*as ordered/ });
+  isBroken = false;
+  await client.retry('parent');
+  t.equal(await outcomeOf('parent', '2m'), 'signalTimeout');
+  await client.retry('parent');
+  t.equal(await outcomeOf('parent', '30s'), 'suspended');
+  t.strictSame(log.splice(0), ['first', 'good', 'bad']);
+  await client.cancel('parent');
+  await client.retry('parent', { fresh: true });
+  await client.signal('parent', 'go', 1);
+  t.strictSame(await outcomeOf('parent'), [['good', 'bad'], 1]);
+  t.strictSame(log, ['first', 'good', 'bad']);
+});
+
+t.test('a workflow waits for children, fails with them, and a cancel reaches them', async (t) => {
+  const { client, submit, outcomeOf, childrenOf } = await start(t, {
+    leaf: (_, { waitForSignal }) => waitForSignal('go').then(() => refuse()),
+    tree: (depth: number, { runChildren }) =>
+      runChildren('below', [{ name: depth === 0 ? 'leaf' : 'tree', input: depth - 1 }]),
+  });
+  const flow = client.workflow('w');
+  flow.add('echo', 1, { id: 'after', dependsOn: [flow.add('tree', 0, { id: 'tree' })] });
+  await flow.submit();
+  t.equal(await outcomeOf('w:after', '1h'), 'dependency');
+  await client.signal(`${await childrenOf('w:tree')}:0`, 'go');
+  t.equal(await outcomeOf('w'), 'dependencyFailed');
+  await submit('tree', 1);
+  t.equal(await outcomeOf('tree'), 'suspended');
+  await t.rejects(client.retry('tree', { fresh: true }), { code: 'retryRejected' });
+  const grandchild = `${await childrenOf(`${await childrenOf('tree')}:0`)}:0`;
+  await client.cancel('tree');
+  t.equal(await outcomeOf(grandchild), 'dependencyCancelled');
+});
+
+t.test('a child that would wait for an ancestor is refused', async (t) => {
+  const { client, submit, outcomeOf } = await start(t, {
+    outer: (options: object, { runChildren }) =>
+      runChildren('a', [{ name: 'inner', input: options }]),
+    inner: (options: object, { runChildren }) =>
+      runChildren('b', [{ name: 'echo', input: 1, queue: 'outer', ...options }]),
+  });
+  await client.upsertQueue('outer', { ordered: true });
+  const conflicts = ['reject', 'ignore', 'replace', 'coalesce'].map((onConflict) => ({
+    unique: { key: 'k', onConflict },
+  }));
+  for (const [index, options] of [
+    { group: 'g' },
+    { priority: 'high' },
+    { timeout: 'soon' },
+    ...conflicts,
+  ].entries()) {
+    await submit(`outer${index}`, options, { unique: 'k', group: 'g' });
+    t.equal(await outcomeOf(`outer${index}`, '1m'), 'childFailed', JSON.stringify(options));
+    t.match((await client.getTask(`outer${index}`)).result, {
+      error: index === 1 ? /priority/ : /childRefused/,
+    });
+  }
+  await submit('outer9', { group: 'h', unique: 'other' }, { unique: 'k', group: 'g' });
+  t.strictSame(await outcomeOf('outer9'), [[1]]);
+});
+
+t.test('the results of children outlast a purge until their parent has ended', async (t) => {
+  const large = randomBytes(5000).toString('hex');
+  const { client, submit, outcomeOf, childrenOf } = await start(t, {
+    fail: () => refuse(),
+    async parent(_, { runChildren, sleep }) {
+      const children = [
+        { name: 'echo', input: large },
+        { name: 'fail', allowFailure: true },
+      ];
+      const values = await runChildren('parts', children);
+      await sleep('nap', '90d');
+      return values;
+    },
+  });
+  await submit('parent');
+  await outcomeOf('parent', '1h');
+  await client.purgeTasks(0, { kind: 'all' });
+  await t.rejects(client.getTask(`${await childrenOf('parent')}:0`), { code: 'taskNotFound' });
+  t.equal(await outcomeOf('parent', '89d'), 'suspended');
+  t.strictSame(await outcomeOf('parent', '1d'), [large, null]);
+  await client.deleteTask('parent');
+  await t.rejects(client.checkpoints('parent'), { code: 'taskNotFound' });
+});
+
+t.test('checkpoints survive attempts, hold bytes, and are limited', async (t) => {
+  const { submit, outcomeOf } = await start(t, {
+    async count(_, { getCheckpoint, setCheckpoint, step }) {
+      const bytes = await step('bytes', () => Uint8Array.of(1, 2));
+      await setCheckpoint('n', (getCheckpoint<number>('n') ?? 0) + 1);
+      if (getCheckpoint('n') !== 3) throw new Error('again');
+      return [...bytes, getCheckpoint('n')];
+    },
+    many: (_, { step }) =>
+      Promise.all(Array.from({ length: 1001 }, (_, at) => step(`s${at}`, () => at))),
+    async large(_, { step }) {
+      for (const name of ['a', 'b']) await step(name, () => randomBytes(500_000));
+    },
+  });
+  for (const id of ['count', 'many', 'large']) await submit(id);
+  t.strictSame(await outcomeOf('count', '1m'), [1, 2, 3]);
+  t.equal(await outcomeOf('many'), 'checkpointsTooLarge');
+  t.equal(await outcomeOf('large'), 'checkpointsTooLarge');
+});
+
+t.test('J2: the task behind one that sleeps again and again gets the slot', async (t) => {
+  let isReady = false;
+  const { client, outcomeOf } = await start(t, {
+    async work(role: string, { step, sleep }) {
+      if (role === 'producer') isReady = true;
+      for (let n = 0; !(await step(`look ${n}`, () => isReady)); n++) await sleep(`nap ${n}`, 0);
+      return role;
+    },
+  });
+  await Promise.all(['consumer', 'producer'].map((id) => client.submit('work', id, { id })));
+  t.equal(await outcomeOf('consumer'), 'consumer');
+});
+
+t.test('loseWorkerAtEachStep runs every body twice, and uses no attempt', async (t) => {
+  const log: string[] = [];
+  const names = Array.from({ length: 12 }, (_, at) => `s${at}`);
+  const { cluster, submit, outcomeOf } = await start(t, {
+    async chain(_, { step }) {
+      for (const name of names) await step(name, note(log, name));
+      return 'done';
+    },
+  });
+  cluster.loseWorkerAtEachStep('chain');
+  await submit('chain', null, { maxAttempts: 1 });
+  t.equal(await outcomeOf('chain', '1m'), 'done');
+  t.strictSame(
+    log,
+    names.flatMap((name) => [name, name]),
+  );
+});
+
+slow.test('a tree of 1,000 tasks, each waiting for its children, ends on one slot', async (t) => {
+  const { submit, outcomeOf } = await start(t, {
+    async tree(at: number, { runChildren }) {
+      const below = [1, 2, 3].map((n) => 3 * at + n).filter((input) => input < 1000);
+      const sizes = await runChildren<number>(
+        'below',
+        below.map((input) => ({ name: 'tree', input })),
+      );
+      return sizes.reduce((sum, size) => sum + size, 1);
+    },
+  });
+  await submit('tree', 0);
+  t.equal(await outcomeOf('tree'), 1000);
+});

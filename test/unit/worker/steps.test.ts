@@ -1,0 +1,44 @@
+/** Steps in a handler's thread, against real managers. test/unit/sdk/steps.test.ts has the rules. */
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t from '../../exact-tap.js';
+import { QuorateClient } from '../../../src/client/index.js';
+import { silentLogger } from '../../../src/logger.js';
+import { Worker } from '../../../src/worker/index.js';
+import { waitFor } from '../../e2e/cluster.js';
+import { InProcessCluster } from '../manager/in-process.js';
+
+t.setTimeout(300_000);
+
+t.test('steps in a thread outlast a failover, and store no secret', async (t) => {
+  const cluster = await InProcessCluster.open(t, 3);
+  const managers = [1, 2, 3].map((id) => cluster.addressOf(id));
+  const secrets = join(cluster.root, 'secrets');
+  mkdirSync(secrets, { mode: 0o700 });
+  writeFileSync(join(secrets, 'KEY'), 'a-long-secret-value', { mode: 0o600 });
+  const handlers = new URL('./step-handlers.js', import.meta.url);
+  const options = { managers, handlers, threads: 1, secrets, dataDir: null, logger: silentLogger };
+  await cluster.closing(new Worker({ nodeId: 'w', ...options })).start();
+  const client = cluster.closing(new QuorateClient({ managers, requestTimeout: '2m' }));
+
+  const { id } = await client.submit('continues', null);
+  let seen: Awaited<ReturnType<typeof client.checkpoints>> = [];
+  const isWaiting = async (): Promise<boolean> => {
+    seen = await client.checkpoints(id);
+    return seen.at(-1)?.kind === 'wait';
+  };
+  await waitFor('the wait', isWaiting, () => JSON.stringify(seen));
+  await cluster.stop(await cluster.leads());
+  await client.signal(id, 'go', 'now');
+  const { result, epoch } = await client.waitFor(id);
+  t.strictSame(result?.value, [seen[0]?.value, 7, 'now']);
+  t.match((await client.checkpoints(id))[1], { name: 'last', value: epoch });
+
+  for (const how of ['step', 'name', 'child'])
+    await t.rejects(client.run('leaks', how, { secrets: ['KEY'] }), { code: 'secretInResult' });
+  await client.run('leaks', 'error', { id: 'caught', secrets: ['KEY'] });
+  t.strictSame(
+    (await client.checkpoints('caught')).map(({ value }) => value),
+    [[{ name: 'Error', message: '***', code: null }], 1],
+  );
+});

@@ -3,8 +3,7 @@
  * containers. There are three managers, and each node has its own network and engine.
  */
 import { spawn, spawnSync } from 'node:child_process';
-import { once } from 'node:events';
-import { appendFileSync, existsSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs';
+import { appendFileSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { dirname, join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
@@ -12,7 +11,7 @@ import { freePort } from '../../src/cli/lib/local/children.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import type { ServiceDefinition, ServiceEndpoint } from '../../src/protocol/schemas/services.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
-import { NetworkNode } from '../engine/network-node.js';
+import { NetworkNode, rerunInOwnNetwork } from '../engine/network-node.js';
 import { CLI, temporary, TestCluster, waitFor } from './cluster.js';
 import { BLOCKS } from './pages.js';
 
@@ -220,7 +219,8 @@ async function checkContainers(t: Test, { client }: Shop): Promise<void> {
 }
 
 async function checkOutages(t: Test): Promise<void> {
-  const { client, nodes, workerArgs, settle, expectOnly, stopLoad } = await startShop(t, 3, 3);
+  const shop = await startShop(t, 3, 3);
+  const { client, nodes, workerArgs, url, settle, expectOnly, stopLoad } = shop;
   const untilState = (state: string, some = nodes) =>
     waitFor(`nodes to be ${state}`, async () => {
       const views = await Promise.all(some.map(({ name }) => client.getNode(name)));
@@ -249,8 +249,15 @@ async function checkOutages(t: Test): Promise<void> {
 
   for (const node of nodes) node.setCutOff(true);
   await untilState('lost');
-  // Traefik must see what discovery lists now.
-  await sleep(systemClock, 4000);
+  // Traefik has seen what discovery lists now once it knows a route that is added now.
+  await client.upsertService('marker', {
+    ...RUNS['programs'],
+    replicas: 0,
+    ports: ['http'],
+    route: { pathPrefix: '/marker' },
+  });
+  await waitFor('the new route', async () => (await ask(`${url}/marker`)).startsWith('503'));
+  for (const id of IDS) t.equal(await ask(`${url}/${id}`), '200 1');
   t.equal((await client.listEndpoints('containers')).length, 3);
   for (const node of nodes) node.setCutOff(false);
   await untilState('ready');
@@ -277,15 +284,7 @@ async function checkOutages(t: Test): Promise<void> {
   t.pass(`the instances of a dead node were replaced after ${seconds} s`);
 }
 
-const hasOwnNetwork = (): boolean =>
-  readlinkSync('/proc/self/ns/net') !== readlinkSync(`/proc/${process.ppid}/ns/net`);
-
-// The nodes add links to the network, so this file runs again in a namespace.
-if (NO_ENGINE === false && !hasOwnNetwork()) {
-  const command = ['sh', '-c', 'ip link set lo up; exec "$@"', 'sh', process.execPath];
-  const child = spawn('unshare', ['--net', ...command, import.meta.filename], { stdio: 'inherit' });
-  process.exitCode = (await once(child, 'exit'))[0] ?? 1;
-} else {
+if (NO_ENGINE || !(await rerunInOwnNetwork(import.meta.filename))) {
   // The tests mostly wait for leases and shutdown delays.
   t.jobs = 2;
   const skip = NO_TRAEFIK || NO_ENGINE;

@@ -1,14 +1,37 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { readdirSync, readlinkSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { PrivateEngine } from './private-engine.js';
 
 const sh = (...lines: string[]): void => void execFileSync('sh', ['-ec', lines.join('\n')]);
 
+/** A namespace of a process, or null if that has ended. */
+function findNamespace(pid: number | string, kind = 'net'): string | null {
+  try {
+    return readlinkSync(`/proc/${pid}/ns/${kind}`);
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * Nodes add links to the network, so a test file with nodes runs again with a network and mounts of
+ * its own. Resolves to true when that run has ended, or at once to false within it.
+ */
+export async function rerunInOwnNetwork(file: string): Promise<boolean> {
+  if (findNamespace('self') !== findNamespace(process.ppid)) return false;
+  const command = ['sh', '-c', 'ip link set lo up; exec "$@"', 'sh', process.execPath, file];
+  const child = spawn('unshare', ['--net', '--mount', ...command], { stdio: 'inherit' });
+  process.exitCode = (await once(child, 'exit'))[0] ?? 1;
+  return true;
+}
+
 /**
  * A machine with a network namespace and an engine of its own. It has two links to the namespace of
  * this process, which must not be the host's. Over one it reaches that namespace's 127.0.0.1, where
- * the managers listen. Over the other a proxy reaches its instances, at `address`.
+ * the managers listen. Over the other a proxy and the other nodes reach it, at `address`. Its own
+ * loopback address is 127.0.0.2.
  */
 export class NetworkNode {
   static #count = 0;
@@ -46,6 +69,9 @@ export class NetworkNode {
     sh(
       `${inside} ip address del 127.0.0.1/8 dev lo`,
       `${inside} ip route add 127.0.0.1 via 10.2.${number}.1`,
+      `${inside} ip address add 127.0.0.2/32 dev lo`,
+      `${inside} ip route add 10.1.0.0/16 via 10.1.${number}.1`,
+      `echo 1 > /proc/sys/net/ipv4/conf/data${number}/forwarding`,
     );
   }
 
@@ -79,6 +105,23 @@ export class NetworkNode {
   /** While it is cut off, packets between it and the managers vanish. */
   setCutOff(isCutOff: boolean): void {
     sh(`ip link set control${this.#number} ${isCutOff ? 'down' : 'up'}`);
+  }
+
+  /** Kills every process of the machine, and starts its engine again. The disk keeps its cache. */
+  async reboot(): Promise<void> {
+    this.setCutOff(true);
+    await this.stopWorker('SIGKILL');
+    // The worker's programs are in the engine's network, but not among its processes.
+    const { pid } = this.engine;
+    const isProgram = (each: string): boolean =>
+      Number(each) !== pid &&
+      findNamespace(each) === findNamespace(pid) &&
+      findNamespace(each, 'pid') !== findNamespace(pid, 'pid_for_children');
+    const programs = readdirSync('/proc').filter((each) => /^\d+$/.test(each) && isProgram(each));
+    sh(`kill -KILL ${programs.join(' ')} 2> /dev/null || true`);
+    await this.engine.killAll();
+    await this.engine.begin();
+    this.setCutOff(false);
   }
 
   /** Like a power cut. */

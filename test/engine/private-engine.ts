@@ -59,13 +59,15 @@ export class PrivateEngine {
   }
 
   readonly #hasBridge: boolean;
+  /** The process that waits for the end of stdin, as the namespace numbers it. */
+  #keeperPid = '';
 
   private constructor(hasBridge: boolean) {
     this.#hasBridge = hasBridge;
     const apart = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc'];
     this.#home = spawn(
       'unshare',
-      [...apart, 'docker-init', '--', 'sh', '-c', 'ip link set lo up; echo up; exec cat'],
+      [...apart, 'docker-init', '--', 'sh', '-c', 'ip link set lo up; echo $$; exec cat'],
       {
         stdio: ['pipe', 'pipe', 'inherit'],
       },
@@ -79,11 +81,12 @@ export class PrivateEngine {
   static async start({ hasBridge = false } = {}): Promise<PrivateEngine> {
     const engine = new PrivateEngine(hasBridge);
     try {
-      await new Promise((resolve, reject) =>
+      const greeting = await new Promise((resolve, reject) =>
         engine.#home.stdout
           ?.once('data', resolve)
           .once('end', () => reject(new Error('no namespace could be made'))),
       );
+      engine.#keeperPid = String(greeting).trim();
       await engine.begin();
       engine.addImage();
       return engine;
@@ -143,6 +146,17 @@ export class PrivateEngine {
       'sh',
       '-c',
       `kill -${signal.slice(3)} ${pid}; while [ -d /proc/${pid} ] && ! grep -q '^State:.Z' /proc/${pid}/status; do sleep 0.05; done`,
+    ]);
+  }
+
+  /** Kills the daemon and its containers, like a power cut. Resolves when they have exited. */
+  async killAll(): Promise<void> {
+    const isKept = `[ $p = 1 ] || [ $p = $$ ] || [ $p = ${this.#keeperPid} ]`;
+    const killEach = `for p in [0-9]*; do ${isKept} || { kill -KILL $p && left=1; }; done`;
+    await this.#inside([
+      'sh',
+      '-c',
+      `cd /proc; left=1; while [ $left = 1 ]; do left=0; ${killEach}; sleep 0.05; done`,
     ]);
   }
 

@@ -9,6 +9,7 @@ const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeo
 
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
+const SHOP_TEST = 'dist/test/e2e/shop.long.js';
 const README_TEST = 'dist/test/install/readme.long.js';
 const RANDOM_CALL_TESTS = [
   'dist/test/restarts/restarts.long.js',
@@ -124,6 +125,11 @@ export const PARTS: readonly Part[] = [
     name: 'traefik',
     what: 'programs and containers behind a real Traefik lose no request in updates, cuts and restarts',
     args: [...TEST, TRAEFIK_TEST],
+  },
+  {
+    name: 'shop',
+    what: 'examples/shop, with a real PostgreSQL, loses no order in updates, a cut, a reboot and a failover',
+    args: [...TEST, SHOP_TEST],
   },
   {
     name: 'leader-kills',
@@ -245,5 +251,7 @@ function hasSlowCases(file: string): boolean {
 }
 
 function hasOwnPart(file: string): boolean {
-  return [DASHBOARD_TEST, TRAEFIK_TEST, README_TEST, ...RANDOM_CALL_TESTS].includes(file);
+  return [DASHBOARD_TEST, TRAEFIK_TEST, SHOP_TEST, README_TEST, ...RANDOM_CALL_TESTS].includes(
+    file,
+  );
 }

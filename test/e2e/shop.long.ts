@@ -1,0 +1,258 @@
+/**
+ * examples/shop with a real PostgreSQL and Traefik, as programs and as containers. Orders are placed
+ * all the time. None that was acknowledged may be lost, and no two servers may share the volume.
+ */
+import { execFileSync, spawnSync } from 'node:child_process';
+import {
+  chmodSync,
+  copyFileSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  writeFileSync,
+} from 'node:fs';
+import { devNull } from 'node:os';
+import { join } from 'node:path';
+import t, { type Test } from '../exact-tap.js';
+import { sleep, systemClock } from '../../src/clock.js';
+import type { ServiceView } from '../../src/protocol/schemas/services.js';
+import { NetworkNode, rerunInOwnNetwork } from '../engine/network-node.js';
+import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import { packageRoot } from '../package-root.js';
+import { CLI, cli, temporary, TestCluster, waitFor } from './cluster.js';
+
+t.setTimeout(0);
+
+const POSTGRES = '/usr/lib/postgresql/15/bin';
+const EXAMPLE = join(packageRoot(), 'examples/shop');
+/** The test mounts a file system over it, which must not hide the package. */
+const ROOT = packageRoot().startsWith('/srv/') ? '/mnt' : '/srv';
+const SERVICES = ['db', 'api', 'receipts', 'traefik'];
+const POLL_MS = 200;
+const PASSWORD = 'correct-horse';
+const TRAEFIK = spawnSync('sh', ['-c', 'command -v traefik'], { encoding: 'utf8' }).stdout.trim();
+
+/** All processes of a server inherit its lock, so a second server cannot get it while one is left. */
+const WATCHED_POSTGRES = `#!/bin/sh
+exec 9>> starts
+if flock -n 9; then echo alone; else echo BESIDE ANOTHER; fi >> starts
+exec ${POSTGRES}/postgres "$@"
+`;
+
+/** Installs the shop in a private ROOT. Unlike the originals, every user can reach these files. */
+function install(): void {
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'mode=755', 'tmpfs', ROOT]);
+  const [bin, library] = [`${ROOT}/bin`, `${ROOT}/shop/node_modules/quorate`];
+  cpSync(EXAMPLE, `${ROOT}/shop`, { recursive: true });
+  for (const path of [bin, library]) mkdirSync(path, { recursive: true });
+  execFileSync('mount', ['--bind', '-o', 'ro', packageRoot(), library]);
+  for (const [name, source] of Object.entries({ node: process.execPath, traefik: TRAEFIK })) {
+    writeFileSync(join(bin, name), '');
+    execFileSync('mount', ['--bind', '-o', 'ro', source, join(bin, name)]);
+  }
+  writeFileSync(join(bin, 'postgres'), WATCHED_POSTGRES, { mode: 0o755 });
+}
+
+/** Follows the README. The image has only a shell, so the rest is mounted. */
+function toContainers(file: string): string {
+  const mounts = ['/usr', '/lib', '/lib64', ROOT]
+    .filter((path) => existsSync(path))
+    .map((path) => ({ source: path, target: path, readOnly: true }));
+  return file
+    .replace(/^( +)#> image.*$/gm, `$&\n$1mounts: ${JSON.stringify(mounts)}`)
+    .replaceAll('#> ', '')
+    .replace('type: exec', 'type: container')
+    .replace('argv:', 'command:');
+}
+
+async function writeSecrets(t: Test, cluster: TestCluster): Promise<string> {
+  const [secrets, prometheus] = [temporary(t), temporary(t)];
+  t.match(await cluster.cli('prometheus', prometheus), { code: 0 });
+  copyFileSync(join(prometheus, 'quorate-token'), join(secrets, 'SHOP_METRICS_TOKEN'));
+  copyFileSync(join(prometheus, 'quorate.pem'), join(secrets, 'SHOP_CA'));
+  copyFileSync(cluster.local.tokenFile('worker'), join(secrets, 'SHOP_WORKER_TOKEN'));
+  const { stdout } = await cluster.cli('tokens', 'create', 'shop', '--role', 'submit');
+  writeFileSync(join(secrets, 'SHOP_SUBMIT_TOKEN'), stdout);
+  writeFileSync(join(secrets, 'SHOP_DB_PASSWORD'), PASSWORD);
+  return secrets;
+}
+
+/** Places orders until the test ends. */
+function startCustomers(t: Test, host: string) {
+  const acknowledged: string[] = [];
+  let [count, isRunning, lastAnswer] = [0, true, 'none'];
+  const place = async (id: string): Promise<boolean> => {
+    const request = { method: 'PUT', signal: AbortSignal.timeout(5000) };
+    lastAnswer = await fetch(`http://${host}/orders/${id}`, request).then(
+      async (response) => `${response.status} ${await response.text()}`.trim(),
+      (error: Error) => error.message,
+    );
+    const isStored = lastAnswer === '201';
+    if (isStored) acknowledged.push(id);
+    return isStored;
+  };
+  const customers = [1, 2].map(async () => {
+    for (; isRunning; await sleep(systemClock, 500)) await place(`order-${++count}`);
+  });
+  const stop = async (): Promise<void> => {
+    isRunning = false;
+    await Promise.all(customers);
+  };
+  t.teardown(stop);
+  const untilServed = async (event: string): Promise<void> => {
+    const goal = acknowledged.length + 3;
+    await waitFor(
+      `orders ${event}`,
+      () => acknowledged.length >= goal,
+      () => `the last answer was ${lastAnswer}`,
+    );
+    t.comment(`${process.uptime().toFixed()} s, ${acknowledged.length} of ${count}: ${event}`);
+  };
+  return { acknowledged, stop, untilServed };
+}
+
+async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
+  const startNode = async (): Promise<NetworkNode> => {
+    const node = await NetworkNode.start();
+    t.teardown(() => node.kill());
+    return node;
+  };
+  const cluster = await TestCluster.start(t, { workers: [] });
+  const { client, local } = cluster;
+  const [folder, volumes] = [temporary(t), temporary(t)];
+  chmodSync(volumes, 0o755);
+  const common = [
+    ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
+    ...['--config', devNull, '--data-dir', temporary(t), '--log-level', 'error', '--slots', '20'],
+    ...['--exec-user', 'nobody', '--allow-port', '80', '--secrets', await writeSecrets(t, cluster)],
+  ];
+  const [dbNode, webNode] = [await startNode(), await startNode()];
+  const startWorker = (node: NetworkNode): Promise<void> =>
+    node.startWorker([...common, '--volumes', join(volumes, node.name)]);
+  await Promise.all([dbNode, webNode].map(startWorker));
+  t.match(await cluster.cli('volumes', 'create', 'shop-db', dbNode.name), { code: 0 });
+
+  cpSync(EXAMPLE, folder, { recursive: true });
+  const read = (name: string): string => readFileSync(join(EXAMPLE, name), 'utf8');
+  const file = read('shop.yaml').replaceAll('/srv/', `${ROOT}/`);
+  writeFileSync(join(folder, 'shop.yaml'), hasContainers ? toContainers(file) : file);
+  const setMigration = (sql: string): void =>
+    writeFileSync(join(folder, 'schema.sql'), read('schema.sql') + sql);
+  const env: Record<string, string> = {
+    IMAGE,
+    IMAGE_USER: 'worker',
+    WEB_NODE: webNode.name,
+    SHOP_PATH: `${ROOT}/bin:${POSTGRES}:/usr/bin:/bin`,
+  };
+  const apply = () =>
+    cli(t, ['apply', join(folder, 'shop.yaml'), '--timeout', '3m'], {
+      managers: local.addresses,
+      env,
+    });
+  const requireApplied = async (applying = apply()): Promise<void> => {
+    const { code, stderr } = await applying;
+    if (code !== 0) throw new Error(`apply has failed: ${stderr}`);
+  };
+  const query = (sql: string): string[] =>
+    execFileSync(
+      `${POSTGRES}/psql`,
+      [`postgres://shop:${PASSWORD}@${dbNode.address}/postgres`, '-qAtXc', sql],
+      { encoding: 'utf8', timeout: 60_000 },
+    ).match(/.+/g) ?? [];
+  const listInstances = async (id: string): Promise<string[]> =>
+    (await client.getService(id)).instances.map((each) => each.id);
+  const until = (id: string, what: string, isDone: (service: ServiceView) => boolean) => {
+    let last: ServiceView;
+    const look = async (): Promise<boolean> => {
+      await sleep(systemClock, POLL_MS);
+      last = await client.getService(id);
+      return isDone(last);
+    };
+    return waitFor(`${id} ${what}`, look, () => JSON.stringify({ ...last, definition: null }));
+  };
+  const settle = async (): Promise<void> => {
+    for (const id of SERVICES)
+      await until(id, 'to settle', ({ counts: { available, desired }, instances }) =>
+        [available, instances.length].every((count) => count === desired),
+      );
+  };
+
+  await requireApplied();
+  const { acknowledged, stop, untilServed } = startCustomers(t, webNode.address);
+  await untilServed('after the first start');
+
+  env['MAX_CONNECTIONS'] = '50';
+  await requireApplied();
+  t.strictSame(query('show max_connections'), ['50']);
+  await untilServed('after an update of the database');
+
+  const serving = await listInstances('api');
+  setMigration('delete from orders; select * from missing;');
+  t.match(await apply(), { code: 1, stderr: /relation "missing" does not exist.*rolled back/s });
+  t.strictSame(await listInstances('api'), serving, 'a failed migration touches no instance');
+  await untilServed('after a failed migration');
+
+  const server = await listInstances('db');
+  dbNode.setCutOff(true);
+  await until('db', 'to be cut off', ({ instances }) => instances[0]?.state === 'unknown');
+  await untilServed("while the database's node is cut off");
+  dbNode.setCutOff(false);
+  await settle();
+  t.strictSame(await listInstances('db'), server, 'a cut does not stop the database');
+
+  t.equal(await dbNode.stopWorker('SIGTERM'), 0);
+  await startWorker(dbNode);
+  await settle();
+  await untilServed("after a restart of the database's worker");
+
+  await dbNode.reboot();
+  await startWorker(dbNode);
+  await untilServed("after a reboot of the database's node");
+  await settle();
+
+  // The migration goes on only when the leader is dead. It waits before it locks the orders.
+  query('create table gate ()');
+  const wait = 'while not exists (select from gate) loop perform pg_sleep(0.1); end loop';
+  const added = 'alter table orders add column if not exists note text;';
+  writeFileSync(join(folder, 'schema.sql'), `do 'begin ${wait}; end';\n${added}`);
+  const applying = apply();
+  await until('api', 'to migrate', ({ blocked }) => /task, which is running/.test(blocked ?? ''));
+  await cluster.killLeader();
+  await untilServed('after the death of the leader');
+  query('insert into gate default values');
+  await requireApplied(applying);
+  await untilServed('after a migration');
+  await stop();
+
+  const findMissing = (stored: readonly string[]): string[] =>
+    acknowledged.filter((id) => !stored.includes(id));
+  t.strictSame(findMissing(query('select id from orders where note is null')), [], 'none is lost');
+  for (const id of acknowledged) await client.waitFor(`receipt-${id}`, { timeout: '3m' });
+  t.strictSame(findMissing(query('select id from orders where receipt_sent_at is not null')), []);
+
+  const { taskId } = await client.runSchedule('dump');
+  t.match(await client.waitFor(taskId, { timeout: '3m' }), { state: 'succeeded' });
+  const files = readdirSync(volumes, { recursive: true, encoding: 'utf8' });
+  const readAll = (pattern: RegExp): string[] =>
+    files
+      .filter((path) => pattern.test(path))
+      .flatMap((path) => readFileSync(join(volumes, path), 'utf8').match(/\S+/g) ?? []);
+  t.strictSame(findMissing(readAll(/\d\.sql$/)), [], 'the dump has every order');
+  const starts = readAll(/starts$/);
+  t.strictSame([...new Set(starts)], ['alone'], 'two servers never run on the volume');
+  t.ok(starts.length >= 3, 'servers have started at first, after the update and after the reboot');
+}
+
+const skip =
+  (!existsSync(POSTGRES) && "NOT CHECKED: Debian's package postgresql-15 is not installed") ||
+  (TRAEFIK === '' && "NOT CHECKED: conda-forge's package traefik is not installed") ||
+  (PrivateEngine.missing() ?? false);
+if (skip || !(await rerunInOwnNetwork(import.meta.filename))) {
+  if (!skip) install();
+  // The tests mostly wait for leases and delays.
+  t.jobs = 2;
+  t.test('the shop as programs', { skip, timeout: 0 }, (t) => checkShop(t, false));
+  t.test('the shop as containers', { skip, timeout: 0 }, (t) => checkShop(t, true));
+}

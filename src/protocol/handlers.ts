@@ -117,7 +117,7 @@ export interface HandlerContext {
   /** Stores a JSON value or a Uint8Array with the task. Rejects if a later attempt has begun. */
   readonly setCheckpoint: (name: string, value: unknown) => Promise<void>;
   /**
-   * Reports the progress, with a short message. A number is the `fraction` from 0 to 1. Any other
+   * Reports the progress, with a short message. A number from 0 to 1 is the `fraction`. Any other
    * JSON value of at most 16 KiB is its `data`. Throws a NonRetryableError with the code
    * `invalidProgress` for a value that is larger, is not JSON, or contains a secret.
    */

@@ -103,9 +103,6 @@ export class WorkerSession {
   #specChanged = false;
   /** The current registration has no capacity. */
   #withoutCapacity = false;
-  /** Called once zero capacity is registered and all earlier assignments have arrived. */
-  #onLastAssignments: (() => void) | null = null;
-
   /** The callers of `updateSpec` whose change has not been sent, and those whose change has. */
   readonly #specWaiters = { unsent: [] as (() => void)[], sent: [] as (() => void)[] };
 
@@ -163,12 +160,9 @@ export class WorkerSession {
   async stopAssignments(timeoutMs: number, isRestarting: boolean): Promise<void> {
     this.#leaving = true;
     this.#restarting = isRestarting;
-    if (this.stats.registrations === 0 || this.#closing.signal.aborted) return;
+    const last = this.updateSpec();
+    if (this.stats.registrations === 0) return;
     const timeout = new AbortController();
-    const last = new Promise<void>((resolve) => {
-      this.#onLastAssignments = resolve;
-    });
-    this.#endServing?.('changed');
     await Promise.race([last, pause(this.#clock, timeoutMs, timeout.signal)]);
     timeout.abort();
   }
@@ -198,7 +192,10 @@ export class WorkerSession {
     this.#endServing?.('changed');
   }
 
-  /** Like `reregister`. Resolves when the cluster has stored the node spec, or after close(). */
+  /**
+   * Like `reregister`. Resolves when the cluster has stored the node spec and every earlier
+   * assignment is known here, or after close().
+   */
   async updateSpec(): Promise<void> {
     if (this.#closing.signal.aborted) return;
     const stored = new Promise<void>((resolve) => this.#specWaiters.unsent.push(resolve));
@@ -397,7 +394,6 @@ export class WorkerSession {
       kept: keptEpochs.size,
       stopped,
     });
-    for (const resolve of this.#specWaiters.sent.splice(0)) resolve();
     this.#options.onRegistered();
   }
 
@@ -419,7 +415,7 @@ export class WorkerSession {
     this.#endServing = end;
     if (this.#closing.signal.aborted) end('lost');
     // The node spec changed after this registration was sent.
-    else if (this.#specChanged || (this.#leaving && !this.#withoutCapacity)) end('changed');
+    else if (this.#specChanged) end('changed');
     this.#leaderAddress = leader;
     this.#sendHeartbeats(leader, registered);
     await Promise.all([
@@ -537,7 +533,7 @@ export class WorkerSession {
     for (const assignment of plan.start) attempts.start(assignment);
     finishedEpochs.pruneThrough(update.revision);
     if (update.type === 'set' && update.volumes) this.#options.volumes.change(update.volumes);
-    if (this.#withoutCapacity && update.type === 'set') this.#onLastAssignments?.();
+    if (update.type === 'set') for (const resolve of this.#specWaiters.sent.splice(0)) resolve();
   }
 
   /**

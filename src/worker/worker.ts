@@ -296,8 +296,8 @@ export class Worker {
   }
 
   /**
-   * Takes no new tasks until `resume`. Those that were assigned before still run. Resolves when the
-   * cluster has stored the pause, which needs a leader; before `start()` and after `close()`, at once.
+   * Takes no new tasks until `resume`. Resolves when those that were assigned before have arrived and
+   * count in `stats.running`. That needs a leader, except before `start()` and after `close()`.
    */
   pause(): Promise<void> {
     this.#paused = true;

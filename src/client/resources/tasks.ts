@@ -70,6 +70,7 @@ export interface CancelledTasks {
 }
 
 const MAX_CONCURRENT_CANCELS = 64;
+const LIST_OPTIONS = ['order', 'limit', 'cursor', 'consistency'];
 
 /** The methods of `Client` for tasks. */
 export abstract class TaskClient<
@@ -290,6 +291,12 @@ export abstract class TaskClient<
   ): Promise<CancelledTasks> {
     checkOptions('cancelTasks', options, { reason: true, force: true });
     const query = { state: 'unfinished', ...requireValues('cancelTasks', filter) } as const;
+    const option = LIST_OPTIONS.find((name) => name in filter);
+    if (option !== undefined)
+      throw new QuorateError(
+        'invalidRequest',
+        `cancelTasks: ${option} is not a filter, and every task that matches would be cancelled: remove it`,
+      );
     const [pending, active] = [new Set<string>(), new Set<string>()];
     // Newest first, so that a cancel does not let the next task of an ordered group start.
     for await (const task of this.tasks({ ...query, order: 'newest', limit: 1000 }))

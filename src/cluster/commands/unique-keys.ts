@@ -88,14 +88,15 @@ export function replaceRival(
     if (replaced.status.backoffUntil > nowMs) backoffUntil = replaced.status.backoffUntil;
     replace(context, replaced, spec.id);
   }
+  const { postponedSeq } = task.status;
   if (isCoalesced && !isWorkflow && spec.own.group === '')
-    return { status: { backoffUntil, inheritsSeq: true }, queuedSeq: task.queuedSeq };
+    return { status: { backoffUntil, inheritsSeq: true, postponedSeq }, queuedSeq: task.queuedSeq };
   return backoffUntil === 0 ? null : { status: { backoffUntil } };
 }
 
 /**
- * Replaces the rival, if there is one, and adds the task. `unique.maxWait` shortens its delay, as an
- * update would.
+ * Replaces the rival, if there is one, and adds the task. `unique.maxWait` brings its due time
+ * forward, as an update would.
  */
 export function addInPlaceOf(context: ApplyContext, spec: TaskSpec, rival: Rival | null): void {
   const carried = rival && replaceRival(context, spec, rival);
@@ -110,7 +111,8 @@ export function addInPlaceOf(context: ApplyContext, spec: TaskSpec, rival: Rival
   const debouncedSince = waiting?.status.debouncedSince || (waiting?.submitted.at ?? now);
   const remainingMs = Math.max(0, debouncedSince + unique.maxWait - now);
   const original = { priority: spec.options.priority, runAt, delay };
-  addTask(context, withOptions(spec, { delay: Math.min(delay, remainingMs) }), {
+  const due = { delay: Math.min(delay, remainingMs), runAt: Math.min(runAt, now + remainingMs) };
+  addTask(context, withOptions(spec, due), {
     ...carried,
     status: { ...carried?.status, debouncedSince, original },
   });

@@ -211,7 +211,8 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
   }
   const queue = getOrCreatePriorityQueue(schedulingClass, task.options.priority);
   const { last } = queue;
-  if (last !== null && olderFirst(task, last)) {
+  // PERF: a restart loads a postponed task early. In the list, it would send all others to the heap.
+  if (task.status.postponedSeq !== 0 || (last !== null && olderFirst(task, last))) {
     task.queued = 'requeued';
     queue.requeued.push(task);
   } else {

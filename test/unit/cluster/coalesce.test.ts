@@ -1,9 +1,10 @@
 /** Unique keys where they meet retries, limits and bulk calls. */
 import t from '../../exact-tap.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import type { NodeEntry } from '../../../src/cluster/state/entries.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Unique } from '../../../src/model/model.js';
-import { changesIn, Cluster, handler, submit } from './helpers.js';
+import { changesIn, Cluster, handler, item, submit } from './helpers.js';
 
 const MODES = ['reject', 'ignore', 'replace', 'coalesce'] as const;
 const keyed = (
@@ -26,7 +27,48 @@ function withRunning(request: Partial<SpecRequest> = {}): Cluster {
   return c;
 }
 
+/** `first` has postponed itself, and waits behind `a` and `b`. */
+function withPostponed(): Cluster {
+  const c = withRunning();
+  c.apply(submit('a'), submit('b'));
+  const { status } = c.task('first');
+  const { id: nodeId, session } = [...c.state.nodes.values()][0] as NodeEntry;
+  const postpone = { delay: 0, queue: false };
+  const items = [Object.assign(item('first', status.epoch, 'released'), { postpone })];
+  c.one({ type: 'report', nodeId, session, items }, 'reported');
+  return c;
+}
+
+t.test('new input does not bring a postponed task back to the front', async (t) => {
+  const c = withPostponed();
+  c.apply(keyed('second'), submit('c'));
+  t.same(start(c), ['a', 'b', 'second', 'c']);
+});
+
+t.test('after a restart, a postponed task does not push the backlog into the heap', async (t) => {
+  const { restarted } = withPostponed();
+  restarted.restart();
+  t.same(
+    ['a', 'b'].map((id) => restarted.state.tasks.get(taskId(id))?.queued),
+    ['listed', 'listed'],
+  );
+});
+
 for (const mode of ['replace', 'coalesce'] as const) {
+  t.test(`maxWait bounds a debounce by delay or runAt, over restarts (${mode})`, async (t) => {
+    for (const option of ['delay', 'runAt']) {
+      const c = new Cluster();
+      c.register('n');
+      const unique = { key: 'k', ttl: 0, maxWait: 2500, onConflict: mode };
+      const due = () => (option === 'delay' ? { delay: 1000 } : { runAt: c.at + 1000 });
+      for (const id of 'abcd') c.wait(700).apply(submit(id, { unique, ...due() }));
+      c.wait(399).apply({ type: 'tick' });
+      t.same(start(c), [], option);
+      c.wait(1).apply({ type: 'tick' });
+      t.same(start(c), ['d'], option);
+    }
+  });
+
   t.test(`U1, ${mode}: the last input runs, in every state of the earlier task`, async (t) => {
     for (const state of ['delayed', 'due', 'assigned', 'running', 'failed', 'succeeded'] as const) {
       const c = new Cluster();

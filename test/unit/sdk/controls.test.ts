@@ -99,6 +99,30 @@ for (const group of ['', 'ann'])
     t.same(log, ['a@0', 'b@0', 'c@0', 'a@0', 'b@0']);
   });
 
+t.test('a number that is not a fraction is data, and is never changed', async (t) => {
+  const values = [0, 1, 50, -1, Number.NaN];
+  const { cluster, client } = await start(t, {
+    async count(index: number, { progress }) {
+      progress(values[index] as number);
+      await cluster.sleep('1m');
+    },
+  });
+  for (const index of values.keys()) await client.submit('count', index);
+  await cluster.advance('1s');
+  const { tasks } = await client.listTasks({ state: 'running', order: 'oldest' });
+  const none = { fraction: null, message: null };
+  t.same(
+    tasks.map(({ progress }) => progress),
+    [
+      { ...none, fraction: 0 },
+      { ...none, fraction: 1 },
+      { ...none, data: 50 },
+      { ...none, data: -1 },
+      none,
+    ],
+  );
+});
+
 t.test('a postponed group waits alone and in order, until its time or a resume', async (t) => {
   const errors = new Map<string, Error>([
     ['a1', new PostponeError('1m', { group: true })],
@@ -203,7 +227,11 @@ t.test('a cancel by filter ends what matches, and lets no task of it start', asy
   for (let n = 0; n < 70; n++) await client.submit('note', `a${n}`, { group: 'a' });
   await client.submit('note', 'b', { group: 'b' });
   await cluster.advance('15s');
-  for (const filter of [{}, { queue: 'note', group: undefined as never }])
+  for (const filter of [
+    {},
+    { queue: 'note', group: undefined as never },
+    { queue: 'note', limit: 1 },
+  ])
     await t.rejects(client.cancelTasks(filter), { code: 'invalidRequest' });
   await client.submit('note', 'c', { group: 'c', delay: '1s' });
   const result = await client.cancelTasks({ queue: 'note', group: 'a' }, { reason: 'gone' });

@@ -67,6 +67,14 @@ t.test(
   },
 );
 
+t.test('when a pause resolves, the tasks that were assigned before it have arrived', async (t) => {
+  const { cluster, worker } = await started(t);
+  const paused = worker.pause().then(() => worker.stats.running);
+  cluster.assign('n1', 'late', handler('hold'));
+  await settle();
+  t.equal(await paused, 1);
+});
+
 t.test(
   'a task that comes with the response to a report, and ends at once, is never reported as running',
   async (t) => {

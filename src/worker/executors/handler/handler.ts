@@ -309,11 +309,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #progress(value: unknown = null, message: string | null = null): void {
     if (this.#finished || this.#stopReason !== null) return;
     const text = message === null ? null : String(message).slice(0, MAX_MESSAGE_CHARS);
-    if (value === null || typeof value === 'number')
-      this.#hooks.progress(
-        Number.isFinite(value) ? Math.min(1, Math.max(0, value as number)) : null,
-        text,
-      );
+    if (typeof value === 'number' && value >= 0 && value <= 1) this.#hooks.progress(value, text);
+    // A division by a total of 0 must not fail the task.
+    else if (value === null || (typeof value === 'number' && !Number.isFinite(value)))
+      this.#hooks.progress(null, text);
     else this.#hooks.progress(null, text, toProgressData(value, this.#resources.secrets));
   }
 

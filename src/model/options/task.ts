@@ -100,7 +100,7 @@ export const getDefaultMaxDelay = (delay: number): number =>
 
 const VOLUME = object({
   name: option(text({ pattern: VOLUME_NAME_PATTERN }), { description: 'The name of the volume' }),
-  target: option(text({ pattern: '^/[^\\x00]+$', maxLength: 4096 }), {
+  target: option(nullable(text({ pattern: '^/[^\\x00]+$', maxLength: 4096 })), {
     default: null,
     description: 'Its path in a container. A program finds it in QUORATE_VOLUME_NAME instead',
   }),

@@ -135,8 +135,7 @@ export class Volumes {
       else {
         const onWaiting = hooks.onWaiting ?? ((reason) => hooks.progress(null, reason));
         await this.#writers.acquire(writer, signal, onWaiting);
-        const variables = written.map(({ name }) => `${toVolumeVariable(name)}=`);
-        await this.#waitForOrphans(variables, signal, onWaiting);
+        await this.#waitForOrphans(written, signal, onWaiting);
         volumes = await this.#prepare(assignment);
       }
       const reason = signal.reason as StopReason;
@@ -166,12 +165,14 @@ export class Volumes {
 
   /** The programs of a killed worker run for some more seconds. */
   async #waitForOrphans(
-    prefixes: readonly string[],
+    written: readonly VolumeRef[],
     signal: AbortSignal,
     onWaiting: (reason: string) => void,
   ): Promise<void> {
-    if (this.#lock === null || prefixes.length === 0) return;
-    const isOwn = (variable: string) => prefixes.some((prefix) => variable.startsWith(prefix));
+    if (this.#lock === null || written.length === 0) return;
+    // A supervisor's name is split at spaces, also within a path.
+    const own = written.map((each) => `${toVolumeVariable(each.name)}=${this.#store?.find(each)}`);
+    const isOwn = (variable: string) => own.some((each) => each.split(' ')[0] === variable);
     while (!signal.aborted && findOrphanedVariables().some(isOwn)) {
       onWaiting('it waits for a program of a killed worker, which has its volume');
       await pause(this.#options.clock, ORPHAN_POLL_MS, signal);

@@ -175,9 +175,11 @@ t.test('each route that changes something is recorded with its caller', async (t
     const code = await sim.codeOf(sim.call(leader, route, input, { caller: boss }));
     if (!route.endsWith('Manager') && route !== 'transferLeadership') t.equal(code, 'ok', route);
     const { events } = await sim.wait(
-      sim.call(leader, 'listAuditEvents', { query: { actor: 'boss', limit: 1 } }, { caller: boss }),
+      sim.call(leader, 'listAuditEvents', { query: { actor: 'boss', limit: 2 } }, { caller: boss }),
     );
-    t.equal(events.map(({ action, type, id }) => `${action} ${type} ${id}`)[0], reported, route);
+    // A change of a volume is followed by one of its node.
+    const own = events.filter(({ kind }) => kind !== 'node' || !route.endsWith('Volume'));
+    t.equal(own.map(({ action, type, id }) => `${action} ${type} ${id}`)[0], reported, route);
   }
   const { events } = await sim.wait(
     sim.call(leader, 'listAuditEvents', { query: { of: 'users' } }, { caller: boss }),
@@ -188,7 +190,7 @@ t.test('each route that changes something is recorded with its caller', async (t
       `${action} ${type} is a valid filter`,
     );
   t.equal(
-    events.length,
+    events.filter(({ kind, action }) => kind !== 'node' || !action.endsWith('Volume')).length,
     Object.keys(steps).length - 2,
     'everything except submits is in the event log by people',
   );

@@ -61,9 +61,9 @@ function validateVolumes({ run, volumes = [] }: TaskRequest): Problem | null {
   const taken = new Set(run.type === 'container' ? run.mounts?.map(({ target }) => target) : []);
   for (const [index, { name, target }] of volumes.entries()) {
     const invalid = (reason: string) => ({ path: ['volumes', `${index}`], reason });
-    if (run.type === 'container' && target === undefined)
+    if (run.type === 'container' && target == null)
       return invalid('a container needs a target for it, such as /data');
-    for (const key of [toVolumeVariable(name), ...(target === undefined ? [] : [target])]) {
+    for (const key of [toVolumeVariable(name), target ?? name]) {
       if (taken.has(key)) return invalid(`another volume or mount has ${key} too: change one`);
       taken.add(key);
     }

@@ -43,6 +43,55 @@ t.test('the steps of a chain keep their place before a younger backlog', async (
   t.equal(last.attempts[0]?.assignedAt, before.finishedAt);
 });
 
+/** A graph in the shape of a Montage mosaic: three bands of four images, in 58 steps. */
+function buildMontage() {
+  const steps: { id: string; ms: number; dependsOn: string[] }[] = [];
+  const add = (kind: string, ms: number, dependsOn: string[]): string => {
+    const id = `${kind}${steps.length}`;
+    steps.push({ id, ms: ms + 7 * steps.length, dependsOn });
+    return id;
+  };
+  const mosaics = [0, 1, 2].map(() => {
+    const images = [0, 1, 2, 3].map(() => add('project', 12_000, []));
+    const fits = images.flatMap((a, i) => images.slice(0, i).map((b) => add('fit', 1000, [a, b])));
+    const model = add('model', 2000, [add('concat', 1000, fits)]);
+    const corrected = images.map((image) => add('background', 1000, [image, model]));
+    const mosaic = add('add', 1000, [add('table', 500, corrected), ...corrected]);
+    add('view', 1000, [mosaic]);
+    return mosaic;
+  });
+  add('view', 1000, mosaics);
+  return steps;
+}
+
+t.test('a younger backlog gets only the slots that a Montage graph cannot use', async (t) => {
+  const steps = buildMontage();
+  const tasks = steps.map(({ id, ms, dependsOn }) => ({ ...task(id, { dependsOn }, { ms }), id }));
+  // Alone it takes 60 s and 23 s. The backlog keeps the slots that it gets while the graph is narrow.
+  for (const [slots, withinMs] of [
+    [4, 69_000],
+    [16, 31_000],
+  ] as const) {
+    const { cluster, client, starts, submitBacklog } = await start(t, slots);
+    await client.submitWorkflow({ id: 'montage', tasks });
+    await submitBacklog();
+    await cluster.advance(withinMs);
+    t.equal((await client.getTask('montage')).state, 'succeeded', `${slots} slots`);
+    const startOf = new Map(starts);
+    const overtaken = steps.filter(({ id, dependsOn }) => {
+      const inputs = steps.filter((each) => dependsOn.includes(each.id));
+      // Starts are rounded down to seconds.
+      const ends = inputs.map((each) => (startOf.get(each.id) as number) + 1 + each.ms / 1000);
+      const before = starts.slice(
+        0,
+        starts.findIndex(([name]) => name === id),
+      );
+      return before.some(([name, second]) => name === 'backlog' && second >= Math.max(0, ...ends));
+    });
+    t.strictSame(overtaken, [], `${slots} slots`);
+  }
+});
+
 t.test('whatever releases a task, its priority counts for the freed slot', async (t) => {
   const urgent = (more: Partial<TaskRequest>) => task('urgent', { priority: 1000, ...more });
   const first = (more: Partial<TaskRequest> = {}, input = {}) =>

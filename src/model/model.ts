@@ -526,6 +526,8 @@ export interface FailureStreak {
   firstEpoch: Epoch;
   readonly firstFailedAt: ClusterTime;
   lastFailedAt: ClusterTime;
+  /** The cluster's epoch at `lastFailedAt`. */
+  lastEpoch: number;
   /** How long the last failed attempt took. */
   failedAfterMs: number;
   /** How many different tasks failed. */

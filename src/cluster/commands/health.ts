@@ -12,9 +12,9 @@ import {
   hasFailedIn,
   isDegraded,
   isSuspect,
-  MAX_PROBE_DELAY_MS,
-  STREAK_TTL_MS,
+  LONG_DELAY_MS,
   streakDueAt,
+  streakEndsAt,
 } from '../state/health.js';
 import { goodWorkBytes, STREAK_BYTES } from '../state/sizes.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
@@ -32,15 +32,15 @@ const TRIP_TASKS = 3;
 /** Three failures in a row are often chance, so they cost next to nothing. */
 const MIN_DELAY_MS = 2;
 /**
- * Up to these delays each failure makes it four times as long, and then twice. A task with several
- * attempts is a cheap probe, which lets a node recover sooner.
+ * Each failure doubles the delay, or quadruples it below these and above LONG_DELAY_MS. A task with
+ * several attempts is a cheap probe, which lets a node recover sooner.
  */
 const FAST_GROWTH_MS = { oneAttempt: 2000, several: 128 };
 /** The longest delay while most nodes fail, so that the end of an outage is noticed. */
 const SHARED_DELAY_MS = 2000;
-/** The longest delay once the node's failures are under one in CHEAP_STARTS of all starts. */
-const CHEAP_DELAY_MS = 60_000;
-const CHEAP_STARTS = 40;
+/** The delay grows to the time in which the cluster starts this many tasks, or to BUSY_DELAY_MS. */
+const STARTS_PER_PROBE = 60;
+const BUSY_DELAY_MS = 60_000;
 /** Work goes well on a node if an attempt outlasts a failed one that began this much later. */
 const OUTLASTS_MS = 1000;
 const MIN_CONFIRMED = 3;
@@ -90,9 +90,7 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
       task.status.attempt < attemptLimit(task) || !isSuspect(findStreak(node, ALL_WORK));
     setGoodWork(context, node, keepsOthers ? node.goodWork.filter((each) => each !== work) : []);
   }
-  const isOver = (streak: FailureStreak): boolean =>
-    state.nowMs - streak.lastFailedAt >= STREAK_TTL_MS;
-  endStreaks(context, node, ...node.streaks.filter(isOver));
+  endStreaks(context, node, ...node.streaks.filter((each) => streakEndsAt(each) <= state.nowMs));
   const all = findStreak(node, ALL_WORK);
   if (all !== undefined && (findStreak(node, work)?.lastFailedAt ?? -1) < all.firstFailedAt)
     all.kinds++;
@@ -119,20 +117,22 @@ export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEn
         each.status.stuckAt === 0 &&
         findTripped(node, each).includes(streak),
     );
-    awaitProbe(context, node, streak, isPromising ? streak.delayMs >> 2 : streak.delayMs);
+    awaitProbe(context, node, streak, streak.delayMs / (isPromising ? 4 : 1));
   }
 }
 
 /** Allows the probes that are due, and ends expired streaks. */
 export function advanceStreaks(context: ApplyContext, node: NodeEntry): void {
-  const { nowMs } = context.state;
+  const { nowMs, counts } = context.state;
   for (const streak of node.streaks) {
     if (streakDueAt(streak) > nowMs) continue;
+    // If the waiting tasks avoid the node, a time without failures says nothing about it.
+    if (streakEndsAt(streak) <= nowMs && node.assigned.size === 0 && counts.pending > 0)
+      awaitProbe(context, node, streak, streak.delayMs);
     const passed = getAllProbeWaits(streak).filter((ms) => streak.lastProbeAt + ms <= nowMs);
     streak.waitedMs = Math.max(0, ...passed);
-    if (nowMs - streak.lastFailedAt >= STREAK_TTL_MS) endStreaks(context, node, streak);
-    notifyScheduler(context, node);
-    save(context, node);
+    if (streakEndsAt(streak) <= nowMs) endStreaks(context, node, streak);
+    saveAndNotify(context, node);
   }
 }
 
@@ -143,11 +143,8 @@ export function endStreaks(
 ): void {
   if (ended.length === 0) return;
   const wasSuspect = node.streaks.some(isSuspect);
-  save(
-    context,
-    node,
-    node.streaks.filter((streak) => !ended.includes(streak)),
-  );
+  const remaining = node.streaks.filter((streak) => !ended.includes(streak));
+  save(context, node, remaining);
   if (wasSuspect) rankAgain(context, node);
   else context.state.queues.observer?.exclusionsChanged();
   if (ended.some(isDegraded)) context.state.recorder.recordNode(node);
@@ -163,14 +160,17 @@ function extendStreak(
   const { epoch } = task.status;
   if (epoch !== streak.firstEpoch && !hasFailedIn(streak, task, node)) streak.tasks++;
   if (epoch < streak.firstEpoch) streak.firstEpoch = epoch;
+  const msPerStart = (state.nowMs - streak.lastFailedAt) / (state.epoch - streak.lastEpoch || 1);
   streak.lastFailedAt = state.nowMs;
+  streak.lastEpoch = state.epoch;
   streak.failedAfterMs = state.nowMs - assignedAt(task);
   if (streak.roundEpoch > 0 && epoch > streak.roundEpoch) {
     streak.roundEpoch = 0;
     streak.rounds++;
   }
   const fastMs = FAST_GROWTH_MS[task.options.maxAttempts === 1 ? 'oneAttempt' : 'several'];
-  const delayMs = Math.max(2 * streak.delayMs, Math.min(4 * streak.delayMs, fastMs));
+  const growth = streak.delayMs < LONG_DELAY_MS ? 2 : 4;
+  const delayMs = Math.max(growth * streak.delayMs, Math.min(4 * streak.delayMs, fastMs));
   if (!isSuspect(streak)) {
     // One kind of work alone never trips the breaker for all.
     if (streak.tasks >= TRIP_TASKS && (streak.work !== ALL_WORK || streak.kinds > 1)) {
@@ -188,8 +188,8 @@ function extendStreak(
       state.recorder.recordNode(node);
     }
     const isShared = !isDegraded(streak) && failsOnMostNodes(state, task);
-    const isCheap = state.epoch - streak.firstEpoch >= CHEAP_STARTS * streak.tasks;
-    const maxDelayMs = isShared ? SHARED_DELAY_MS : isCheap ? CHEAP_DELAY_MS : MAX_PROBE_DELAY_MS;
+    const pacedMs = Math.max(BUSY_DELAY_MS, STARTS_PER_PROBE * msPerStart);
+    const maxDelayMs = isShared ? SHARED_DELAY_MS : pacedMs;
     awaitProbe(context, node, streak, Math.min(delayMs, maxDelayMs));
   }
   save(context, node);
@@ -278,6 +278,7 @@ function addStreak(
     firstEpoch: task.status.epoch,
     firstFailedAt: state.nowMs,
     lastFailedAt: state.nowMs,
+    lastEpoch: state.epoch,
     failedAfterMs: 0,
     tasks: 1,
     kinds: 1,
@@ -300,11 +301,10 @@ function awaitProbe(
   streak: FailureStreak,
   delayMs: number,
 ): void {
-  streak.delayMs = Math.max(MIN_DELAY_MS, delayMs);
+  streak.delayMs = Math.max(MIN_DELAY_MS, Math.floor(delayMs));
   streak.waitedMs = 0;
   streak.lastProbeAt = context.state.nowMs;
-  notifyScheduler(context, node);
-  save(context, node);
+  saveAndNotify(context, node);
 }
 
 /** Marks the node for writing and updates the health index. Unlike markNode, records no event. */
@@ -318,10 +318,11 @@ function save({ state }: ApplyContext, node: NodeEntry, streaks = node.streaks):
 /** Called when the node has become better or worse than others for some work. */
 function rankAgain(context: ApplyContext, node: NodeEntry): void {
   regroupCandidate(context.state, node);
-  notifyScheduler(context, node);
+  saveAndNotify(context, node);
 }
 
-function notifyScheduler(context: ApplyContext, node: NodeEntry): void {
+function saveAndNotify(context: ApplyContext, node: NodeEntry): void {
+  save(context, node);
   node.revision = context.index;
   context.state.queues.observer?.nodeChanged(node);
   context.placeable = true;

@@ -61,17 +61,17 @@ const isAtLastAttempt = (task: Task | TaskSpec): task is Task =>
   'status' in task && task.status.attempt + 1 >= attemptLimit(task);
 
 /**
- * Whether the task waits for a healthy node, however busy that is, because it has failed here and
- * nothing has succeeded since. A single failure may be chance, unless the breaker has tripped.
+ * Whether a task that has failed waits for a healthy node, however busy that is: this node's breaker
+ * has tripped, or the task has failed twice, also here, and nothing has succeeded here since.
  */
 function keepsLastAttempt(state: ClusterState, task: Task, node: NodeEntry): boolean {
   const hasFailedOn = (each: NodeEntry): boolean =>
     findStreaks(each, task).some((streak) => hasFailedIn(streak, task, each));
   const isHealthy = (each: NodeEntry): boolean =>
     getPenalty(task, each) === 0 && !hasFailedOn(each) && couldRun(state, each, task);
+  const failures = task.status.attempts.filter(isFailure).length;
   return (
-    hasFailedOn(node) &&
-    (task.status.attempts.filter(isFailure).length > 1 || findTripped(node, task).length > 0) &&
+    (findTripped(node, task).length > 0 ? failures > 0 : failures > 1 && hasFailedOn(node)) &&
     !failsOnMostNodes(state, task) &&
     getCandidates(state, task).some((nodes) => some(nodes, isHealthy))
   );
@@ -96,13 +96,11 @@ function getProbeWait(
  * Whether the node is closed to all such tasks, however much CPU and memory they ask for, until its
  * next probe. That lets the scheduler park them all at once.
  */
-export const awaitsProbe = (state: ClusterState, task: Requirements, node: NodeEntry): boolean =>
-  findTripped(node, task).some(({ waitedMs }) => waitedMs === 0) &&
-  isProbe(
-    state,
-    withResources(task, { ...node.capacity, slots: task.options.resources.slots }),
-    node,
-  );
+export function awaitsProbe(state: ClusterState, task: Requirements, node: NodeEntry): boolean {
+  if (!findTripped(node, task).some(({ waitedMs }) => waitedMs === 0)) return false;
+  const resources = { ...node.capacity, slots: task.options.resources.slots };
+  return isProbe(state, withResources(task, resources), node);
+}
 
 /** Whether the task tests a node that keeps failing, although a better one could run it. */
 export const isProbe = (state: ClusterState, task: AnyTask, node: NodeEntry): boolean =>

@@ -9,9 +9,8 @@ export const ALL_WORK = 'all work';
 const MAX_COMPARED_SUSPECTS = 16;
 const MAX_SPARE_WAIT_MS = 30_000;
 const MIN_LAST_WAIT_MS = 60_000;
-export const MAX_PROBE_DELAY_MS = 900_000;
-/** A streak ends after this long without a failure. */
-export const STREAK_TTL_MS = 3_600_000;
+export const LONG_DELAY_MS = 900_000;
+const NO_STREAKS: readonly FailureStreak[] = [];
 
 /** The kind of work that a streak is about, such as `handler resize with gpu`. */
 export function describeWork(requirements: Requirements): string {
@@ -23,8 +22,6 @@ export function describeWork(requirements: Requirements): string {
       : `${run.type === 'exec' ? 'programs' : 'containers'} of queue ${queueOf(requirements)}`;
   return devices === NO_DEVICES ? work : [work, ...Object.keys(devices).slice(0, 1)].join(' with ');
 }
-
-const NO_STREAKS: readonly FailureStreak[] = [];
 
 export const findStreak = ({ streaks }: NodeEntry, work: string): FailureStreak | undefined =>
   streaks.find((streak) => streak.work === work);
@@ -65,7 +62,7 @@ const PROBE_WAITS = {
   spareAttempts: (delayMs: number) => Math.min(delayMs, MAX_SPARE_WAIT_MS),
   singleAttempt: (delayMs: number) => delayMs,
   lastAttempt: (delayMs: number) =>
-    Math.min(Math.max(8 * delayMs, MIN_LAST_WAIT_MS), MAX_PROBE_DELAY_MS),
+    Math.max(Math.min(8 * delayMs, LONG_DELAY_MS), MIN_LAST_WAIT_MS, delayMs),
 };
 type ProbeCost = keyof typeof PROBE_WAITS;
 
@@ -77,7 +74,7 @@ type ProbeCost = keyof typeof PROBE_WAITS;
 export function getProbeWaits({ delayMs, kinds }: FailureStreak, cost: ProbeCost): number[] {
   const getWait = PROBE_WAITS[cost];
   const untriedMs = getWait(Math.min(delayMs, 2 ** kinds));
-  const all = [getWait(delayMs), (7 * untriedMs) >> 3, (6 * untriedMs) >> 3];
+  const all = [getWait(delayMs), Math.floor(0.875 * untriedMs), Math.floor(0.75 * untriedMs)];
   return kinds > 1 ? all : all.fill(getWait(delayMs));
 }
 
@@ -85,11 +82,15 @@ export function getProbeWaits({ delayMs, kinds }: FailureStreak, cost: ProbeCost
 export const getAllProbeWaits = (streak: FailureStreak): number[] =>
   (Object.keys(PROBE_WAITS) as ProbeCost[]).flatMap((cost) => getProbeWaits(streak, cost));
 
+/** A streak ends after an hour without a failure or probe, or after four delays if that is longer. */
+export const streakEndsAt = ({ lastFailedAt, lastProbeAt, delayMs }: FailureStreak): ClusterTime =>
+  Math.max(lastFailedAt, lastProbeAt) + 4 * Math.max(LONG_DELAY_MS, delayMs);
+
 /** When time alone changes the streak next. */
 export function streakDueAt(streak: FailureStreak): ClusterTime {
   if (!isSuspect(streak)) return Number.POSITIVE_INFINITY;
   const waitMs = Math.min(...getAllProbeWaits(streak).filter((ms) => ms > streak.waitedMs));
-  return Math.min(streak.lastProbeAt + waitMs, streak.lastFailedAt + STREAK_TTL_MS);
+  return Math.min(streak.lastProbeAt + waitMs, streakEndsAt(streak));
 }
 
 /** The ready nodes that are suitable for some tasks, grouped by their health and variant. */
@@ -128,10 +129,8 @@ export class NodeHealth {
     }
     for (const streak of node.streaks) {
       if (!isSuspect(streak)) continue;
-      this.suspects.set(
-        streak.work,
-        (this.suspects.get(streak.work) ?? new Map()).set(node, streak),
-      );
+      const nodes = this.suspects.get(streak.work) ?? new Map();
+      this.suspects.set(streak.work, nodes.set(node, streak));
       this.dueAt = Math.min(this.dueAt, streakDueAt(streak));
     }
     if (node.drainDeadline > 0) this.dueAt = Math.min(this.dueAt, node.drainDeadline);

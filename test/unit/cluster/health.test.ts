@@ -275,6 +275,44 @@ t.test('a broken node fails few tasks that have only one attempt', async (t) => 
   }
 });
 
+t.test('a broken node fails few tasks, however long they run', async (t) => {
+  for (const [count, slots, runMs, most] of [
+    [300, 1, 600_000, 30],
+    [300, 4, 600_000, 30],
+    [300, 1, 86_400_000, 30],
+    [3000, 1, 3_600_000, 90],
+  ] as const) {
+    const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs });
+    fleet.fate = (node) => failIf(node === 'n0');
+    fleet.submit(count, { maxAttempts: 1 }).run(10 * runMs);
+    const { failed, succeeded } = fleet.restart().run(1e11).state.counts;
+    const name = `${slots} slots, ${runMs} ms: ${failed} of ${count} fail`;
+    t.ok(failed <= most && failed + succeeded === count, name);
+  }
+});
+
+t.test('a repaired node is back within a minute, or about 60 starts elsewhere', async (t) => {
+  for (const runMs of [10_000, 600_000, 86_400_000]) {
+    const fleet = Object.assign(new Fleet(4, undefined, 4), { runMs });
+    fleet.fate = (node) => failIf(node === 'n0');
+    fleet.submit(450, { maxAttempts: 1 }).run(20 * runMs);
+    fleet.fate = () => 'ok';
+    // 60 starts take five run times, and the probe takes one.
+    t.strictSame(fleet.run(7 * runMs + 1).loads(), [4, 4, 4, 4], `${runMs} ms`);
+  }
+});
+
+t.test('two broken nodes of four fail no task for good', async (t) => {
+  // For over an hour, only last attempts wait, and the broken nodes get nothing to fail.
+  const fleet = Object.assign(new Fleet(4, undefined, 2), { runMs: 600_000, failMs: 1000 });
+  fleet.fate = (node) => failIf(node === 'n0' || node === 'n1');
+  fleet.submit(60, (i) => run(`h${i % 3}`));
+  t.equal(fleet.run(1e9).state.counts.succeeded, 60);
+  fleet.at += 864_000_000;
+  fleet.apply();
+  t.strictSame(describeTrouble(fleet.state), [], 'the streaks end once no task waits');
+});
+
 t.test('a broken node fails no task for good, however many handlers there are', async (t) => {
   for (const runMs of isQuick ? [20_000] : [100, 20_000, 600_000])
     for (const count of [60, 300]) {

@@ -7,7 +7,9 @@ import type { ClusterTime } from '../time.js';
 /** For one task. They are stored in its record, which every change writes again. */
 export const MAX_CHECKPOINTS = 1000;
 export const MAX_CHECKPOINT_BYTES = 1 << 20;
-export const CHECKPOINT_LIMITS = `a task has at most ${MAX_CHECKPOINTS} checkpoints, with ${MAX_CHECKPOINT_BYTES} bytes together`;
+/** Bounds what one reader of a task's checkpoints expands. */
+export const MAX_EXPANDED_BYTES = 4 << 20;
+export const CHECKPOINT_LIMITS = `a task has at most ${MAX_CHECKPOINTS} checkpoints, with ${MAX_CHECKPOINT_BYTES} bytes together, and ${MAX_EXPANDED_BYTES} before compression`;
 export const MAX_CHECKPOINT_NAME_CHARS = 128;
 /** For one suspension. */
 export const MAX_CHILDREN = 10_000;

@@ -4,6 +4,7 @@ import {
   findCheckpoint,
   MAX_CHECKPOINT_BYTES,
   MAX_CHECKPOINTS,
+  MAX_EXPANDED_BYTES,
 } from '../../../model/steps/checkpoints.js';
 import type { CheckpointRefusal, CommandOf, Outcome } from '../../../model/command.js';
 import { findTask } from '../../queries/views.js';
@@ -11,6 +12,9 @@ import { changeTask } from '../../state/change-task.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { mayOverdraw } from '../../state/usage.js';
 import { resume } from '../tasks.js';
+
+const expandedBytes = ({ payload, bytes }: Checkpoint): number =>
+  typeof payload === 'object' ? payload.length : bytes;
 
 /** Adds a checkpoint, or replaces the one at `index`. Returns why it does not fit, or null. */
 export function putCheckpoint(
@@ -27,6 +31,8 @@ export function putCheckpoint(
   const checkpoints = index < 0 ? [...before, added] : before.with(index, added);
   const total = checkpoints.reduce((sum, each) => sum + each.bytes, 0);
   if (checkpoints.length > MAX_CHECKPOINTS || total > MAX_CHECKPOINT_BYTES) return 'tooLarge';
+  const expanded = checkpoints.reduce((sum, each) => sum + expandedBytes(each), 0);
+  if (expanded > MAX_EXPANDED_BYTES) return 'tooLarge';
   if (!mayOverdraw(state, bytes - (before[index]?.bytes ?? 0))) return 'stateFull';
   changeTask(context, task, { checkpoints });
   return null;

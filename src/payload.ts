@@ -69,6 +69,12 @@ export const acceptValue = (
 ): SerializedValue =>
   typeof payload === 'object' ? payload : encodeText(payload ?? stringifyJson(plain ?? null));
 
+/** Equal for all forms of the same text or bytes. It trusts the declared hash. */
+export const identify = (payload: SerializedValue): string =>
+  typeof payload === 'string'
+    ? `json ${hash(Buffer.from(payload))}`
+    : `${payload.type} ${payload.sha256}`;
+
 /** The size without base64, and with compression. */
 export const receivedBytes = (payload: SerializedValue): number =>
   typeof payload === 'string'

@@ -191,6 +191,52 @@ t.test('a repeated submit is compared by value, whatever its sender declares', a
   t.equal((await curl('/tasks', { id: 'j', run: runOf({ input: other }) })).code, 'taskConflict');
 });
 
+t.test('a short input of an array or workflow is the same in every form', async (t) => {
+  const forms = [describe('[1]'), describe('[1]', { encoding: 'identity' }), '[1]', '[2]'];
+  const requests = (payload: SerializedValue): [string, object][] => [
+    ['/tasks', { id: 'short-each', run: runOf({}), array: { payloads: [payload] } }],
+    ['/tasks', { id: 'short-all', run: runOf({ payload }), array: { from: 1, to: 2 } }],
+    ['/workflows', { id: 'short-flow', tasks: [{ id: 'a', run: runOf({ payload }) }] }],
+  ];
+  const seen = [];
+  for (const request of forms.flatMap(requests)) {
+    const response = await curl(...request);
+    seen.push(response.code ?? response.existing);
+  }
+  t.strictSame(
+    seen,
+    [false, true, true, 'taskConflict'].flatMap((outcome) => [outcome, outcome, outcome]),
+  );
+});
+
+t.test('the checkpoints of a task expand to a bounded size', async (t) => {
+  await curl('/tasks', { id: 'signalled', run: runOf({}, 'nobody') });
+  const value = 'x'.repeat(1e6);
+  const payload = encodeValue(value);
+  const codes = [];
+  for (const name of 'abcde')
+    codes.push((await curl('/tasks/signalled/signal', { name, payload })).detail ?? null);
+  t.strictSame(codes.slice(0, 4), [null, null, null, null]);
+  t.match(codes[4], /4194304 before compression/);
+  const { checkpoints } = await curl('/tasks/signalled/checkpoints');
+  t.strictSame(
+    checkpoints.map((each: { value: unknown }) => each.value === value),
+    [true, true, true, true],
+  );
+});
+
+t.test('the diff of a new schedule shows an input that cannot be read as null', async (t) => {
+  const payloads = ['1', '['.repeat(100_000) + ']'.repeat(100_000), '1,"id":"x"'];
+  const schedules = { deep: { every: '1h', task: { run: runOf({}), array: { payloads } } } };
+  const { code, changes } = await curl('/apply?dryRun=true', { schedules });
+  t.equal(code, undefined);
+  t.strictSame(changes?.[0].fields.at(-1), {
+    field: 'task.array.inputs',
+    before: null,
+    after: [1, null, null],
+  });
+});
+
 t.test('a batch compares values until its budget is spent, and then headers', async (t) => {
   const text = 'x'.repeat(1e6);
   const task = (payload: unknown) => ({ id: 'budget', run: runOf({ payload }, 'nobody') });

@@ -52,7 +52,7 @@ import { describeRejection } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
 import type { PayloadHeader } from '../../../../model/payload.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
-import { findHolders, inputOf, isBytes } from '../../../../payload.js';
+import { decodeToJson, findHolders, isBytes } from '../../../../payload.js';
 import { ExpansionBudget } from '../../../shared/page-size.js';
 import { volumesOf } from '../../../../model/volumes/volume.js';
 import { findVolumeObstacle } from '../../../../cluster/queries/volumes.js';
@@ -234,9 +234,12 @@ async function planSchedule(
 /** A copy of a new task, with the inputs of an array under the name that they have in a file. */
 function toRequestFields({ run, array, ...options }: Pick<TaskRequest, 'run' | 'array'>): object {
   const { payloads, ...range } = array ?? {};
-  const inputs = payloads?.map((payload) =>
-    typeof payload === 'string' ? inputOf({ payload }) : toHeader(payload),
-  );
+  const inputs = payloads?.map((payload) => {
+    if (typeof payload === 'object') return toHeader(payload);
+    const holder = { payload, value: null };
+    decodeToJson(holder);
+    return holder.value;
+  });
   return { ...options, run: { ...run }, array: inputs ? { ...range, inputs } : array };
 }
 

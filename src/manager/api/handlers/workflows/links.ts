@@ -29,7 +29,7 @@ import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { toCanonicalJson } from '../../../../cluster/state/logical.js';
 import type { FieldPath, FieldProblem } from '../../../../protocol/errors.js';
-import { acceptValue } from '../../../../payload.js';
+import { acceptValue, identify } from '../../../../payload.js';
 
 /** `dependsOn` and `array` of a request. */
 
@@ -207,11 +207,9 @@ export function toWorkflowTask(
   });
 }
 
-/** Inputs count by their text or its hash, however they were sent. */
+/** Inputs count by the hash of their text, however they were sent. */
 function toComparable(request: TaskRequest): unknown {
   const { headers: _, run, array, ...options } = request;
-  const identify = (value: SerializedValue) =>
-    typeof value === 'string' ? value : [value.type, value.sha256];
   return [
     options,
     run.type === 'handler' ? [run.name, identify(acceptValue(run.payload, run.input))] : run,

@@ -53,6 +53,8 @@ t.test(
         scaleService: { replicas: 1 },
         restartService: {},
         rollbackService: {},
+        createVolume: { nodeId: 'n' },
+        moveVolume: { nodeId: 'n' },
         upsertQueue: { concurrency: 2 },
         updateQueue: { concurrency: null },
         registerNode: {

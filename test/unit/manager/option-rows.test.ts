@@ -221,7 +221,9 @@ t.test('the options of a service', async (t) => {
     const { input, shown } = sampleOf(flag);
     const given: ServiceDefinition = nest(flag.path, input);
     const healthCheck = { http: '/', ...given.healthCheck };
-    const definition = { command: ['true'], ports: ['http'], ...given, healthCheck };
+    const command = ['true'];
+    const beforeRollout = { command, ...given.beforeRollout };
+    const definition = { command, ports: ['http'], ...given, healthCheck, beforeRollout };
     t.ok(matches(ServiceDefinitionSchema, definition), flag.name);
     const stored = toDefinition(parseService(replica, 'web', definition, null));
     t.same(valueAt(stored, flag.path), shown, flag.name);

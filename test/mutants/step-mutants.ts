@@ -28,6 +28,14 @@ export const STEPS: readonly Mutant[] = [
     'src/cluster/commands/checkpoints/suspend.ts',
     'findEnd(context, task, checkpoint) !== null',
     'findEnd(context, task, checkpoint) === undefined',
+    unit('a signal that comes while a step runs'),
+  ),
+  mutant(
+    'parent-not-resumed',
+    'a parent stays suspended after its children have ended',
+    'src/cluster/commands/tasks.ts',
+    'resume(context, owner, index);',
+    'resume(context, owner, index + 1);',
     SIMULATION,
   ),
 ];

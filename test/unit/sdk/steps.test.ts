@@ -170,6 +170,17 @@ t.test('an early signal is kept, the first counts, and a late one changes no pat
   await t.rejects(client.signal('nobody', 'a'), { code: 'taskNotFound' });
 });
 
+t.test('a signal that comes while a step runs ends the wait after it', async (t) => {
+  const { client, submit, outcomeOf } = await start(t, {
+    async ask(_, { step, waitForSignal, taskId }): Promise<unknown> {
+      await step('ask', () => client.signal(taskId, 'answer', 'quick'));
+      return waitForSignal('answer');
+    },
+  });
+  await submit('ask');
+  t.equal(await outcomeOf('ask'), 'quick');
+});
+
 t.test('a failed step runs again, unless the handler has caught it and gone on', async (t) => {
   const log: string[] = [];
   const { submit, outcomeOf } = await start(t, {

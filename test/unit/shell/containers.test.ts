@@ -95,8 +95,8 @@ t.test("a container's access to the host is checked against the worker's rules",
   };
   const nothing: ContainerPolicy = { mounts: [], users: [], networks: [] };
   const mount = (source: string) => run({ mounts: [{ source, target: '/x', readOnly: false }] });
-  const code = (what: ContainerRun, rules: ContainerPolicy): Promise<string> =>
-    applyPolicy(what, rules).then(
+  const code = (what: ContainerRun, rules: ContainerPolicy, hasFiles = false): Promise<string> =>
+    applyPolicy(what, rules, hasFiles).then(
       () => 'allowed',
       (error: { readonly code: string }) => error.code,
     );
@@ -106,6 +106,15 @@ t.test("a container's access to the host is checked against the worker's rules",
     'a task without a user gets the first allowed one',
   );
   t.equal((await applyPolicy(run({}), nothing)).user, null);
+  t.same(
+    await Promise.all([
+      code(mount(data), strict, true),
+      code(mount(data), { ...strict, users: [] }, true),
+      code(run({ mounts: [{ source: data, target: '/x', readOnly: true }] }), strict, true),
+    ]),
+    ['mountNotAllowed', 'allowed', 'allowed'],
+    'files do not let a task write to a mount as root',
+  );
   t.equal(
     (await applyPolicy(mount(join(data, 'way-in')), strict)).mounts?.[0]?.source,
     join(data, 'in'),

@@ -339,10 +339,10 @@ export class ContainerAttempt implements RunningAttempt {
 
   /** Returns the id of the container, or null if the attempt was stopped meanwhile. */
   async #create(): Promise<string | null> {
-    const { docker, policy, clock } = this.#context;
+    const { docker, policy, clock, files } = this.#context;
     const { signal } = this.#preparing;
     while (!signal.aborted) {
-      const run = await applyPolicy(this.#run, policy);
+      const run = await applyPolicy(this.#run, policy, files.length > 0);
       if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
       const writes = await identifyMounts([
         ...getWritableMounts({ ...this.#assignment, run }),

@@ -1,7 +1,7 @@
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { ContainerRun } from '../../../model/model.js';
-import { mapRunTexts } from '../../../model/parameters.js';
+import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/parameters.js';
 import { isAdoptable } from '../../../model/service.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
@@ -313,11 +313,13 @@ export class ContainerExecutor implements Executor {
         files.set(target, content);
         if (secret !== undefined) secrets[secret] ??= content.trimEnd();
       }
+      // The references in its variables were filled in already, and a restart must not do it again.
+      const escaped = mapRunTexts({ env }, (text) => text.replace(SERVICE_REFERENCE, '$$$&'));
       this.#recoveredIds.set(assignment.epoch, Id);
       return {
         assignment: {
           ...assignment,
-          run: { ...run, env },
+          run: { ...run, env: config === undefined ? env : escaped.env },
           ...(instance && { instance: { ...instance, imageDigest } }),
         },
         ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000),

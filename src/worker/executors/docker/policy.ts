@@ -25,6 +25,7 @@ export class PolicyError extends Error {
 export async function applyPolicy(
   run: ContainerRun,
   policy: ContainerPolicy,
+  hasFiles = false,
 ): Promise<ContainerRun> {
   const { mounts = [], user = null, network = null } = run;
   if (
@@ -41,6 +42,12 @@ export async function applyPolicy(
     throw new PolicyError(
       'userNotAllowed',
       `user ${user} is not allowed on this node: ${formatAllowed(policy.users, `its worker needs --allow-user ${user}`)}`,
+    );
+  // The engine writes files as root, and follows the links of the image into a mount.
+  if (hasFiles && policy.users?.length && mounts.some(({ readOnly }) => !readOnly))
+    throw new PolicyError(
+      'mountNotAllowed',
+      'a worker with --allow-user gives no files to a container with a writable mount: use a volume, or mount the files',
     );
   const resolved = [];
   for (const mount of mounts)

@@ -1,7 +1,9 @@
 /** Static ports, references, secrets and files, with real programs and containers. */
+import { spawnSync } from 'node:child_process';
+import { randomInt } from 'node:crypto';
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { chmodSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
@@ -11,7 +13,22 @@ import { temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 
-const WAIT = { timeout: '1m' };
+const WAIT = { timeout: '2m' };
+
+const takenPorts = new Set<number>();
+
+/** A static port is free between two instances, so it lies below those that other tests pick. */
+const findStaticPort = (min = 2000, max = 5000): Promise<number> =>
+  waitFor(`a free port from ${min} to ${max}`, async () => {
+    const port = randomInt(min, max);
+    return (await freePort(takenPorts, port)) === port && port;
+  });
+
+const get = (port: number): Promise<Response> =>
+  fetch(`http://127.0.0.1:${port}/`, {
+    headers: { connection: 'close' },
+    signal: AbortSignal.timeout(60_000),
+  });
 
 /** Responds over TCP and UDP with what it was given. Its argument is the path of a file. */
 const SERVER = `
@@ -37,7 +54,15 @@ t.test('programs', { timeout: 0 }, async (t) => {
   const volumes = temporary(t);
   chmodSync(volumes, 0o755);
   const isRoot = process.getuid?.() === 0;
-  const lowPort = 512 + (process.pid % 500);
+  let node = process.execPath;
+  // Node.js may be installed in root's home, which the programs cannot enter.
+  if (isRoot && spawnSync(node, ['-v'], { uid: 65534, gid: 65534 }).status !== 0) {
+    const directory = temporary(t);
+    chmodSync(directory, 0o755);
+    node = join(directory, 'node');
+    copyFileSync(process.execPath, node);
+  }
+  const lowPort = isRoot ? await findStaticPort(512, 1024) : 512;
   const cluster = await TestCluster.start(t, {
     managers: 1,
     workers: ['w1'],
@@ -47,14 +72,14 @@ t.test('programs', { timeout: 0 }, async (t) => {
       ...(isRoot ? ['--exec-user', '65534'] : []),
     ],
   });
-  const port = await freePort(new Set(), null);
+  const port = await findStaticPort();
   const apply = (conf: string) => {
     writeFileSync(join(folder, 'a.conf'), conf);
     writeFileSync(
       join(folder, 'f.yaml'),
       `services:
   a:
-    run: [${process.execPath}, -e, ${JSON.stringify(SERVER)}, '\${files.dir}/etc/a.conf']
+    run: [${node}, -e, ${JSON.stringify(SERVER)}, '\${files.dir}/etc/a.conf']
     ports: [{ name: dns, static: ${port}, protocol: udp }, { name: http, static: '\${UNSET:-${port}}' }]
     env: { PORT: '\${ports.http}', PASSWORD: { secret: DB }, KEPT: '$\${ports.http} $\${A} $B' }
     files: [{ target: /etc/a.conf, source: ./a.conf }, { target: key, secret: KEY }]
@@ -63,11 +88,10 @@ t.test('programs', { timeout: 0 }, async (t) => {
     update: { minHealthyTime: 0s, maxFailures: 0 }
 `,
     );
-    return cluster.cli('apply', join(folder, 'f.yaml'), '--timeout', '1m');
+    return cluster.cli('apply', join(folder, 'f.yaml'), '--timeout', WAIT.timeout);
   };
   const expected = { PASSWORD: 'db-password', KEPT: '${ports.http} ${A} $B', key: 'private-key\n' };
-  const ask = async () =>
-    (await fetch(`http://127.0.0.1:${port}/`, { headers: { connection: 'close' } })).json();
+  const ask = async () => (await get(port)).json();
 
   await t.test('a program gets its ports, secrets and files, also after an update', async (t) => {
     t.match(await apply('port ${ports.http}'), { code: 0, stdout: /^ {4}run: \[/m });
@@ -83,15 +107,16 @@ t.test('programs', { timeout: 0 }, async (t) => {
   });
 
   await t.test('a program and its beforeRollout get the address of another', async (t) => {
-    const sql = await freePort(new Set([port]), null);
+    const sql = await findStaticPort();
     const common = { shutdownDelay: 0, update: { minHealthyTime: 0 } };
     const connect = `const [host, port] = process.argv[1].split(':');
       require('node:net').connect(port, host, function () { this.end(); })`;
-    const command = [process.execPath, '-e', connect, '${services.db.sql}'];
-    const listen = "require('node:net').createServer().listen(process.argv[1])";
+    const command = [node, '-e', connect, '${services.db.sql}'];
+    const listen = `require('node:net').createServer((socket) => socket.on('error', () => {}).resume())
+      .listen(process.argv[1])`;
     const db = {
       ...common,
-      command: [process.execPath, '-e', listen, '${ports.sql}'],
+      command: [node, '-e', listen, '${ports.sql}'],
       ports: [{ name: 'sql', static: sql }],
       volumes: [{ name: 'db' }],
     };
@@ -126,7 +151,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
   await t.test('a low port brings one capability', { skip: !isRoot && 'needs root' }, async (t) => {
     const script = `require('node:http').createServer((_, response) =>
       response.end(require('node:fs').readFileSync('/proc/self/status'))).listen(process.argv[1])`;
-    const command = [process.execPath, '-e', script, '${ports.http}'];
+    const command = [node, '-e', script, '${ports.http}'];
     const low = (port: number) => ({
       command,
       ports: [{ name: 'http', static: port }],
@@ -135,7 +160,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
     });
     await cluster.client.upsertService('low', low(lowPort));
     await cluster.client.waitForService('low', WAIT);
-    const status = await (await fetch(`http://127.0.0.1:${lowPort}/`)).text();
+    const status = await (await get(lowPort)).text();
     t.match(status, /^Uid:(\t65534){4}$.*^CapPrm:\t0+400$.*^CapAmb:\t0+400$/ms);
     t.match(await cluster.client.apply({ services: { c: low(80) } }, { dryRun: true }), {
       changes: [{ fit: { fits: false, detail: /--allow-port 80$/ } }],
@@ -154,7 +179,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
     workerArgs: ['--docker-host', engine.socket, '--secrets', secrets],
   });
   const { client, local } = cluster;
-  const port = await freePort(new Set(), null);
+  const port = await findStaticPort();
   await client.upsertService('a', {
     image: IMAGE,
     user: '1000',
@@ -162,13 +187,14 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
     ports: [
       { name: 'http', static: port },
       { name: 'dns', static: port, containerPort: 53, protocol: 'udp' },
+      { name: 'any', containerPort: 81 },
     ],
-    env: { PASSWORD: { secret: 'DB' } },
+    env: { PASSWORD: { secret: 'DB' }, KEPT: '$${ports.http}' },
     files: [
       { target: '/etc/new/a.conf', content: 'listen ${ports.http}' },
       { target: '/run/secrets/key', secret: 'KEY' },
     ],
-    healthCheck: { command: ['sh', '-c', `[ \${ports.http} = ${port} ]`] },
+    healthCheck: { command: ['sh', '-c', `[ \${ports.http} = ${port} ]`], timeout: '30s' },
     shutdownDelay: 0,
     stopTimeout: 0,
     update: { minHealthyTime: 0 },
@@ -181,15 +207,19 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
       findContainer(),
       'sh',
       '-c',
-      'cat /run/secrets/key /etc/new/a.conf; echo ,$PASSWORD,$DB,$KEY',
+      'cat /run/secrets/key /etc/new/a.conf; echo ,$PASSWORD,$DB,$KEY,$KEPT',
     );
-  const expected = `private-key\nlisten ${port},db-password,,`;
+  const expected = `private-key\nlisten ${port},db-password,,,\${ports.http}`;
   t.equal(look(), expected);
   const first = findContainer();
-  t.same(
-    engine.docker('port', first).split('\n').sort(),
-    [`53/udp -> 127.0.0.1:${port}`, `${port}/tcp -> 127.0.0.1:${port}`].sort(),
-  );
+  const listed = (await client.getService('a')).instances[0]?.ports['any'];
+  const published = [
+    `53/udp -> 127.0.0.1:${port}`,
+    `81/tcp -> 127.0.0.1:${listed}`,
+    `${port}/tcp -> 127.0.0.1:${port}`,
+  ].sort();
+  const listPorts = (): string[] => engine.docker('port', findContainer()).split('\n').sort();
+  t.same(listPorts(), published);
   t.notMatch(engine.docker('inspect', '-f', '{{.Config.Labels}}', first), /listen|-key|db-pass/);
 
   rmSync(join(secrets, 'KEY'));
@@ -197,7 +227,12 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   await local.startWorker('w1').ready;
   await cluster.killLeader();
   engine.docker('kill', first);
-  await waitFor('a restart in place', () => !['', first].includes(findContainer()));
+  await waitFor(
+    'a restart in place',
+    () => !['', first].includes(findContainer()),
+    () => engine.docker('ps', '-a'),
+  );
+  t.same(listPorts(), published, 'the listed ports are still the current ones');
   t.equal(look(), expected, 'an adopted container is restarted with its files');
   await cluster.restart(1);
 });

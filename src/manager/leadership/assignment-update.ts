@@ -152,23 +152,12 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues):
 }
 
 /** The approximate size of an assignment as JSON. */
-export function assignmentBytes({
-  run,
-  headers,
-  labels,
-  rateLimits,
-  parameters,
-  replay,
-}: Assignment): number {
-  return (
-    OVERHEAD_BYTES +
-    (replay === undefined ? 0 : measureJson(replay, MAX_JSON_DEPTH)) +
-    (headers === undefined ? 0 : measureJson(headers, MAX_JSON_DEPTH)) +
-    (labels === undefined ? 0 : measureJson(labels, MAX_JSON_DEPTH)) +
-    (parameters === undefined ? 0 : measureJson(parameters, MAX_JSON_DEPTH)) +
-    (rateLimits === undefined ? 0 : measureJson(rateLimits, MAX_JSON_DEPTH)) +
-    measureView(run)
-  );
+export function assignmentBytes(assignment: Assignment): number {
+  const { run, headers, labels, rateLimits, parameters, replay, config } = assignment;
+  let bytes = OVERHEAD_BYTES + measureView(run);
+  for (const part of [headers, labels, rateLimits, parameters, replay, config])
+    if (part !== undefined) bytes += measureJson(part, MAX_JSON_DEPTH);
+  return bytes;
 }
 
 const OVERHEAD_BYTES = 200;

@@ -1,6 +1,7 @@
 /** Static ports, references and files of services, and what workers allow, as the manager sees them. */
 import t from '../../exact-tap.js';
 import { formatDifference } from '../../../src/model/differences.js';
+import { assignmentBytes } from '../../../src/manager/leadership/assignment-update.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { callerOf, nodesOf, ServiceCluster } from './helpers.js';
 
@@ -47,6 +48,17 @@ t.test('an update on one node stops the holder of the port first', async (t) => 
       /no room for a new instance beside the old ones: .* set update\.maxSurge to 0/,
     ]);
   }
+});
+
+t.test('a surge never runs beside the holder of a static port', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('a', web());
+  await c.apply('a', { ...web(), env: { V: '2' }, update: { maxSurge: 1, minHealthyTime: 0 } });
+  const view = await c.until('a', ({ blocked }) => blocked !== null);
+  t.match(view.blocked, /another instance has the port tcp\/8080.*set update\.maxSurge to 0/);
+  t.same(nodesOf(view), ['w1']);
+  await c.join('w2', 'a');
+  t.same(nodesOf(await c.settle('a')), ['w2']);
 });
 
 t.test('a dry run names the flag that no worker has, and instances go where it is', async (t) => {
@@ -124,6 +136,22 @@ t.test('secrets and files reach the worker, and a change makes a version', async
   t.notMatch(JSON.stringify(seen), /"one"|"two"/);
 });
 
+t.test('files count towards the size of an update for a worker', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('a', { files: [{ target: '/a', content: 'x'.repeat(100_000) }] });
+  t.same(
+    listAssignments(c).map((each) => Math.round(assignmentBytes(each) / 10_000)),
+    [10],
+  );
+});
+
+t.test('a variable may have the name of a secret that goes elsewhere', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const definition = { env: { DB: 'shop', PASSWORD: { secret: 'DB' } } };
+  await c.apply('a', definition);
+  t.same((await c.get('a')).definition.env, definition.env);
+});
+
 const DB = { ports: [{ name: 'sql', static: 5432 }], volumes: [{ name: 'db' }] };
 const API = { env: { DB: '${services.db.sql}' } };
 const referencesOf = (c: ServiceCluster) =>
@@ -158,6 +186,26 @@ t.test('a reference waits for the address, and apply shows when that changes', a
   t.same(await apply(moved), ['update', 'services.db.sql: w3:5433 -> w1:5433']);
   await c.settle('api');
   t.same(referencesOf(c), ['w1:5433']);
+});
+
+t.test('a cycle of references is rejected while its services have no address', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b']);
+  const peer = { ...DB, volumes: [{ name: 'peer' }], ...API };
+  const back = { env: { PEER: '${services.peer.sql}' } };
+  const apply = (db: ServiceDefinition) => {
+    const services = { peer: { command: ['x'], ...peer }, db: { command: ['x'], ...DB, ...db } };
+    return c.call('apply', { body: { services } });
+  };
+  for (const db of [back, { dependsOn: ['peer'] }])
+    await t.rejects(apply(db), {
+      code: 'invalidRequest',
+      path: ['services', 'peer', 'env', 'DB'],
+      reason: /^peer -> db -> peer is a cycle/,
+    });
+  await apply({});
+  await c.settle('peer');
+  await apply(back);
+  t.match(await c.settle('db'), { version: 2 });
 });
 
 t.test("a team cannot learn another's address, nor attract its references", async (t) => {
@@ -209,6 +257,13 @@ t.test('a wrong port, file or reference names its field', async (t) => {
       ['files', 0, 'target'],
       /overlaps \/m/,
     ],
+    [
+      { image: 'x', volumes: [{ name: 'v', target: '/v' }], files: [file('/v/a')] },
+      ['files', 0, 'target'],
+      /overlaps \/v/,
+    ],
+    [{ secrets: ['A'], env: { A: 'x' } }, ['env', 'A'], /secrets has this name too/],
+    [{ secrets: ['A'], env: { A: { secret: 'B' } } }, ['env', 'A'], /secrets has this name too/],
     [{ files: [{ target: '/a' }] }, ['files', 0], /give one of/],
     [
       { files: [file('/a', 'x'.repeat(1e5)), file('/b', 'x'.repeat(1e5))] },

@@ -316,7 +316,9 @@ function parseTask(
     resources: { cpuMillis: Math.round(cpu * 1000), memoryMiB, slots },
   };
   const deps = { replica, maxTaskBytes: Number.POSITIVE_INFINITY };
-  const size = validateTask(deps, { ...request, queue }, id as TaskId, caller);
+  // A secret that goes elsewhere may have the name of a variable.
+  const secrets = definition.secrets?.filter((name) => definition.env?.[name] === undefined) ?? [];
+  const size = validateTask(deps, { ...request, queue, secrets }, id as TaskId, caller);
   if (typeof size !== 'number') {
     // A service has the fields of `run` at its top, and calls its `argv` a command.
     const { code, path = [], reason = size.detail } = size;

@@ -1,12 +1,12 @@
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { inScope } from '../../../../model/scope.js';
 import { getVersion } from '../../../../model/service.js';
-import { fieldError } from '../../../../protocol/errors.js';
+import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
-import type { ServiceFinder } from './run-config.js';
+import { forEachReference, type ServiceFinder } from './run-config.js';
 
 /** Finds a service in the file, or else in the cluster. Those of other teams do not exist. */
 export function createServiceFinder(
@@ -24,21 +24,33 @@ export function createServiceFinder(
   };
 }
 
-/** Throws unless the `dependsOn` of service `id` names known services, and forms no cycle. */
+/** The services for which a new version waits: its `dependsOn`, and those with no address yet. */
+function listAwaited(id: string, find: ServiceFinder): Map<string, FieldPath> {
+  const definition: ServiceDefinition = find(id) ?? {};
+  const awaited = new Map<string, FieldPath>(
+    definition.dependsOn?.map((name, index) => [name, ['dependsOn', index]]),
+  );
+  forEachReference(definition, (name, path) => {
+    const [kind, other = ''] = name.split('.');
+    if (kind === 'services' && !awaited.has(other) && !find(other)?.host) awaited.set(other, path);
+  });
+  return awaited;
+}
+
+/** Throws unless service `id` waits only for known services, and not for itself. */
 export function checkDependencies(id: string, find: ServiceFinder, ids: readonly string[]): void {
   const visited = new Set<string>();
   const findPathBack = (name: string): string[] | null => {
     if (name === id) return [name];
     if (visited.has(name)) return null;
     visited.add(name);
-    for (const next of find(name)?.dependsOn ?? []) {
+    for (const next of listAwaited(name, find).keys()) {
       const path = findPathBack(next);
       if (path !== null) return [name, ...path];
     }
     return null;
   };
-  for (const [index, name] of (find(id)?.dependsOn ?? []).entries()) {
-    const field = ['dependsOn', index];
+  for (const [name, field] of listAwaited(id, find)) {
     if (find(name) === undefined) {
       const advice =
         didYouMean(name, ids.filter(find)) || ': add it to the file, or apply it first';

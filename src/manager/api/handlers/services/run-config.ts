@@ -23,7 +23,9 @@ export function parseRunConfig(definition: ServiceDefinition) {
   const env = new Map<string, string>();
   const secretEnv = new Map(definition.secrets?.map((name) => [name, name]));
   for (const [name, value] of Object.entries(definition.env ?? {}))
-    if (typeof value === 'string') env.set(name, value);
+    if (secretEnv.has(name))
+      throw fieldError(['env', name], 'secrets has this name too: remove one of them');
+    else if (typeof value === 'string') env.set(name, value);
     else secretEnv.set(name, value.secret);
   const secrets = [...secretEnv.values(), ...files.flatMap(({ secret }) => secret ?? [])];
   const config: RunConfig = {
@@ -46,7 +48,8 @@ export function toConfigFields({ task, secretEnv, files }: InstanceTemplate): ob
   return { files, env, secrets: secrets.length > 0 ? secrets : null };
 }
 
-function parseFiles({ files = [], image, mounts = [] }: ServiceDefinition): InstanceFile[] {
+function parseFiles(definition: ServiceDefinition): InstanceFile[] {
+  const { files = [], image, mounts = [], volumes = [] } = definition;
   let bytes = 0;
   const parsed = files.map(({ target, content, secret }, index): InstanceFile => {
     const fail = (reason: string, ...field: string[]): never => {
@@ -54,10 +57,10 @@ function parseFiles({ files = [], image, mounts = [] }: ServiceDefinition): Inst
     };
     if (!TARGET.test(target) || (image !== undefined && !target.startsWith('/')))
       fail('expected the path of a file, without . and .., such as /etc/shop.toml', 'target');
-    const other = [...files.slice(0, index), ...mounts].find(
-      (each) => isWithin(target, each.target) || isWithin(each.target, target),
-    );
-    if (other !== undefined) fail(`it overlaps ${other.target}: choose another path`, 'target');
+    const other = [...files.slice(0, index), ...mounts, ...(image ? volumes : [])]
+      .flatMap((each) => each.target ?? [])
+      .find((each) => isWithin(target, each) || isWithin(each, target));
+    if (other !== undefined) fail(`it overlaps ${other}: choose another path`, 'target');
     if ((content === undefined) === (secret === undefined))
       fail('give one of content and secret or, in a file, source');
     bytes += Buffer.byteLength(content ?? '');
@@ -80,7 +83,7 @@ export function omitPortVariables(env: ServiceDefinition['env'] = {}) {
 }
 
 /** Calls `visit` for each reference in the fields that can have some. */
-function forEachReference(
+export function forEachReference(
   { command, entrypoint, env, files, healthCheck, beforeRollout }: ServiceDefinition,
   visit: (name: string, path: FieldPath) => undefined,
 ): void {

@@ -21,6 +21,7 @@ slow.test('services keep their limits, and converge', async (t) => {
     unhealthy: 0,
     hopeless: 0,
     writerStarts: 0,
+    volumeStarts: 0,
   };
   for (let seed = FIRST; seed < FIRST + SEEDS; seed++) {
     const profile = PROFILES[seed % PROFILES.length] as ProfileName;

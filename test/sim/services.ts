@@ -13,8 +13,15 @@ import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';
 
-const EXPECTED = /^(serviceNotFound|serviceConflict|upgradeUnfinished)$/;
-const IDS = { 'svc-replicated': 4, 'svc-global': 1, 'svc-exclusive': 1, 'svc-writer': 2 };
+const EXPECTED =
+  /^(serviceNotFound|serviceConflict|volumeNotFound|volumeConflict|upgradeUnfinished)$/;
+const IDS = {
+  'svc-replicated': 4,
+  'svc-global': 1,
+  'svc-exclusive': 1,
+  'svc-writer': 2,
+  'svc-volume': 3,
+};
 const CRASH_MS = 150;
 const FOREVER_MS = 3_600_000;
 
@@ -42,6 +49,7 @@ export function simulateServers(
   const isDependencyDown = (): boolean =>
     world.healthySinceMs === null && world.scheduler.nowMs % OUTAGE_PERIOD_MS < OUTAGE_MS;
   let writers = 0;
+  let volumeWriters = 0;
   return {
     start(assignment, hooks, resources) {
       const { run } = assignment;
@@ -63,6 +71,16 @@ export function simulateServers(
         }
         writers++;
         void done.then(() => writers--);
+      }
+      if (program === 'serve' && assignment.volumes !== undefined) {
+        const [id, path] = [assignment.volumes[0]?.id, resources?.volumes?.[0]?.path];
+        try {
+          world.oracle.rollouts.volumeOpened(id as string, path as string, volumeWriters);
+        } catch (error) {
+          world.scheduler.breakWith(error as SimFailure);
+        }
+        volumeWriters++;
+        void done.then(() => volumeWriters--);
       }
       const endAfter = (ms: number, state: ExecutionOutcome['state']): void =>
         void process.clock.after(ms, () =>
@@ -139,6 +157,7 @@ export class ServiceWorkload {
         id,
         random.between(0, id === 'svc-writer' ? 1 : this.#maxReplicas),
       );
+    if (what === 'get' && id === 'svc-volume') return client.deleteVolume('data');
     if (what === 'restart') return client.restartService(id);
     if (what === 'rollback') return client.rollbackService(id);
     return what === 'remove' ? client.removeService(id) : client.getService(id);
@@ -176,6 +195,14 @@ export class ServiceWorkload {
       const image = `serve:${fate === 'sick' ? 'crash' : fate}`;
       return { ...options, image, mounts, update, replicas: 1 };
     }
+    if (id === 'svc-volume')
+      return {
+        ...common,
+        command: ['serve', fate],
+        volumes: [{ name: 'data' }],
+        update,
+        replicas: 1,
+      };
     // The checker of exclusive programs sees if two of one service overlap.
     const { argv } = exclusiveProgram(`${id} migration`, random.pick([50, 1000]), 0).run;
     const order = random.chance(0.3) && {

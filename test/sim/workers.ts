@@ -18,6 +18,7 @@ import type { World } from './world.js';
 import { isWorkflowId } from './checkers/workflows.js';
 import { checkResults } from './graphs.js';
 import { createStepHandlers } from './steps.js';
+import { SimVolumes } from './volumes.js';
 
 /**
  * A machine that serves one node: the real worker, with handlers that sleep, fail or hang, and
@@ -30,6 +31,7 @@ export class SimWorker {
   readonly #random: SimRandom;
   /** Its state folder outlives crashes. */
   readonly #identity: WorkerIdentity;
+  readonly #volumes: SimVolumes;
   process: Process | null = null;
   worker: Worker | null = null;
   /** A stop was requested but has not completed. */
@@ -41,6 +43,7 @@ export class SimWorker {
     this.#world = world;
     this.nodeId = nodeId;
     this.#zone = zone;
+    this.#volumes = new SimVolumes(world, nodeId);
     this.#random = random;
     this.#identity = createIdentity(nodeId, random.fork('identity'));
   }
@@ -109,6 +112,7 @@ export class SimWorker {
         }),
         connection: world.lines(process, this.nodeId, this.#random.fork('lines')),
         identity: this.#identity,
+        ...(world.plan.services && { volumeStore: this.#volumes }),
         clock: process.clock,
         random: this.#random.fork('worker'),
         logger: world.logger(process),

@@ -33,7 +33,7 @@ const getDefinition = ({ spreadBy, update, route }: Service) => ({ spreadBy, upd
 
 /** Checks the five rules of docs/services.md. */
 export class RolloutChecker {
-  readonly stats = { silent: 0, unhealthy: 0, hopeless: 0, writerStarts: 0 };
+  readonly stats = { silent: 0, unhealthy: 0, hopeless: 0, writerStarts: 0, volumeStarts: 0 };
   #last = new Map<string, Snapshot>();
   /** By service and version: the service when that version was last the desired one. */
   readonly #ran = new Map<string, Map<number, Service>>();
@@ -41,11 +41,18 @@ export class RolloutChecker {
   /** What has really happened to the writer's data, whatever the managers know. */
   #data = { nodeId: null as string | null, versions: new Set<number>() };
 
+  /** The directory in which a writer has run, by the id of the volume; and the ids that users deleted. */
+  readonly #volumePaths = new Map<string, string>();
+  readonly #deletedVolumes = new Set<string>();
+
   /** Called after the batch has been applied. */
   batch(batch: CommandBatch, outcomes: readonly Outcome[], state: ClusterState): void {
     const commands = batch.commands.filter(
       (_, index) => 'revision' in (outcomes[index] as Outcome),
     );
+    if (commands.some(({ type }) => type === 'deleteVolume'))
+      for (const { id, state: phase } of state.volumes.byKey.values())
+        if (phase === 'deleting') this.#deletedVolumes.add(id);
     const last = this.#last;
     this.#last = new Map();
     for (const command of commands)
@@ -183,6 +190,17 @@ export class RolloutChecker {
     ran.set(version, service);
     const isSettled = ['complete', 'rolledBack'].includes(service.rollout.state);
     if (id === WRITER && isSettled) this.#data.versions.clear();
+  }
+
+  /** Called when a writer really starts on the volume, beside `running` others on its machine. */
+  volumeOpened(id: string, path: string, running: number): void {
+    this.stats.volumeStarts++;
+    if (running > 0) fail('one writer', `a second writer starts in ${path}`);
+    if (this.#deletedVolumes.has(id)) return;
+    for (const [earlier, used] of this.#volumePaths)
+      if (used !== path && !this.#deletedVolumes.has(earlier))
+        fail('volumes keep their data', `a writer starts in ${path}, but its data is in ${used}`);
+    this.#volumePaths.set(id, path);
   }
 
   /** Rule 5. Called when a writer really starts, beside `running` others on its machine. */

@@ -2,11 +2,11 @@
 import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import type { Child } from '../../src/cli/lib/local/children.js';
+import type { Child, LocalManager } from '../../src/cli/lib/local/children.js';
 import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import t, { type Test } from '../exact-tap.js';
-import { temporary, TestCluster, waitFor } from './cluster.js';
+import { temporary, TestCluster, WAIT_MS, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 
@@ -112,6 +112,54 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
     () => fs.readdirSync(at('w2')).sort().join() === '.lock,my-files',
     () => fs.readdirSync(at('w2')).join(),
   );
+});
+
+t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
+  // A stopping worker would else wait for a replacement, which no other node can run.
+  const args = ['--drain-timeout', '0s'];
+  const { cluster, client, at, start, stop, untilLog, untilBlocked } = await startCluster(t, args);
+  const { local } = cluster;
+  const succeed = async (...args: string[]) => {
+    const { code, stderr } = await cluster.cli(...args);
+    t.equal(code, 0, `quorate ${args[0]}`, { stderr });
+  };
+  const restore = async (backup: string) => {
+    const { directory, name } = local.places[0] as LocalManager;
+    await local.stopOne(local.managers.get(1) as Child);
+    fs.rmSync(directory, { recursive: true });
+    const target = ['--data-dir', directory, '--name', name];
+    const key = ['--recovery-key-file', local.recoveryKeyFile];
+    await succeed('restore', at(backup), '--take-over', ...target, ...key);
+    await cluster.restart(1);
+    await succeed('resume');
+  };
+  await start('w1');
+  await succeed('backup', at('before'));
+  await client.upsertService('db', DB);
+  await client.waitForService('db', { timeout: WAIT_MS });
+  let log = 'start';
+  await untilLog('w1', log);
+  await succeed('backup', at('after'));
+
+  for (const [backup, reason] of [
+    ['after', /^volume db is missing on node w1/],
+    ['before', /^volume db is unknown, and autoCreateVolumes is off/],
+  ] as const) {
+    await stop('w1', 'SIGINT');
+    fs.renameSync(at('w1'), at('old-disk'));
+    await restore(backup);
+    await start('w1');
+    await client.upsertService('db', DB);
+    await untilBlocked(reason);
+    t.strictSame(fs.readdirSync(at('w1')), ['.lock'], `${backup}: a new disk stays empty`);
+
+    await stop('w1', 'SIGINT');
+    fs.renameSync(at('old-disk', 'db'), at('w1', 'db'));
+    fs.rmSync(at('old-disk'), { recursive: true });
+    await start('w1');
+    log += ' stop start';
+    await untilLog('w1', log);
+  }
 });
 
 t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {

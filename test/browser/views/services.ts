@@ -79,6 +79,13 @@ async function change(t: Test, demo: Demo): Promise<void> {
   await client.removeService(id);
   await page.getByRole('alert').getByText(`there is no service ${id}`).waitFor();
 
+  const beforeRollout = { command: ['false'] };
+  await client.upsertService('browser-migrator', { ...definition, beforeRollout });
+  await page.goto(new URL('/services/browser-migrator', demo.address).href);
+  const failure = region(page, 'Rollout').getByText(/of version 1 failed/);
+  t.match(await failure.innerText(), /^Task browser-migrator:before-rollout/, 'it is no instance');
+  await client.removeService('browser-migrator');
+
   await client.upsertService('browser-mailer', { ...definition, queue: 'mail', replicas: 0 });
   const scoped = await demo.open('scoped', '/services');
   await scoped.getByRole('table').waitFor();

@@ -62,7 +62,11 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
       {latest !== undefined && <Failure failure={latest} />}
       {rollout.failure !== null && (
         <>
-          <Failure failure={rollout.failure} earlier={rollout.failures - 1} />
+          <Failure
+            failure={rollout.failure}
+            earlier={rollout.failures - 1}
+            isTask={rollout.failure.instanceId === service.beforeRolloutTaskId}
+          />
           {rollout.failure.instanceId !== null && <Output text={rollout.failure.output} />}
         </>
       )}
@@ -73,9 +77,11 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
 const Failure = ({
   failure: { instanceId, version, nodeId, at, reason },
   earlier = 0,
+  isTask = false,
 }: {
   readonly failure: Omit<NonNullable<ServiceView['rollout']['failure']>, 'output'>;
   readonly earlier?: number;
+  readonly isTask?: boolean;
 }) => (
   <div>
     <p>
@@ -83,7 +89,7 @@ const Failure = ({
         'The rollout'
       ) : (
         <>
-          Instance <TaskLink id={instanceId} />
+          {isTask ? 'Task' : 'Instance'} <TaskLink id={instanceId} />
         </>
       )}{' '}
       of version {version} failed <Ago at={at} />

@@ -391,8 +391,9 @@ export class Worker {
     const { volumeStore, volumes } = this.#options;
     const source = volumeStore ?? volumes ?? this.#identity.volumesDir;
     if (source === null) return;
+    const isolation = await this.isolation.catch(() => null);
     try {
-      await this.#volumes.open(source);
+      await this.#volumes.open(source, isolation !== 'group');
     } catch (cause) {
       const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
       if (volumes === undefined) this.#logger.log('info', message);

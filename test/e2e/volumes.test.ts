@@ -10,6 +10,8 @@ import { temporary, TestCluster, WAIT_MS, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 
+const LIMIT = { timeout: WAIT_MS };
+
 async function startCluster(t: Test, workerArgs: string[] = []) {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [], workerArgs });
   const folder = temporary(t);
@@ -81,9 +83,9 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
       { id: 'both', ...step('cat a b'), dependsOn: ['a', 'b'] },
     ],
   });
-  t.equal((await client.waitFor('flow:both')).result?.output, 'a\nb\n', 'steps pass files');
+  t.equal((await client.waitFor('flow:both', LIMIT)).result?.output, 'a\nb\n', 'steps pass files');
 
-  await client.waitForService('db');
+  await client.waitForService('db', LIMIT);
   await cluster.killWorker('w1');
   await start('w1');
   await untilLog('w1', 'start stop start');
@@ -179,16 +181,16 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
     });
     return id;
   };
-  const reader = await client.waitFor(await run('cat /v/log; touch /v/x 2>/dev/null', true));
+  const reader = await client.waitFor(await run('cat /v/log; touch /v/x 2>/dev/null', true), LIMIT);
   t.match(reader.result, { output: 'start\n', exitCode: 1 }, 'a reader cannot write');
 
   const writer = await run('echo task >> /v/log', false);
-  await client.waitForService('db');
+  await client.waitForService('db', LIMIT);
   await stop('w1', 'SIGTERM');
   await start('w1');
   t.match(await client.explain(writer), { summary: /Its volume has another writer/ });
   await client.removeService('db');
   await untilLog('w1', 'start stop task');
   t.match(fs.statSync(at('w1', 'db', 'data')), { uid: 1000, gid: 1001 }, 'the first owner stays');
-  await client.waitFor(writer);
+  await client.waitFor(writer, LIMIT);
 });

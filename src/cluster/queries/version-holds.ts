@@ -39,6 +39,17 @@ export function findAwaitedService(state: ClusterState, service: Service) {
     : null;
 }
 
+/** Whether it waits for itself. `apply` rejects a cycle, but not one of two simultaneous files. */
+export function isInCycle(state: ClusterState, service: Service): boolean {
+  const seen = new Set<Service>();
+  let each: Service | undefined = service;
+  while (each !== undefined && getVersion(each).hold && !seen.has(each)) {
+    seen.add(each);
+    each = state.services.byId.get(findAwaitedService(state, each)?.id ?? '');
+  }
+  return each === service;
+}
+
 /** What to do now about the hold of the desired version or about a `beforeRollout` task, or null. */
 export function findHoldAction(
   state: ClusterState,

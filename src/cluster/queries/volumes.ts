@@ -1,5 +1,5 @@
 import type { NodeId } from '../../model/ids.js';
-import { partsOf } from '../../model/scope.js';
+import { canSee, inScope, partsOf, type Scope } from '../../model/scope.js';
 import { getVersion } from '../../model/service.js';
 import {
   MAX_VOLUMES,
@@ -28,19 +28,25 @@ export function getVolumeChanges({ volumes }: ClusterState, nodeId: NodeId): Vol
     : { create: select('creating'), delete: select('deleting') };
 }
 
+/** Stands for the users of a volume that the caller may not see. */
+export const HIDDEN_USER = 'the work of another team';
+
 /** What has the volume or will need it, sorted: `service db`. PERF: O(services + schedules). */
-export function listVolumeUsers(state: ClusterState, name: string): string[] {
+export function listVolumeUsers(state: ClusterState, name: string, scope: Scope): string[] {
   const users = new Set<string>();
+  const add = (isVisible: boolean, user: string) => users.add(isVisible ? user : HIDDEN_USER);
   for (const service of state.services.byId.values()) {
     const versions = service.isRemoving ? [] : [service.version, service.stableVersion];
     if (versions.some((each) => each && mounts(getVersion(service, each).template.task, name)))
-      users.add(`service ${service.id}`);
+      add(inScope(scope, service.queue), `service ${service.id}`);
   }
   for (const { id, task } of state.schedules.values())
-    if (partsOf(task).some((part) => part.volumes?.includes(name))) users.add(`schedule ${id}`);
+    if (partsOf(task).some((part) => part.volumes?.includes(name)))
+      add(canSee(scope, task), `schedule ${id}`);
   for (const { options, queue } of state.queues.volumeClasses)
     if (mounts(options, name))
-      users.add(
+      add(
+        inScope(scope, queue),
         `the unfinished ${options.kind === 'job' ? 'tasks' : 'instances'} of queue ${queue}`,
       );
   return [...users].sort();

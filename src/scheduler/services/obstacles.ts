@@ -6,6 +6,7 @@ import {
   observeAll,
 } from '../../cluster/queries/services.js';
 import { describeVersionHold } from '../../cluster/queries/version-holds.js';
+import { isVolumeBusy } from '../../cluster/state/fit.js';
 import { findHold } from '../../cluster/state/queues/holds.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
@@ -107,6 +108,8 @@ export function findObstacle(
   if (findHold(state, state.tasks.get(pending.id) as TaskEntry, nowMs)?.reason === 'paused')
     return `instance ${pending.id} cannot start during a pause: quorate resume`;
   const node = pending.nodeId === null ? undefined : state.nodes.get(pending.nodeId);
+  if (eligible.some((each) => spec.options.volumes.some((use) => isVolumeBusy(each, use))))
+    return `instance ${pending.id} waits: ${explain(null)}. Wait until that ends, or cancel it`;
   const advice =
     update.maxUnavailable === 0 && isReplaceable() ? ', or set update.maxSurge to 0' : '';
   return `no room for instance ${pending.id}: ${explain(node ? [node] : null)}. Add a node, or ask for less${advice}`;

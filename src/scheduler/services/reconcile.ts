@@ -3,6 +3,7 @@ import {
   findAwaitedService,
   findBeforeRollout,
   findHoldAction,
+  isInCycle,
 } from '../../cluster/queries/version-holds.js';
 import { formatExactDuration } from '../../model/durations.js';
 import {
@@ -57,7 +58,10 @@ function isHoldOverdue(context: ServiceContext, service: Service): boolean {
   if (service.rollout.state !== 'progressing' || !isPastDeadline(context, service)) return false;
   const status = findBeforeRollout(state, service)?.status;
   if (status === undefined)
-    return findAwaitedService(state, service)?.problem !== 'is being rolled out';
+    return (
+      findAwaitedService(state, service)?.problem !== 'is being rolled out' ||
+      isInCycle(state, service)
+    );
   const waitedMs =
     nowMs - (status.attempts.findLast((each) => each.outcome === 'lost')?.finishedAt ?? 0);
   return status.state === 'pending' && waitedMs >= service.update.progressDeadline;

@@ -32,7 +32,7 @@ export function findOrphanedVariables(): string[] {
   }
   return pids.flatMap((pid) => {
     try {
-      const [name, processKey = '', ...devices] = readFileSync(`/proc/${pid}/cmdline`, 'latin1')
+      const [name, processKey = '', ...devices] = readFileSync(`/proc/${pid}/cmdline`, 'utf8')
         .replace(/\0.*$/s, '')
         .trim()
         .split(' ');

@@ -1,3 +1,4 @@
+import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
@@ -29,6 +30,8 @@ import { DirectoryLocks } from './directory-locks.js';
 /** How often the worker looks for volumes that were copied here, or have disappeared. */
 const SCAN_MS = 5000;
 const ORPHAN_POLL_MS = 200;
+/** By then the reaper has killed the programs of a killed worker (executors/exec/reaper.ts). */
+const REAPED_MS = 6000;
 
 export interface VolumesOptions {
   readonly execUser: ExecUser | null;
@@ -47,15 +50,23 @@ export class Volumes {
   #store: VolumeStore | null = null;
   #lock: FolderLock | null = null;
   #timer: Timer | null = null;
+  /** Until then, programs of a killed worker may run that no supervisor shows. */
+  #reapedAt = Number.NEGATIVE_INFINITY;
 
   constructor(options: VolumesOptions) {
     this.#options = options;
   }
 
-  /** Rejects if the directory cannot be used, or another worker uses it. */
-  async open(source: string | VolumeStore): Promise<void> {
+  /**
+   * Rejects if the directory cannot be used, or another worker uses it. `isSupervised` says whether
+   * the programs of this machine have supervisors.
+   */
+  async open(source: string | VolumeStore, isSupervised: boolean): Promise<void> {
     if (typeof source === 'string') {
-      this.#lock = await lockFolder(join(source, '.lock'));
+      const path = join(source, '.lock');
+      const wasKilled = existsSync(path) && readdirSync(path).length > 0;
+      if (wasKilled && !isSupervised) this.#reapedAt = this.#options.clock.nowMs() + REAPED_MS;
+      this.#lock = await lockFolder(path);
       if (this.#lock === null) throw new Error('another worker uses it');
     }
     const { logger } = this.#options;
@@ -173,9 +184,11 @@ export class Volumes {
     // A supervisor's name is split at spaces, also within a path.
     const own = written.map((each) => `${toVolumeVariable(each.name)}=${this.#store?.find(each)}`);
     const isOwn = (variable: string) => own.some((each) => each.split(' ')[0] === variable);
-    while (!signal.aborted && findOrphanedVariables().some(isOwn)) {
+    const { clock } = this.#options;
+    const mayRun = () => clock.nowMs() < this.#reapedAt || findOrphanedVariables().some(isOwn);
+    while (!signal.aborted && mayRun()) {
       onWaiting('it waits for a program of a killed worker, which has its volume');
-      await pause(this.#options.clock, ORPHAN_POLL_MS, signal);
+      await pause(clock, ORPHAN_POLL_MS, signal);
     }
   }
 

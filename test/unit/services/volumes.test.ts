@@ -152,6 +152,23 @@ t.test('a volume moves to its copy, once nothing runs on it', async (t) => {
   await c.join('w1', 'a');
   await c.scale('db', 1);
   t.strictSame(nodesOf(await c.settle('db')), ['w2']);
+
+  await c.call('removeService', named('db'));
+  await c.elapse(1000);
+  const remove = () => c.call('deleteVolume', named('db'));
+  await t.rejects(remove(), { message: /node w1 has a copy/ }, 'it would be found again');
+  c.disks.set('w1', []);
+  await c.join('w1', 'a');
+  await remove();
+  t.strictSame(await list(c), []);
+});
+
+t.test('a service says that it waits for a task with its volume', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await submit(c, 'import', { name: 'db' });
+  t.strictSame(await placesOf(c, 'import'), ['w1']);
+  await c.apply('db', DB);
+  t.match(await blockedFor(c), /volume db has another writer\. Wait until that ends, or cancel it/);
 });
 
 t.test('a volume outlives its users, and is deleted even if its node is away', async (t) => {
@@ -209,4 +226,30 @@ t.test('a team has only the volumes whose names its token covers', async (t) => 
     volumes.map(({ name }) => name),
     ['shop-db'],
   );
+});
+
+t.test('a team neither rolls back to a foreign volume, nor learns who uses its own', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b']);
+  const team = callerOf('execute', ['shop-*']);
+  await c.deploy('shop-a', DB);
+  await c.deploy('shop-a', {});
+  await t.rejects(c.rollback('shop-a', {}, team), {
+    code: 'permissionDenied',
+    message: /volume db/,
+  });
+
+  const volumes = [{ name: 'shop-db' }];
+  await c.deploy('hidden', { volumes });
+  const task = { run: { type: 'handler', name: 'hidden' }, volumes };
+  await c.call('upsertSchedule', { body: { id: 'hidden', every: '1h', task } });
+  const { usedBy } = await c.call('getVolume', named('shop-db'), team);
+  t.strictSame(usedBy, ['the work of another team']);
+  await t.rejects(c.call('deleteVolume', named('shop-db'), team), {
+    message: /first remove the work of another team$/,
+  });
+  c.disks.set('w3', [{ name: 'shop-db', id: 'copy' }]);
+  await c.join('w3', 'c');
+  await t.rejects(c.call('moveVolume', { ...named('shop-db'), body: { nodeId: 'w3' } }, team), {
+    message: /: the work of another team still runs on it/,
+  });
 });

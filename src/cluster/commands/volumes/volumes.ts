@@ -1,9 +1,10 @@
 import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
-import { inScope } from '../../../model/scope.js';
+import type { Restrictions } from '../../../model/permissions.js';
+import { canSee, inScope } from '../../../model/scope.js';
 import { MAX_VOLUMES, type Volume } from '../../../model/volumes/volume.js';
-import { findCopy, listVolumeUsers, mounts } from '../../queries/volumes.js';
-import type { ApplyContext } from '../../state/state.js';
+import { findCopy, HIDDEN_USER, listVolumeUsers, mounts } from '../../queries/volumes.js';
+import type { ApplyContext, NodeEntry } from '../../state/state.js';
 import { markChanged } from '../nodes.js';
 import { putVolume } from './declared.js';
 
@@ -50,7 +51,7 @@ export function createVolume(
 /** Makes the copy that a node has declared the volume. It neither copies nor deletes data. */
 export function moveVolume(
   context: ApplyContext,
-  { id: name, nodeId }: CommandOf<'moveVolume'>,
+  { id: name, nodeId, scope }: CommandOf<'moveVolume'> & Restrictions,
 ): Outcome {
   const { state, index } = context;
   const volume = state.volumes.byName.get(name);
@@ -62,7 +63,10 @@ export function moveVolume(
   if (copy === undefined)
     return conflict(name, `node ${nodeId} has no copy of it: copy its directory there first`);
   const attempts = [...(state.nodes.get(volume.nodeId)?.assigned.values() ?? []), ...state.revoked];
-  const [user] = attempts.flatMap(({ id, options }) => (mounts(options, name) ? id : [])).sort();
+  const [user] = attempts
+    .filter(({ options }) => mounts(options, name))
+    .map((task) => (canSee(scope, task) ? task.id : HIDDEN_USER))
+    .sort();
   if (user !== undefined)
     return conflict(name, `${user} still runs on it: stop that, and then copy the volume again`);
   state.volumes.remove(volume);
@@ -72,11 +76,24 @@ export function moveVolume(
   return { code: 'ok', revision: index };
 }
 
-export function deleteVolume(context: ApplyContext, { id }: CommandOf<'deleteVolume'>): Outcome {
-  const volume = context.state.volumes.byName.get(id);
+export function deleteVolume(
+  context: ApplyContext,
+  { id, scope }: CommandOf<'deleteVolume'> & Restrictions,
+): Outcome {
+  const { state } = context;
+  const volume = state.volumes.byName.get(id);
   if (volume === undefined) return { code: 'volumeNotFound', id };
-  const users = listVolumeUsers(context.state, id).slice(0, 5);
+  const users = listVolumeUsers(state, id, scope).slice(0, 5);
   if (users.length > 0) return conflict(id, `it is in use: first remove ${users.join(', ')}`);
+  // A copy would become the volume at its worker's next registration, with outdated data.
+  const hasCopy = (node: NodeEntry): boolean =>
+    inScope(node.queues, id) && !node.readyVolumes.includes(id) && !!findCopy(state, node, id);
+  const [other] = [...state.nodes.values()]
+    .filter(hasCopy)
+    .map((node) => node.id)
+    .sort();
+  if (other !== undefined)
+    return conflict(id, `node ${other} has a copy of it: first remove that directory, or the node`);
   discard(context, volume);
   return { code: 'ok', revision: context.index };
 }

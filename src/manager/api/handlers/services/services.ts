@@ -1,11 +1,17 @@
 import { findRollbackTarget } from '../../../../cluster/queries/services.js';
 import type { Command } from '../../../../model/command.js';
-import { inScope } from '../../../../model/scope.js';
-import { findDefaultPort, getVersion, type Service, toRule } from '../../../../model/service.js';
+import { findOutOfScope, inScope } from '../../../../model/scope.js';
+import {
+  findDefaultPort,
+  getVersion,
+  type Service,
+  toInstanceSpec,
+  toRule,
+} from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { formatEndpoint } from '../../../shared/config.js';
 import { randomString } from '../../../../random.js';
-import type { Caller } from '../../access/roles.js';
+import { type Caller, outOfScope } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
@@ -71,8 +77,10 @@ export function serviceHandlers(options: HandlersOptions) {
       const requestId = toRequestId(body.requestId);
       if (service.requestIds.includes(requestId)) return toView(replica, service, caller);
       const version = body.version ?? requireRollbackTarget(service);
-      const route = service.versions.find(({ number }) => number === version)?.settings.route;
-      if (route != null) checkRoute(replica, route, caller);
+      const target = service.versions.find(({ number }) => number === version);
+      if (target?.settings.route != null) checkRoute(replica, target.settings.route, caller);
+      const foreign = target && findOutOfScope(caller?.queues, toInstanceSpec(service, target));
+      if (caller !== null && foreign) throw outOfScope(caller, foreign);
       return changeAndView({ type: 'rollbackService', id, version, requestId }, caller);
     },
 

@@ -31,7 +31,7 @@ export function volumeHandlers({ replica }: HandlersOptions) {
     const { state } = replica;
     const volume = state.volumes.byName.get(name);
     if (volume === undefined || !inScope(caller?.queues, name)) throw volumeNotFound(name);
-    return { ...toVolumeView(state, volume), usedBy: listVolumeUsers(state, name) };
+    return { ...toVolumeView(state, volume), usedBy: listVolumeUsers(state, name, caller?.queues) };
   };
 
   return implement({

@@ -1,0 +1,86 @@
+/** A worker's volumes in a real directory, with an executor that only records its starts. */
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { silentLogger } from '../../../src/logger.js';
+import { createOutcome, type ExecutorHooks } from '../../../src/worker/executors/executor.js';
+import { Volumes } from '../../../src/worker/services/volumes.js';
+import t, { type Test } from '../../exact-tap.js';
+import { ManualClock } from '../../manual-clock.js';
+import { assignment } from './helpers.js';
+import { folder } from './programs.js';
+
+const DB = { name: 'db', id: 'first' };
+
+async function open(t: Test, path: string, isSupervised = true) {
+  const clock = new ManualClock();
+  const volumes = new Volumes({ execUser: null, clock, logger: silentLogger, onChange() {} });
+  await volumes.open(path, isSupervised);
+  t.teardown(() => volumes.close());
+  volumes.change({ create: [DB], delete: [] });
+  const started: string[] = [];
+  const start = (taskId: string, readOnly = false) => {
+    const run = () => {
+      started.push(taskId);
+      return { done: Promise.resolve(createOutcome('succeeded', {})), stop() {} };
+    };
+    const uses = [{ ...DB, target: null, readOnly, shared: false }];
+    const hooks = { progress() {} } as unknown as ExecutorHooks;
+    const executor = volumes.wrap({ start: run }, false);
+    return executor.start({ ...assignment(1, taskId), volumes: uses }, hooks).done;
+  };
+  return { clock, volumes, started, start };
+}
+
+t.test('a late deletion spares a later volume, and nothing starts on another one', async (t) => {
+  const path = folder(t);
+  const { volumes, started, start } = await open(t, path);
+  const later = { name: 'db', id: 'later' };
+  volumes.change({ create: [later], delete: [DB] });
+  writeFileSync(join(path, 'db', 'data', 'row'), '');
+  volumes.change({ create: [DB], delete: [DB] });
+  t.strictSame([volumes.declared, readdirSync(join(path, 'db', 'data'))], [[later], ['row']]);
+  t.match(await start('old'), { result: { error: /volume db is not on this node/ } });
+  rmSync(join(path, 'db', 'data'), { recursive: true });
+  volumes.change({ create: [], delete: [] });
+  t.strictSame([volumes.declared, started], [[], []]);
+});
+
+t.test(
+  'a writer waits for the supervisor of a killed worker, whatever the path',
+  { skip: process.platform !== 'linux' },
+  async (t) => {
+    const path = join(folder(t), 'données 2');
+    const { clock, started, start } = await open(t, path);
+    const argv0 = `quorate-supervisor 99999999.1 QUORATE_VOLUME_DB=${path}/db/data`;
+    const orphan = spawn('sh', ['-c', 'echo; read line'], { argv0 });
+    t.teardown(() => orphan.kill());
+    await once(orphan.stdout, 'data');
+    void start('writer');
+    await clock.advance(1000);
+    t.strictSame(started, []);
+    orphan.kill();
+    await once(orphan, 'close');
+    await clock.advance(1000);
+    t.strictSame(started, ['writer']);
+  },
+);
+
+t.test('without supervisors, a writer waits for a killed worker to be reaped', async (t) => {
+  for (const [wasKilled, atOnce] of [
+    [true, ['reader']],
+    [false, ['reader', 'writer']],
+  ] as const) {
+    const path = folder(t);
+    mkdirSync(join(path, '.lock'));
+    if (wasKilled) writeFileSync(join(path, '.lock', 'dead'), '');
+    const { clock, started, start } = await open(t, path, false);
+    await start('reader', true);
+    void start('writer');
+    await clock.advance(5000);
+    t.strictSame(started, atOnce);
+    await clock.advance(2000);
+    t.strictSame(started, ['reader', 'writer']);
+  }
+});

@@ -28,6 +28,10 @@ export class NonRetryableError extends Error {
   }
 }
 
+/** A NonRetryableError with a code of docs/task-errors.md. */
+export const codedError = (code: string, message: string): Error =>
+  Object.assign(new NonRetryableError(message), { code });
+
 /**
  * A handler throws this when there is nothing to do. Its task ends as skipped, and so do the tasks
  * that need its success. Their workflow can still succeed.

@@ -1,13 +1,11 @@
 import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES } from '../../../model/model.js';
 import { findNonJson } from '../../../client/check-input.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
-import { NonRetryableError } from '../errors.js';
+import { codedError } from '../errors.js';
 import { SecretMask } from '../mask.js';
 
 const invalidProgress = (reason: string): Error =>
-  Object.assign(new NonRetryableError(`the progress cannot be stored: ${reason}`), {
-    code: 'invalidProgress',
-  });
+  codedError('invalidProgress', `the progress cannot be stored: ${reason}`);
 
 /** Returns a copy, because the handler can still change its value. Throws `invalidProgress`. */
 export function toProgressData(value: unknown, secrets: AttemptResources['secrets']): unknown {

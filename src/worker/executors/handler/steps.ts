@@ -20,7 +20,7 @@ import { decodeValue, encodeValue, receivedBytes } from '../../../payload.js';
 import type { ChildTask, StepContext } from '../../../protocol/handlers.js';
 import type { Assignment, ChildRequest } from '../../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
-import { describeThrown, NonRetryableError } from '../errors.js';
+import { codedError, describeThrown } from '../errors.js';
 import { type ExecutorHooks, safeString } from '../executor.js';
 import { SecretMask } from '../mask.js';
 import { collectResults } from '../results.js';
@@ -41,9 +41,6 @@ export interface StepsHost {
   suspend(waits: Waits): void;
   fail(error: unknown): void;
 }
-
-const codedError = (code: string, message: string): Error =>
-  Object.assign(new NonRetryableError(message), { code });
 
 /** A promise that never settles. Unlike an exception, a handler cannot catch it. */
 const forever = (): Promise<never> => new Promise(() => {});

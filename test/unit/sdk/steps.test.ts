@@ -1,4 +1,5 @@
 /** Steps, waits and children (docs/steps.md), through the SDK and the API, on `quorate/testing`. */
+import { AsyncResource } from 'node:async_hooks';
 import { randomBytes } from 'node:crypto';
 import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
@@ -181,6 +182,115 @@ t.test('a signal that comes while a step runs ends the wait after it', async (t)
   t.equal(await outcomeOf('ask'), 'quick');
 });
 
+t.test('a race has the same winner in every run, whatever ends while a step runs', async (t) => {
+  const slowly = (value: string) => () => cluster.sleep('10s').then(() => value);
+  const races: Record<string, (context: HandlerContext) => Promise<unknown>[]> = {
+    signal: ({ step, waitForSignal }) => [waitForSignal('abort'), step('work', slowly('work'))],
+    limit: ({ step, sleep }) => [
+      sleep('limit', '5s'),
+      sleep('first', '1s').then(() => step('work', slowly('work'))),
+    ],
+    failure: ({ step }) => [step('work', slowly('work')), step('bad', () => refuse())],
+    timeout: ({ step, sleep, waitForSignal }) => [
+      waitForSignal('never', { timeout: '1s' }),
+      sleep('limit', '1s'),
+      sleep('later', '1s').then(() => step('work', slowly('work'))),
+    ],
+    children: ({ step, runChildren, getCheckpoint, setCheckpoint }) => [
+      runChildren('parts', [{ name: 'echo', input: 'child' }]),
+      getCheckpoint('begun')
+        ? step('work', () => 'work')
+        : setCheckpoint('begun', true).then(() => new Promise(() => {})),
+    ],
+    together: ({ step }) => [
+      step('a', () => 'a').then(async (value) => Promise.resolve(value)),
+      step('b', () => 'b'),
+    ],
+  };
+  const winners: Record<string, unknown[]> = {};
+  const { cluster, client, submit, outcomeOf } = await start(t, {
+    async race(name: string, context) {
+      const winner = await Promise.race(races[name]?.(context) ?? []).catch(({ code }) => code);
+      winners[name] = [...new Set([...(winners[name] ?? []), winner])];
+      await context.sleep('nap', '1m');
+    },
+  });
+  for (const [index, name] of Object.keys(races).entries()) {
+    await submit(`race${index}`, name);
+    await cluster.advance('2s');
+    await client.signal(`race${index}`, 'abort', 'abort');
+    t.equal(await outcomeOf(`race${index}`, '5m'), null, name);
+  }
+  t.strictSame(winners, {
+    signal: ['work'],
+    limit: ['work'],
+    failure: ['refused'],
+    timeout: ['signalTimeout'],
+    children: [['child']],
+    together: ['a'],
+  });
+});
+
+t.test('a step that is called back in the context of an ended one is not nested', async (t) => {
+  const { submit, outcomeOf } = await start(t, {
+    async pooled(_, { step }) {
+      let connection!: AsyncResource;
+      await step('connect', () => {
+        connection = new AsyncResource('connection');
+      });
+      return connection.runInAsyncScope(() => step('query', () => 'rows'));
+    },
+  });
+  await submit('pooled');
+  t.equal(await outcomeOf('pooled'), 'rows');
+});
+
+t.test('a step that ends after its handler has failed still returns', async (t) => {
+  const log: string[] = [];
+  const { cluster, submit, outcomeOf } = await start(t, {
+    both: (_, { step }) =>
+      Promise.all([
+        step('bad', () => refuse()),
+        step('slow', () => cluster.sleep('10s')).finally(note(log, 'released')),
+      ]),
+  });
+  await submit('both');
+  t.equal(await outcomeOf('both', '1m'), 'refused');
+  t.strictSame(log, ['released']);
+});
+
+t.test('a task that misses its deadline while suspended has begun, for a rollback', async (t) => {
+  const { client, outcomeOf } = await start(t, { book: (_, { sleep }) => sleep('nap', '1d') });
+  const flow = client.workflow('w');
+  flow.add('book', null, { id: 'book', deadline: new Date(2e12 + 60_000) });
+  flow.add('echo', 'undone', { id: 'undo', dependsOn: [{ id: 'book', on: 'ranAndFailed' }] });
+  await flow.submit();
+  t.equal(await outcomeOf('w:undo', '2m'), 'undone');
+});
+
+t.test('parents that fill their queue, or the state, still get children', async (t) => {
+  const { client, submit, outcomeOf } = await start(t, {
+    tree: (isLeaf: boolean, { runChildren }) =>
+      isLeaf ? 'leaf' : runChildren('below', Array(2).fill({ name: 'tree', input: true })),
+    big: (_, { runChildren }) => runChildren('below', [{ name: 'echo', input: 'leaf' }]),
+  });
+  await client.upsertQueue('tree', { maxPending: 2 });
+  for (const id of ['tree1', 'tree2']) await submit(id, false, { delay: '1m' });
+  t.strictSame(await outcomeOf('tree2', '2m'), ['leaf', 'leaf']);
+
+  await client.updateSettings({ maxStateBytes: 1 << 20 });
+  const labels = Object.fromEntries([...'abcdefgh'].map((key) => [key, key.repeat(60)]));
+  const add = (n: number) => submit(`big${n}`, 'x'.repeat(900), { delay: '1m', labels });
+  let count = 0;
+  await t.rejects(
+    async () => {
+      for (;;) await add(count++);
+    },
+    { code: 'stateFull' },
+  );
+  t.strictSame(await outcomeOf('big0', '2m'), ['leaf']);
+});
+
 t.test('a failed step runs again, unless the handler has caught it and gone on', async (t) => {
   const log: string[] = [];
   const { submit, outcomeOf } = await start(t, {
@@ -270,7 +380,7 @@ t.test('a child that would wait for an ancestor is refused', async (t) => {
     await submit(`outer${index}`, options, { unique: 'k', group: 'g' });
     t.equal(await outcomeOf(`outer${index}`, '1m'), 'childFailed', JSON.stringify(options));
     t.match((await client.getTask(`outer${index}`)).result, {
-      error: index === 1 ? /priority/ : /childRefused/,
+      error: index === 1 ? /childRefused.*priority/ : /childRefused/,
     });
   }
   await submit('outer9', { group: 'h', unique: 'other' }, { unique: 'k', group: 'g' });
@@ -311,27 +421,31 @@ t.test('checkpoints survive attempts, hold bytes, and are limited', async (t) =>
     },
     many: (_, { step }) =>
       Promise.all(Array.from({ length: 1001 }, (_, at) => step(`s${at}`, () => at))),
+    inflated: (_, { step }) => step('zeros', () => new Uint8Array(17 << 20)),
     async large(_, { step }) {
       for (const name of ['a', 'b']) await step(name, () => randomBytes(500_000));
     },
   });
-  for (const id of ['count', 'many', 'large']) await submit(id);
+  for (const id of ['count', 'many', 'large', 'inflated']) await submit(id);
   t.strictSame(await outcomeOf('count', '1m'), [1, 2, 3]);
   t.equal(await outcomeOf('many'), 'checkpointsTooLarge');
   t.equal(await outcomeOf('large'), 'checkpointsTooLarge');
+  t.equal(await outcomeOf('inflated'), 'checkpointsTooLarge');
 });
 
 t.test('J2: the task behind one that sleeps again and again gets the slot', async (t) => {
   let isReady = false;
-  const { client, outcomeOf } = await start(t, {
+  // A look takes longer than a nap, so one of the two consumers is always due.
+  const look = () => cluster.sleep('1s').then(() => isReady);
+  const { cluster, client, outcomeOf } = await start(t, {
     async work(role: string, { step, sleep }) {
       if (role === 'producer') isReady = true;
-      for (let n = 0; !(await step(`look ${n}`, () => isReady)); n++) await sleep(`nap ${n}`, 0);
+      for (let n = 0; !(await step(`look ${n}`, look)); n++) await sleep(`nap ${n}`, 0);
       return role;
     },
   });
-  await Promise.all(['consumer', 'producer'].map((id) => client.submit('work', id, { id })));
-  t.equal(await outcomeOf('consumer'), 'consumer');
+  for (const id of ['consumer', 'other', 'producer']) await client.submit('work', id, { id });
+  t.equal(await outcomeOf('consumer', '10s'), 'consumer');
 });
 
 t.test('loseWorkerAtEachStep runs every body twice, and uses no attempt', async (t) => {

@@ -127,7 +127,11 @@ export const hasOwnEnding = (task: Task): boolean =>
 
 /** The task must be finished. */
 export function getEnding(task: Task): Ending {
-  const { state, result, attempt, cancelRequested } = task.status;
+  const { state, result, attempt, attempts, retriedAt, cancelRequested } = task.status;
+  // A suspension does not count in `attempt`.
+  const wasSuspended = attempts.some(
+    ({ outcome, assignedAt }) => outcome === 'suspended' && assignedAt >= retriedAt,
+  );
   const cause = getCause(task);
   const isSkipped =
     state === 'cancelled' &&
@@ -136,7 +140,7 @@ export function getEnding(task: Task): Ending {
   return {
     outcome: isSkipped ? 'skipped' : (state as FinishedState),
     cause: cause ?? task.id,
-    hasRun: attempt > 0 || task.own.links?.hasRunElsewhere === true,
+    hasRun: attempt > 0 || wasSuspended || task.own.links?.hasRunElsewhere === true,
     isAllowed: state === 'failed' && task.options.allowFailure && hasOwnEnding(task),
   };
 }

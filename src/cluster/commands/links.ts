@@ -21,7 +21,7 @@ import { findSlot, getPackCache } from '../state/finished.js';
 import { checkQueueSpace } from '../state/queues/queue-table.js';
 import { elementBytes, expandedPayloadBytes, optionsText, specBytes } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
-import { checkTaskSpace } from '../state/usage.js';
+import { checkTaskSpace, mayOverdraw } from '../state/usage.js';
 import { withQueueDefaults } from './queue-defaults.js';
 import { isJob } from '../../model/kind.js';
 import { toTemplateInput } from '../codec/payload.js';
@@ -149,7 +149,12 @@ function checkDependencies(
   return null;
 }
 
+/** Children may take half of what checkpoints may add to a full state. */
+const CHILDREN_OVERDRAFT = 0.05;
+
 function checkRoom({ state }: ApplyContext, specs: readonly TaskSpec[]): Outcome | null {
+  // Parents that fill a queue or the state make room only when their children have run.
+  const areChildren = specs[0]?.own.links?.owner !== undefined;
   const counts = new Map<string, number>();
   const texts = new Set<string>();
   let bytes = 0;
@@ -169,10 +174,11 @@ function checkRoom({ state }: ApplyContext, specs: readonly TaskSpec[]): Outcome
   let newQueues = 0;
   for (const [queue, count] of counts) {
     const error = checkQueueSpace(state.queues, queue, count, newQueues);
-    if (error !== null) return error;
+    if (error !== null && !(areChildren && error.code === 'queueFull')) return error;
     if (!state.queues.byName.has(queue)) newQueues++;
   }
-  return checkTaskSpace(state, bytes, payloadBytes);
+  const fits = areChildren && mayOverdraw(state, bytes, CHILDREN_OVERDRAFT);
+  return checkTaskSpace(state, fits ? 0 : bytes, payloadBytes);
 }
 
 /** PERF: two hash lookups for each element, which is a small part of creating it. */

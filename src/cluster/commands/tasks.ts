@@ -48,7 +48,7 @@ import { checkSpace } from '../state/usage.js';
 import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
 import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
 import { isBeforeRollout, isJob } from '../../model/kind.js';
-import { listOpenChildren } from '../queries/checkpoints.js';
+import { listOpenChildren, withEndsSeen } from '../queries/checkpoints.js';
 
 /** What a task takes over from the one that it replaces, or from its own life before a retry. */
 export interface CarriedOver {
@@ -248,6 +248,8 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
     attempts:
       attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
   });
+  if (task.status.checkpoints.length > 0)
+    changeTask(context, task, { checkpoints: withEndsSeen(context, task, state.epoch) });
   // PERF: a new Map lets old tasks be collected sooner (see state/transient-map.ts).
   if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.id, task);

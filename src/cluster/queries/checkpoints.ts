@@ -5,7 +5,7 @@ import {
   type ReplayEntry,
 } from '../../model/steps/checkpoints.js';
 import { toWallTime } from '../../model/dates.js';
-import type { TaskId } from '../../model/ids.js';
+import type { Epoch, TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import { getCause } from '../../model/workflow.js';
@@ -58,19 +58,28 @@ function findChildrenEnd(reader: Reader, owner: TaskId, id: TaskId, since: Clust
   return { at, error: error.slice(0, MAX_ERROR_CHARS) };
 }
 
-/** What has ended, oldest first, so that a race has the same winner in every attempt. */
+/** The checkpoints of a task whose attempt with this epoch begins, and gets all that has ended. */
+export const withEndsSeen = (reader: Reader, task: Task, epoch: Epoch): Checkpoint[] =>
+  task.status.checkpoints.map((each) =>
+    each.version === undefined && findEnd(reader, task, each) !== null
+      ? { ...each, version: [epoch, 0] }
+      : each,
+  );
+
+/** What has ended, in the order in which attempts saw it, so that a race always has one winner. */
 export function listReplay(reader: Reader, task: Task): ReplayEntry[] {
   const { checkpoints } = task.status;
   const awaited = new Set(checkpoints.flatMap(({ kind, name }) => (kind === 'wait' ? name : [])));
   return checkpoints
     .flatMap((checkpoint) => {
-      const { kind, name } = checkpoint;
-      const end = kind === 'signal' && awaited.has(name) ? null : findEnd(reader, task, checkpoint);
-      return end === null ? [] : { kind: kind === 'signal' ? ('wait' as const) : kind, name, end };
+      const { kind, name, version } = checkpoint;
+      if (version === undefined || (kind === 'signal' && awaited.has(name))) return [];
+      const end = findEnd(reader, task, checkpoint);
+      return end === null ? [] : { kind, name, epoch: version[0], seq: version[1], end };
     })
-    .sort((a, b) => a.end.at - b.end.at)
+    .sort((a, b) => a.epoch - b.epoch || a.seq - b.seq || a.end.at - b.end.at)
     .map(({ kind, name, end: { payload, error } }) => ({
-      kind,
+      kind: kind === 'signal' ? 'wait' : kind,
       name,
       ...(payload !== undefined && { payload }),
       ...(error !== undefined && { error }),

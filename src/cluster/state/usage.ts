@@ -106,8 +106,8 @@ export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | 
   );
 
 /** Instances and checkpoints may exceed the limit by a tenth, so that a backlog cannot block them. */
-export const mayOverdraw = (state: ClusterState, bytes: number): boolean =>
-  stateBytes(state) + bytes <= 1.1 * getStateLimit(state.settings);
+export const mayOverdraw = (state: ClusterState, bytes: number, share = 0.1): boolean =>
+  stateBytes(state) + bytes <= (1 + share) * getStateLimit(state.settings);
 
 export const hasRoomForInstance = (state: ClusterState, spec: TaskSpec): boolean =>
   mayOverdraw(state, specBytes(spec));

@@ -37,11 +37,14 @@ export interface Checkpoint {
   readonly until?: ClusterTime;
   /** For children: the workflow whose members they are. */
   readonly workflowId?: TaskId;
-  /** For a value: the write that set it. */
+  /**
+   * Its place in what the handler has seen: the write that set it, or with seq 0 the first attempt
+   * that was assigned after its end. Absent until then.
+   */
   readonly version?: readonly [epoch: Epoch, seq: number];
 }
 
-/** `seq` counts the writes of one attempt, so that a delayed repeat cannot undo a later write. */
+/** `seq` orders the writes of one attempt, for the replay and against delayed repeats. */
 export interface CheckpointWrite {
   readonly kind: (typeof WRITTEN_KINDS)[number];
   readonly name: string;

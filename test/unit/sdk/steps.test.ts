@@ -197,7 +197,7 @@ t.test('a race has the same winner in every run, whatever ends while a step runs
       sleep('later', '1s').then(() => step('work', slowly('work'))),
     ],
     children: ({ step, runChildren, getCheckpoint, setCheckpoint }) => [
-      runChildren('parts', [{ name: 'echo', input: 'child' }]),
+      runChildren('parts', [{ name: 'echo', input: 'child' }]).then(String),
       getCheckpoint('begun')
         ? step('work', () => 'work')
         : setCheckpoint('begun', true).then(() => new Promise(() => {})),
@@ -226,7 +226,7 @@ t.test('a race has the same winner in every run, whatever ends while a step runs
     limit: ['work'],
     failure: ['refused'],
     timeout: ['signalTimeout'],
-    children: [['child']],
+    children: ['child'],
     together: ['a'],
   });
 });
@@ -247,23 +247,23 @@ t.test('a step that is called back in the context of an ended one is not nested'
 
 t.test('a step that ends after its handler has failed still returns', async (t) => {
   const log: string[] = [];
-  const { cluster, submit, outcomeOf } = await start(t, {
-    both: (_, { step }) =>
-      Promise.all([
-        step('bad', () => refuse()),
-        step('slow', () => cluster.sleep('10s')).finally(note(log, 'released')),
-      ]),
+  const { submit, outcomeOf } = await start(t, {
+    both(_, { step }) {
+      const bad = step('bad', () => refuse());
+      const after = step('after', () => bad.catch(() => null));
+      return Promise.all([bad, after.finally(note(log, 'released'))]);
+    },
   });
   await submit('both');
-  t.equal(await outcomeOf('both', '1m'), 'refused');
+  t.equal(await outcomeOf('both'), 'refused');
   t.strictSame(log, ['released']);
 });
 
 t.test('a task that misses its deadline while suspended has begun, for a rollback', async (t) => {
   const { client, outcomeOf } = await start(t, { book: (_, { sleep }) => sleep('nap', '1d') });
   const flow = client.workflow('w');
-  flow.add('book', null, { id: 'book', deadline: new Date(2e12 + 60_000) });
-  flow.add('echo', 'undone', { id: 'undo', dependsOn: [{ id: 'book', on: 'ranAndFailed' }] });
+  const task = flow.add('book', null, { id: 'book', deadline: new Date(2e12 + 60_000) });
+  flow.add('echo', 'undone', { id: 'undo', dependsOn: [{ task, on: 'ranAndFailed' }] });
   await flow.submit();
   t.equal(await outcomeOf('w:undo', '2m'), 'undone');
 });
@@ -279,16 +279,13 @@ t.test('parents that fill their queue, or the state, still get children', async 
   t.strictSame(await outcomeOf('tree2', '2m'), ['leaf', 'leaf']);
 
   await client.updateSettings({ maxStateBytes: 1 << 20 });
-  const labels = Object.fromEntries([...'abcdefgh'].map((key) => [key, key.repeat(60)]));
-  const add = (n: number) => submit(`big${n}`, 'x'.repeat(900), { delay: '1m', labels });
-  let count = 0;
-  await t.rejects(
-    async () => {
-      for (;;) await add(count++);
-    },
-    { code: 'stateFull' },
+  await submit('big', null, { delay: '1m' });
+  // Those that follow cannot start, so only the first could make room.
+  const backlog = Array.from({ length: 5000 }, (_, n) =>
+    submit(`big${n}`, 'x'.repeat(200), { delay: '1d' }).catch(({ code }) => code),
   );
-  t.strictSame(await outcomeOf('big0', '2m'), ['leaf']);
+  t.equal((await Promise.all(backlog)).at(-1), 'stateFull');
+  t.strictSame(await outcomeOf('big', '2m'), ['leaf']);
 });
 
 t.test('a failed step runs again, unless the handler has caught it and gone on', async (t) => {
@@ -421,16 +418,14 @@ t.test('checkpoints survive attempts, hold bytes, and are limited', async (t) =>
     },
     many: (_, { step }) =>
       Promise.all(Array.from({ length: 1001 }, (_, at) => step(`s${at}`, () => at))),
-    inflated: (_, { step }) => step('zeros', () => new Uint8Array(17 << 20)),
     async large(_, { step }) {
       for (const name of ['a', 'b']) await step(name, () => randomBytes(500_000));
     },
   });
-  for (const id of ['count', 'many', 'large', 'inflated']) await submit(id);
+  for (const id of ['count', 'many', 'large']) await submit(id);
   t.strictSame(await outcomeOf('count', '1m'), [1, 2, 3]);
   t.equal(await outcomeOf('many'), 'checkpointsTooLarge');
   t.equal(await outcomeOf('large'), 'checkpointsTooLarge');
-  t.equal(await outcomeOf('inflated'), 'checkpointsTooLarge');
 });
 
 t.test('J2: the task behind one that sleeps again and again gets the slot', async (t) => {

@@ -40,6 +40,8 @@ export function suspend(
   waits: readonly Wait<TaskTemplate>[],
   result: AttemptResult,
 ): void {
+  // Like a postponed task, it goes behind those that wait. It may be waiting for their work.
+  changeTask(context, task, { postponedSeq: ++context.state.queuedSeq });
   const waitsFor: number[] = [];
   let until = FOREVER;
   for (const wait of waits) {
@@ -83,7 +85,7 @@ function submitChildren(context: ApplyContext, task: TaskEntry, spec: TaskSpec):
         'a child would wait forever: its unique key or ordered group is held by an ancestor, or by a task that waits for one',
     };
   const outcome = submit(context, spec);
-  return outcome.code === 'submitted' ? null : toRefusal(outcome, spec);
+  return outcome.code === 'submitted' ? null : toRefusal(outcome);
 }
 
 /** Whether a child would wait for `parent`, through its unique key or its ordered group. */
@@ -99,18 +101,11 @@ function wouldWaitFor(context: ApplyContext, children: TaskSpec, parent: TaskId)
   return findAwaited(context.state, ahead)?.ends.has(parent) ?? true;
 }
 
-function toRefusal(outcome: Outcome, children: TaskSpec): Refusal {
+function toRefusal(outcome: Outcome): Refusal {
   const code = 'childRefused';
   switch (outcome.code) {
     case 'stateFull':
       return outcome.neededBytes > outcome.limitBytes ? { ...NO_ROOM, code } : NO_ROOM;
-    case 'queueFull': {
-      const { queue, maxPending } = outcome;
-      const members = (workflowOf(children)?.members ?? []).map(fromTemplate);
-      const message = `queue ${queue} allows ${maxPending} pending tasks (maxPending)`;
-      const neverFits = members.filter((each) => queueOf(each) === queue).length > maxPending;
-      return neverFits ? { code, message } : { message };
-    }
     case 'deadlineExceeded':
       return { code, message: `the ${outcome.deadline} of a child has passed` };
     default:

@@ -46,8 +46,7 @@ export function writeCheckpoint(
 ): CheckpointRefusal | null {
   const { checkpoints, epoch } = task.status;
   const index = findCheckpoint(checkpoints, kind, name);
-  if (kind !== 'value')
-    return index < 0 ? putCheckpoint(context, task, { kind, name, payload }) : null;
+  if (kind !== 'value' && index >= 0) return null;
   const [lastEpoch, lastSeq] = checkpoints[index]?.version ?? [0, 0];
   if (lastEpoch === epoch && lastSeq >= seq) return null;
   return putCheckpoint(context, task, { kind, name, payload, version: [epoch, seq] }, index);

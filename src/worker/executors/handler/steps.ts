@@ -45,8 +45,8 @@ export interface StepsHost {
 /** A promise that never settles. Unlike an exception, a handler cannot catch it. */
 const forever = (): Promise<never> => new Promise(() => {});
 
-/** The name of the step whose body is running. */
-const currentStep = new AsyncLocalStorage<string>();
+/** The step whose body has begun this code. A connection that it opens keeps that after its end. */
+const currentStep = new AsyncLocalStorage<{ readonly name: string; owner: Steps | null }>();
 
 /** The steps, waits and checkpoints of one attempt (docs/steps.md). */
 export class Steps {
@@ -57,11 +57,13 @@ export class Steps {
   readonly #values = new Map<string, SerializedValue>();
   readonly #names = new Set<string>();
   readonly #mask: SecretMask;
-  /** Stored results that the handler has asked for. They are returned one by one, oldest first. */
+  /** Results are returned one by one, in the order that later attempts will replay. */
   readonly #ready: { readonly index: number; readonly release: () => void }[] = [];
   readonly #waits: Wait<ChildRequest[]>[] = [];
   /** Errors thrown into the handler. They are stored if it goes on, so that it takes that path again. */
-  readonly #failures: { readonly name: string; readonly error: unknown }[] = [];
+  readonly #failures: { readonly name: string; readonly error: unknown; readonly seq: number }[] =
+    [];
+  #lastWrite: Promise<unknown> | undefined;
   #failuresStored: Promise<unknown> | null = null;
   /** Steps and writes in progress. */
   #running = 0;
@@ -85,16 +87,24 @@ export class Steps {
   }
 
   step(name: string, body: (context: StepContext) => unknown): Promise<unknown> {
-    return this.#call('step', name, () =>
-      this.#track(async () => {
+    return this.#call('step', name, async () => {
+      const { payload, seq } = await this.#track(async () => {
         const stored = this.#storeFailures();
         if (stored !== null) await stored;
         const idempotencyKey = `${this.#host.assignment.taskId}/${name}`;
-        const payload = this.#encode(name, await currentStep.run(name, body, { idempotencyKey }));
-        await this.#write('step', name, payload);
-        return decodeValue(payload);
-      }),
-    );
+        const current = { name, owner: this as Steps | null };
+        try {
+          const value = await currentStep.run(current, body, { idempotencyKey });
+          const written = { payload: this.#encode(name, value), seq: ++this.#seq };
+          await this.#write('step', name, written.payload, written.seq);
+          return written;
+        } finally {
+          current.owner = null;
+        }
+      });
+      await this.#waitForTurn(this.#replay.length + seq);
+      return decodeValue(payload);
+    });
   }
 
   async sleep(name: string, duration: number | string): Promise<void> {
@@ -139,7 +149,7 @@ export class Steps {
     return this.#track(async () => {
       this.#checkName(name);
       const payload = this.#encode(name, value);
-      await this.#write('value', name, payload);
+      await this.#write('value', name, payload, ++this.#seq);
       this.#values.set(name, payload);
     });
   }
@@ -155,34 +165,45 @@ export class Steps {
   async #call(kind: ReplayEntry['kind'], name: string, start: () => Promise<unknown>) {
     this.#checkName(name);
     const outer = currentStep.getStore();
-    if (outer !== undefined)
+    if (outer?.owner === this)
       throw codedError(
         'nestedStep',
-        `'${name}' is inside step '${outer}': move it out of the step`,
+        `'${name}' is inside step '${outer.name}': move it out of the step`,
       );
     if (this.#isOver) return forever();
     if (this.#names.has(name))
       throw codedError('duplicateStep', `the step name '${name}' is used twice: make it unique`);
     this.#names.add(name);
     const failed = this.#indexes.get(`failure ${name}`);
-    if (failed !== undefined) return this.#replayEntry(failed);
     const index = this.#indexes.get(`${kind} ${name}`);
+    if (failed !== undefined) return this.#replayEntry(failed, index);
     try {
       return await (index === undefined ? start() : this.#replayEntry(index));
     } catch (error) {
-      this.#failures.push({ name, error });
+      const seq = ++this.#seq;
+      if (index === undefined) {
+        // Steps that have ended before it are still being stored.
+        await Promise.allSettled([this.#lastWrite]);
+        await this.#waitForTurn(this.#replay.length + seq);
+      }
+      this.#failures.push({ name, error, seq });
       throw error;
     }
   }
 
-  async #replayEntry(index: number): Promise<unknown> {
-    const { kind, name, payload = 'null', error } = this.#replay[index] as ReplayEntry;
-    const hasResults = kind === 'children' && error === undefined;
-    const value = hasResults ? await this.#readChildren(name) : decodeValue(payload);
-    await new Promise<void>((release) => {
+  #waitForTurn(index: number): Promise<void> {
+    return new Promise((release) => {
       this.#ready.push({ index, release });
       this.#schedule();
     });
+  }
+
+  /** The stored failure of a wait has the `turn` of that wait. */
+  async #replayEntry(index: number, turn = index): Promise<unknown> {
+    const { kind, name, payload = 'null', error } = this.#replay[index] as ReplayEntry;
+    const hasResults = kind === 'children' && error === undefined;
+    const value = hasResults ? await this.#readChildren(name) : decodeValue(payload);
+    await this.#waitForTurn(turn);
     if (kind === 'failure')
       throw Object.assign(deserializeError(value as SerializedError[]), { nonRetryable: true });
     if (error === undefined) return value;
@@ -230,14 +251,14 @@ export class Steps {
   }
 
   #advance(): void {
-    if (this.#isOver) {
-      if (this.#running === 0) this.#onIdle?.();
-    } else if (this.#loading > 0) return;
-    else if (this.#ready.length > 0) {
+    if (this.#ready.length > 0 && this.#loading === 0) {
       this.#ready.sort((a, b) => b.index - a.index);
       this.#ready.pop()?.release();
-      this.#schedule();
-    } else if (this.#running > 0 || this.#waits.length === 0) return;
+      // PERF: a handler with one step at a time needs no second turn.
+      if (this.#ready.length > 0 || this.#waits.length > 0 || this.#isOver) this.#schedule();
+    } else if (this.#isOver) {
+      if (this.#running === 0) this.#onIdle?.();
+    } else if (this.#loading > 0 || this.#running > 0 || this.#waits.length === 0) return;
     else if (this.#failures.length > 0)
       this.#track(async () => this.#storeFailures()).catch((error) => this.#host.fail(error));
     else {
@@ -252,20 +273,19 @@ export class Steps {
    */
   #storeFailures(): Promise<unknown> | null {
     this.#host.throwIfStopped();
-    for (const { name, error } of this.#failures.splice(0)) {
+    for (const { name, error, seq } of this.#failures.splice(0)) {
       const { errors } = this.#mask.error(describeThrown(error));
       const chain = errors.map(({ frames: _, ...rest }) => rest);
-      const written = this.#write('failure', name, encodeValue(chain) as SerializedValue);
+      const written = this.#write('failure', name, encodeValue(chain) as SerializedValue, seq);
       this.#failuresStored = Promise.all([this.#failuresStored, written]);
     }
     return this.#failuresStored;
   }
 
-  async #write(kind: CheckpointWrite['kind'], name: string, payload: SerializedValue) {
-    const verdict =
-      receivedBytes(payload) > MAX_CHECKPOINT_BYTES
-        ? 'tooLarge'
-        : await this.#host.hooks.checkpoint?.({ kind, name, payload, seq: ++this.#seq });
+  async #write(kind: CheckpointWrite['kind'], name: string, payload: SerializedValue, seq: number) {
+    const fits = receivedBytes(payload) <= MAX_CHECKPOINT_BYTES;
+    if (fits) this.#lastWrite = this.#host.hooks.checkpoint?.({ kind, name, payload, seq });
+    const verdict = fits ? await this.#lastWrite : 'tooLarge';
     if (verdict === 'accepted') return;
     const message = `'${name}' was not stored`;
     if (verdict === 'tooLarge')

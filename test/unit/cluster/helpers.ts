@@ -1,4 +1,5 @@
 import { createSpec } from '../../../src/model/spec.js';
+import type { Wait } from '../../../src/model/steps/checkpoints.js';
 import assert from 'node:assert/strict';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
@@ -20,6 +21,7 @@ import type {
   NodeSpec,
   Resources,
   Task,
+  TaskTemplate,
 } from '../../../src/model/model.js';
 import type { PayloadReader } from '../../../src/model/payload.js';
 import { StateRestorer, RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
@@ -231,6 +233,15 @@ export class Cluster {
     const node = this.state.nodes.get(task.status.nodeId ?? nodeId(''));
     assert.ok(node !== undefined, `task ${id} is on a node`);
     return this.reportAs(node.id, node.session, id, task.status.epoch, state, result);
+  }
+
+  /** Ends the current attempt of a task, which then waits for one of `waits`. */
+  suspend(id: string, waits: readonly Wait<TaskTemplate>[]): void {
+    const { nodeId: node, epoch: current } = this.task(id).status;
+    assert.ok(node !== null, `task ${id} is on a node`);
+    const released = { ...item(id, current, 'released'), suspend: waits };
+    const under = this.state.nodes.get(node)?.session ?? session(0);
+    this.one({ type: 'report', nodeId: node, session: under, items: [released] }, 'reported');
   }
 
   reportAs(

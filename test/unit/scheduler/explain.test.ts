@@ -18,6 +18,9 @@ t.test('a pending task has one reason, on leader and follower', async (t) => {
     { type: 'upsertQueue', name: 'one', settings: { concurrency: 1 }, merge: false },
   );
   const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } as const;
+  c.apply(submit('suspended'));
+  c.place();
+  c.suspend('suspended', [{ kind: 'wait', name: 'go' }]);
   c.apply(submit('backoff'), submit('holder', { unique }), submit('first', { queue: 'one' }));
   c.place();
   c.report('backoff', 'failed');

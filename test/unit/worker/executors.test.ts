@@ -225,7 +225,7 @@ function handlers(table: Handlers) {
   const start = (name: string, input: unknown = null, more: Partial<Assignment> = {}) =>
     executor.start(assignment({ type: 'handler', name, input }, more), {
       ...hooks(),
-      progress: (fraction, message) => progress.push([fraction, message]),
+      progress: (fraction, message, data) => progress.push([fraction, message, data]),
     });
   return { clock, logged, progress, start };
 }
@@ -255,9 +255,9 @@ t.test('handler: receives its input and context, and returns a result', async (t
   t.equal(late.result.output, 'begins\n', 'its log is the output');
   t.same(seen, [['task-1', 7, 2]]);
   t.match(progress, [
-    [0.5, 'half'],
-    [1, null],
-    [null, /^x{1024}$/],
+    [0.5, 'half', undefined],
+    [null, null, 7],
+    [null, /^x{1024}$/, undefined],
   ]);
   t.equal((await start('nothing').done).result.payload, undefined);
   t.equal((await start('seven').done).result.payload, '7');

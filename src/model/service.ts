@@ -37,6 +37,9 @@ export const toPortKind = (port: number, protocol = 'tcp'): string => `${protoco
 export const parsePortKind = (kind: string): number | null =>
   kind[3] === '/' ? Number(kind.slice(4)) : null;
 
+export const listPortKinds = ({ ports }: InstanceTemplate): string[] =>
+  ports.flatMap((port) => (port.static ? toPortKind(port.static, port.protocol) : []));
+
 /** A file that an instance finds at `target`: a text, or a secret of its worker. */
 export type InstanceFile = { readonly target: string } & (
   | { readonly content: string; readonly secret?: never }
@@ -279,6 +282,8 @@ export interface Service extends ServiceSettings {
   readonly hasUnstableRun: boolean;
   /** The nodes that have the data of a single writer. Its instances run on the first `replicas`. */
   readonly dataNodeIds: readonly NodeId[];
+  /** The nodes on which it alone may use each of its static ports, such as `tcp/80`. */
+  readonly portClaims?: { readonly [kind: string]: readonly NodeId[] };
   /** Where the latest instance with a volume was reached. It stays while none runs. */
   readonly host?: string;
   /** Oldest first. The newest is always kept, so that no number is used twice. */
@@ -409,7 +414,7 @@ export function findFallback(service: Service): ServiceVersion | null {
   return hasData && service.hasUnstableRun ? null : fallback;
 }
 
-type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;
+export type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;
 const ANYWHERE: Place = { nodeId: null, zone: null };
 
 /** The task of an instance. It has one attempt, because the controller replaces it. */
@@ -423,9 +428,7 @@ export function toInstanceSpec(
   const constraints: Constraint[] = [...spec.options.constraints];
   if (nodeId === null && zone && spreadBy !== null)
     constraints.push({ label: spreadBy, operator: 'in', values: [zone] });
-  const ports = template.ports.flatMap((port) =>
-    port.static === undefined ? [] : [[toPortKind(port.static, port.protocol), 1]],
-  );
+  const ports = listPortKinds(template).map((kind) => [kind, 1]);
   return withOptions(spec, {
     ...(ports.length > 0 && { devices: { ...spec.options.devices, ...Object.fromEntries(ports) } }),
     kind: 'instance',

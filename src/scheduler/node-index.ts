@@ -7,6 +7,7 @@ import {
   canEverFit,
   canPlace,
   countDevices,
+  copyLoad,
   createLoad,
   hasReleased,
   isSuitable,
@@ -118,8 +119,7 @@ export class NodeIndex {
     if (!isReady) return 'nothing';
     const indexed = this.#nodes.get(node) ?? this.#add(node);
     const before = indexed.load;
-    const load = createLoad(node);
-    addLoad(load, node);
+    const load = copyLoad(node);
     if (inFlight !== null) addLoad(load, inFlight);
     let gain: ReturnType<NodeIndex['update']> = 'nothing';
     const hasChanged = indexed.revision !== node.revision;

@@ -10,6 +10,7 @@ import {
   type ServiceVersion,
 } from '../../model/service.js';
 import {
+  findPortClaims,
   hasWorked,
   isExempt,
   type ObservedInstance,
@@ -23,7 +24,7 @@ import type { ApplyContext } from '../state/state.js';
 /** Stores a change of a service, with an event if its rollout has changed or a user asked. */
 export function putService({ state, index }: ApplyContext, service: Service, isEvent = true): void {
   const before = state.services.byId.get(service.id)?.rollout.state ?? null;
-  state.services.put({ ...service, revision: index });
+  state.services.put({ ...service, portClaims: findPortClaims(state, service), revision: index });
   if (isEvent || before !== service.rollout.state)
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
 }

@@ -388,6 +388,8 @@ function startInstance(
   const id = findFreeId(context, service.id);
   const version = getVersion(service, placement.version);
   const spec = toInstanceSpec(service, version, placement, id);
+  // Of two services that have planned for the same port, the first in the log gets it.
+  if (state.services.findPortHolders(spec).has(placement.nodeId)) return;
   if (!hasRoomForInstance(state, spec)) return;
   addTask(context, spec, null);
   state.services.putInstance({

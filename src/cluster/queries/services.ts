@@ -3,10 +3,13 @@ import { sameJson } from '../codec/json.js';
 import type { NodeId } from '../../model/ids.js';
 import type { Json, Task, TaskSpec } from '../../model/model.js';
 import {
+  asRunning,
+  findFallback,
   getVersion,
   type Instance,
   type InstanceState,
   isAdoptable,
+  listPortKinds,
   parsePortKind,
   type ServiceVersion,
   type Service,
@@ -14,7 +17,7 @@ import {
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeLoad } from '../state/entries.js';
-import { addUsage, canPlace, countDevices, createLoad, isSuitable } from '../state/fit.js';
+import { addUsage, canPlace, countDevices, createLoad, isSuitable, matches } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /** An instance with what follows from its task. */
@@ -138,10 +141,42 @@ export function getInstanceLoad(node: NodeEntry, exceptService?: string): NodeLo
 }
 
 /** Whether an instance fits once ordinary tasks, and the other instances of its service, have ended. */
-export const fitsSomeNode = (state: ClusterState, serviceId: string, spec: TaskSpec): boolean =>
-  findEligibleNodes(state, spec).some((node) =>
-    canPlace(node, spec, getInstanceLoad(node, serviceId)),
-  );
+export const fitsLater = (node: NodeEntry, { id }: Service, spec: TaskSpec): boolean =>
+  canPlace(node, spec, getInstanceLoad(node, id));
+
+/** The eligible nodes for a version. It claims a static port only where it is free and it fits. */
+export function findOpenNodes(state: ClusterState, service: Service, version: ServiceVersion) {
+  const spec = toInstanceSpec(service, version);
+  const nodes = findEligibleNodes(state, spec);
+  if (listPortKinds(version.template).length === 0) return nodes;
+  const holders = state.services.findPortHolders(spec);
+  return nodes.filter((node) => !holders.has(node.id) && fitsLater(node, service, spec));
+}
+
+/**
+ * The claims that a service should have. One outlasts its instance while the service asks for the
+ * port on that node, until all replicas have become healthy on other nodes.
+ */
+export function findPortClaims(state: ClusterState, service: Service) {
+  const running = asRunning(service);
+  const claims: Record<string, NodeId[]> = {};
+  for (const kind of new Set(service.versions.flatMap((each) => listPortKinds(each.template)))) {
+    const asks = ({ template }: ServiceVersion): boolean => listPortKinds(template).includes(kind);
+    const users = observeAll(state, service.id).filter(
+      (each) => each.state !== 'failed' && asks(getVersion(service, each.instance.version)),
+    );
+    const proven = users.filter(({ instance }) => instance.status?.wasHealthy);
+    const served = new Set(proven.map(({ nodeId }) => nodeId));
+    const wanted = [getVersion(running), findFallback(running) ?? []].flat().filter(asks);
+    const isWanted = (node?: NodeEntry): boolean =>
+      wanted.some((each) => node && matches(node, toInstanceSpec(service, each)));
+    const kept = (service.portClaims?.[kind] ?? [])
+      .filter((id) => !served.has(id) && isWanted(state.nodes.get(id)))
+      .slice(0, Math.max(0, (running.replicas ?? Number.POSITIVE_INFINITY) - served.size));
+    claims[kind] = [...new Set([...kept, ...users.flatMap(({ nodeId }) => nodeId ?? []).sort()])];
+  }
+  return claims;
+}
 
 export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boolean =>
   services.instances.size > 0 &&

@@ -99,6 +99,13 @@ export function addLoad(load: NodeLoad, other: NodeLoad): void {
     addCounts(load.usedHandlers, other.usedHandlers);
 }
 
+/** A copy of the node's load, or of the one that a plan has given it. */
+export function copyLoad(node: NodeEntry, planned: NodeLoad = node): NodeLoad {
+  const load = createLoad(node);
+  addLoad(load, planned);
+  return load;
+}
+
 export const isIdle = ({ used, usedDevices, usedVolumes, usedHandlers }: NodeLoad): boolean =>
   used.cpuMillis === 0 &&
   used.memoryMiB === 0 &&
@@ -294,6 +301,10 @@ export const isSuitable = (node: NodeEntry, requirements: Requirements): boolean
   NODE_CHECKS.every(
     ({ kind, fails }: NodeCheck) => kind !== 'spec' || !fails(node, requirements, NO_LOAD),
   );
+
+/** A node that has only lost a secret or its container engine keeps its instances and ports. */
+export const matches = (node: NodeEntry, needed: Requirements): boolean =>
+  satisfiesAll(node, needed.options.constraints) && findOutOfScope(node.queues, needed) === null;
 
 /** The task that must run alone on the node at this cluster time, or null. */
 export function findQuarantinedTask({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {

@@ -6,11 +6,10 @@ import {
   isLeaving,
   type ObservedInstance,
 } from '../../cluster/queries/services.js';
-import { satisfiesAll } from '../../cluster/state/fit.js';
-import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
+import { matches } from '../../cluster/state/fit.js';
+import type { TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
-import { inScope } from '../../model/scope.js';
-import { type ServiceVersion, toInstanceSpec } from '../../model/service.js';
+import type { ServiceVersion } from '../../model/service.js';
 import { MAX_CHANGES, type Plan } from './plan.js';
 
 /** Keeps one instance on each matching node. Returns whether the service is as it should be. */
@@ -79,6 +78,7 @@ export function planGlobal(plan: Plan): boolean {
     const live = plan.live(instances);
     const mustWait =
       restored?.has(nodeId) ||
+      !plan.room().nodes.has(nodeId) ||
       (failed !== undefined && !plan.isDue(failed)) ||
       live.some((each) => plan.isCurrent(each)) ||
       (live.length > 0 && surge >= maxSurge) ||
@@ -103,8 +103,7 @@ function startFallback(
 ): Set<NodeId> {
   const restored = new Set<NodeId>();
   if (fallback.settings.replicas !== null) return restored;
-  const spec = toInstanceSpec(plan.service, fallback);
-  for (const { id: nodeId } of findEligibleNodes(plan.context.state, spec)) {
+  for (const { id: nodeId } of plan.room(fallback).nodes.values()) {
     const instances = byNode.get(nodeId) ?? [];
     const live = plan.live(instances);
     const failed = instances.find((each) => each.state === 'failed' && plan.isFallback(each));
@@ -138,9 +137,5 @@ function planStray(plan: Plan, each: ObservedInstance, isComplete: boolean): voi
       services.byId.get(task.options.serviceId ?? '')?.replicas === null;
     if ([...node.assigned.values()].every(stays)) plan.stopOutdated(each);
   } else if (isLeaving(node)) return;
-  else if (plan.isCurrent(each) ? !isWanted(plan, node) : isComplete) plan.stop(each, reason);
+  else if (plan.isCurrent(each) ? !matches(node, plan.spec) : isComplete) plan.stop(each, reason);
 }
-
-/** A node that has only lost a secret or its container engine keeps the instance that it has. */
-const isWanted = ({ spec, service }: Plan, node: NodeEntry): boolean =>
-  satisfiesAll(node, spec.options.constraints) && inScope(node.queues, service.queue);

@@ -1,6 +1,7 @@
 import {
   findEligibleNodes,
   findMissingFlag,
+  findOpenNodes,
   isLeaving,
   type ObservedInstance,
   observeAll,
@@ -11,7 +12,7 @@ import { findHold } from '../../cluster/state/queues/holds.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
 import type { Mount, TaskSpec } from '../../model/model.js';
-import { inScope } from '../../model/scope.js';
+import { inScope, type Scope } from '../../model/scope.js';
 import {
   findSingleWriterMount,
   getVersion,
@@ -47,11 +48,12 @@ export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue
   return `on ${closest.id}, ${details || 'the room is being freed'}`;
 }
 
-/** Why the service cannot start an instance that it needs, and what to do; or null. */
+/** Why the service cannot start an instance, and what to do; or null. `scope` is the reader's. */
 export function findObstacle(
   state: ClusterState,
   service: Service,
   nowMs: number,
+  scope: Scope,
   all: readonly ObservedInstance[] = observeAll(state, service.id),
 ): string | null {
   const hold = describeVersionHold(state, service);
@@ -63,9 +65,9 @@ export function findObstacle(
   )?.instance;
   if (waiting !== undefined) return `instance ${waiting.id} waits: ${waiting.status?.message}`;
   const lacksVolume = replicas === 0 ? null : findVolumeObstacle(state, spec.options.volumes);
-  const serving = all.filter(
-    (each) => each.state === 'healthy' && each.instance.version === version,
-  );
+  const placed = all.filter(({ state }) => state !== 'pending' && state !== 'failed');
+  const current = placed.filter(({ instance }) => instance.version === version);
+  const serving = current.filter(({ state }) => state === 'healthy');
   if (lacksVolume !== null && serving.length < (replicas ?? 1)) return lacksVolume;
   const mount = replicas === null ? undefined : findSingleWriterMount(spec);
   const bound = mount === undefined ? [] : dataNodeIds.slice(0, replicas as number);
@@ -74,8 +76,6 @@ export function findObstacle(
     if (node?.state !== 'ready')
       return `its data in ${mount?.source} is on node ${nodeId}, which is ${node?.state ?? 'gone'}, and it does not move: bring the node back, or remove the service and apply it again to start elsewhere`;
   }
-  const placed = all.filter(({ state }) => state !== 'pending' && state !== 'failed');
-  const current = placed.filter(({ instance }) => instance.version === version);
   if (current.length >= (replicas ?? Number.POSITIVE_INFINITY) && placed.length === all.length)
     return null;
   const eligible = findEligibleNodes(state, spec);
@@ -89,6 +89,14 @@ export function findObstacle(
     return describeNodeShortage(mount);
   if (current.length < (replicas ?? eligible.length) && !hasRoomForInstance(state, spec))
     return 'the state of the cluster is full: raise it with quorate settings --max-state-size';
+  const open = new Set(findOpenNodes(state, service, getVersion(service)));
+  const closed = (candidates ?? eligible).find((node) => !open.has(node));
+  if (closed !== undefined && (isBound || open.size < (replicas ?? eligible.length))) {
+    const [holder, kind] = state.services.findPortHolders(spec).get(closed.id) ?? [];
+    if (holder === undefined) return `no room for version ${version}: ${explain([closed])}`;
+    const name = inScope(scope, holder.queue) ? `service ${holder.id}` : 'another service';
+    return `on ${closed.id}, ${name} holds the port ${kind}: add a node, or choose another port`;
+  }
   const old = placed.filter(
     (each) => each.instance.version !== version && each.state !== 'unknown',
   );

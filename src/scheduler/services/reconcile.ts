@@ -1,4 +1,4 @@
-import type { ObservedInstance } from '../../cluster/queries/services.js';
+import { findPortClaims, isSame, type ObservedInstance } from '../../cluster/queries/services.js';
 import {
   findAwaitedService,
   findBeforeRollout,
@@ -31,7 +31,10 @@ export function planService(context: ServiceContext, service: Service): ServiceS
     hold === undefined || service.isRemoving
       ? planInstances(new Plan(context, service))
       : planHeld(context, service, hasHoldAction);
-  return hasHoldAction ? { ...(step ?? NO_CHANGE), hasHoldAction } : step;
+  if (hasHoldAction) return { ...(step ?? NO_CHANGE), hasHoldAction };
+  // Every step updates the claims on static ports, even an empty one.
+  const claims = findPortClaims(context.state, service);
+  return step ?? (isSame(claims, service.portClaims ?? {}) ? null : NO_CHANGE);
 }
 
 const NO_CHANGE: ServiceStep = {
@@ -153,7 +156,8 @@ function isPastDeadline({ nowMs, outageEndedAt, pausedAt }: ServiceContext, serv
 }
 
 function describeOverdue({ state, nowMs }: ServiceContext, service: Service): string {
-  const obstacle = findObstacle(state, service, nowMs) ?? 'its instances do not stay healthy';
+  const obstacle =
+    findObstacle(state, service, nowMs, [service.queue]) ?? 'its instances do not stay healthy';
   return `no progress for ${formatExactDuration(service.update.progressDeadline)}: ${obstacle}`;
 }
 

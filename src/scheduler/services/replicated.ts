@@ -1,22 +1,23 @@
 import {
-  fitsSomeNode,
+  fitsLater,
   isLeaving,
   type ObservedInstance,
   wasStable,
 } from '../../cluster/queries/services.js';
 import { findHold } from '../../cluster/state/queues/holds.js';
-import type { TaskEntry } from '../../cluster/state/state.js';
+import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import {
   getDataNodeIds,
   isBoundToData,
   isSingleWriter,
+  listPortKinds,
+  type Place,
   type ServiceVersion,
-  toInstanceSpec,
 } from '../../model/service.js';
 import { MAX_CHANGES, PATIENCE_MS, type Plan } from './plan.js';
 import { Room } from './room.js';
-import { type Place, Spread } from './spread.js';
+import { Spread } from './spread.js';
 
 /** An instance that has not started on its node by then is placed again. */
 const NODE_PATIENCE_MS = 2000;
@@ -49,7 +50,7 @@ class ReplicatedPlanner {
   readonly #alternatives = new Map<ServiceVersion, { spread: Spread; hasRoom: boolean }>();
 
   constructor(plan: Plan, replicas: number, unhealthy?: ObservedInstance) {
-    const { fallback, spec, service, context } = plan;
+    const { fallback, spec, service } = plan;
     const isExclusive = ({ template }: ServiceVersion): boolean => template.task.exclusive === true;
     const running = plan.live().filter(({ state }) => state !== 'pending');
     const canFallBack =
@@ -64,10 +65,10 @@ class ReplicatedPlanner {
       plan.live().some((each) => isExclusive(plan.versionOf(each)));
     this.#isExclusive = spec.options.exclusive || wasExclusive;
     this.#desired = this.#isExclusive ? Math.min(1, replicas) : replicas;
-    this.#isHopeless =
-      canFallBack && replicas > 0 && !fitsSomeNode(context.state, service.id, spec);
+    const fits = (node: NodeEntry): boolean => fitsLater(node, service, spec);
+    this.#isHopeless = canFallBack && replicas > 0 && !this.#count([]).nodes.some(fits);
     const old = this.#isHopeless && !isExclusive(fallback as ServiceVersion) ? fallback : null;
-    const before = old && (old.settings.replicas ?? this.#count([], old).nodeCount);
+    const before = old && (old.settings.replicas ?? this.#count([], old).nodes.length);
     this.#strength = Math.max(this.#desired, before ?? 0);
   }
 
@@ -118,7 +119,7 @@ class ReplicatedPlanner {
       const spread = this.#count([]);
       const taken = new Set(plan.live().map(({ nodeId }) => nodeId));
       spread.exclude(taken);
-      if (spread.nodeCount === 0) count = Math.min(count, taken.size);
+      if (spread.nodes.length === 0) count = Math.min(count, taken.size);
     }
     return Math.max(0, count - plan.update.maxUnavailable);
   }
@@ -267,8 +268,10 @@ class ReplicatedPlanner {
     const spread = this.#count(beside, version);
     for (const { nodeId, at } of service.failures)
       if (context.nowMs - at < AVOID_MS) this.#avoided.add(nodeId);
+    const method = listPortKinds(version.template).length > 0 ? 'pin' : 'place';
+    if (method === 'pin' && spread.nodes.length === 0) return [];
     if (!plan.isSingleWriter && !isSingleWriter(version))
-      return Array.from({ length: count }, () => spread.place(this.#avoided));
+      return Array.from({ length: count }, () => spread[method](this.#avoided));
     const taken = new Set(plan.live().map(({ nodeId }) => nodeId));
     const places: Place[] = [];
     let maxNew = count;
@@ -280,13 +283,15 @@ class ReplicatedPlanner {
         if (each.state === 'failed' && plan.isCurrent(each) && !plan.isDue(each))
           if (dataNodeIds.includes(each.nodeId as NodeId)) taken.add(each.nodeId);
       for (const nodeId of dataNodeIds.slice(0, this.#strength))
-        if (!taken.has(nodeId) && places.length < count && spread.isEligible(nodeId))
+        if (!taken.has(nodeId) && places.length < count && plan.room(version).nodes.has(nodeId))
           places.push({ nodeId, zone: null });
       for (const nodeId of dataNodeIds) taken.add(nodeId);
     }
     spread.exclude(taken);
-    for (; maxNew > 0 && places.length < count && spread.nodeCount > 0; maxNew--)
-      places.push(spread.placeAlone(this.#avoided));
+    for (; maxNew > 0 && places.length < count && spread.nodes.length > 0; maxNew--) {
+      places.push(spread.pin(this.#avoided));
+      spread.exclude(new Set(places.map(({ nodeId }) => nodeId)));
+    }
     return places;
   }
 
@@ -302,8 +307,7 @@ class ReplicatedPlanner {
   }
 
   #count(instances: readonly ObservedInstance[], version = this.#plan.version): Spread {
-    const { context, service } = this.#plan;
-    const spread = new Spread(context, toInstanceSpec(service, version), service.spreadBy);
+    const spread = new Spread(this.#plan.context, this.#plan.service, version);
     for (const { instance, nodeId } of instances) spread.add(nodeId, instance.zone);
     return spread;
   }
@@ -318,11 +322,12 @@ class ReplicatedPlanner {
     if (nodeId !== null && isLeaving(state.nodes.get(nodeId))) return true;
     if (findHold(state, state.tasks.get(id) as TaskEntry, nowMs) !== null) return false;
     if (nowMs - createdAt < (nodeId === null ? PATIENCE_MS : NODE_PATIENCE_MS)) return false;
-    if (nodeId === null ? zone === null : !plan.isSingleWriter) return nodeId !== null;
+    const isPinned = plan.isSingleWriter || listPortKinds(version.template).length > 0;
+    if (nodeId === null ? zone === null : !isPinned) return nodeId !== null;
     let found = this.#alternatives.get(version);
     if (found === undefined) {
       const spread = this.#count([], version);
-      // A single writer is always pinned to a node, so it is placed again only if another has room.
+      // An instance that is always pinned to a node is placed again only if another has room.
       if (plan.isSingleWriter)
         spread.exclude(new Set([...dataNodeIds, ...plan.live().map((other) => other.nodeId)]));
       found = { spread, hasRoom: spread.findNode(new Set()) !== null };

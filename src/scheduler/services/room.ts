@@ -1,6 +1,6 @@
-import { findEligibleNodes, type ObservedInstance } from '../../cluster/queries/services.js';
+import { findOpenNodes, type ObservedInstance } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
-import { addLoad, addUsage, canPlace, createLoad } from '../../cluster/state/fit.js';
+import { addUsage, canPlace, copyLoad } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
@@ -14,7 +14,7 @@ import {
 /** Where an instance of one version fits beside all that runs now, and where after a stop. */
 export class Room {
   readonly #spec: TaskSpec;
-  readonly #nodes: ReadonlyMap<NodeId | null, NodeEntry>;
+  readonly nodes: ReadonlyMap<NodeId | null, NodeEntry>;
   /** The nodes on which the replacement of an instance must run too. null for all. */
   readonly #fixedNodeIds: readonly (NodeId | null)[] | null;
   /** The loads that `free` and `take` have changed. */
@@ -28,8 +28,8 @@ export class Room {
     const isBound = replicas !== null && dataNodeIds.length >= Math.max(1, replicas);
     this.#spec = toInstanceSpec(service, version);
     this.#fixedNodeIds = replicas === null ? null : dataNodeIds;
-    this.#nodes = new Map(
-      findEligibleNodes(state, this.#spec)
+    this.nodes = new Map(
+      findOpenNodes(state, service, version)
         .filter(({ id }) => !isBound || dataNodeIds.includes(id))
         .map((node) => [node.id, node]),
     );
@@ -37,20 +37,20 @@ export class Room {
 
   /** Whether it fits on this node or, with null, on any. */
   fits(nodeId: NodeId | null): boolean {
-    const node = nodeId === null ? this.#findVacant() : this.#nodes.get(nodeId);
+    const node = nodeId === null ? this.#findVacant() : this.nodes.get(nodeId);
     return node != null && canPlace(node, this.#spec, this.#loads.get(node));
   }
 
   /** Whether the replacement of this instance fits once it has ended. */
   fitsInstead(each: ObservedInstance): boolean {
     if (this.#fixedNodeIds?.includes(each.nodeId) === false && this.fits(null)) return true;
-    const node = this.#nodes.get(each.nodeId);
+    const node = this.nodes.get(each.nodeId);
     return node !== undefined && canPlace(node, this.#spec, this.#without(node, each));
   }
 
   /** Counts on the end of this instance. */
   free(each: ObservedInstance): void {
-    const node = this.#nodes.get(each.nodeId);
+    const node = this.nodes.get(each.nodeId);
     if (node === undefined) return;
     this.#loads.set(node, this.#without(node, each));
     if (this.#vacant === null && this.fits(node.id)) this.#vacant = node;
@@ -60,7 +60,7 @@ export class Room {
   take(): boolean {
     const node = this.#fixedNodeIds?.length === 0 ? this.#findVacant() : null;
     if (node === null) return false;
-    const load = this.#copyLoad(node);
+    const load = copyLoad(node, this.#loads.get(node));
     addUsage(load, this.#spec, 1);
     this.#loads.set(node, load);
     this.#vacant = undefined;
@@ -69,18 +69,12 @@ export class Room {
 
   #findVacant(): NodeEntry | null {
     if (this.#vacant === undefined)
-      this.#vacant = [...this.#nodes.values()].find(({ id }) => this.fits(id)) ?? null;
+      this.#vacant = [...this.nodes.values()].find(({ id }) => this.fits(id)) ?? null;
     return this.#vacant;
   }
 
-  #copyLoad(node: NodeEntry): NodeLoad {
-    const load = createLoad(node);
-    addLoad(load, this.#loads.get(node) ?? node);
-    return load;
-  }
-
   #without(node: NodeEntry, { instance }: ObservedInstance): NodeLoad {
-    const load = this.#copyLoad(node);
+    const load = copyLoad(node, this.#loads.get(node));
     const task = node.assigned.get(instance.id);
     if (task !== undefined) addUsage(load, task.schedulingClass, -1);
     return load;

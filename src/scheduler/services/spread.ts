@@ -1,17 +1,21 @@
-import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services.js';
+import { findOpenNodes, getInstanceLoad } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
 import {
-  addLoad,
   addUsage,
   canPlace,
-  createLoad,
+  copyLoad,
   findQuarantinedTask,
   getLabel,
 } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
-import type { InstancePlacement } from '../../model/service.js';
+import {
+  type Place,
+  type Service,
+  type ServiceVersion,
+  toInstanceSpec,
+} from '../../model/service.js';
 
 /** What the leader knows beside the state, for one pass over the services. */
 export interface ServiceContext {
@@ -25,8 +29,6 @@ export interface ServiceContext {
   readonly loads: Map<NodeEntry, NodeLoad>;
 }
 
-export type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;
-
 /** Counts instances by zone and by node, and chooses the place of the next one. */
 export class Spread {
   readonly #context: ServiceContext;
@@ -34,39 +36,29 @@ export class Spread {
   readonly #label: string | null;
   readonly #byZone = new Map<string, number>();
   readonly #byNode = new Map<NodeId, number>();
-  #eligible: NodeEntry[] | null = null;
+  readonly #claimed: ReadonlySet<NodeId | null>;
+  /** The nodes that may get an instance, if they have room. */
+  nodes: NodeEntry[];
   #feasibleZones: string[] | null = null;
 
-  constructor(context: ServiceContext, spec: TaskSpec, spreadBy: string | null) {
+  constructor(context: ServiceContext, service: Service, version: ServiceVersion) {
     this.#context = context;
-    this.#spec = spec;
-    this.#label = spreadBy;
-  }
-
-  get #nodes(): NodeEntry[] {
-    this.#eligible ??= findEligibleNodes(this.#context.state, this.#spec);
-    return this.#eligible;
-  }
-
-  /** How many nodes may get an instance, if they have room. */
-  get nodeCount(): number {
-    return this.#nodes.length;
-  }
-
-  isEligible(nodeId: NodeId): boolean {
-    return this.#nodes.some(({ id }) => id === nodeId);
+    this.#spec = toInstanceSpec(service, version);
+    this.#label = service.spreadBy;
+    this.#claimed = new Set(Object.values(service.portClaims ?? {}).flat());
+    this.nodes = findOpenNodes(context.state, service, version);
   }
 
   /** No instance is placed on these nodes from now on. */
   exclude(nodeIds: ReadonlySet<NodeId | null>): void {
-    this.#eligible = this.#nodes.filter(({ id }) => !nodeIds.has(id));
+    this.nodes = this.nodes.filter(({ id }) => !nodeIds.has(id));
   }
 
   /** The zones in which an instance fits once ordinary tasks have ended. */
   get feasibleZones(): readonly string[] {
     this.#feasibleZones ??= [
       ...new Set(
-        this.#nodes
+        this.nodes
           .filter((node) => canPlace(node, this.#spec, getInstanceLoad(node)))
           .map((node) => this.#zoneOf(node.id)),
       ),
@@ -80,11 +72,12 @@ export class Spread {
     if (nodeId !== null) this.#byNode.set(nodeId, (this.#byNode.get(nodeId) ?? 0) + count);
   }
 
-  /** Negative if the first node is the less crowded one. */
+  /** Negative if the first node is the less crowded one, or else has the service's static port. */
   compare(a: NodeId | null, b: NodeId | null): number {
     const inZone = (id: NodeId | null): number => this.#byZone.get(this.#zoneOf(id)) ?? 0;
     const onNode = (id: NodeId | null): number => (id && this.#byNode.get(id)) || 0;
-    return inZone(a) - inZone(b) || onNode(a) - onNode(b);
+    const isNew = (id: NodeId | null): number => Number(!this.#claimed.has(id));
+    return inZone(a) - inZone(b) || onNode(a) - onNode(b) || isNew(a) - isNew(b);
   }
 
   /** The least crowded node that has room now, or null. It avoids some, if it has a choice. */
@@ -97,7 +90,7 @@ export class Spread {
       slots(a) / a.capacity.slots - slots(b) / b.capacity.slots ||
       a.session - b.session;
     let best: NodeEntry | null = null;
-    for (const node of this.#nodes)
+    for (const node of this.nodes)
       if (
         (best === null || compare(node, best) < 0) &&
         canPlace(node, this.#spec, loads.get(node)) &&
@@ -120,21 +113,19 @@ export class Spread {
   }
 
   /**
-   * Chooses a node, and excludes it. `nodeCount` must not be 0. Without room anywhere, the instance
-   * waits for one node, because the scheduler could put it beside another instance.
+   * Chooses one of `nodes`, which must not be empty. Without room anywhere, the instance waits for
+   * one node, because the scheduler could put it beside another writer, or on a claimed port.
    */
-  placeAlone(avoided: ReadonlySet<NodeId | null>): Place {
-    const node =
-      this.findNode(avoided) ??
-      this.#nodes.find((each) => canPlace(each, this.#spec, getInstanceLoad(each))) ??
-      (this.#nodes[0] as NodeEntry);
-    this.exclude(new Set([node.id]));
-    return this.#placeOn(node);
+  pin(avoided: ReadonlySet<NodeId | null>): Place {
+    const node = this.findNode(avoided);
+    if (node !== null) return this.#placeOn(node);
+    const nodes = this.nodes.toSorted((a, b) => this.compare(a.id, b.id));
+    const later = nodes.find((each) => canPlace(each, this.#spec, getInstanceLoad(each)));
+    return this.#placeOn(later ?? (nodes[0] as NodeEntry));
   }
 
   #placeOn(node: NodeEntry): Place {
-    const load = createLoad(node);
-    addLoad(load, this.#context.loads.get(node) ?? node);
+    const load = copyLoad(node, this.#context.loads.get(node));
     addUsage(load, this.#spec, 1);
     this.#context.loads.set(node, load);
     this.add(node.id, null);

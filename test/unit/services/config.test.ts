@@ -23,7 +23,7 @@ t.test('a node has each static port once, for each protocol', async (t) => {
   await c.deploy('udp', { ports: [{ name: 'dns', static: 8080, protocol: 'udp' }, 'any'] });
   await c.apply('b', web());
   const { blocked } = await c.until('b', (view) => view.blocked !== null);
-  t.match(blocked, /another instance has the port tcp\/8080/);
+  t.match(blocked, /service a holds the port tcp\/8080/);
   await c.scale('a', 1);
   const [other] = nodesOf(await c.settle('b'));
   t.same([...nodesOf(await c.settle('a')), other].sort(), ['w1', 'w2']);

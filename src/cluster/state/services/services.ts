@@ -1,4 +1,5 @@
-import type { TaskId } from '../../../model/ids.js';
+import type { NodeId, TaskId } from '../../../model/ids.js';
+import type { TaskSpec } from '../../../model/model.js';
 import type { Instance, Service, ServiceAddress } from '../../../model/service.js';
 
 /** The size of an instance, including its status, whose size the API bounds. */
@@ -34,6 +35,16 @@ export class Services {
   findHost({ service: id, queue, host }: ServiceAddress): string | null {
     const service = this.byId.get(id);
     return (service?.queue === queue && service.host) || host;
+  }
+
+  /** The other services that hold a static port of an instance, by node. PERF: O(services). */
+  findPortHolders({ options }: TaskSpec) {
+    const holders = new Map<NodeId | null, [holder: Service, kind: string]>();
+    for (const kind in options.devices)
+      for (const each of this.byId.values())
+        if (each.id !== options.serviceId && Object.hasOwn(each.portClaims ?? {}, kind))
+          for (const nodeId of each.portClaims?.[kind] ?? []) holders.set(nodeId, [each, kind]);
+    return holders;
   }
 
   put(service: Service): void {

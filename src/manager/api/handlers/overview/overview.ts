@@ -52,7 +52,7 @@ export function overviewHandlers(options: HandlersOptions) {
     };
     const services = [...state.services.byId.values()]
       .filter(({ queue }) => inScope(scope, queue))
-      .map((service) => toSummary(replica, service));
+      .map((service) => toSummary(replica, service, scope));
     return {
       ...summary,
       alerts: computeAlerts(

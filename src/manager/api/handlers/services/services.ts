@@ -51,7 +51,7 @@ export function serviceHandlers(options: HandlersOptions) {
 
     listServices: async ({ query }, { caller = null }) => {
       await untilConsistent(replica, query.consistency);
-      const services = listVisible(caller).map((service) => toSummary(replica, service));
+      const services = listVisible(caller).map((each) => toSummary(replica, each, caller?.queues));
       return { services, revision: replica.state.revision };
     },
 

@@ -40,6 +40,7 @@ const observeInOrder = ({ state }: Replica, id: string): ObservedInstance[] =>
 export function toSummary(
   replica: Replica,
   service: Service,
+  scope?: Caller['queues'],
   all = observeAll(replica.state, service.id),
 ): ServiceSummary {
   const { id, queue, version, rollout, beforeRolloutTaskId, failureCount, revision } = service;
@@ -69,7 +70,7 @@ export function toSummary(
     state: service.isRemoving ? 'removing' : isUpdating ? 'updating' : settled,
     version,
     counts,
-    blocked: service.isRemoving ? null : findObstacle(replica.state, service, nowMs, all),
+    blocked: service.isRemoving ? null : findObstacle(replica.state, service, nowMs, scope, all),
     rollout: {
       state: rollout.state,
       failures: rollout.failures,
@@ -106,7 +107,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       definition.files = files.map((file) => (file.secret ? file : { ...file, content: HIDDEN }));
   }
   return {
-    ...toSummary(replica, service, all),
+    ...toSummary(replica, service, caller?.queues, all),
     definition,
     versions: service.versions.map((version, index) => ({
       number: version.number,

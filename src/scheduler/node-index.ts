@@ -7,7 +7,6 @@ import {
   canEverFit,
   canPlace,
   countDevices,
-  copyLoad,
   createLoad,
   hasReleased,
   isSuitable,
@@ -119,7 +118,8 @@ export class NodeIndex {
     if (!isReady) return 'nothing';
     const indexed = this.#nodes.get(node) ?? this.#add(node);
     const before = indexed.load;
-    const load = copyLoad(node);
+    const load = createLoad(node);
+    addLoad(load, node);
     if (inFlight !== null) addLoad(load, inFlight);
     let gain: ReturnType<NodeIndex['update']> = 'nothing';
     const hasChanged = indexed.revision !== node.revision;

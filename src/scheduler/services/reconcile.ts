@@ -156,9 +156,8 @@ function isPastDeadline({ nowMs, outageEndedAt, pausedAt }: ServiceContext, serv
 }
 
 function describeOverdue({ state, nowMs }: ServiceContext, service: Service): string {
-  const obstacle =
-    findObstacle(state, service, nowMs, [service.queue]) ?? 'its instances do not stay healthy';
-  return `no progress for ${formatExactDuration(service.update.progressDeadline)}: ${obstacle}`;
+  const obstacle = findObstacle(state, service, nowMs, [service.queue]);
+  return `no progress for ${formatExactDuration(service.update.progressDeadline)}: ${obstacle ?? 'its instances do not stay healthy'}`;
 }
 
 /** The deadline does not run while an instance starts or stops, which has deadlines of its own. */

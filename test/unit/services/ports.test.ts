@@ -103,6 +103,23 @@ t.test('an update returns to the node of its port, although another is emptier',
   t.strictSame(nodesOf(await c.settle('holder')), ['w1']);
 });
 
+t.test('several replicas keep their nodes, and scaling down frees exactly one', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b', 'c']);
+  await c.deploy('holder', { ...web(), replicas: 3 });
+  await c.apply('waiter', { ...web(), mode: 'global' });
+  for (const id of idsOf(await c.get('holder'))) await c.crash(id);
+  await c.settle('holder');
+  const update = { minHealthyTime: 0, maxSurge: 1, maxUnavailable: 1 };
+  await c.apply('holder', { ...web(), env: { V: '2' }, update });
+  t.strictSame(nodesOf(await c.settle('holder')), ['w1', 'w2', 'w3']);
+  await c.scale('holder', 2);
+  const kept = nodesOf(await c.settle('holder'));
+  const freed = nodesOf(await c.until('waiter', (view) => nodesOf(view).length > 0));
+  t.strictSame([...kept, ...freed].sort(), ['w1', 'w2', 'w3']);
+  await c.apply('holder', { ...web(), env: { V: '3' } });
+  t.strictSame(nodesOf(await c.settle('holder')), kept);
+});
+
 t.test('blocked names the holder only to a caller who may see it', async (t) => {
   const c = await ServiceCluster.open(['a']);
   await c.deploy('a', { ...web(), queue: 'red' });

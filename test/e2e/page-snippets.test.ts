@@ -5,7 +5,10 @@
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
+import { Compile } from 'typebox/compile';
 import t from '../exact-tap.js';
+import { DefinitionFile } from '../../src/cli/lib/config/definition-file.js';
+import { ManifestSchema } from '../../src/protocol/schemas/services.js';
 import { packageRoot } from '../package-root.js';
 import { promtool } from '../unit/metrics/rules.js';
 import { TestCluster } from './cluster.js';
@@ -113,6 +116,9 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
     if (['README.md', 'docs/workflows.md', 'docs/services.md'].includes(page)) continue;
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
     if (page === 'docs/metrics.md') promtool(t, ['check', 'config', '--syntax-only', file]);
-    else await t.resolves(terminal.run('quorate config check example.yaml'), page);
+    else if (text.startsWith('services:')) {
+      const { content } = new DefinitionFile(file, { variables: {}, schema: ManifestSchema });
+      t.ok(Compile(ManifestSchema).Check(content), page);
+    } else await t.resolves(terminal.run('quorate config check example.yaml'), page);
   }
 });

@@ -647,7 +647,8 @@ t.test('the CLI commands', async (t) => {
       call.process.stdout?.destroy();
       return call.done;
     };
-    t.match(await leftBy(['tasks', '--limit', '0']), { code: 0, stderr: '' });
+    // A search that takes over a second reports its progress.
+    t.match(await leftBy(['tasks', '--limit', '0']), { code: 0, stderr: /^(found: .*\n)*$/ });
     t.match(await leftBy(['--help']), { code: 0, stderr: '' });
     t.match(await leftBy(['run', '--quiet', '--', 'sh', '-c', 'echo unheard; exit 3']), {
       code: 3,

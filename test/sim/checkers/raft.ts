@@ -371,7 +371,9 @@ export class RaftChecker {
         if (disk.durable?.holds(mark) === true || disk.lost.some((view) => view.holds(mark)))
           holders.push(id as ServerId);
       const inForce = [
-        this.#configuration,
+        // Once a joint configuration is committed, its new voters suffice (Raft paper, section 6).
+        // The entry that says so is in effect on the leader before any disk has it.
+        { ...this.#configuration, outgoing: null },
         ...[...this.#appended.values()].map(({ configuration }) => configuration),
       ];
       if (inForce.some((configuration) => isQuorum(configuration, holders))) return mark;

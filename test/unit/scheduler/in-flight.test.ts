@@ -313,7 +313,7 @@ slow.test(
     ] as const;
     fc.assert(fc.property(...lives, run(false)), { seed: 5, numRuns: 200 });
     t.ok(pairs > 1000, `${pairs} pairs`);
-    fc.assert(fc.property(...lives, run(true)), { seed: 6, numRuns: 300 });
+    fc.assert(fc.property(...lives, run(true)), { seed: 6, numRuns: 400 });
     t.ok(wrong > 100, `${wrong} wrong predictions`);
   },
 );

@@ -175,9 +175,10 @@ export class Pass {
     if (!this.#waiting.has(requirements) && !this.#reserve(task, query)) return;
     this.#waiting.add(requirements);
     if (query !== ofClass && nodes.findBest(ofClass) !== null) {
-      // The first attempts behind this one would exclude the same nodes.
+      // The first attempts behind this one would exclude the same nodes, but may backfill.
       if (!hasAttempts(task)) {
-        this.#order.skipClass();
+        if (reservations.mayAdmit(query, task.options.priority)) this.#skipToBackfill();
+        else this.#order.skipClass();
         return;
       }
       if (!parkedTasks.has(task)) this.#feed.parked++;
@@ -194,12 +195,17 @@ export class Pass {
     if (
       own ? nodes.fits(own.indexed, ofClass) : reservations.mayAdmit(ofClass, task.options.priority)
     ) {
-      reservations.backfillSteps++;
-      this.#order.skipTask();
+      this.#skipToBackfill();
     } else {
       this.#blocked.add(requirements);
       this.#order.skipClass();
     }
+  }
+
+  /** Steps over a task, because a later one of its class may have a short enough timeout. */
+  #skipToBackfill(): void {
+    this.#context.reservations.backfillSteps++;
+    this.#order.skipTask();
   }
 
   /** A node that is due for a probe goes first, or it might never recover in a quiet cluster. */

@@ -587,3 +587,17 @@ t.test('a rejected task fails when no node is left to try, or after eight moves'
   fleet.apply({ type: 'setDraining', nodeId: nodeId('n1'), draining: true });
   t.equal(fleet.run(1000).state.counts.failed, 20, 'the node that they waited for is gone');
 });
+
+t.test('a short task backfills behind one that waits although a broken node is free', async (t) => {
+  const fleet = new Fleet(2);
+  fleet.fate = (node) => (node === 'n0' ? 'fail' : 'ok');
+  fleet.submit(9, { ...on('n1'), timeout: 60_000 }).run(1);
+  // These trip the breaker of n0, and then reserve the last slot of n1.
+  fleet.submit(30, (i) => ({ ...run(`h${i % 2}`), maxAttempts: 1, resources: { slots: 2 } }));
+  fleet.run(10_000);
+  fleet.submit(2, (i) => ({ ...run('h0'), maxAttempts: 1, timeout: i === 0 ? 0 : 30_000 })).run(1);
+  t.strictSame(
+    ['t40', 't41'].map((id) => fleet.state.tasks.get(taskId(id))?.status.nodeId),
+    [null, 'n1'],
+  );
+});

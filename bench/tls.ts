@@ -6,7 +6,7 @@
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/package-root.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { writeResult } from './support/report.js';
+import { type Series, writeResult } from './support/report.js';
 import { compare } from './support/sides.js';
 
 const { values } = parseArgs({
@@ -23,7 +23,7 @@ const rounds = {
   seconds: Number(values.seconds),
 };
 const root = packageRoot();
-const ratios: Record<string, number> = {};
+const ratios: Record<string, Series> = {};
 for (const load of values.loads.split(',')) {
   const secure = {
     name: 'with TLS',
@@ -34,7 +34,7 @@ for (const load of values.loads.split(',')) {
   Object.assign(ratios, await compare([secure, plain], { load, ...rounds }));
 }
 writeResult('tls', {
-  what: 'operations a second with TLS and tokens, over those without: medians of interleaved windows',
+  what: 'operations a second with TLS and tokens, over those without, in interleaved windows',
   ...rounds,
   ratios,
 });

@@ -2,6 +2,7 @@
  * Medians with spread, ratios of interleaved windows, a table for people and JSON for
  * bench/results/.
  */
+import { execFileSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { cpus, loadavg } from 'node:os';
 import { join } from 'node:path';
@@ -10,6 +11,23 @@ import { packageRoot } from '../../test/package-root.js';
 import { cpuTimes, stolenShare } from './stolen.js';
 
 const cpuAtStart = cpuTimes();
+
+/**
+ * The commit that is measured, with `-dirty` if code differs from it. It is read at the start,
+ * because HEAD may move during a long run. Null outside a clone.
+ */
+export const revision = readRevision();
+
+function readRevision(): string | null {
+  const git = (...args: string[]): string =>
+    execFileSync('git', args, { cwd: packageRoot(), encoding: 'utf8', stdio: 'pipe' }).trim();
+  try {
+    const changes = git('status', '--porcelain', '--', '.', ':!bench/results', ':!docs', ':!*.md');
+    return `${git('rev-parse', 'HEAD')}${changes === '' ? '' : '-dirty'}`;
+  } catch {
+    return null;
+  }
+}
 
 export interface Series {
   readonly median: number;
@@ -63,7 +81,7 @@ export function writeResult(name: string, result: object): void {
   };
   writeFileSync(
     join(folder, `${name}.json`),
-    `${JSON.stringify({ name, at: new Date().toISOString(), machine, ...result }, null, 2)}\n`,
+    `${JSON.stringify({ name, at: new Date().toISOString(), revision, machine, ...result }, null, 2)}\n`,
   );
   process.stdout.write(`written: bench/results/${name}.json\n`);
   if (stolen !== null && stolen >= 0.01)

@@ -219,13 +219,13 @@ class Side {
 }
 
 /**
- * Prints the results. Returns each window's median ratio of the first contestant to the second: of
+ * Prints the results. Returns each window's ratio of the first contestant to the second: of
  * times for `pickup`, otherwise of rates.
  */
 export async function compare(
   contestants: readonly [BenchTarget, BenchTarget],
   { load, rounds, warm, seconds }: Rounds,
-): Promise<Record<string, number>> {
+): Promise<Record<string, Series>> {
   const loadOf = LOADS[load] as (typeof LOADS)[string];
   const compared = load === 'pickup' ? ('p50Ms' as const) : ('rate' as const);
   const sides = [
@@ -248,7 +248,7 @@ export async function compare(
     for (const side of sides) await side.stop();
   }
   const [ours, theirs] = sides;
-  const medians: Record<string, number> = {};
+  const byWindow: Record<string, Series> = {};
   for (const window of ours.windows) {
     printTable(
       `${window}: median (lowest .. highest) of ${rounds} interleaved windows after ${warm} warm-up windows`,
@@ -269,8 +269,8 @@ export async function compare(
       process.stdout.write(
         `${ours.name} / ${theirs.name}, ${words}, within each round: ${spread(ratio)}; mean ${number(mean)}\n`,
       );
-      if (what === compared) medians[window] = ratio.median;
+      if (what === compared) byWindow[window] = ratio;
     }
   }
-  return medians;
+  return byWindow;
 }

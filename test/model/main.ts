@@ -2,11 +2,10 @@
  * The model check. Breadth first over the production core, with loss, duplication, reordering, and
  * a crash between any write and its fsync.
  */
-import { execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { cpus } from 'node:os';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { revision, writeResult } from '../../bench/support/report.js';
 import { packageRoot } from '../package-root.js';
 import { BUGS } from './bugs.js';
 import { explore, type Progress, type Result } from './explore.js';
@@ -77,9 +76,6 @@ function fail(text: string): never {
   process.exit(2);
 }
 
-// Read the commit now, because HEAD may move during a long run.
-const commit = git('rev-parse', 'HEAD');
-const uncommitted = git('status', '--porcelain', '--', 'raft', 'test/model') !== '';
 const count = (value: number): string => Math.round(value).toLocaleString('en');
 
 interface Run {
@@ -210,17 +206,16 @@ function collision(model: Model, states: number): number {
 }
 
 /**
- * Replaces this commit's earlier result for the same family and budget. Drops the results of other
- * commits.
+ * Replaces this revision's earlier result for the same family and budget. Drops the results of other
+ * revisions.
  */
 function write(report: Report): void {
-  const folder = join(packageRoot(), 'bench', 'results');
-  const path = join(folder, 'model.json');
+  const path = join(packageRoot(), 'bench', 'results', 'model.json');
   const before = existsSync(path)
-    ? (JSON.parse(readFileSync(path, 'utf8')) as { commit?: string; families: Report[] })
+    ? (JSON.parse(readFileSync(path, 'utf8')) as { revision?: string; families: Report[] })
     : { families: [] };
   const kept =
-    before.commit === commit
+    before.revision === revision
       ? before.families.filter((one) => getName(one) !== getName(report))
       : [];
   const names = FAMILIES.flatMap(({ name, short, budget, long }) =>
@@ -228,38 +223,10 @@ function write(report: Report): void {
   );
   const order = (one: Report): number => names.indexOf(getName(one));
   const families = [...kept, report].sort((a, b) => order(a) - order(b));
-  const machine = {
-    cores: cpus().length,
-    cpu: cpus()[0]?.model ?? 'unknown',
-    node: process.version,
-  };
   const states = families.reduce((sum, one) => sum + one.states, 0);
-  const whole = {
-    name: 'model',
-    at: new Date().toISOString(),
-    commit,
-    uncommitted,
-    machine,
-    states,
-    families,
-    notCovered: NOT_COVERED,
-  };
-  mkdirSync(folder, { recursive: true });
-  writeFileSync(path, `${JSON.stringify(whole, null, 2)}\n`);
+  writeResult('model', { states, families, notCovered: NOT_COVERED });
 }
 
 function getName(report: Report): string {
   return `${report.family}: ${budgetWords(report.budget)}`;
-}
-
-function git(...args: string[]): string {
-  try {
-    return execFileSync('git', args, {
-      cwd: packageRoot(),
-      encoding: 'utf8',
-      stdio: ['ignore', 'pipe', 'ignore'],
-    }).trim();
-  } catch {
-    return 'unknown';
-  }
 }

@@ -92,7 +92,7 @@ test/stacks/tools/node_modules/.package-lock.json: test/stacks/tools/package-loc
 test-stacks: build test/stacks/tools/node_modules/.package-lock.json ## use the packed SDK with bundlers, test runners, frameworks and other runtimes, and run the examples (ONLY='jest bun' selects)
 	node dist/test/stacks/main.js $(ONLY)
 
-test-systemd: build ## follow docs/deploy.md in a QEMU guest with systemd; needs root (GUEST_TREE=directory caches the guest's Debian)
+test-systemd: build ## follow docs/operations/deploy.md in a QEMU guest with systemd; needs root (GUEST_TREE=directory caches the guest's Debian)
 	GUEST_TREE=$(GUEST_TREE) node dist/test/deploy/systemd-guest.js
 
 test-node: build ## run the quick tests on another Node.js release, fetched from npm (NODE=26)
@@ -149,7 +149,7 @@ bench: build $(BENCH_PEERS) ## run benchmarks (NAME=payloads selects one from be
 	done
 	@rm -rf .out/base
 
-pack: $(NODE_MODULES) ## compile from scratch, write quorate-VERSION.tgz, and try the package (docs/releasing.md)
+pack: $(NODE_MODULES) ## compile from scratch, write quorate-VERSION.tgz, and try the package (docs/internals/releasing.md)
 	@test -z "$$(git status --porcelain)" || { echo 'error: there are uncommitted changes; commit them first' >&2; exit 2; }
 	@grep -qxF "## $$(node -p 'require("./package.json").version')" CHANGELOG.md || { echo 'error: CHANGELOG.md has no section for the version in package.json' >&2; exit 2; }
 	rm -rf dist

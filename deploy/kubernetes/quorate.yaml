@@ -1,4 +1,4 @@
-# Three managers over TLS, and two workers. docs/deploy.md has the commands that follow `kubectl apply`: they bootstrap the cluster and create its tokens.
+# Three managers over TLS, and two workers. docs/operations/deploy.md has the commands that follow `kubectl apply`: they bootstrap the cluster and create its tokens.
 # The pods meet the Pod Security standard `restricted`, and every container has the requests and limits that a quota demands.
 apiVersion: v1
 kind: Service
@@ -130,7 +130,7 @@ spec:
           args: [worker, --token-file, /etc/quorate/token/worker]
           env:
             # Add your handlers to the image, and set QUORATE_HANDLERS to their file.
-            # With `exec`, every program can read the worker's key and join token: see docs/deploy.md.
+            # With `exec`, every program can read the worker's key and join token: see docs/operations/deploy.md.
             - { name: QUORATE_ALLOW, value: handlers }
             - name: NAMESPACE
               valueFrom:

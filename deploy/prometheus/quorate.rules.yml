@@ -1,4 +1,4 @@
-# Alerts and recording rules for Quorate. docs/metrics.md says how Prometheus finds the targets, docs/runbook.md what to do about each alert.
+# Alerts and recording rules for Quorate. docs/operations/metrics.md says how Prometheus finds the targets, docs/operations/runbook.md what to do about each alert.
 # Check a change with: promtool test rules quorate.test.yml
 groups:
   - name: quorate-records
@@ -29,7 +29,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: 'Cluster {{ $labels.cluster }} has no leader: it cannot accept or assign tasks'
-          runbook_url: docs/runbook.md#quoratenoleader
+          runbook_url: docs/operations/runbook.md#quoratenoleader
       - alert: QuorateTargetsMissing
         # Only a leader lists the targets, so a Prometheus that starts during an outage has none, and no other alert can fire.
         # The first part names a cluster that was seen within a day, even if others are healthy. The second needs no history.
@@ -40,14 +40,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: 'Prometheus finds no manager of {{ or $labels.cluster "any Quorate cluster" }}: the cluster is down, or not monitored'
-          runbook_url: docs/runbook.md#quoratetargetsmissing
+          runbook_url: docs/operations/runbook.md#quoratetargetsmissing
       - alert: QuorateManagerDown
         expr: up{component="manager"} == 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} does not respond'
-          runbook_url: docs/runbook.md#quoratemanagerdown
+          runbook_url: docs/operations/runbook.md#quoratemanagerdown
       - alert: QuorateManagerLagging
         # A manager that is down has its own alert.
         expr: >-
@@ -57,20 +57,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Manager {{ $labels.manager }} of cluster {{ $labels.cluster }} is {{ humanizeDuration $value }} behind its leader'
-          runbook_url: docs/runbook.md#quoratemanagerlagging
+          runbook_url: docs/operations/runbook.md#quoratemanagerlagging
       - alert: QuorateManagerRepairing
         expr: quorate_raft_repairing == 1
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} cannot vote: its disk was damaged, and is not repaired yet'
-          runbook_url: docs/runbook.md#quoratemanagerrepairing
+          runbook_url: docs/operations/runbook.md#quoratemanagerrepairing
       - alert: QuorateStateDiverged
         expr: quorate_state_diverged == 1
         labels: { severity: critical }
         annotations:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is out of service: its state differs from that of the majority'
-          runbook_url: docs/runbook.md#quoratestatediverged
+          runbook_url: docs/operations/runbook.md#quoratestatediverged
       - alert: QuorateStateMismatch
         # A third digest may still be on its way.
         expr: max by (cluster) (quorate_state_mismatch) == 1
@@ -78,7 +78,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: 'The managers of cluster {{ $labels.cluster }} have different states, and no majority shows which is right'
-          runbook_url: docs/runbook.md#quoratestatemismatch
+          runbook_url: docs/operations/runbook.md#quoratestatemismatch
       - alert: QuorateBackupOverdue
         expr: >-
           time() - max by (cluster) (quorate_backup_last_success_timestamp_seconds) > 3 * max by (cluster) (quorate_backup_interval_seconds)
@@ -87,56 +87,56 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Cluster {{ $labels.cluster }} makes backups, and the newest is {{ humanizeDuration $value }} old'
-          runbook_url: docs/runbook.md#quoratebackupoverdue
+          runbook_url: docs/operations/runbook.md#quoratebackupoverdue
       - alert: QuorateFrequentLeaderChanges
         expr: sum by (cluster) (increase(quorate_raft_leaderships_total[30m])) > 6
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: 'The leadership of cluster {{ $labels.cluster }} moved {{ $value | printf "%.0f" }} times in half an hour'
-          runbook_url: docs/runbook.md#quoratefrequentleaderchanges
+          runbook_url: docs/operations/runbook.md#quoratefrequentleaderchanges
       - alert: QuorateClockSkew
         expr: cluster:quorate_clock_skew_seconds > 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'The clocks of the managers of cluster {{ $labels.cluster }} are {{ humanizeDuration $value }} apart'
-          runbook_url: docs/runbook.md#quorateclockskew
+          runbook_url: docs/operations/runbook.md#quorateclockskew
       - alert: QuorateStateNearlyFull
         expr: max by (cluster, kind) (quorate_state_bytes / quorate_state_limit_bytes) > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'The {{ $labels.kind }} of cluster {{ $labels.cluster }} take {{ humanizePercentage $value }} of their size limit: at the limit, new ones are rejected'
-          runbook_url: docs/runbook.md#quoratestatenearlyfull
+          runbook_url: docs/operations/runbook.md#quoratestatenearlyfull
       - alert: QuorateDiskFull
         expr: quorate_storage_free_bytes / quorate_storage_size_bytes < 0.1 or (quorate_storage_free_bytes / quorate_storage_size_bytes and quorate_storage_nearly_full == 1)
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: 'The disk of manager {{ $labels.name }} of cluster {{ $labels.cluster }} has {{ humanizePercentage $value }} left: a manager whose disk is full stops'
-          runbook_url: docs/runbook.md#quoratediskfull
+          runbook_url: docs/operations/runbook.md#quoratediskfull
       - alert: QuorateDiskSlow
         expr: cluster_name:quorate_storage_write_duration_seconds:p99_5m > 0.2
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: 'One in a hundred writes of manager {{ $labels.name }} of cluster {{ $labels.cluster }} takes {{ humanizeDuration $value }} or more'
-          runbook_url: docs/runbook.md#quoratediskslow
+          runbook_url: docs/operations/runbook.md#quoratediskslow
       - alert: QuorateEventLoopSlow
         expr: quorate_event_loop_delay_seconds{component="manager"} > 0.2
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is too busy: its timers are {{ humanizeDuration $value }} late'
-          runbook_url: docs/runbook.md#quorateeventloopslow
+          runbook_url: docs/operations/runbook.md#quorateeventloopslow
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_expiration_timestamp_seconds - time() < 14 * 86400
         for: 1h
         labels: { severity: warning }
         annotations:
           summary: 'A certificate ({{ $labels.use }}) of manager {{ $labels.name }} of cluster {{ $labels.cluster }} expires in {{ humanizeDuration $value }}'
-          runbook_url: docs/runbook.md#quoratecertificateexpiring
+          runbook_url: docs/operations/runbook.md#quoratecertificateexpiring
 
   - name: quorate-api
     rules:
@@ -146,21 +146,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'One in a hundred submits to cluster {{ $labels.cluster }} takes {{ humanizeDuration $value }} or more'
-          runbook_url: docs/runbook.md#quoratehighsubmitlatency
+          runbook_url: docs/operations/runbook.md#quoratehighsubmitlatency
       - alert: QuorateHighErrorRate
         expr: cluster:quorate_http_requests_failed:ratio5m > 0.05
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'Cluster {{ $labels.cluster }} fails {{ humanizePercentage $value }} of all requests with a server error'
-          runbook_url: docs/runbook.md#quoratehigherrorrate
+          runbook_url: docs/operations/runbook.md#quoratehigherrorrate
       - alert: QuorateOverloaded
         expr: sum by (cluster) (rate(quorate_proposals_rejected_total[5m]) or rate(quorate_requests_shed_total[5m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'Cluster {{ $labels.cluster }} rejects requests, because it gets more than it can handle'
-          runbook_url: docs/runbook.md#quorateoverloaded
+          runbook_url: docs/operations/runbook.md#quorateoverloaded
 
   - name: quorate-tasks
     rules:
@@ -170,14 +170,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'A task of cluster {{ $labels.cluster }} has waited for {{ humanizeDuration $value }}'
-          runbook_url: docs/runbook.md#quoratehighqueuelatency
+          runbook_url: docs/operations/runbook.md#quoratehighqueuelatency
       - alert: QuorateScheduleFailing
         expr: max by (cluster, schedule) (quorate_schedules_failing) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: 'Schedule {{ $labels.schedule }} of cluster {{ $labels.cluster }} no longer succeeds'
-          runbook_url: docs/runbook.md#quorateschedulefailing
+          runbook_url: docs/operations/runbook.md#quorateschedulefailing
       - alert: QuorateHighTaskFailureRate
         expr: >-
           cluster:quorate_tasks_failed:ratio10m > 0.05
@@ -186,7 +186,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ humanizePercentage $value }} of the tasks of cluster {{ $labels.cluster }} fail'
-          runbook_url: docs/runbook.md#quoratehightaskfailurerate
+          runbook_url: docs/operations/runbook.md#quoratehightaskfailurerate
 
   - name: quorate-services
     rules:
@@ -198,7 +198,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: 'Service {{ $labels.service }} of cluster {{ $labels.cluster }} has no healthy instance'
-          runbook_url: docs/runbook.md#quorateservicedown
+          runbook_url: docs/operations/runbook.md#quorateservicedown
       - alert: QuorateServiceDegraded
         expr: >-
           (max by (cluster, service) (quorate_service_healthy_instances) > 0)
@@ -207,7 +207,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Service {{ $labels.service }} of cluster {{ $labels.cluster }} has only {{ $value }} healthy instances, fewer than it should'
-          runbook_url: docs/runbook.md#quorateservicedegraded
+          runbook_url: docs/operations/runbook.md#quorateservicedegraded
       - alert: QuorateServiceBlocked
         expr: >-
           max by (cluster, service) (quorate_service_blocked) == 1
@@ -215,7 +215,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Service {{ $labels.service }} of cluster {{ $labels.cluster }} cannot start an instance that it needs'
-          runbook_url: docs/runbook.md#quorateserviceblocked
+          runbook_url: docs/operations/runbook.md#quorateserviceblocked
       - alert: QuorateServiceRolloutFailed
         # A completed rollback is reported for an hour.
         expr: >-
@@ -225,7 +225,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'The rollout of service {{ $labels.service }} of cluster {{ $labels.cluster }} has failed'
-          runbook_url: docs/runbook.md#quorateservicerolloutfailed
+          runbook_url: docs/operations/runbook.md#quorateservicerolloutfailed
       - alert: QuorateServiceCrashLooping
         # One lost node is out of the window before the alert fires.
         expr: >-
@@ -234,7 +234,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Instances of service {{ $labels.service }} of cluster {{ $labels.cluster }} keep failing'
-          runbook_url: docs/runbook.md#quorateservicecrashlooping
+          runbook_url: docs/operations/runbook.md#quorateservicecrashlooping
 
   - name: quorate-workers
     rules:
@@ -247,28 +247,28 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $value }} nodes of cluster {{ $labels.cluster }} are lost: their tasks run elsewhere'
-          runbook_url: docs/runbook.md#quoratenodeslost
+          runbook_url: docs/operations/runbook.md#quoratenodeslost
       - alert: QuorateNodeDegraded
         expr: max by (cluster, node) (quorate_node_degraded) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: 'Node {{ $labels.node }} of cluster {{ $labels.cluster }} fails tasks that other nodes complete'
-          runbook_url: docs/runbook.md#quoratenodedegraded
+          runbook_url: docs/operations/runbook.md#quoratenodedegraded
       - alert: QuorateTasksStuck
         expr: max by (cluster) (quorate_tasks_stuck) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: '{{ $value }} tasks of cluster {{ $labels.cluster }} do not stop, and keep their slots and keys'
-          runbook_url: docs/runbook.md#quoratetasksstuck
+          runbook_url: docs/operations/runbook.md#quoratetasksstuck
       - alert: QuorateWorkerDown
         expr: up{component="worker"} == 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'Worker {{ $labels.name }} of cluster {{ $labels.cluster }} does not respond'
-          runbook_url: docs/runbook.md#quorateworkerdown
+          runbook_url: docs/operations/runbook.md#quorateworkerdown
       # Without a leader there is one alert, not one for each worker.
       - alert: QuorateWorkerNotConnected
         expr: quorate_worker_registered == 0 and on (cluster) max by (cluster) (quorate_raft_has_leader) == 1
@@ -276,4 +276,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Worker {{ $labels.name }} runs, and cluster {{ $labels.cluster }} does not know it: it gets no tasks'
-          runbook_url: docs/runbook.md#quorateworkernotconnected
+          runbook_url: docs/operations/runbook.md#quorateworkernotconnected

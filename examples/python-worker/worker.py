@@ -1,4 +1,4 @@
-"""A Quorate worker on the standard library. docs/http-api.md describes the protocol.
+"""A Quorate worker on the standard library. docs/guides/http-api.md describes the protocol.
 
     python3 worker.py NODE_ID
 

@@ -1,4 +1,4 @@
-/** `quorate/agent`: a whole installation inside an application (docs/agent.md). */
+/** `quorate/agent`: a whole installation inside an application (docs/operations/agent.md). */
 import { checkName, checkOptions, type OptionNames } from '../client/check-options.js';
 import { type ClientMiddleware, QuorateClient } from '../client/quorate-client.js';
 import { type ExternalLogger, type Logger, toLogger } from '../logger.js';
@@ -105,7 +105,7 @@ function checkNames(owner: string, options: object, names: readonly string[]): v
  * new cluster, or joins `initialCluster`. Resolves when tasks can run, so with `initialCluster` it
  * waits for a majority. It listens to no signal of the process, and never ends the process.
  *
- * @throws An error with a `code` of docs/errors.md, such as storageLocked, invalidConfig or
+ * @throws An error with a `code` of docs/reference/errors.md, such as storageLocked, invalidConfig or
  * addressInUse; the reason of `signal`. `dataDir` is free then.
  */
 export async function startAgent<HandlerMap extends Handlers = Handlers>(

@@ -82,7 +82,7 @@ export class TaskHandle<Result = unknown> {
   }
 }
 
-/** Builds a graph of tasks, submits it as a whole, and follows it (docs/workflows.md). */
+/** Builds a graph of tasks, submits it as a whole, and follows it (docs/guides/workflows.md). */
 export class Workflow<
   HandlerMap extends Handlers = Handlers,
   Run extends AnyRun = RunOf<HandlerMap>,

@@ -102,7 +102,7 @@ export const omitTimeOptions = <Options extends object>(options: Options) =>
     TimeOption
   >;
 
-/** How a dependency must end (docs/workflows.md#dependencies). */
+/** How a dependency must end (docs/guides/workflows.md#dependencies). */
 export const CONDITIONS = [
   'succeeded',
   'succeededOrSkipped',

@@ -109,7 +109,7 @@ export interface GroupRecord {
   readonly heldUntil?: ClusterTime;
 }
 
-/** Why a task is pending. docs/queues.md explains each. */
+/** Why a task is pending. docs/guides/queues.md explains each. */
 export const PENDING_REASONS = [
   'scheduled',
   'backoff',

@@ -6,7 +6,7 @@ import { toWallTime, type ClockSegment } from './dates.js';
 
 /** When tasks come due. Times are milliseconds since 1970. */
 export type Trigger =
-  /** A pattern (docs/schedules.md), in local time of the time zone. */
+  /** A pattern (docs/guides/schedules.md), in local time of the time zone. */
   | { readonly type: 'cron'; readonly pattern: string; readonly timeZone: string }
   /** `everyMs` after the last due time. */
   | { readonly type: 'every'; readonly everyMs: number }
@@ -15,7 +15,7 @@ export type Trigger =
 /** What to do if the last task is unfinished at a due time. replace: cancel it, run the new one. */
 export type Overlap = 'allow' | 'skip' | 'replace';
 
-/** Why a due time got no task. docs/schedules.md explains each. */
+/** Why a due time got no task. docs/guides/schedules.md explains each. */
 export const SKIP_REASONS = [
   'overlap',
   'paused',

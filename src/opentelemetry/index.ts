@@ -1,4 +1,4 @@
-/** Middleware that continues a trace from the submit to each attempt (docs/sdk.md). */
+/** Middleware that continues a trace from the submit to each attempt (docs/guides/sdk.md). */
 import {
   type Attributes,
   context,

@@ -1,4 +1,4 @@
-/** The stable error codes (RFC 9457) and their HTTP status. docs/errors.md explains each. */
+/** The stable error codes (RFC 9457) and their HTTP status. docs/reference/errors.md explains each. */
 export const ERROR_STATUS = {
   invalidRequest: 400,
   bodyTooLarge: 413,
@@ -64,7 +64,7 @@ export const ERROR_STATUS = {
   internal: 500,
 } as const;
 
-/** The stable code of a QuorateError. docs/errors.md explains each. */
+/** The stable code of a QuorateError. docs/reference/errors.md explains each. */
 export type ErrorCode = keyof typeof ERROR_STATUS;
 
 /** How to pass a token, for error messages. Programs and people at a terminal both see them. */

@@ -131,7 +131,7 @@ export function createOpenApi(version: string) {
       },
       responses: {
         Problem: {
-          description: 'The reason, with a stable code (docs/errors.md)',
+          description: 'The reason, with a stable code (docs/reference/errors.md)',
           content: { 'application/problem+json': error },
         },
       },

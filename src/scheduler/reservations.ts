@@ -67,7 +67,7 @@ export interface Opening {
   readonly slotsBefore: number;
 }
 
-/** Keeps large tasks from starving (docs/scheduling.md). Lives in the leader's memory only. */
+/** Keeps large tasks from starving (docs/guides/scheduling.md). Lives in the leader's memory only. */
 export class Reservations {
   all: readonly Reservation[] = [];
   /** What the current pass has placed. */

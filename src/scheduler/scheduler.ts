@@ -29,7 +29,7 @@ const MAX_QUARANTINED_PAIRS = 256;
 const QUARANTINE_SAMPLE_SIZE = 16;
 
 /**
- * Chooses nodes for pending tasks (docs/scheduling.md). It keeps indexes between passes, so that a
+ * Chooses nodes for pending tasks (docs/guides/scheduling.md). It keeps indexes between passes, so that a
  * pass costs what has changed. They are derived from the state, which it never changes.
  */
 export class Scheduler implements PlacementObserver, PassContext {

@@ -34,9 +34,9 @@ export interface WorkerOptions {
    * attempt at a time. Default: the GPUs that `nvidia-smi` lists. `{ gpu: [] }` offers none.
    */
   readonly devices?: { readonly [kind: string]: readonly string[] };
-  /** A directory with one file per secret (docs/worker.md). Default: no secrets. */
+  /** A directory with one file per secret (docs/guides/worker.md). Default: no secrets. */
   readonly secrets?: string;
-  /** The directory for its volumes (docs/volumes.md). Default: `volumes/NODE` in `dataDir`. */
+  /** The directory for its volumes (docs/guides/volumes.md). Default: `volumes/NODE` in `dataDir`. */
   readonly volumes?: string;
   /**
    * The functions that tasks can run, by name. Or the file URL of a module whose default export is
@@ -66,7 +66,7 @@ export interface WorkerOptions {
   readonly containers?: boolean | ContainerPolicy;
   /** The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's. */
   readonly dockerHost?: string;
-  /** How a program's processes are tracked (docs/worker.md). Default: the best available mode. */
+  /** How a program's processes are tracked (docs/guides/worker.md). Default: the best available mode. */
   readonly isolation?: Isolation;
   /** Serves `/metrics`, `/healthz` and `/readyz` if set. For port 0, see `Worker.metricsPort`. */
   readonly listenMetrics?: Endpoint;

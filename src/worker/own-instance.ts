@@ -1,4 +1,4 @@
-/** How a worker behaves by default if it runs as the instance of a service (docs/services.md). */
+/** How a worker behaves by default if it runs as the instance of a service (docs/guides/services.md). */
 export interface OwnInstance {
   readonly nodeId: string;
   /** The options of close() with which the worker has left before the instance is killed. */

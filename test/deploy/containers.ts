@@ -10,7 +10,7 @@ import { allocate, forkUntilRejected } from './workloads.js';
 import { type EnvVar, resolveEnv } from './pod-env.js';
 
 /**
- * Long tests that run the commands of docs/deploy.md for containers, or for Kubernetes
+ * Long tests that run the commands of docs/operations/deploy.md for containers, or for Kubernetes
  * (`containers.js kubernetes`), and then restart all managers. No real Kubernetes is used. The
  * manifest's pods run as containers with the same image, commands, variables, names and volumes,
  * and a script imitates `kubectl`.

@@ -4,7 +4,7 @@ import { Machines } from './machines.js';
 import { commandsOfMachines } from './page.js';
 
 /**
- * A long test that runs the commands of docs/deploy.md verbatim on three machines, and checks
+ * A long test that runs the commands of docs/operations/deploy.md verbatim on three machines, and checks
  * the result.
  */
 
@@ -14,7 +14,9 @@ const MAX_COMMANDS = 12;
 async function main(): Promise<void> {
   const commands = commandsOfMachines();
   if (commands.length === 0 || commands.length > MAX_COMMANDS)
-    throw new Error(`docs/deploy.md has ${commands.length} commands, not 1 to ${MAX_COMMANDS}`);
+    throw new Error(
+      `docs/operations/deploy.md has ${commands.length} commands, not 1 to ${MAX_COMMANDS}`,
+    );
   const addresses = [...new Set(commands.map(({ on }) => on))];
   const [first] = addresses as [string];
   const machines = new Machines(addresses);

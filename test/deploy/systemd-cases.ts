@@ -1,5 +1,5 @@
 /**
- * Follows the systemd section of docs/deploy.md in the guest, with a worker beside a manager.
+ * Follows the systemd section of docs/operations/deploy.md in the guest, with a worker beside a manager.
  * systemd-guest.ts starts this file.
  */
 import t, { type Test } from '../exact-tap.js';
@@ -101,31 +101,34 @@ t.teardown(async () => {
   await guest.close();
 });
 
-await t.test('the commands of docs/deploy.md start a manager and a worker', async (t) => {
-  await guest.waitForBoot();
-  for (const script of [install, startManager, startWorker]) await guest.sh(script);
-  const token = await guest.sh('cat admin-token');
-  client = new QuorateClient({
-    managers: [`https://${GUEST_ADDRESS}:7101`],
-    token,
-    requestTimeout: STEP_TIMEOUT_MS,
-    attemptTimeout: 60_000,
-  });
-  t.equal(await guest.sh('quorate run -- echo hello'), 'hello');
-  t.match(await client.listNodes(), [{ id: 'guest', limits: true }]);
-  const log = await workerLog();
-  t.match(
-    log,
-    /its own process namespace/,
-    'the log is tagged, and the packed supervisor is found',
-  );
-  t.notMatch(log, /can read/);
-  t.notMatch(
-    await guest.sh('systemctl status --full --lines 0 quorate-worker'),
-    /.{300}/,
-    'the status has no long line',
-  );
-});
+await t.test(
+  'the commands of docs/operations/deploy.md start a manager and a worker',
+  async (t) => {
+    await guest.waitForBoot();
+    for (const script of [install, startManager, startWorker]) await guest.sh(script);
+    const token = await guest.sh('cat admin-token');
+    client = new QuorateClient({
+      managers: [`https://${GUEST_ADDRESS}:7101`],
+      token,
+      requestTimeout: STEP_TIMEOUT_MS,
+      attemptTimeout: 60_000,
+    });
+    t.equal(await guest.sh('quorate run -- echo hello'), 'hello');
+    t.match(await client.listNodes(), [{ id: 'guest', limits: true }]);
+    const log = await workerLog();
+    t.match(
+      log,
+      /its own process namespace/,
+      'the log is tagged, and the packed supervisor is found',
+    );
+    t.notMatch(log, /can read/);
+    t.notMatch(
+      await guest.sh('systemctl status --full --lines 0 quorate-worker'),
+      /.{300}/,
+      'the status has no long line',
+    );
+  },
+);
 const skip = t.passing() ? false : 'the deployment failed';
 
 t.test('programs are unprivileged', { skip }, async (t) => {

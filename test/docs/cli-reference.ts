@@ -27,7 +27,7 @@ function renderCommand(command: Command, path: string): string[] {
   ];
 }
 
-/** Renders docs/cli-reference.md from the definitions that `--help` uses. */
+/** Renders docs/reference/cli-reference.md from the definitions that `--help` uses. */
 export async function renderCliReference(): Promise<string> {
   const blocks = [
     '# CLI reference',

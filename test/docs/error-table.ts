@@ -8,7 +8,7 @@ export const SECTIONS = {
 
 type Entry = readonly [section: keyof typeof SECTIONS, cause: string, cure: string];
 
-/** The source of docs/errors.md. A missing or unknown code does not compile. */
+/** The source of docs/reference/errors.md. A missing or unknown code does not compile. */
 export const ERRORS: Record<CliCode, Entry> = {
   invalidRequest: [
     'api',
@@ -49,22 +49,22 @@ export const ERRORS: Record<CliCode, Entry> = {
   certificateUntrusted: [
     'api',
     'The certificate is from another CA, was issued to someone else, or is for a manager that is not a member',
-    'Check the address and the token, then let the machine join again: [tls.md](tls.md)',
+    'Check the address and the token, then let the machine join again: [tls.md](../operations/tls.md)',
   ],
   certificateRevoked: [
     'api',
     "The worker's join token was revoked, or its node was removed or has a new worker",
-    'Start the worker with a valid token: [tls.md](tls.md#nodes-and-their-names)',
+    'Start the worker with a valid token: [tls.md](../operations/tls.md#nodes-and-their-names)',
   ],
   certificateExpired: [
     'api',
     'The certificate has expired',
-    'Check the clocks of both machines, then see [tls.md](tls.md#certificates)',
+    'Check the clocks of both machines, then see [tls.md](../operations/tls.md#certificates)',
   ],
   certificateNotYetValid: [
     'api',
     'The certificate is not valid yet',
-    'Check the clocks of both machines, then see [tls.md](tls.md#certificates)',
+    'Check the clocks of both machines, then see [tls.md](../operations/tls.md#certificates)',
   ],
   permissionDenied: [
     'api',
@@ -106,7 +106,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   dependencyNotFound: [
     'api',
     'A task in `dependsOn` was never submitted, was deleted, or is outside the queues of the token',
-    'Submit it first, or submit both in one [workflow](workflows.md)',
+    'Submit it first, or submit both in one [workflow](../guides/workflows.md)',
   ],
   retryRejected: [
     'api',
@@ -132,7 +132,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   uniqueConflict: [
     'api',
     'Another task has the unique key',
-    'Wait until it has finished, or choose another `onConflict`: [tasks.md](tasks.md#unique-keys)',
+    'Wait until it has finished, or choose another `onConflict`: [tasks.md](../guides/tasks.md#unique-keys)',
   ],
   tooManyQueues: [
     'api',
@@ -214,7 +214,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   upgradeUnfinished: [
     'api',
     'A task uses a field that needs a newer cluster version, or `quorate upgrade finish` found a manager that is not upgraded. Nothing was changed',
-    'Finish upgrading the managers: [upgrade.md](upgrade.md)',
+    'Finish upgrading the managers: [upgrade.md](../operations/upgrade.md)',
   ],
   membershipChangeInProgress: [
     'api',
@@ -239,7 +239,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   staleTimeline: [
     'api',
     'The cluster was recovered or restored, and this process still belongs to the old timeline',
-    'Use another manager. If a manager reports this about its own disk, see [runbook.md](runbook.md#quoratemanagerdown)',
+    'Use another manager. If a manager reports this about its own disk, see [runbook.md](../operations/runbook.md#quoratemanagerdown)',
   ],
   cursorExpired: [
     'api',
@@ -254,17 +254,17 @@ export const ERRORS: Record<CliCode, Entry> = {
   overloaded: [
     'api',
     'The manager has reached a limit, and did not accept the request',
-    'Retry after `Retry-After`, and submit in arrays: [runbook.md](runbook.md#quorateoverloaded)',
+    'Retry after `Retry-After`, and submit in arrays: [runbook.md](../operations/runbook.md#quorateoverloaded)',
   ],
   stateFull: [
     'api',
     'Unfinished tasks, schedules and unique keys, or the nodes, are at their size limit. The request had no effect',
-    'Try again after `Retry-After`, or see [runbook.md](runbook.md#quoratestatenearlyfull)',
+    'Try again after `Retry-After`, or see [runbook.md](../operations/runbook.md#quoratestatenearlyfull)',
   ],
   storageNearlyFull: [
     'api',
     'The disks of most managers are nearly full. No tasks are accepted',
-    'Free disk space: [runbook.md](runbook.md#quoratediskfull)',
+    'Free disk space: [runbook.md](../operations/runbook.md#quoratediskfull)',
   ],
   notBootstrapped: [
     'api',
@@ -274,7 +274,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   noLeader: [
     'api',
     'No manager leads, or none could be reached. The request had no effect',
-    'Retry. If it persists: [runbook.md](runbook.md#quoratenoleader)',
+    'Retry. If it persists: [runbook.md](../operations/runbook.md#quoratenoleader)',
   ],
   notReady: [
     'api',
@@ -305,7 +305,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   invalidHandlers: [
     'cli',
     'The file of `--handlers` cannot be loaded or holds no handlers',
-    'Use an ES module whose default export is `defineHandlers({...})`: [worker.md](worker.md#typed-handlers)',
+    'Use an ES module whose default export is `defineHandlers({...})`: [worker.md](../guides/worker.md#typed-handlers)',
   ],
   devFailed: [
     'cli',
@@ -360,7 +360,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   storageDamaged: [
     'startup',
     'The data is too corrupted for an automatic repair',
-    'Let the manager join with an empty directory: [runbook.md](runbook.md#quoratemanagerdown)',
+    'Let the manager join with an empty directory: [runbook.md](../operations/runbook.md#quoratemanagerdown)',
   ],
   snapshotDamaged: [
     'startup',
@@ -380,7 +380,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   managerRemoved: [
     'startup',
     'The disk no longer belongs to the cluster: its manager was removed or replaced',
-    '`quorate join HOST:PORT --rejoin`: [runbook.md](runbook.md#quoratemanagerdown)',
+    '`quorate join HOST:PORT --rejoin`: [runbook.md](../operations/runbook.md#quoratemanagerdown)',
   ],
   diskRolledBack: [
     'startup',
@@ -395,28 +395,28 @@ export const ERRORS: Record<CliCode, Entry> = {
   versionTooOld: [
     'startup',
     'The cluster was upgraded, and this manager runs an older release. Its data is not changed',
-    'Start the release that the message names, or a newer one: [upgrade.md](upgrade.md#how-to-go-back)',
+    'Start the release that the message names, or a newer one: [upgrade.md](../operations/upgrade.md#how-to-go-back)',
   ],
   applyFailed: [
     'startup',
     'A bug: applying a log entry threw an error',
-    'Follow the [runbook](runbook.md#a-command-cannot-be-applied), and report it',
+    'Follow the [runbook](../operations/runbook.md#a-command-cannot-be-applied), and report it',
   ],
   stateEncodingFailed: [
     'startup',
     'A bug: encoding the state for the disk threw an error',
-    'Follow the [runbook](runbook.md#the-state-cannot-be-written), and report it',
+    'Follow the [runbook](../operations/runbook.md#the-state-cannot-be-written), and report it',
   ],
   controllerFailed: [
     'startup',
     'A bug: a controller of the leader threw an error',
-    'Follow the [runbook](runbook.md#a-controller-fails), and report it',
+    'Follow the [runbook](../operations/runbook.md#a-controller-fails), and report it',
   ],
   backupDamaged: ['startup', 'The backup is truncated or corrupted', 'Use another backup'],
   clusterRunning: [
     'startup',
     '`restore --take-over` or `recover` would replace a cluster that still has a quorum',
-    'Stop its managers, or make a [drill](backup.md#drills)',
+    'Stop its managers, or make a [drill](../operations/backup.md#drills)',
   ],
   backupFormat: [
     'startup',

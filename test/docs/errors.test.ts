@@ -13,7 +13,7 @@ Every error has a stable code, and a message that says what happened and what to
 
 [task-errors.md](task-errors.md) has the codes of tasks that were accepted and then failed.`;
 
-t.test('docs/errors.md has every code with its cause and cure', async (t) => {
+t.test('docs/reference/errors.md has every code with its cause and cure', async (t) => {
   for (const [code, [section]] of Object.entries(ERRORS))
     t.equal(section === 'api', code in ERROR_STATUS, `${code} is in the right section`);
   const sections = Object.entries(SECTIONS).map(([name, title]) => {
@@ -28,5 +28,5 @@ t.test('docs/errors.md has every code with its cause and cure', async (t) => {
       ]);
     return `## ${title}\n\n${formatTable(['code', ...ifApi('HTTP'), 'cause', 'cure'], rows)}`;
   });
-  checkPage(t, 'docs/errors.md', [INTRO, ...sections].join('\n\n'));
+  checkPage(t, 'docs/reference/errors.md', [INTRO, ...sections].join('\n\n'));
 });

@@ -8,7 +8,7 @@ t.setTimeout(120_000);
 
 const INTRO = `# Metric reference
 
-Managers and workers also export prom-client's standard process and Node.js metrics. [metrics.md](metrics.md) explains how to scrape them.`;
+Managers and workers also export prom-client's standard process and Node.js metrics. [metrics.md](../operations/metrics.md) explains how to scrape them.`;
 
 type Definition = { name: string; type: string; help: string; labelNames: string[] };
 
@@ -29,16 +29,19 @@ async function describeMetrics(address: string): Promise<string> {
   return formatTable(['metric', 'type', 'labels', 'meaning'], rows.sort());
 }
 
-t.test('docs/metric-reference.md has the metrics of a running manager and worker', async (t) => {
-  const trio = await InProcessCluster.open(t, 1);
-  const managerTable = await describeMetrics(trio.at(1).apiAddress).finally(() => trio.close());
-  const { worker, clock } = await setUp(t, { listenMetrics: { host: '127.0.0.1', port: 0 } });
-  worker.start().catch(() => {});
-  await clock.until(() => worker.metricsPort !== null, 'it serves metrics', 20_000);
-  const workerTable = await describeMetrics(`http://127.0.0.1:${worker.metricsPort}`);
-  checkPage(
-    t,
-    'docs/metric-reference.md',
-    [INTRO, '## Managers', managerTable, '## Workers', workerTable].join('\n\n'),
-  );
-});
+t.test(
+  'docs/reference/metric-reference.md has the metrics of a running manager and worker',
+  async (t) => {
+    const trio = await InProcessCluster.open(t, 1);
+    const managerTable = await describeMetrics(trio.at(1).apiAddress).finally(() => trio.close());
+    const { worker, clock } = await setUp(t, { listenMetrics: { host: '127.0.0.1', port: 0 } });
+    worker.start().catch(() => {});
+    await clock.until(() => worker.metricsPort !== null, 'it serves metrics', 20_000);
+    const workerTable = await describeMetrics(`http://127.0.0.1:${worker.metricsPort}`);
+    checkPage(
+      t,
+      'docs/reference/metric-reference.md',
+      [INTRO, '## Managers', managerTable, '## Workers', workerTable].join('\n\n'),
+    );
+  },
+);

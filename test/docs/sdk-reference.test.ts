@@ -4,6 +4,6 @@ import { renderSdkReference } from './sdk-reference.js';
 
 t.test('the SDK reference follows the declarations', async (t) => {
   const { page, undocumented } = renderSdkReference(t.testdir());
-  checkPage(t, 'docs/sdk-reference.md', page);
+  checkPage(t, 'docs/reference/sdk-reference.md', page);
   t.strictSame(undocumented, [], 'every export, and every member of one, has a docstring');
 });

@@ -1,4 +1,4 @@
-/** Renders docs/sdk-reference.md from the declaration files that applications compile against. */
+/** Renders docs/reference/sdk-reference.md from the declaration files that applications compile against. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import type { Node } from 'typescript/unstable/ast';
@@ -17,8 +17,8 @@ const SCHEMAS = createOpenApi('').components.schemas;
 const ENTRIES = ['client', 'worker', 'agent', 'opentelemetry', 'testing'];
 const INTRODUCTION = [
   '# SDK reference',
-  'Every export of the package, from its type declarations. [worker.md](worker.md#typed-handlers), [sdk.md](sdk.md) and [testing.md](testing.md) explain how to use them. `quorate` exports everything of `quorate/client` and `quorate/worker`. `quorate/raft` has [its own page](../raft/README.md).',
-  "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](openapi.json). `WithDates` allows a `Date` for each point in time. [tasks.md](tasks.md) explains the options of a task, [queues.md](queues.md) those of a queue, and [schedules.md](schedules.md) those of a schedule.",
+  'Every export of the package, from its type declarations. [worker.md](../guides/worker.md#typed-handlers), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate` exports everything of `quorate/client` and `quorate/worker`. `quorate/raft` has [its own page](../../raft/README.md).',
+  "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](../openapi.json). `WithDates` allows a `Date` for each point in time. [tasks.md](../guides/tasks.md) explains the options of a task, [queues.md](../guides/queues.md) those of a queue, and [schedules.md](../guides/schedules.md) those of a schedule.",
 ];
 
 /** `directory` is for a temporary file. `undocumented` has what lacks a docstring, as FILE: CODE. */
@@ -89,7 +89,7 @@ function renderExport(
     return [
       ...head,
       symbol.name in SCHEMAS
-        ? `The schema \`${symbol.name}\` of [openapi.json](openapi.json).`
+        ? `The schema \`${symbol.name}\` of [openapi.json](../openapi.json).`
         : toCode(text),
       ...(fields.length === 0 ? [] : [`Fields: ${fields.join(', ')}.`]),
     ];

@@ -20,7 +20,7 @@ function describe({ description, defaultText, see, fields = {} }: Row): string {
   return notes.filter(Boolean).join('. ') + parts.join('');
 }
 
-t.test('the table of options in docs/tasks.md follows their rows', async (t) => {
+t.test('the table of options in docs/guides/tasks.md follows their rows', async (t) => {
   const table = formatTable(
     ['option', 'default', ''],
     Object.entries(REQUEST_ROWS).map(([name, row]) => [
@@ -29,23 +29,23 @@ t.test('the table of options in docs/tasks.md follows their rows', async (t) => 
       describe(row),
     ]),
   );
-  const page = readFileSync(join(packageRoot(), 'docs/tasks.md'), 'utf8');
+  const page = readFileSync(join(packageRoot(), 'docs/guides/tasks.md'), 'utf8');
   t.match(page, GENERATED);
   checkFile(
     t,
-    'docs/tasks.md',
+    'docs/guides/tasks.md',
     page.replace(GENERATED, () => `${table}\n`),
   );
 });
 
-t.test('docs/queues.md lists the options for which a queue can have defaults', async (t) => {
+t.test('docs/guides/queues.md lists the options for which a queue can have defaults', async (t) => {
   const list = /(?<=A queue can have defaults for )[^.]*/;
   const names = Object.keys(DEFAULTABLE_ROWS).map((name) => `\`${name}\``);
-  const page = readFileSync(join(packageRoot(), 'docs/queues.md'), 'utf8');
+  const page = readFileSync(join(packageRoot(), 'docs/guides/queues.md'), 'utf8');
   t.match(page, list);
   checkFile(
     t,
-    'docs/queues.md',
+    'docs/guides/queues.md',
     page.replace(list, `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`),
   );
 });

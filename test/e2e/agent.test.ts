@@ -1,4 +1,4 @@
-/** `quorate agent` and `quorate/agent`, and the commands of docs/agent.md. */
+/** `quorate agent` and `quorate/agent`, and the commands of docs/operations/agent.md. */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -383,53 +383,56 @@ t.test(
   },
 );
 
-t.test('docs/agent.md grows one agent on loopback to three with TLS, under load', async (t) => {
-  const addresses = await allocateAddresses();
-  const port = Number(addresses[0]?.split(':')[1]);
-  const terminal = new Terminal(t, { QUORATE_EXEC_USER: '' });
-  const commands = BLOCKS.filter(
-    ({ page, language }) => page === 'docs/agent.md' && language === 'sh',
-  )
-    .flatMap(({ text }) => text.trim().split('\n'))
-    .map((line) =>
-      line
-        .replace(/--name (\w+) --data-dir \S+/, '--name $1 --data-dir $1')
-        .replace(/10\.0\.0\.(\d):7101/g, (_, host) => addresses[host - 1] as string),
+t.test(
+  'docs/operations/agent.md grows one agent on loopback to three with TLS, under load',
+  async (t) => {
+    const addresses = await allocateAddresses();
+    const port = Number(addresses[0]?.split(':')[1]);
+    const terminal = new Terminal(t, { QUORATE_EXEC_USER: '' });
+    const commands = BLOCKS.filter(
+      ({ page, language }) => page === 'docs/operations/agent.md' && language === 'sh',
+    )
+      .flatMap(({ text }) => text.trim().split('\n'))
+      .map((line) =>
+        line
+          .replace(/--name (\w+) --data-dir \S+/, '--name $1 --data-dir $1')
+          .replace(/10\.0\.0\.(\d):7101/g, (_, host) => addresses[host - 1] as string),
+      );
+    const [first = '', hello = '', ...growing] = commands;
+    const dataDir = join(terminal.home, 'a1');
+    const { pid } = JSON.parse(await terminal.run(`${first} --listen 127.0.0.1:${port} --json`));
+    t.equal(await terminal.run(hello), 'hello\n');
+
+    t.comment('it is safe by default');
+    t.same(getListeningPorts(pid), [port]);
+    t.equal((await fetch(`http://127.0.0.1:${port}/v1/tasks`)).status, 401);
+    t.same(
+      ['', 'agent', 'agent/token'].map((path) => statSync(join(dataDir, path)).mode & 0o777),
+      [0o700, 0o700, 0o600],
     );
-  const [first = '', hello = '', ...growing] = commands;
-  const dataDir = join(terminal.home, 'a1');
-  const { pid } = JSON.parse(await terminal.run(`${first} --listen 127.0.0.1:${port} --json`));
-  t.equal(await terminal.run(hello), 'hello\n');
+    t.not(await terminal.run('quorate run -- id -u'), '0\n');
+    if (process.getuid?.() === 0)
+      await t.rejects(terminal.run(`${first} --exec-user root`), /no programs as root/);
 
-  t.comment('it is safe by default');
-  t.same(getListeningPorts(pid), [port]);
-  t.equal((await fetch(`http://127.0.0.1:${port}/v1/tasks`)).status, 401);
-  t.same(
-    ['', 'agent', 'agent/token'].map((path) => statSync(join(dataDir, path)).mode & 0o777),
-    [0o700, 0o700, 0o600],
-  );
-  t.not(await terminal.run('quorate run -- id -u'), '0\n');
-  if (process.getuid?.() === 0)
-    await t.rejects(terminal.run(`${first} --exec-user root`), /no programs as root/);
-
-  t.comment('it grows');
-  const load = startLoad(t, [dataDir], { type: 'exec', argv: ['true'] });
-  await terminal.run('quorate submit --id waits --delay 1h -- true');
-  await load.progress();
-  await terminal.stop();
-  await t.rejects(
-    terminal.run('quorate nodes --request-timeout 100ms'),
-    /quorate agent --data-dir/,
-  );
-  for (const command of growing) {
-    await terminal.run(command);
+    t.comment('it grows');
+    const load = startLoad(t, [dataDir], { type: 'exec', argv: ['true'] });
+    await terminal.run('quorate submit --id waits --delay 1h -- true');
     await load.progress();
-  }
-  const access = readAccess(dataDir) as AgentAccess;
-  t.equal(access.address, `https://${addresses[0]}`);
-  const client = connect(t, access);
-  await untilThreeVote(client);
-  t.match(await terminal.run('quorate managers'), /a3 .*voter/);
-  t.same(await load.findFaults(client), []);
-  t.equal((await client.getTask('waits')).state, 'pending');
-});
+    await terminal.stop();
+    await t.rejects(
+      terminal.run('quorate nodes --request-timeout 100ms'),
+      /quorate agent --data-dir/,
+    );
+    for (const command of growing) {
+      await terminal.run(command);
+      await load.progress();
+    }
+    const access = readAccess(dataDir) as AgentAccess;
+    t.equal(access.address, `https://${addresses[0]}`);
+    const client = connect(t, access);
+    await untilThreeVote(client);
+    t.match(await terminal.run('quorate managers'), /a3 .*voter/);
+    t.same(await load.findFaults(client), []);
+    t.equal((await client.getTask('waits')).state, 'pending');
+  },
+);

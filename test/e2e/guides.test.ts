@@ -1,12 +1,13 @@
 /**
- * Each `ts` block of README.md and docs/ compiles. Those of docs/from-bullmq.md that name their
+ * Each `ts` block of README.md and docs/ compiles. Those of docs/guides/from-bullmq.md that name their
  * files are programs, which run. test/install/readme.long.ts runs the one of README.md.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import t from '../exact-tap.js';
+import { DOC_PAGES } from '../doc-pages.js';
 import { packageRoot } from '../package-root.js';
 import { InProcessCluster } from '../unit/manager/in-process.js';
 
@@ -81,7 +82,7 @@ function run(args: readonly string[]): {
 }
 
 t.test(
-  'the TypeScript in the documentation compiles; the programs of docs/from-bullmq.md run',
+  'the TypeScript in the documentation compiles; the programs of docs/guides/from-bullmq.md run',
   async (t) => {
     const cluster = await InProcessCluster.create(t);
     const { api } = cluster.portsOf(1);
@@ -93,7 +94,7 @@ t.test(
     });
     const sources: string[] = [];
     mkdirSync(join(folder, 'bullmq'), { recursive: true });
-    const examples = [...getExamples('docs/from-bullmq.md'), ...getExamples('README.md')];
+    const examples = [...getExamples('docs/guides/from-bullmq.md'), ...getExamples('README.md')];
     t.same(examples.map(([name]) => name).sort(), ['app.ts', 'jobs.ts', 'resize.mts', 'worker.ts']);
     for (const [name, text] of examples) {
       const source = join(folder, 'bullmq', name);
@@ -103,11 +104,9 @@ t.test(
     writeFileSync(join(folder, 'around.d.ts'), AROUND);
     sources.push(join(folder, 'around.d.ts'));
     let fragments = 0;
-    for (const name of readdirSync(join(packageRoot(), 'docs')).filter((each) =>
-      each.endsWith('.md'),
-    ))
-      for (const [at, text] of getFragments(`docs/${name}`).entries()) {
-        const source = join(folder, `${name.replace('.md', '')}-${at + 1}.ts`);
+    for (const page of DOC_PAGES)
+      for (const [at, text] of getFragments(page).entries()) {
+        const source = join(folder, `${basename(page, '.md')}-${at + 1}.ts`);
         writeFileSync(source, text);
         sources.push(source);
         fragments++;

@@ -17,21 +17,21 @@ t.setTimeout(600_000);
 
 /** Commands that this file does not run. A pattern is matched against `PAGE, HEADING: COMMAND`. */
 const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
-  'run by test/deploy/quick-start.ts': /^docs\/deploy.md, Three machines/,
-  'run by test/e2e/agent.test.ts': /^docs\/agent.md,/,
-  'run by test/deploy/containers.ts': /^docs\/deploy.md, (Containers|Kubernetes):/,
-  'run by test/deploy/systemd-cases.ts': /^docs\/deploy.md, A worker without root:/,
+  'run by test/deploy/quick-start.ts': /^docs\/operations\/deploy.md, Three machines/,
+  'run by test/e2e/agent.test.ts': /^docs\/operations\/agent.md,/,
+  'run by test/deploy/containers.ts': /^docs\/operations\/deploy.md, (Containers|Kubernetes):/,
+  'run by test/deploy/systemd-cases.ts': /^docs\/operations\/deploy.md, A worker without root:/,
   'run by test/e2e/runbook.long.ts':
-    /^docs\/runbook.md, Quorate(NoLeader|ManagerDown|StateDiverged|DiskFull|HighQueueLatency):/,
+    /^docs\/operations\/runbook.md, Quorate(NoLeader|ManagerDown|StateDiverged|DiskFull|HighQueueLatency):/,
   'run by test/e2e/way-back.test.ts':
-    /^docs\/runbook.md, (A command cannot be applied|A controller fails):/,
+    /^docs\/operations\/runbook.md, (A command cannot be applied|A controller fails):/,
   'not run: they build, test and publish this repository':
-    /^(README.md, Two commands:|docs\/releasing.md,)/,
+    /^(README.md, Two commands:|docs\/internals\/releasing.md,)/,
   'run by test/install/readme.long.ts':
     /^README.md, (Three examples|A job|A workflow|A service):|^README.md, .*: (make build|npm )/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
   'not run: they need a running systemd (test/deploy/systemd.test.ts checks the units)':
-    /^docs\/deploy.md, systemd:|: (systemctl|timedatectl)\b/,
+    /^docs\/operations\/deploy.md, systemd:|: (systemctl|timedatectl)\b/,
 };
 
 const ALL = BLOCKS.filter(({ language }) => language === 'sh').flatMap(({ page, heading, text }) =>
@@ -113,7 +113,7 @@ t.test(
       ID: 'example',
       '/tmp/old': 'old',
       '/etc/quorate/secrets': 'secrets',
-      // The task of docs/tasks.md needs devices and secrets on the same worker.
+      // The task of docs/guides/tasks.md needs devices and secrets on the same worker.
       'worker --device': 'worker --secrets secrets --device',
       'handlers.js': `'${join(import.meta.dirname, '../../src/cli/lib/local/sample-handlers.js')}'`,
     };
@@ -121,19 +121,22 @@ t.test(
 
     await terminal.run(`quorate dev --port ${port}`);
     await terminal.run('quorate run --id example -- echo output');
-    t.match(await page('docs/logs.md'), /^made test\n(output\n){3}\{.*"output":"output\\n"/);
-    t.match(await page('docs/schedules.md'), /Europe\/Berlin/);
-    t.match(await page('docs/events.md'), /"cursor".*^id: /ms);
-    t.match(await page('docs/runbook.md'), /example/);
+    t.match(await page('docs/guides/logs.md'), /^made test\n(output\n){3}\{.*"output":"output\\n"/);
+    t.match(await page('docs/guides/schedules.md'), /Europe\/Berlin/);
+    t.match(await page('docs/operations/events.md'), /"cursor".*^id: /ms);
+    t.match(await page('docs/operations/runbook.md'), /example/);
     for (const name of ['frame.sh', 'encode.sh']) terminal.addProgram(name, 'echo done');
     const pipeline = BLOCKS.find(
-      (block) => block.page === 'docs/workflows.md' && block.language === 'yaml',
+      (block) => block.page === 'docs/guides/workflows.md' && block.language === 'yaml',
     );
     writeFileSync(join(terminal.home, 'pipeline.yaml'), pipeline?.text.replaceAll('./', '') ?? '');
-    t.match(await follow(terminal, 'docs/workflows.md', { replace: { './': '' } }), /50 succeeded/);
-    await page('docs/dashboard.md');
-    await page('docs/worker.md');
-    t.match(await page('docs/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);
+    t.match(
+      await follow(terminal, 'docs/guides/workflows.md', { replace: { './': '' } }),
+      /50 succeeded/,
+    );
+    await page('docs/operations/dashboard.md');
+    await page('docs/guides/worker.md');
+    t.match(await page('docs/guides/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);
   },
 );
 
@@ -168,20 +171,20 @@ t.test(
         async () => (await terminal.run('quorate managers --json')).match(role)?.length === count,
       );
 
-    await follow(terminal, 'docs/tls.md', {
+    await follow(terminal, 'docs/operations/tls.md', {
       only: /^quorate (init|login|tokens) |--name m1/,
       replace: on(m1),
     });
     for (const place of [m2, m3])
-      await follow(terminal, 'docs/tls.md', {
+      await follow(terminal, 'docs/operations/tls.md', {
         only: /^quorate join |--name m2/,
         replace: on(place),
       });
-    await follow(terminal, 'docs/tls.md', { only: /^quorate worker /, replace: on(m2) });
+    await follow(terminal, 'docs/operations/tls.md', { only: /^quorate worker /, replace: on(m2) });
     await untilManagers(3, /"role":"(leader|voter)"/g);
     t.equal(await terminal.run('quorate run --id kept -- echo hello'), 'hello\n');
 
-    await follow(terminal, 'docs/metrics.md', { replace: on(m1) });
+    await follow(terminal, 'docs/operations/metrics.md', { replace: on(m1) });
     const token = readFileSync(join(terminal.home, 'quorate-token'), 'utf8').trim();
     t.match(
       await terminal.run(
@@ -189,36 +192,36 @@ t.test(
       ),
       /^quorate_tasks/m,
     );
-    await follow(terminal, 'docs/upgrade.md');
+    await follow(terminal, 'docs/operations/upgrade.md');
 
     await terminal.run('quorate backup key --recovery-key-file recovery-key');
-    await follow(terminal, 'docs/backup.md', { heading: 'Backups' });
-    await follow(terminal, 'docs/backup.md', { heading: 'Drills' });
+    await follow(terminal, 'docs/operations/backup.md', { heading: 'Backups' });
+    await follow(terminal, 'docs/operations/backup.md', { heading: 'Drills' });
     await terminal.stop();
     rmSync(join(terminal.home, m1.directory), { recursive: true });
-    await follow(terminal, 'docs/backup.md', {
+    await follow(terminal, 'docs/operations/backup.md', {
       heading: 'Restore',
       only: /^quorate (restore|manager) /,
       replace: on(m1),
     });
     await waitFor('a leader', () => terminal.run('quorate status').catch(() => null));
-    await follow(terminal, 'docs/backup.md', {
+    await follow(terminal, 'docs/operations/backup.md', {
       heading: 'Restore',
       only: /^quorate (status|resume)/,
     });
-    await follow(terminal, 'docs/backup.md', {
+    await follow(terminal, 'docs/operations/backup.md', {
       heading: 'Restore',
       only: /^quorate join/,
       replace: on(m2),
     });
-    await follow(terminal, 'docs/tls.md', { only: /--name m2/, replace: on(m2) });
+    await follow(terminal, 'docs/operations/tls.md', { only: /--name m2/, replace: on(m2) });
     await untilManagers(2, /"role":/g);
     t.equal(await terminal.run('quorate logs kept'), 'hello\n');
   },
 );
 
 t.test(
-  'after docs/stolen-disk.md no old credential works, and the tasks run',
+  'after docs/operations/stolen-disk.md no old credential works, and the tasks run',
   { skip },
   async (t) => {
     const [m1, m2] = await threePlaces();
@@ -230,12 +233,12 @@ t.test(
       '10.0.0.2:7101': getApi(m2),
     });
     const step = (heading: string, place = m1): Promise<string> =>
-      follow(terminal, 'docs/stolen-disk.md', { heading, replace: on(place) });
-    await follow(terminal, 'docs/tls.md', {
+      follow(terminal, 'docs/operations/stolen-disk.md', { heading, replace: on(place) });
+    await follow(terminal, 'docs/operations/tls.md', {
       only: /^quorate (init|login|tokens) |--name m1/,
       replace: on(m1),
     });
-    await follow(terminal, 'docs/tls.md', {
+    await follow(terminal, 'docs/operations/tls.md', {
       only: /^quorate (join|worker) |--name m2/,
       replace: on(m2),
     });
@@ -276,37 +279,40 @@ t.test(
   },
 );
 
-t.test('the commands of docs/cli.md found a cluster, and prepare more directories', async (t) => {
-  const places = await threePlaces();
-  const [m1] = places;
-  const terminal = new Terminal(t, { QUORATE_MANAGERS: getApi(m1) });
-  const expect = places.map((place) => `${place.name}=${getApi(place)}`).join(',');
-  const found = (place: LocalManager): Promise<string> =>
-    follow(terminal, 'docs/cli.md', {
-      heading: 'manager',
-      only: /^quorate manager /,
-      replace: {
-        ...withPeerPort(place),
-        '--name m1': `--name ${place.name}`,
-        DIR: place.directory,
-        'm1=HOST:PORT,m2=HOST:PORT,m3=HOST:PORT': expect,
-        'm1=...,m2=...,m3=...': expect,
-      },
-    });
-  await Promise.all(places.map(found));
-  await waitFor(
-    'three voters',
-    async () => (await terminal.run('quorate managers')).match(/voter/g)?.length === 2,
-  );
-  const replace = { 'HOST:PORT': getApi(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
-  t.match(
-    await follow(terminal, 'docs/cli.md', { only: /^quorate (init|join) /, replace }),
-    /joins cluster/,
-  );
-});
+t.test(
+  'the commands of docs/reference/cli.md found a cluster, and prepare more directories',
+  async (t) => {
+    const places = await threePlaces();
+    const [m1] = places;
+    const terminal = new Terminal(t, { QUORATE_MANAGERS: getApi(m1) });
+    const expect = places.map((place) => `${place.name}=${getApi(place)}`).join(',');
+    const found = (place: LocalManager): Promise<string> =>
+      follow(terminal, 'docs/reference/cli.md', {
+        heading: 'manager',
+        only: /^quorate manager /,
+        replace: {
+          ...withPeerPort(place),
+          '--name m1': `--name ${place.name}`,
+          DIR: place.directory,
+          'm1=HOST:PORT,m2=HOST:PORT,m3=HOST:PORT': expect,
+          'm1=...,m2=...,m3=...': expect,
+        },
+      });
+    await Promise.all(places.map(found));
+    await waitFor(
+      'three voters',
+      async () => (await terminal.run('quorate managers')).match(/voter/g)?.length === 2,
+    );
+    const replace = { 'HOST:PORT': getApi(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
+    t.match(
+      await follow(terminal, 'docs/reference/cli.md', { only: /^quorate (init|join) /, replace }),
+      /joins cluster/,
+    );
+  },
+);
 
 t.test(
-  'the commands of docs/containers.md run on a real engine',
+  'the commands of docs/guides/containers.md run on a real engine',
   { skip: noEngine ?? false },
   async (t) => {
     const engine = await PrivateEngine.start();
@@ -319,9 +325,15 @@ t.test(
     });
     const replace = { 'mount /data': `mount ${terminal.home}` };
     await terminal.run(`quorate dev --managers 1 --workers 0 --port ${port}`);
-    await follow(terminal, 'docs/containers.md', { heading: 'What a worker allows', replace });
+    await follow(terminal, 'docs/guides/containers.md', {
+      heading: 'What a worker allows',
+      replace,
+    });
     t.match(
-      await follow(terminal, 'docs/containers.md', { heading: 'Tasks in containers', replace }),
+      await follow(terminal, 'docs/guides/containers.md', {
+        heading: 'Tasks in containers',
+        replace,
+      }),
       /^hello from \S+\n/,
     );
   },
@@ -330,7 +342,7 @@ t.test(
 t.test('every command of a shell block was run, or is a listed exception', { skip }, async (t) => {
   t.strictSame(
     [...uncovered]
-      .filter(({ page }) => noEngine === null || page !== 'docs/containers.md')
+      .filter(({ page }) => noEngine === null || page !== 'docs/guides/containers.md')
       .map(({ label }) => label),
     [],
   );

@@ -76,7 +76,7 @@ t.test(
     write('package.json', '{"type":"module"}');
     write('handlers.js', 'export default { resize: async () => null };');
     write('runner.js', RUNNER);
-    // The fragment of docs/tls.md reads two tokens, but does not connect.
+    // The fragment of docs/operations/tls.md reads two tokens, but does not connect.
     await terminal.run('quorate init --data-dir unused --out submit-token');
     await terminal.run('cp submit-token worker-token');
 
@@ -91,15 +91,16 @@ t.test(
           (printed[page] ?? '') +
           (await terminal.run(`'${process.execPath}' runner.js ${address}`));
       });
-    t.equal(printed['docs/logs.md'], 'output\noutput\n');
-    t.equal(printed['docs/workflows.md'], '/album.zip\n');
-    t.equal(printed['docs/events.md'], 'task.succeeded\n');
+    t.equal(printed['docs/guides/logs.md'], 'output\noutput\n');
+    t.equal(printed['docs/guides/workflows.md'], '/album.zip\n');
+    t.equal(printed['docs/operations/events.md'], 'task.succeeded\n');
     t.match((await cluster.cli('schedules')).stdout, /nightly/);
 
     const responses: Record<string, string> = {
-      'docs/logs.md': await (await fetch(`${address}/v1/tasks/example/log`)).text(),
-      'docs/events.md': (await cluster.cli('audit', '--task', 'example', '--limit', '1', '--json'))
-        .stdout,
+      'docs/guides/logs.md': await (await fetch(`${address}/v1/tasks/example/log`)).text(),
+      'docs/operations/events.md': (
+        await cluster.cli('audit', '--task', 'example', '--limit', '1', '--json')
+      ).stdout,
     };
     const getFields = (json: string): string[] => Object.keys(JSON.parse(json) as object).sort();
     for (const { page, text } of blocksIn('json'))
@@ -113,9 +114,11 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
   await terminal.run('quorate init --data-dir unused --out manager-token');
   for (const { page, text } of blocksIn('yaml')) {
     // page-commands.test.ts, services.test.ts and traefik.long.ts run these.
-    if (['README.md', 'docs/workflows.md', 'docs/services.md'].includes(page)) continue;
+    if (['README.md', 'docs/guides/workflows.md', 'docs/guides/services.md'].includes(page))
+      continue;
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
-    if (page === 'docs/metrics.md') promtool(t, ['check', 'config', '--syntax-only', file]);
+    if (page === 'docs/operations/metrics.md')
+      promtool(t, ['check', 'config', '--syntax-only', file]);
     else if (text.startsWith('services:')) {
       const { content } = new DefinitionFile(file, { variables: {}, schema: ManifestSchema });
       t.ok(Compile(ManifestSchema).Check(content), page);

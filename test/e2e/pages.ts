@@ -1,8 +1,9 @@
 /** Reads the code blocks of README.md and docs/, and runs their shell commands. */
 import { spawn } from 'node:child_process';
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
+import { DOC_PAGES } from '../doc-pages.js';
 import type { Test } from '../exact-tap.js';
 import { packageRoot } from '../package-root.js';
 import { CLI, temporary, waitFor } from './cluster.js';
@@ -15,10 +16,7 @@ export interface Block {
   readonly text: string;
 }
 
-const PAGES = [
-  'README.md',
-  ...readdirSync(join(packageRoot(), 'docs')).map((name) => `docs/${name}`),
-].filter((path) => path.endsWith('.md'));
+const PAGES = ['README.md', ...DOC_PAGES];
 
 export const BLOCKS: readonly Block[] = PAGES.flatMap((page) => {
   let heading = '';

@@ -1,4 +1,4 @@
-/** Runs the commands in docs/runbook.md verbatim, with the placeholders filled in. */
+/** Runs the commands in docs/operations/runbook.md verbatim, with the placeholders filled in. */
 import { rmSync } from 'node:fs';
 import t, { type Test } from '../exact-tap.js';
 import type { LocalManager } from '../../src/cli/lib/local/children.js';

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot } from '../package-root.js';
 
-const RUNBOOK = readFileSync(join(packageRoot(), 'docs/runbook.md'), 'utf8');
+const RUNBOOK = readFileSync(join(packageRoot(), 'docs/operations/runbook.md'), 'utf8');
 
 /**
  * The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are

@@ -35,7 +35,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     );
 
   await t.test('the example of the guide is valid, and needs containers', async (t) => {
-    const example = BLOCKS.find(({ page }) => page === 'docs/services.md')?.text as string;
+    const example = BLOCKS.find(({ page }) => page === 'docs/guides/services.md')?.text as string;
     t.match(await apply(example, '--dry-run'), {
       code: 1,
       stdout: /\+ queue sendEmail.*\+ service api.*does not fit.*\+ schedule cleanup/s,

@@ -49,7 +49,7 @@ const CONTAINERS: readonly Part[] = [
   },
   {
     name: 'pods',
-    what: 'the pods for Kubernetes run as containers: a cluster is founded as docs/deploy.md says, killed, and started at once',
+    what: 'the pods for Kubernetes run as containers: a cluster is founded as docs/operations/deploy.md says, killed, and started at once',
     args: ['dist/test/deploy/containers.js', 'kubernetes'],
   },
 ];
@@ -218,7 +218,7 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'quick-start',
-    what: 'the commands of docs/deploy.md are typed on three machines: a cluster over TLS, two workers and Prometheus in under five minutes',
+    what: 'the commands of docs/operations/deploy.md are typed on three machines: a cluster over TLS, two workers and Prometheus in under five minutes',
     args: ['dist/test/deploy/quick-start.js'],
   },
   {

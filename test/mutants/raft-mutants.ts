@@ -1,7 +1,7 @@
 import { type Mutant, model, mutant, sim, unit } from './mutant.js';
 
 /**
- * Known bugs of consensus implementations. `A…` numbers refer to the traps in docs/raft-traps.md.
+ * Known bugs of consensus implementations. `A…` numbers refer to the traps in docs/internals/raft-traps.md.
  */
 
 const elections: readonly Mutant[] = [

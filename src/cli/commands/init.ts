@@ -31,7 +31,7 @@ export const command = (): Command =>
     .addOption(jsonOption())
     .addHelpText(
       'after',
-      '\nThen: quorate manager --data-dir DIRECTORY. docs/tls.md shows three machines, step by step.',
+      '\nThen: quorate manager --data-dir DIRECTORY. docs/operations/tls.md shows three machines, step by step.',
     )
     .action(init);
 

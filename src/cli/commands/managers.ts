@@ -47,7 +47,7 @@ export function command(): Command {
         const left = (response: ManagersResponse): boolean =>
           response.managers.every((manager) => manager.name !== name);
         await until(client, left);
-        return `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/stolen-disk.md`;
+        return `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/operations/stolen-disk.md`;
       },
     ),
   );

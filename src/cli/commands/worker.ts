@@ -97,7 +97,7 @@ export const createCommand = (): Command =>
     .option('--max-processes <n>', 'the most processes and threads of one task (default: 4096)')
     .option(
       '--exec-user <user>',
-      'the name or id of the user that programs run as; needs root (default: quorate-task, else nobody; see docs/worker.md)',
+      'the name or id of the user that programs run as; needs root (default: quorate-task, else nobody; see docs/guides/worker.md)',
     )
     .addOption(
       new Option(
@@ -157,7 +157,7 @@ export const createCommand = (): Command =>
     .addOption(
       new Option(
         '--isolation <mode>',
-        'how to find all processes of a command, so that they end with its task: see docs/worker.md (default: the best way that works here)',
+        'how to find all processes of a command, so that they end with its task: see docs/guides/worker.md (default: the best way that works here)',
       ).choices(ISOLATION_MODES),
     )
     .option('--insecure', 'talk to managers beyond loopback without TLS')

@@ -158,7 +158,7 @@ const OTHER_CODES: Record<
   controllerFailed: true,
 };
 export type CliCode = ErrorCode | (typeof OWN_CODES)[number] | keyof typeof OTHER_CODES;
-/** Every code that can appear in `error [code]`. docs/errors.md lists them. */
+/** Every code that can appear in `error [code]`. docs/reference/errors.md lists them. */
 export const CLI_CODES: ReadonlySet<string> = new Set<CliCode>([
   ...OWN_CODES,
   ...(Object.keys(OTHER_CODES) as (keyof typeof OTHER_CODES)[]),

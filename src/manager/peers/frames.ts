@@ -6,7 +6,7 @@ import { crc32 } from 'node:zlib';
  *   u32 length of the payload | u32 CRC-32 of the type and the payload | u8 type | payload
  *
  * Numbers are big-endian. The length is checked before memory is allocated. The payload is copied
- * once, so that decoded values never alias a socket's buffer (docs/raft-traps.md, A51).
+ * once, so that decoded values never alias a socket's buffer (docs/internals/raft-traps.md, A51).
  */
 export const PROTOCOL_VERSION = 3;
 const MAGIC = 'QUORATE';

@@ -8,7 +8,7 @@ import type { Members } from '../members/members.js';
 import type { PeerTransport } from '../peers/transport.js';
 import { RecentDurations } from './recent-durations.js';
 
-/** Why a manager campaigns: how it lost its last leader. docs/runbook.md explains each. */
+/** Why a manager campaigns: how it lost its last leader. docs/operations/runbook.md explains each. */
 export const CAMPAIGN_REASONS = [
   'startup',
   'electionTimeout',

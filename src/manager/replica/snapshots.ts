@@ -256,7 +256,7 @@ export class Snapshots {
         if (!host.hasSpace()) {
           this.#noSpace = { commit: host.now().commit, at: host.clock.nowMs() };
           throw new AbandonedStreamError(
-            'the disk has no space for it beside the old state: see docs/runbook.md#quoratediskfull',
+            'the disk has no space for it beside the old state: see docs/operations/runbook.md#quoratediskfull',
           );
         }
         if (stage === null || first === null) {

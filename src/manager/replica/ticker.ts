@@ -4,7 +4,7 @@ import { RecentDurations } from './recent-durations.js';
 
 /**
  * The most ticks in one delivery. A delay of this many ticks is a stall, and counts as one tick
- * (docs/raft-traps.md, A50).
+ * (docs/internals/raft-traps.md, A50).
  */
 export const MAX_CATCH_UP_TICKS = 4;
 

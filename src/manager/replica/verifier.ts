@@ -168,11 +168,11 @@ export class Verifier {
       .filter(({ id }) => this.hasDiverged(id))
       .map(
         ({ name }) =>
-          `The state of manager ${name} differs from that of the majority, so it is out of service. Replace it: docs/runbook.md#quoratestatediverged`,
+          `The state of manager ${name} differs from that of the majority, so it is out of service. Replace it: docs/operations/runbook.md#quoratestatediverged`,
       );
     if (this.hasMismatch)
       warnings.push(
-        `The managers' states differed at revision ${this.#compared.revision}, and no majority shows which is right: docs/runbook.md#quoratestatemismatch`,
+        `The managers' states differed at revision ${this.#compared.revision}, and no majority shows which is right: docs/operations/runbook.md#quoratestatemismatch`,
       );
     return warnings;
   }

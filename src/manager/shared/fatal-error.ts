@@ -1,7 +1,7 @@
 import { StorageError } from '../../../storage/storage.js';
 import { TooOldError } from './too-old.js';
 
-/** The section of docs/runbook.md that explains the recovery, by error code. */
+/** The section of docs/operations/runbook.md that explains the recovery, by error code. */
 const RUNBOOK_SECTIONS = {
   applyFailed: 'a-command-cannot-be-applied',
   stateEncodingFailed: 'the-state-cannot-be-written',
@@ -14,7 +14,9 @@ export class FatalError extends Error {
 
   /** `what` says what failed. It is logged, so it must not contain the data of a command. */
   constructor(code: FatalError['code'], what: string, cause: unknown) {
-    super(`${what}: ${String(cause)}. See docs/runbook.md#${RUNBOOK_SECTIONS[code]}`, { cause });
+    super(`${what}: ${String(cause)}. See docs/operations/runbook.md#${RUNBOOK_SECTIONS[code]}`, {
+      cause,
+    });
     this.name = 'FatalError';
     this.code = code;
     if (cause instanceof Error) this.stack = `${this.message}\n${cause.stack}`;

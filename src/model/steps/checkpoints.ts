@@ -2,7 +2,7 @@ import type { Epoch, TaskId } from '../ids.js';
 import type { SerializedValue } from '../payload.js';
 import type { ClusterTime } from '../time.js';
 
-/* What lets a handler continue where it stopped. The rules are in docs/steps.md. */
+/* What lets a handler continue where it stopped. The rules are in docs/guides/steps.md. */
 
 /** For one task. They are stored in its record, which every change writes again. */
 export const MAX_CHECKPOINTS = 1000;

@@ -81,14 +81,14 @@ export const OkToStopResponseSchema = Type.Object({
   reason: Nullable(Type.String()),
 });
 
-/** A comparison of the managers' state at one revision (docs/verify.md). */
+/** A comparison of the managers' state at one revision (docs/operations/verify.md). */
 export const VerificationSchema = Type.Object({
   revision: Type.Integer(),
   /** False while a manager is `pending`. The outcome can change until then. */
   done: Type.Boolean(),
   /** incomplete: no difference, but a digest is missing. notCompared: one manager holds state. */
   outcome: Type.Enum(['consistent', 'mismatch', 'incomplete', 'notCompared']),
-  /** The kinds of records that differ, such as `t` for unfinished tasks (docs/state.md). */
+  /** The kinds of records that differ, such as `t` for unfinished tasks (docs/internals/state.md). */
   differingKinds: Type.Array(Type.String()),
   managers: Type.Array(
     Type.Object({

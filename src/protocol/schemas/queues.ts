@@ -8,7 +8,7 @@ const byName = <Name extends string, Value>(names: readonly Name[], get: (name: 
   Object.fromEntries(names.map((name) => [name, get(name)])) as Record<Name, Value>;
 const OUTCOMES = ['succeeded', 'failed', 'cancelled'] as const;
 
-/** The settings of a queue in a request (docs/queues.md). null means the default. */
+/** The settings of a queue in a request (docs/guides/queues.md). null means the default. */
 export type QueueOptions = Patch<typeof QUEUE_ROWS>;
 export const QueueOptionsSchema = Type.Unsafe<QueueOptions>(QUEUE_PATCH.schema);
 

@@ -183,7 +183,7 @@ export const ServiceDefinitionSchema = Optional(
   },
   'Programs or containers that are kept running',
 );
-/** A service as it is written in a file (docs/services.md). */
+/** A service as it is written in a file (docs/guides/services.md). */
 export type ServiceDefinition = Static<typeof ServiceDefinitionSchema>;
 
 const ByName = <Value extends TSchema>(pattern: string, value: Value) =>

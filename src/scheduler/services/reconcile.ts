@@ -20,7 +20,7 @@ import { planReplicated } from './replicated.js';
 import type { ServiceContext } from './spread.js';
 
 /**
- * The next step towards what a service should be (docs/services.md), or null if there is none now.
+ * The next step towards what a service should be (docs/guides/services.md), or null if there is none now.
  * It follows from the state alone, so a new leader continues a rollout. PERF: O(instances), and
  * O(nodes) for a global service, an update or a start.
  */

@@ -28,7 +28,7 @@ export class NonRetryableError extends Error {
   }
 }
 
-/** A NonRetryableError with a code of docs/task-errors.md. */
+/** A NonRetryableError with a code of docs/reference/task-errors.md. */
 export const codedError = (code: string, message: string): Error =>
   Object.assign(new NonRetryableError(message), { code });
 

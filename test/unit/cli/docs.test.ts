@@ -9,12 +9,12 @@ import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { TaskRequestSchema } from '../../../src/protocol/schemas/tasks.js';
 import { packageRoot } from '../../package-root.js';
 
-const text = readFileSync(join(packageRoot(), 'docs/cli.md'), 'utf8');
+const text = readFileSync(join(packageRoot(), 'docs/reference/cli.md'), 'utf8');
 
 /** The text from a heading up to the next one. */
 function section(heading: string): string {
   const at = text.indexOf(`\n${heading}\n`);
-  if (at < 0) throw new Error(`docs/cli.md has no heading "${heading}"`);
+  if (at < 0) throw new Error(`docs/reference/cli.md has no heading "${heading}"`);
   return text.slice(at + 1).split(/\n##/)[0] as string;
 }
 
@@ -45,15 +45,15 @@ t.test('the defaults that a manager applies are given in --help', async (t) => {
   }
 });
 
-t.test('docs/cli.md lists every exit code', async (t) => {
+t.test('docs/reference/cli.md lists every exit code', async (t) => {
   const exits = section('## Exit codes');
   for (const [name, code] of Object.entries(EXIT))
     t.match(exits, new RegExp(`\\b${code}\\b`), name);
 });
 
-t.test('docs/tasks.md has every field of a task, and no other', async (t) => {
+t.test('docs/guides/tasks.md has every field of a task, and no other', async (t) => {
   const rows = rowsOf(
-    readFileSync(join(packageRoot(), 'docs/tasks.md'), 'utf8').split('\n## ')[0] as string,
+    readFileSync(join(packageRoot(), 'docs/guides/tasks.md'), 'utf8').split('\n## ')[0] as string,
   ).map((row) => cellsOf(row).map((cell) => cell.trim()));
   t.same(
     rows.map(([, name]) => name?.replaceAll('`', '')).sort(),

@@ -1,12 +1,13 @@
 /**
  * Every `quorate` command (in a code block or inline) and every route in the documentation exists.
  */
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
 import t from '../../exact-tap.js';
 import { program } from '../../../src/cli/program.js';
 import { routes } from '../../../src/protocol/routes.js';
+import { DOC_PAGES } from '../../doc-pages.js';
 import { packageRoot } from '../../package-root.js';
 
 const root = packageRoot();
@@ -15,8 +16,8 @@ const documents = [
   'CONTRIBUTING.md',
   'CHANGELOG.md',
   'SECURITY.md',
-  ...readdirSync(join(root, 'docs')).map((name) => `docs/${name}`),
-].filter((path) => path.endsWith('.md') && path !== 'docs/cli-reference.md');
+  ...DOC_PAGES,
+].filter((path) => path !== 'docs/reference/cli-reference.md');
 
 const WORD = /(?:'[^']*'|"[^"]*"|[^\s'"|&;>()]+)+/;
 const OPERATOR = /&&|\|\||[|&;>()\n]/;

@@ -31,10 +31,12 @@ function codesInSources(): string[] {
 }
 
 t.test(
-  'docs/task-errors.md gives a cause and a cure for every code of workers and the SDK that docs/errors.md lacks',
+  'docs/reference/task-errors.md gives a cause and a cure for every code of workers and the SDK that docs/reference/errors.md lacks',
   async (t) => {
     const documented = [
-      ...read('docs/task-errors.md').matchAll(/^\| `(\w+)` \| [^|]{6,} \| [^|]{6,} \|$/gm),
+      ...read('docs/reference/task-errors.md').matchAll(
+        /^\| `(\w+)` \| [^|]{6,} \| [^|]{6,} \|$/gm,
+      ),
     ].map(([, code]) => code);
     const expected = new Set([...OUTCOMES, ...Object.values(ENDING_CODES), ...codesInSources()]);
     for (const code of CLI_CODES) expected.delete(code);

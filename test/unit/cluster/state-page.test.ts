@@ -1,4 +1,4 @@
-/** docs/state.md shows a task exactly as it is stored in the log and in the state. */
+/** docs/internals/state.md shows a task exactly as it is stored in the log and in the state. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
@@ -11,30 +11,33 @@ import type { Command } from '../../../src/model/command.js';
 import { revision, taskId } from '../../../src/model/ids.js';
 import { packageRoot } from '../../package-root.js';
 
-t.test('the log entry and the records in docs/state.md match what is written', async (t) => {
-  const page = readFileSync(join(packageRoot(), 'docs/state.md'), 'utf8');
-  const shown = [...page.matchAll(/^```\n([\s\S]*?)^```$/gm)].map(([, text]) => text);
-  // Skips the version byte.
-  const textOf = (bytes: Uint8Array): string =>
-    Buffer.from(bytes.subarray(1)).toString().replaceAll('\t', '⇥');
+t.test(
+  'the log entry and the records in docs/internals/state.md match what is written',
+  async (t) => {
+    const page = readFileSync(join(packageRoot(), 'docs/internals/state.md'), 'utf8');
+    const shown = [...page.matchAll(/^```\n([\s\S]*?)^```$/gm)].map(([, text]) => text);
+    // Skips the version byte.
+    const textOf = (bytes: Uint8Array): string =>
+      Buffer.from(bytes.subarray(1)).toString().replaceAll('\t', '⇥');
 
-  const id = taskId('t1');
-  const task = specFromRequest(
-    { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } }, priority: 5 },
-    id,
-  );
-  const state = createState();
-  const write = (index: number, at: number, command: Command): string => {
-    applyBatch(state, { at, commands: [command] }, revision(index), () => undefined);
-    return takeChanges(state)
-      .changes.filter(({ key, value }) => /^[tf]\//.test(key) && value !== null)
-      .map(({ key, value }) => `${key} ${textOf(value as Uint8Array)}\n`)
-      .join('');
-  };
-  const submit: Command = { type: 'submit', task };
-  const entry = `${textOf(encodeBatch({ at: 1_767_000_000_000, commands: [submit] }))}\n`;
-  const records =
-    write(7, 1_767_000_000_000, submit) +
-    write(8, 1_767_000_001_000, { type: 'cancel', taskId: id, reason: 'x' });
-  t.strictSame(shown, [entry, records]);
-});
+    const id = taskId('t1');
+    const task = specFromRequest(
+      { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } }, priority: 5 },
+      id,
+    );
+    const state = createState();
+    const write = (index: number, at: number, command: Command): string => {
+      applyBatch(state, { at, commands: [command] }, revision(index), () => undefined);
+      return takeChanges(state)
+        .changes.filter(({ key, value }) => /^[tf]\//.test(key) && value !== null)
+        .map(({ key, value }) => `${key} ${textOf(value as Uint8Array)}\n`)
+        .join('');
+    };
+    const submit: Command = { type: 'submit', task };
+    const entry = `${textOf(encodeBatch({ at: 1_767_000_000_000, commands: [submit] }))}\n`;
+    const records =
+      write(7, 1_767_000_000_000, submit) +
+      write(8, 1_767_000_001_000, { type: 'cancel', taskId: id, reason: 'x' });
+    t.strictSame(shown, [entry, records]);
+  },
+);

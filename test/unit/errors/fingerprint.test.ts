@@ -32,7 +32,7 @@ t.test(
   'the causes of real libraries and programs are one group each, in two releases',
   async (t) => {
     t.same(findMisgrouped('first'), []);
-    // One message does not show which of its plain words are data: see docs/task-errors.md.
+    // One message does not show which of its plain words are data: see docs/reference/task-errors.md.
     const limits = ['text person', 'provider Stripe', 'provider PayPal', 'progress'];
     t.same(findMisgrouped('second'), limits);
   },

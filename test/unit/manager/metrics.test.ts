@@ -66,7 +66,7 @@ t.test(
     promtool(t, ['test', 'rules', join(DEPLOY, 'prometheus/quorate.test.yml')]);
     const rules = readFileSync(RULES, 'utf8');
     const alerts = [...rules.matchAll(/- alert: (\w+)/g)].map(([, name]) => name as string);
-    const links = [...rules.matchAll(/runbook_url: docs\/runbook\.md#(\w+)/g)].map(
+    const links = [...rules.matchAll(/runbook_url: docs\/operations\/runbook\.md#(\w+)/g)].map(
       ([, name]) => name,
     );
     t.same(
@@ -74,7 +74,9 @@ t.test(
       alerts.map((name) => name.toLowerCase()),
     );
     const sections = [
-      ...readFileSync(join(packageRoot(), 'docs/runbook.md'), 'utf8').matchAll(/^## (\w+)$/gm),
+      ...readFileSync(join(packageRoot(), 'docs/operations/runbook.md'), 'utf8').matchAll(
+        /^## (\w+)$/gm,
+      ),
     ].map(([, name]) => name);
     t.same(sections, alerts);
     const tested = readFileSync(join(DEPLOY, 'prometheus/quorate.test.yml'), 'utf8');

@@ -84,15 +84,15 @@ export const RULES = join(DEPLOY, 'prometheus/quorate.rules.yml');
 const DASHBOARD = join(DEPLOY, 'grafana/quorate.json');
 
 /**
- * Returns the metrics that the alerts, the dashboard or docs/metrics.md use but the /metrics page
+ * Returns the metrics that the alerts, the dashboard or docs/operations/metrics.md use but the /metrics page
  * `text` lacks. `ours` selects those that it must have.
  */
 export function missingIn(text: string, ours: (name: string) => boolean): string[] {
   const spoken = [
     RULES,
     DASHBOARD,
-    join(packageRoot(), 'docs/metrics.md'),
-    join(packageRoot(), 'docs/runbook.md'),
+    join(packageRoot(), 'docs/operations/metrics.md'),
+    join(packageRoot(), 'docs/operations/runbook.md'),
   ].map((file) => readFileSync(file, 'utf8'));
   // Names with colons belong to recording rules.
   const names = spoken

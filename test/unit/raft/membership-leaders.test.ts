@@ -15,7 +15,7 @@ import { initOf, Solo } from './solo.js';
 
 /**
  * Membership changes across changes of leader: paper section 6, thesis chapter 4, and traps A21,
- * A34 to A43 and A49 (docs/raft-traps.md).
+ * A34 to A43 and A49 (docs/internals/raft-traps.md).
  */
 
 t.test("A34 at most one of two leaders' competing changes is committed", (t) => {

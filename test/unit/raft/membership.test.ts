@@ -16,7 +16,7 @@ import { Solo } from './solo.js';
 
 /**
  * Paper section 6 and thesis chapter 4: how a configuration changes, and the traps about it
- * (docs/raft-traps.md, A35, A39, A41).
+ * (docs/internals/raft-traps.md, A35, A39, A41).
  */
 
 t.test(

@@ -13,7 +13,7 @@ import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, getText } from './net
 import { initOf, Solo } from './solo.js';
 
 /**
- * Faults that real systems had (docs/raft-traps.md), by number: reads, and misuse of the core by
+ * Faults that real systems had (docs/internals/raft-traps.md), by number: reads, and misuse of the core by
  * its caller.
  */
 

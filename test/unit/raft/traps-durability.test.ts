@@ -4,7 +4,7 @@ import { entry, ix, Network, OPTIONS, sid, text, tm, getText, voters } from './n
 import { initOf, Solo } from './solo.js';
 
 /**
- * Faults that real systems had (docs/raft-traps.md), by number: what must be durable, and who may
+ * Faults that real systems had (docs/internals/raft-traps.md), by number: what must be durable, and who may
  * lead.
  */
 

@@ -13,7 +13,7 @@ import { getIdentity } from '../../model/identity.js';
 import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, voters } from './network.js';
 import { Solo } from './solo.js';
 
-/** Faults that real systems had (docs/raft-traps.md), by number: log and replication. */
+/** Faults that real systems had (docs/internals/raft-traps.md), by number: log and replication. */
 
 t.test(
   'A24 figure 8: an entry of an older term on a majority is not committed, and may be overwritten',

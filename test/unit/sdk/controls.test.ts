@@ -243,7 +243,7 @@ t.test('a cancel by filter ends what matches, and lets no task of it start', asy
 });
 
 t.test('the limiter of from-bullmq.md starts ten tasks in each minute', async (t) => {
-  const page = readFileSync(join(packageRoot(), 'docs/from-bullmq.md'), 'utf8');
+  const page = readFileSync(join(packageRoot(), 'docs/guides/from-bullmq.md'), 'utf8');
   const row = /^\| `limiter: \{ max: 10, duration: 60000 \}` \|.*?rateLimit: (\{.*?\})/m.exec(page);
   const { cluster, client, log } = await start(t);
   await client.upsertQueue('note', { rateLimit: new Function(`return ${row?.[1]}`)() });

@@ -1,4 +1,4 @@
-/** The rules of docs/services.md where two troubles meet. */
+/** The rules of docs/guides/services.md where two troubles meet. */
 import t from '../../exact-tap.js';
 import type { NodeEntry } from '../../../src/cluster/state/state.js';
 import type { NodeId } from '../../../src/model/ids.js';

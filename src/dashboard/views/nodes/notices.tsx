@@ -17,7 +17,7 @@ const Notice = ({
   </div>
 );
 
-/** Why the node gets no tasks, or fewer than others (docs/attempts.md). */
+/** Why the node gets no tasks, or fewer than others (docs/guides/attempts.md). */
 export function Notices({ node }: { readonly node: NodeView }) {
   const { state, degraded, streaks = [], stuckTasks, busyMs } = node;
   if (state === 'lost')

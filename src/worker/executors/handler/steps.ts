@@ -48,7 +48,7 @@ const forever = (): Promise<never> => new Promise(() => {});
 /** The step whose body has begun this code. A connection that it opens keeps that after its end. */
 const currentStep = new AsyncLocalStorage<{ readonly name: string; owner: Steps | null }>();
 
-/** The steps, waits and checkpoints of one attempt (docs/steps.md). */
+/** The steps, waits and checkpoints of one attempt (docs/guides/steps.md). */
 export class Steps {
   readonly #host: StepsHost;
   readonly #replay: readonly ReplayEntry[];

@@ -1,4 +1,4 @@
-/** Decides which failures are the same error. docs/task-errors.md describes the rule. */
+/** Decides which failures are the same error. docs/reference/task-errors.md describes the rule. */
 import { createHash } from 'node:crypto';
 import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
 import { formatErrorChain, omitStacks, summarizeError } from '../../../../model/error-text.js';

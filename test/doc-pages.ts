@@ -1,0 +1,12 @@
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { packageRoot } from './package-root.js';
+
+/** The pages of docs/, as paths from the root. Decisions are left out: they also show what was rejected. */
+export const DOC_PAGES: readonly string[] = readdirSync(join(packageRoot(), 'docs'), {
+  recursive: true,
+  encoding: 'utf8',
+})
+  .filter((path) => path.endsWith('.md') && !path.startsWith('decisions/'))
+  .map((path) => `docs/${path}`)
+  .sort();

@@ -3,6 +3,7 @@ import { useEffect, useRef } from 'preact/hooks';
 import { PAGES } from '../protocol/pages.js';
 import type { ClusterView } from '../protocol/schemas/cluster.js';
 import { type ApiError, logOut } from './api.js';
+import { State } from './components/common.js';
 import { linkTo } from './router.js';
 import { duration } from './text.js';
 
@@ -54,10 +55,9 @@ export function Frame({
             </a>
           ))}
         </nav>
-        <span class={`state ${connection.error === null && connection.live ? 'good' : 'warn'}`}>
-          <i aria-hidden="true" />
+        <State of={connection.error === null && connection.live ? 'good' : 'warn'}>
           <span>{describeConnection(connection, cluster)}</span>
-        </span>
+        </State>
         {login !== null && <LogoutButton name={login} />}
       </header>
       <StaleBanner {...connection} managers={cluster.managers} />

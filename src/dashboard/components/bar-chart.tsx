@@ -4,7 +4,7 @@ import { count, formatTime } from '../text.js';
 
 export interface BarSeries {
   readonly label: string;
-  /** Selects the colour `--bar-KIND` of styles/chart.css. */
+  /** The name of one of the six colours of styles/states.css. */
   readonly kind: string;
   /** One for each step. */
   readonly values: readonly number[];
@@ -179,8 +179,8 @@ function createOptions(
     series: [
       {},
       ...series.toReversed().map(({ kind }) => ({
-        fill: colour(`bar-${kind}`),
-        stroke: colour(`bar-${kind}`),
+        fill: colour(kind),
+        stroke: colour(kind),
         // The outline keeps one failure visible beside thousands of successes.
         width: 1,
         points: { show: false },

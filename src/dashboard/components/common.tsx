@@ -3,11 +3,17 @@ import { useEffect, useState } from 'preact/hooks';
 import { linkTo } from '../router.js';
 import { clusterNow, duration, formatDateTime } from '../text.js';
 
-/** The state of a task, node or manager, as a word with a colour. */
-export const State = ({ of }: { readonly of: string }) => (
+/** A state as a word with its colour (styles/states.css). `children` replace the word. */
+export const State = ({
+  of,
+  children = of,
+}: {
+  readonly of: string;
+  readonly children?: ComponentChildren;
+}) => (
   <span class={`state ${of}`}>
     <i aria-hidden="true" />
-    {of}
+    {children}
   </span>
 );
 

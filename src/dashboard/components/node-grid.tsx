@@ -163,8 +163,8 @@ function draw(
   const [empty, full, lost, draining, text] = [
     colour('--empty'),
     colour('--full'),
-    colour('--bad'),
-    colour('--warn'),
+    colour('--failed'),
+    colour('--paused'),
     colour('--text'),
   ];
   context.setTransform(scale, 0, 0, scale, 0, 0);

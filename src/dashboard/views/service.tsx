@@ -3,12 +3,11 @@ import { formatDifference, formatRelease } from '../../model/differences.js';
 import { toRule } from '../../model/service.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { callApi } from '../api.js';
-import { Ago, ConfirmButton, ErrorMessage, Section } from '../components/common.js';
+import { Ago, ConfirmButton, ErrorMessage, Section, State } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
 import { History } from '../components/service/history.js';
 import { Instances } from '../components/service/instances.js';
 import { Rollout } from '../components/service/rollout.js';
-import { Health } from '../components/service/status.js';
 import { useAction, useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count, formatDateTime } from '../text.js';
@@ -41,7 +40,7 @@ export function Service({ id, role, scope }: DetailProps) {
     <>
       <div class="title">
         <h1>{id}</h1>
-        <Health of={service.state} />
+        <State of={service.state} />
         {act !== null && (
           <div class="service-actions">
             {service.mode === 'replicated' && <Scale service={service} act={act} />}

@@ -1,8 +1,8 @@
 import { useState } from 'preact/hooks';
 import { summarizeError } from '../../model/error-text.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
-import { Ago, ErrorMessage } from '../components/common.js';
-import { describeRollout, Health } from '../components/service/status.js';
+import { Ago, ErrorMessage, State } from '../components/common.js';
+import { describeRollout } from '../components/service/status.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count } from '../text.js';
@@ -88,7 +88,7 @@ function Row({ service }: { readonly service: ServiceSummary }) {
         <a href={linkTo(['services', id])}>{id}</a>
       </th>
       <td>
-        <Health of={state} />
+        <State of={state} />
       </td>
       <td data-label="Healthy">
         {count(counts.healthy)} of {count(counts.desired)}

@@ -1,8 +1,7 @@
 import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
-import { Section } from '../common.js';
-import { Health } from './status.js';
+import { Section, State } from '../common.js';
 
 const listAddresses = ({ host, ports }: InstanceView): string[] =>
   Object.entries(ports).map(
@@ -69,7 +68,7 @@ function Row({
         {id}
       </th>
       <td>
-        <Health of={state} /> {note !== null && <small>{note}</small>}
+        <State of={state} /> {note !== null && <small>{note}</small>}
       </td>
       <td data-label="Version">{version}</td>
       <td data-label="Restarts">{restarts}</td>

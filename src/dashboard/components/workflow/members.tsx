@@ -4,7 +4,7 @@ import type { WorkflowTask } from '../../../protocol/schemas/workflows.js';
 import { callApi } from '../../api.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
-import { ErrorMessage, TaskLink } from '../common.js';
+import { ErrorMessage, State, TaskLink } from '../common.js';
 import { type Counts, listCounts } from './steps.js';
 
 const PAGE = 25;
@@ -37,10 +37,9 @@ export function Members(props: Props) {
             aria-pressed={each === state}
             onClick={() => choose(each)}
           >
-            <span class={`state ${each}`}>
-              <i aria-hidden="true" />
+            <State of={each}>
               {count(tasks)} {each}
-            </span>
+            </State>
           </button>
         ))}
       </div>

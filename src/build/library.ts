@@ -167,6 +167,25 @@ function writeCommand(source: string): void {
   writeFileSync(join(folder, `${COMMAND}.js`), text, { mode: 0o755 });
 }
 
+/**
+ * Makes a module read what it imports from a chunk once, when it loads.
+ * PERF: in CommonJS, esbuild would call two getters for each use, which took a tenth of a manager's time.
+ */
+const importOnce = (source: string): string =>
+  source.replace(
+    /^import (\{[^}]*\}) from ("\.\/chunk-[^"]+");$/gm,
+    (_, names: string, path: string) =>
+      `const ${names.replaceAll(' as ', ': ')} = require(${path});`,
+  );
+
+/** Turns the exports of a chunk into constants, so that esbuild rejects one that `importOnce` would miss a change of. */
+function makeExportsConstant(source: string): string {
+  const names = new Set(/^export \{([^}]*)\};/m.exec(source)?.[1]?.match(/[\w$]+/g));
+  return source.replace(/^var ([\w$]+)(?= =|;)/gm, (text, name: string) =>
+    names.has(name) ? `const ${name}` : text,
+  );
+}
+
 // esbuild can share chunks only between ES modules, so they are converted afterwards.
 const { outputFiles, metafile } = await build({
   ...COMMON,
@@ -214,11 +233,15 @@ for (const { path, text } of outputFiles) {
     writeCommand(source);
     continue;
   }
-  const { code, warnings } = await transform(source, {
-    format: 'cjs',
-    platform: 'node',
-    banner: '"use strict";',
-  });
+  const isChunk = basename(path).startsWith('chunk-');
+  const { code, warnings } = await transform(
+    importOnce(isChunk ? makeExportsConstant(source) : source),
+    {
+      format: 'cjs',
+      platform: 'node',
+      banner: '"use strict";',
+    },
+  );
   if (warnings.length > 0) throw new Error(`${path}: ${JSON.stringify(warnings[0])}`);
   write(basename(path), code);
 }

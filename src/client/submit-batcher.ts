@@ -233,7 +233,7 @@ export function withPayload(task: TaskRequest): TaskRequest {
   const { input, ...run } = task.run;
   try {
     if (input != null && run.payload === undefined)
-      return { ...task, run: { ...run, payload: serialize(input) } };
+      return { ...task, run: Object.assign(run, { payload: serialize(input) }) };
     if (task.array?.inputs === undefined) return task;
     const { inputs, ...array } = task.array;
     return { ...task, array: { ...array, payloads: inputs.map(serialize) } };

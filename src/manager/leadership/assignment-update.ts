@@ -22,7 +22,7 @@ import { toWallTime } from '../../model/dates.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
 import { listReplay } from '../../cluster/queries/checkpoints.js';
 
-/** Adds what depends on more than the task: its date, its rate limits, and its graph or service. */
+/** Adds what depends on more than the task: its date, its rate limits, and its graph or service. May change `given`. */
 export function withContext(given: Assignment, spec: Task, { state, lookup }: Reader): Assignment {
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
@@ -55,20 +55,22 @@ const withVolumes = (assignment: Assignment, spec: TaskSpec, { volumes }: Reader
   })),
 });
 
-/** Adds what a handler's context tells about the submit. PERF: leaves out empty fields. */
+/**
+ * Adds what a handler's context tells about the submit. PERF: leaves out empty fields, and changes the
+ * assignment itself, because V8 gives each spread copy with a new field a hidden class of its own.
+ */
 function withSubmit(
   assignment: Assignment,
   { run, options: { queue }, own: { group, labels }, submitted }: Task,
   { clockSegments }: Reader['state'],
 ): Assignment {
   if (run.type !== 'handler') return assignment;
-  return {
-    ...assignment,
+  return Object.assign(assignment, {
     submittedAt: toWallTime(clockSegments, submitted.at),
     ...(queue !== '' && { queue }),
     ...(group !== '' && { group }),
     ...(labels !== EMPTY_MAP && { labels }),
-  };
+  });
 }
 
 /** Adds what a task gets from its array and its workflow. They are unfinished while it is. */

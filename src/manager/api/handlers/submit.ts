@@ -293,7 +293,7 @@ function splitPayloads(request: TaskRequest) {
   sizes.rest = {
     ...request,
     run: { ...run, payload: null },
-    array: array && { ...array, payloads: null },
+    ...(array && { array: { ...array, payloads: null } }),
   };
   sizes.storedBytes = receivedBytes(run.payload ?? '');
   sizes.plainBytes = limitedBytes(run.payload ?? '');

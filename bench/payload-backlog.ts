@@ -3,10 +3,10 @@
  * grows, a follower catches up, a backup is made and all restart. Then some inputs are read back.
  * `node dist/bench/payload-backlog.js [--gib 5] [--input-kib 16]`
  */
-import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
 import type { ClusterView } from '../src/protocol/schemas/cluster.js';
+import { getAnonymousMiB } from './support/memory.js';
 import { createInput } from './support/payload.js';
 import { waitFor } from './support/processes.js';
 import { getJson, QuorateProcesses } from './support/quorate.js';
@@ -25,16 +25,6 @@ const TASKS_PER_REQUEST = 15;
 const CHECKED_EVERY = 500;
 const TIMEOUT_MS = 900_000;
 const IDS = [1, 2, 3];
-
-function getAnonymousMiB(pid: number): number {
-  try {
-    const status = readFileSync(`/proc/${pid}/status`, 'utf8');
-    return Number(/RssAnon:\s+(\d+) kB/.exec(status)?.[1] ?? 0) / 1024;
-  } catch {
-    // The manager is down.
-    return 0;
-  }
-}
 
 // As an operator would start them: with the default heap and limits.
 const quorate = await QuorateProcesses.start({ managers: IDS.length, hasDefaultLimits: true });

@@ -8,10 +8,22 @@ import { getJson } from './quorate.js';
 /** They would call the metadata services of clouds. */
 const CLOUD_FINGERPRINTS = 'env_aws,env_gce,env_azure,env_digitalocean';
 
+/** The CPU that takes one slot of a client, in MHz. */
+export const SLOT_MHZ = 100;
+
+export interface Nomad {
+  /** The HTTP API of the first server. */
+  readonly address: string;
+  readonly pids: readonly number[];
+  stop(): Promise<void>;
+}
+
+/** Each client runs up to `slots` tasks of SLOT_MHZ at once, with the driver `raw_exec`. */
 export async function startNomad(
   servers: number,
   clients: number,
-): Promise<{ readonly pids: readonly number[]; stop(): Promise<void> } | null> {
+  slots = 10,
+): Promise<Nomad | null> {
   if (!installed('nomad')) return null;
   const directory = temporary('nomad');
   const free = await freePorts(3 * (servers + clients));
@@ -30,6 +42,9 @@ export async function startNomad(
     enabled: true,
     servers: addresses('rpc'),
     options: { 'fingerprint.denylist': CLOUD_FINGERPRINTS },
+    cpu_total_compute: slots * SLOT_MHZ,
+    // Beyond the default of 50, a client deletes an old allocation for each new one.
+    gc_max_allocs: 100_000,
   };
   const agents = ports.map((own, at) => {
     const file = join(directory, `${at}.json`);
@@ -41,18 +56,21 @@ export async function startNomad(
       ports: own,
       disable_update_check: true,
       consul: { auto_advertise: false, server_auto_join: false, client_auto_join: false },
-      ...(at < servers ? { server } : { client }),
+      ...(at < servers
+        ? { server }
+        : { client, plugin: [{ raw_exec: { config: { enabled: true } } }] }),
     };
     writeFileSync(file, JSON.stringify(config));
     return start('nomad', ['agent', '-config', file]);
   });
+  const address = `http://127.0.0.1:${ports[0]?.http}`;
   const hasAllClients = async (): Promise<true | null> => {
-    const url = `http://127.0.0.1:${ports[0]?.http}/v1/nodes`;
-    const nodes = (await getJson(url)) as { Status: string }[];
+    const nodes = (await getJson(`${address}/v1/nodes`)) as { Status: string }[];
     return nodes.filter(({ Status }) => Status === 'ready').length === clients || null;
   };
   await waitFor('Nomad', hasAllClients, 60_000, () => agents.at(-1)?.said() ?? '');
   return {
+    address,
     pids: agents.map(({ child }) => child.pid as number),
     async stop() {
       await Promise.all(agents.map((agent) => end(agent, 'SIGKILL')));

@@ -4,7 +4,8 @@ export interface PlotLine {
 }
 
 const AREA = { left: 80, right: 600, top: 40, bottom: 320 };
-const COLORS = ['#0072b2', '#d55e00'];
+const MAX_MARKED_POINTS = 12;
+const COLORS = ['#0072b2', '#d55e00', '#009e73', '#8b4fa8'];
 
 /** Round values from 0 to at least the largest of `values`. */
 function axisTicks(values: readonly number[]): number[] {
@@ -14,7 +15,7 @@ function axisTicks(values: readonly number[]): number[] {
   return Array.from({ length: Math.ceil(max / step) + 1 }, (_, index) => index * step);
 }
 
-/** An SVG chart of up to two lines. Both axes begin at 0. */
+/** An SVG chart of up to four lines. Both axes begin at 0. */
 export function plotLines(titles: { x: string; y: string }, lines: readonly PlotLine[]): string {
   const { left, right, top, bottom } = AREA;
   const all = lines.flatMap(({ points }) => points);
@@ -25,9 +26,9 @@ export function plotLines(titles: { x: string; y: string }, lines: readonly Plot
   const text = (x: number, y: number, value: string | number, anchor = 'middle') =>
     `<text x="${x}" y="${y}" text-anchor="${anchor}">${value.toLocaleString('en-US')}</text>`;
   return [
-    '<svg xmlns="http://www.w3.org/2000/svg" width="640" height="380" font-family="sans-serif" font-size="13">',
+    '<svg xmlns="http://www.w3.org/2000/svg" width="640" height="405" font-family="sans-serif" font-size="13">',
     `<title>${titles.y} against ${titles.x}</title>`,
-    '<rect width="640" height="380" fill="white"/>',
+    '<rect width="640" height="405" fill="white"/>',
     ...yTicks.map((y) => `<path d="M${left} ${toY(y)}H${right}" stroke="#ddd"/>`),
     ...yTicks.map((y) => text(left - 8, toY(y) + 4, y, 'end')),
     ...xTicks.map((x) => text(toX(x), bottom + 20, x)),
@@ -36,8 +37,10 @@ export function plotLines(titles: { x: string; y: string }, lines: readonly Plot
     ...lines.flatMap(({ name, points }, index) => [
       `<g fill="${COLORS[index]}">`,
       `<polyline points="${points.map(({ x, y }) => `${toX(x)},${toY(y)}`).join(' ')}" fill="none" stroke="${COLORS[index]}" stroke-width="2"/>`,
-      ...points.map(({ x, y }) => `<circle cx="${toX(x)}" cy="${toY(y)}" r="4"/>`),
-      text(right - 160 + 100 * index, top - 16, `● ${name}`, 'start'),
+      ...(points.length > MAX_MARKED_POINTS ? [] : points).map(
+        ({ x, y }) => `<circle cx="${toX(x)}" cy="${toY(y)}" r="4"/>`,
+      ),
+      text(left + 135 * index, bottom + 70, `● ${name}`, 'start'),
       '</g>',
     ]),
     '</svg>\n',

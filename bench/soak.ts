@@ -1,0 +1,145 @@
+/**
+ * A mixed load at a fixed rate on three managers, and their memory. Tasks are kept for ten minutes, so
+ * from then on the memory should stay level. Exits with 1 if a task ends wrongly, a process dies, or
+ * the states differ at the end. Only a run of at least an hour writes its result and its chart.
+ * `node dist/bench/soak.js [--minutes 60]`
+ */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { parseArgs } from 'node:util';
+import { request } from 'undici';
+import { QuorateClient } from '../src/client/index.js';
+import { Worker } from '../src/worker/index.js';
+import { packageRoot } from '../test/package-root.js';
+import { getAnonymousMiB } from './support/memory.js';
+import { ACTIVITIES, handlers, prepare } from './support/mixed-load.js';
+import { plotLines } from './support/plot.js';
+import { QuorateProcesses } from './support/quorate.js';
+import { number, printTable, progress, writeResult } from './support/report.js';
+
+const { values } = parseArgs({ options: { minutes: { type: 'string', default: '60' } } });
+const minutes = Number(values.minutes);
+const IDS = [1, 2, 3];
+const SAMPLE_SECONDS = 5;
+const WORKER_LIFE_MINUTES = 5;
+
+const quorate = await QuorateProcesses.start({
+  managers: IDS.length,
+  hasDefaultLimits: true,
+  flags: ['--task-retention', '10m'],
+});
+const managers = quorate.addresses;
+const client = new QuorateClient<typeof handlers>({ managers, requestTimeout: '2m' });
+
+async function startWorker(nodeId: string): Promise<Worker> {
+  const capacity = { slots: 100 };
+  const worker = new Worker({ nodeId, managers, capacity, handlers, exec: false, dataDir: null });
+  await worker.start();
+  return worker;
+}
+
+async function getHeapMiB(address: string): Promise<number> {
+  const page = await (await request(`${address}/metrics`)).body.text();
+  return Number(/^nodejs_heap_size_used_bytes (\S+)/m.exec(page)?.[1]) / 2 ** 20;
+}
+
+/** One minute, with an element for each manager. */
+interface Minute {
+  /** The highest sample of its anonymous resident memory. */
+  readonly residentMiB: number[];
+  /** The lowest sample of its heap, which is the closest to what is alive. */
+  readonly heapMiB: number[];
+  readonly leader: number;
+  readonly term: number;
+}
+
+const history: Minute[] = [];
+const begun = new Map<string, number>();
+const errors: string[] = [];
+const running = new Set<Promise<unknown>>();
+
+function track(what: string, work: Promise<unknown>): void {
+  const tracked = work
+    .catch((error: Error) => errors.push(`${what}: ${error.message}`))
+    .finally(() => running.delete(tracked));
+  running.add(tracked);
+}
+
+/** Begins everything that is due by this second of the run. */
+function beginActivities(second: number): void {
+  for (const [name, activity] of Object.entries(ACTIVITIES)) {
+    let count = begun.get(name) ?? 0;
+    for (; count < (activity.perMinute * second) / 60; count++)
+      track(name, activity.run(client, `${name}-${count}`));
+    begun.set(name, count);
+  }
+}
+
+async function sample({ residentMiB, heapMiB }: Minute): Promise<void> {
+  for (const [at, id] of IDS.entries()) {
+    residentMiB[at] = Math.max(residentMiB[at] ?? 0, getAnonymousMiB(quorate.pid(id)));
+    const heap = await getHeapMiB(quorate.local.addressOf(id));
+    heapMiB[at] = Math.min(heapMiB[at] ?? heap, heap);
+  }
+}
+
+function drawChart(): string {
+  const line = (name: string, of: 'residentMiB' | 'heapMiB', isLeader: boolean) => ({
+    name,
+    points: history.map((minute, at) => ({
+      x: at + 1,
+      y: Math.max(...minute[of].filter((_, index) => (IDS[index] === minute.leader) === isLeader)),
+    })),
+  });
+  return plotLines({ x: 'minutes', y: 'MiB' }, [
+    line('leader, resident', 'residentMiB', true),
+    line('follower, resident', 'residentMiB', false),
+    line('leader, heap', 'heapMiB', true),
+    line('follower, heap', 'heapMiB', false),
+  ]);
+}
+
+try {
+  await quorate.local.startWorker('programs').ready;
+  await prepare(client);
+  const workers = [await startWorker('handlers-a'), await startWorker('handlers-b')];
+  const startedAt = performance.now();
+  for (let at = 0; at < minutes; at++) {
+    if (at % WORKER_LIFE_MINUTES === 1) {
+      workers.push(await startWorker(`handlers-${at}`));
+      track('closing a worker', (workers.shift() as Worker).close({ timeout: '30s' }));
+    }
+    const { id: leader } = await quorate.leader();
+    const minute = { residentMiB: [], heapMiB: [], leader, term: (await client.cluster()).term };
+    for (let second = 60 * at + 1; second <= 60 * (at + 1); second++) {
+      beginActivities(second);
+      if (second % SAMPLE_SECONDS === 0) await sample(minute);
+      await delay(Math.max(0, startedAt + 1000 * second - performance.now()));
+    }
+    quorate.local.assertNobodyDied();
+    history.push(minute);
+    progress(
+      `minute ${at + 1}: resident ${minute.residentMiB.map(number)} MiB, heap ${minute.heapMiB.map(number)} MiB, leader ${leader}, ${errors.length} errors`,
+    );
+  }
+  await Promise.all(running);
+  const verification = await client.verify();
+  await Promise.all(workers.map((worker) => worker.close()));
+  progress('');
+  printTable(
+    `${minutes} minutes: ${errors.length} errors, and the states are ${verification.outcome}`,
+    ['activity', 'times'],
+    [...begun].map(([name, count]) => [name, count.toLocaleString('en-US')]),
+  );
+  for (const error of errors.slice(0, 20)) process.stderr.write(`${error}\n`);
+  if (errors.length > 0 || verification.outcome !== 'consistent') process.exitCode = 1;
+  if (minutes >= 60) {
+    const activities = Object.fromEntries(begun);
+    writeResult('soak', { activities, errors, states: verification.outcome, history });
+    writeFileSync(join(packageRoot(), 'bench/results/soak.svg'), drawChart());
+  }
+} finally {
+  await client.close();
+  await quorate.stop();
+}

@@ -1,6 +1,6 @@
 /**
- * Turns inputs and results into payloads, and back (docs/decisions/state.md). Only their senders and
- * readers do this. In between, a payload is opaque.
+ * Turns inputs and results into payloads, and back (docs/decisions/state.md). Their senders and
+ * readers do this, and the API for plain JSON, searches and error groups. `apply` never does.
  */
 import { isUtf8 } from 'node:buffer';
 import { createHash } from 'node:crypto';

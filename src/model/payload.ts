@@ -1,4 +1,4 @@
-/** Inputs and results travel serialized, and are opaque to managers (docs/decisions/state.md). */
+/** Inputs and results travel serialized, and are opaque to `apply` (docs/decisions/state.md). */
 
 /** A longer JSON text is compressed, and gets a record of its own. */
 export const MAX_INLINE_CHARS = 2048;

@@ -110,19 +110,19 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   retryRejected: [
     'api',
-    'Its workflow was deleted, has succeeded or is being cancelled; or a dependent could block its ordered group',
+    'The task cannot run again now: for example, its workflow was deleted or is being cancelled, or it belongs to a service',
     'The message says which, and what to do',
   ],
   taskConflict: ['api', 'A different task has this id', 'Choose another id, or omit it'],
   taskFinished: [
     'api',
-    'The task has finished',
-    'There is nothing to cancel. To run it again, use `quorate retry ID`, or a new id if it succeeded',
+    'The task has finished, so it cannot be cancelled or get a signal; or a retry found that it has succeeded',
+    'To run it again, use `quorate retry ID`, or a new id if it succeeded',
   ],
   taskNotFinished: [
     'api',
     'Only a finished task can be deleted, and one that is being cancelled cannot be retried yet',
-    'Cancel it, and wait for its end',
+    'Wait for its end, or cancel it first',
   ],
   taskNotPending: [
     'api',
@@ -146,7 +146,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   serviceConflict: [
     'api',
-    'The service is global, exclusive or being removed, or has no such version; or there are too many services',
+    'The service does not allow this change, such as scaling a global service or changing its `queue`; or there are too many services',
     'The message says which, and what to do',
   ],
   volumeNotFound: [
@@ -161,17 +161,17 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   rolloutFailed: [
     'api',
-    'The new version of a service did not become healthy, or another has replaced it',
-    'Read the output of the failed instance, and apply a corrected version',
+    'The new version of a service did not become healthy, its `beforeRollout` failed, or another version has replaced it',
+    'Read the cause and the output in the message, and apply a corrected version',
   ],
   rolloutIncomplete: [
     'api',
     'The wait for a rollout timed out; the rollout continues',
-    '`quorate services` shows what it waits for',
+    '`quorate services NAME` shows what it waits for',
   ],
   orderConflict: [
     'api',
-    'Grouped tasks of the queue wait for dependencies, and could block their groups under `ordered`',
+    'The queue cannot become `ordered` now: some of its tasks wait for dependencies, and could block their groups',
     'Wait until they have started, or cancel them',
   ],
   queueFull: [
@@ -192,7 +192,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   drainIncomplete: [
     'api',
-    'While a client waited for a drain, only stuck tasks were left, a single writer stayed, or the node was undrained',
+    'The drain will not finish by itself: a task ignores its cancel, an instance cannot leave its data, or the node was undrained',
     'Stop the worker, use `quorate cancel --force`, or give a `--deadline`',
   ],
   nodeConflict: [
@@ -273,7 +273,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   noLeader: [
     'api',
-    'No manager leads, or none could be reached. The request had no effect',
+    'There is no leader, or no manager could be reached. The request had no effect',
     'Retry. If it persists: [runbook.md](../operations/runbook.md#quoratenoleader)',
   ],
   notReady: [
@@ -385,7 +385,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   diskRolledBack: [
     'startup',
     'The disk is an old copy',
-    '`quorate join HOST:PORT --rejoin`, as above',
+    '`quorate join HOST:PORT --rejoin`: [runbook.md](../operations/runbook.md#quoratemanagerdown)',
   ],
   diskCopied: [
     'startup',

@@ -126,12 +126,16 @@ t.test(
     t.match(await page('docs/operations/events.md'), /"cursor".*^id: /ms);
     t.match(await page('docs/operations/runbook.md'), /example/);
     for (const name of ['frame.sh', 'encode.sh']) terminal.addProgram(name, 'echo done');
-    const pipeline = BLOCKS.find(
-      (block) => block.page === 'docs/guides/workflows.md' && block.language === 'yaml',
-    );
-    writeFileSync(join(terminal.home, 'pipeline.yaml'), pipeline?.text.replaceAll('./', '') ?? '');
+    const [pipeline, , printed] = BLOCKS.filter(({ page }) => page === 'docs/guides/workflows.md');
+    writeFileSync(join(terminal.home, 'pipeline.yaml'), pipeline?.text ?? '');
+    const output = await follow(terminal, 'docs/guides/workflows.md', { heading: 'A pipeline' });
+    // The elements of its array print in either order.
+    t.strictSame(output.split('\n').sort(), printed?.text.split('\n').sort());
     t.match(
-      await follow(terminal, 'docs/guides/workflows.md', { replace: { './': '' } }),
+      await follow(terminal, 'docs/guides/workflows.md', {
+        heading: 'Arrays',
+        replace: { './': '' },
+      }),
       /50 succeeded/,
     );
     await page('docs/operations/dashboard.md');

@@ -34,11 +34,12 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       ),
     );
 
-  await t.test('the example of the guide is valid, and needs containers', async (t) => {
-    const example = BLOCKS.find(({ page }) => page === 'docs/guides/services.md')?.text as string;
-    t.match(await apply(example, '--dry-run'), {
+  await t.test('the examples of the guide are valid, and its shop needs containers', async (t) => {
+    const [web, shop] = BLOCKS.filter(({ page }) => page === 'docs/guides/services.md');
+    t.match(await apply(web?.text as string, '--dry-run'), { code: 0, stdout: /^\+ service web/ });
+    t.match(await apply(shop?.text as string, '--dry-run'), {
       code: 1,
-      stdout: /\+ queue sendEmail.*\+ service api.*does not fit.*\+ schedule cleanup/s,
+      stdout: /\+ queue sendEmail.*\+ service db.*\+ service api.*does not fit.*\+ schedule cleanup/s,
     });
     t.same(await client.listServices(), []);
   });

@@ -39,7 +39,8 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.match(await apply(web?.text as string, '--dry-run'), { code: 0, stdout: /^\+ service web/ });
     t.match(await apply(shop?.text as string, '--dry-run'), {
       code: 1,
-      stdout: /\+ queue sendEmail.*\+ service db.*\+ service api.*does not fit.*\+ schedule cleanup/s,
+      stdout:
+        /\+ queue sendEmail.*\+ service db.*\+ service api.*does not fit.*\+ schedule cleanup/s,
     });
     t.same(await client.listServices(), []);
   });

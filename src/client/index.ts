@@ -20,7 +20,7 @@ export type { NodeView } from '../protocol/schemas/nodes.js';
 export { InvalidInputError } from '../protocol/handlers.js';
 export { InvalidPayloadError } from '../payload.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
-export type { Throughput } from '../protocol/schemas/overview.js';
+export type { QueueHistory, Throughput } from '../protocol/schemas/overview.js';
 export type { QueueOptions, QueueView } from '../protocol/schemas/queues.js';
 export type { Verification } from '../protocol/schemas/managers.js';
 export type { VerifyOptions } from './verify.js';

@@ -45,6 +45,8 @@ export interface ErrorGroup {
   nodes: FailureCount[];
   /** The newest tasks, newest first. */
   ids: string[];
+  /** When each of `ids` failed. */
+  failedAt: number[];
 }
 
 interface Total {
@@ -66,7 +68,7 @@ export class ErrorGroupTotals {
 
   add({ queues, nodes, error: _, ...part }: ErrorGroup & { readonly error?: string }): void {
     const total: Total = this.#totals.get(part.fingerprint) ?? {
-      group: { ...part, count: 0, ids: [] },
+      group: { ...part, count: 0, ids: [], failedAt: [] },
       queues: new Map(),
       nodes: new Map(),
     };
@@ -76,7 +78,9 @@ export class ErrorGroupTotals {
     group.count += part.count;
     group.firstSeenAt = Math.min(group.firstSeenAt, part.firstSeenAt);
     group.lastSeenAt = Math.max(group.lastSeenAt, part.lastSeenAt);
-    group.ids.push(...part.ids.slice(0, this.#maxIds - group.ids.length));
+    const room = this.#maxIds - group.ids.length;
+    group.ids.push(...part.ids.slice(0, room));
+    group.failedAt.push(...part.failedAt.slice(0, room));
     addCounts(total.queues, queues);
     addCounts(total.nodes, nodes);
   }

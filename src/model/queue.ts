@@ -72,6 +72,10 @@ export const DEFAULTABLE_OPTIONS: readonly DefaultableOption[] = (
   Object.keys(DEFAULTABLE_ROWS) as DefaultableOption[]
 ).sort((a, b) => versionOf(a) - versionOf(b));
 
+/** Whether at least a tenth of the recent tasks of a queue failed. */
+export const isFailing = (recent?: { readonly failureRate: number | null }): boolean =>
+  (recent?.failureRate ?? 0) >= 0.1;
+
 /** Whether a queue rejects submits because of `maxPending`. */
 export const isFull = (queue: {
   readonly counts: { readonly pending: number };

@@ -63,6 +63,7 @@ import { QueueOptionsSchema, QueuesResponseSchema, QueueViewSchema } from './sch
 import { LogPageSchema, LogQuerySchema } from './schemas/logs.js';
 import {
   FailuresResponseSchema,
+  QueueHistorySchema,
   OverviewSchema,
   THROUGHPUT_RANGES,
   ThroughputSchema,
@@ -305,10 +306,26 @@ const ROWS = {
   pause: { body: PauseBodySchema, response: PausesResponseSchema },
   resume: { body: PauseBodySchema, response: PausesResponseSchema },
   listQueues: {
-    query: Type.Object({ limit: Limit, cursor: Cursor }, closed),
+    query: Type.Object(
+      {
+        order: Type.Optional(
+          Type.Enum(['name', 'urgency'], {
+            description:
+              'The default is `name`. Urgency changes all the time, so it has one page only',
+          }),
+        ),
+        limit: Limit,
+        cursor: Cursor,
+      },
+      closed,
+    ),
     response: QueuesResponseSchema,
   },
   getQueue: { response: QueueViewSchema },
+  getQueueHistory: {
+    query: Type.Object({ range: Type.Optional(Type.Enum(THROUGHPUT_RANGES)) }, closed),
+    response: QueueHistorySchema,
+  },
   upsertQueue: { body: QueueOptionsSchema, response: QueueViewSchema },
   updateQueue: { body: QueueOptionsSchema, response: QueueViewSchema },
   resetQueue: { response: QueueViewSchema },

@@ -228,6 +228,9 @@ t.test(
     t.equal(await page.getByRole('region', { name: 'Queues' }).getByRole('rowheader').count(), 10);
     await page.getByText('100,000 tasks of x can run on no node.').waitFor();
     await page.getByRole('link', { name: '5,000 queues' }).click();
+    await page.getByText('the 50 most urgent of 5,000').waitFor();
+    t.equal(await page.getByRole('rowheader').first().innerText(), 'x');
+    await page.getByRole('link', { name: 'By name' }).click();
     await page.getByRole('link', { name: 'Next page' }).click();
     await page.getByRole('link', { name: 'tenant-1050', exact: true }).waitFor();
     await page.getByLabel('Name of a queue').fill('tenant-77');

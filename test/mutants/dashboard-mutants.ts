@@ -27,6 +27,14 @@ export const DASHBOARD: readonly Mutant[] = [
     unit('the chart of a team has only its queues'),
   ),
   mutant(
+    'gap-as-zero',
+    'the history shows a queue that it has left out as idle',
+    'src/manager/shared/queue-history.ts',
+    'a.isComplete && b.isComplete',
+    'true',
+    unit('a step keeps the queues with the largest backlog'),
+  ),
+  mutant(
     'status-not-in-fingerprint',
     'HTTP 401 and 503 from one line are one error group',
     'src/manager/api/handlers/failures/fingerprint.ts',

@@ -338,6 +338,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       body: { name: one(...STEPS), value: one(1, LARGE_TEXT) },
     }),
   },
+  getQueueHistory: { weight: 1, request: (_, { one }) => byId(one(...QUEUES)) },
   listCheckpoints: { weight: 1, request: (_, { taskId }) => byId(taskId()) },
   updateTask: {
     weight: 3,

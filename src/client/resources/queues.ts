@@ -1,5 +1,7 @@
 import type { QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
+import type { QueryOf } from '../../protocol/http.js';
+import type { QueueHistory } from '../../protocol/schemas/overview.js';
 import { checkFinite } from './base.js';
 import { ServiceClient } from './services.js';
 
@@ -19,6 +21,16 @@ export abstract class QueueClient extends ServiceClient {
    */
   getQueue(name: string): Promise<QueueView> {
     return this.request('getQueue', { params: { id: name } });
+  }
+
+  /**
+   * The backlog, wait and run time of a queue in each step of a range (default `1h`). Managers
+   * keep them in memory: they survive a failover, but not a restart of all managers.
+   *
+   * @throws QuorateError permissionDenied if the token is limited to other queues.
+   */
+  getQueueHistory(name: string, query: QueryOf<'getQueueHistory'> = {}): Promise<QueueHistory> {
+    return this.request('getQueueHistory', { params: { id: name }, query });
   }
 
   /**

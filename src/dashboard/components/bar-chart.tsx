@@ -1,13 +1,14 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
-import { count, formatTime } from '../text.js';
+import { formatExactDuration } from '../../model/durations.js';
+import { count, duration, formatTime } from '../text.js';
 
 export interface BarSeries {
   readonly label: string;
   /** The name of one of the six colours of styles/states.css. */
   readonly kind: string;
-  /** One for each step. */
-  readonly values: readonly number[];
+  /** One for each step, or null if it has none. */
+  readonly values: readonly (number | null)[];
 }
 
 interface Props {
@@ -17,6 +18,9 @@ interface Props {
   readonly stepMs: number;
   /** Stacked, with the first at the bottom. Their number and kinds must not change. */
   readonly series: readonly BarSeries[];
+  readonly unit: keyof typeof UNITS;
+  /** Whether nothing is known about a step. It is then shaded. */
+  readonly isGap: (step: number) => boolean;
 }
 
 const HEIGHT = 190;
@@ -26,15 +30,32 @@ const COUNT_TICKS = [0, 1, 2, 3, 4, 5, 6, 7].flatMap((power) =>
   [1, 2, 5].map((digit) => digit * 10 ** power),
 );
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact' });
+const SECOND_TICKS = [1, 2, 5, 10, 30].map((each) => each * 1000);
+const DAY_TICKS = [1, 2, 5, 10, 50, 200].map((each) => each * 1440 * MINUTE_MS);
+const UNITS = {
+  count: { ticks: COUNT_TICKS, formatTick: COMPACT.format, format: count },
+  ms: {
+    ticks: [...COUNT_TICKS.filter((ms) => ms < 1000), ...SECOND_TICKS, ...TIME_TICKS, ...DAY_TICKS],
+    formatTick: (ms: number) =>
+      ms > 1000 && ms < MINUTE_MS ? `${ms / 1000}s` : formatExactDuration(ms),
+    format: (ms: number) => (ms < 1000 ? `${ms} ms` : duration(ms)),
+  },
+};
 
-/** Counts over time as stacked bars. The pointer and the arrow keys show the values of a step. */
-export function BarChart({ label, startAt, stepMs, series }: Props) {
+/** Values over time as stacked bars. The pointer and the arrow keys show those of a step. */
+export function BarChart(props: Props) {
+  const { label, startAt, stepMs, series, unit, isGap } = props;
   const [chosen, setChosen] = useState<number | null>(null);
-  const { container, plot } = usePlot({ label, startAt, stepMs, series }, setChosen);
+  const { container, plot } = usePlot(props, setChosen);
   const last = (series[0]?.values.length ?? 1) - 1;
   const step = Math.min(last, chosen ?? last);
   const time = (index: number) => formatTime(startAt + index * stepMs, stepMs < MINUTE_MS);
   const period = `${time(step)} to ${time(step + 1)}`;
+  const format = ({ values }: BarSeries): string => {
+    const value = values[step] ?? null;
+    return value === null ? 'no' : UNITS[unit].format(value);
+  };
+  const values = series.map((each) => `${format(each)} ${each.label}`).join(', ');
   const x = plot.current?.valToPos(startAt + (step + 0.5) * stepMs, 'x') ?? 0;
   const choose = (index: number): void => {
     const left = plot.current?.valToPos(startAt + (index + 0.5) * stepMs, 'x') ?? 0;
@@ -58,7 +79,7 @@ export function BarChart({ label, startAt, stepMs, series }: Props) {
       aria-valuemin={0}
       aria-valuemax={last}
       aria-valuenow={step}
-      aria-valuetext={`${period}: ${series.map((each) => `${count(each.values[step] ?? 0)} ${each.label}`).join(', ')}`}
+      aria-valuetext={`${period}: ${isGap(step) ? 'no data' : values}`}
       onFocus={() => choose(step)}
       onBlur={() => {
         plot.current?.setCursor({ left: -10, top: -10 });
@@ -78,7 +99,7 @@ export function BarChart({ label, startAt, stepMs, series }: Props) {
           style={left < width / 2 ? { left: `${left + 8}px` } : { right: `${width - left + 8}px` }}
         >
           <small>{period}</small>
-          <Legend series={series} value={(values) => values[step] ?? 0} />
+          {isGap(step) ? <p>no data</p> : <Legend series={series} format={format} />}
         </div>
       )}
     </div>
@@ -88,27 +109,28 @@ export function BarChart({ label, startAt, stepMs, series }: Props) {
 /** A colour, a number and a word for each series. */
 export const Legend = ({
   series,
-  value,
+  format,
 }: {
   readonly series: readonly BarSeries[];
-  readonly value: (values: readonly number[]) => number;
+  readonly format: (series: BarSeries) => string;
 }) => (
   <ul class="legend">
-    {series.map(({ label, kind, values }) => (
-      <li key={kind} class={kind}>
-        <b>{count(value(values))}</b> {label}
+    {series.map((each) => (
+      <li key={each.kind} class={each.kind}>
+        <b>{format(each)}</b> {each.label}
       </li>
     ))}
   </ul>
 );
 
 /** Keeps a plot in `container` up to date with the data, its width and the colour scheme. */
-function usePlot({ startAt, stepMs, series }: Props, onCursor: (step: number | null) => void) {
+function usePlot(props: Props, onCursor: (step: number | null) => void) {
+  const { startAt, stepMs, series, isGap } = props;
   const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
   useEffect(() => {
     const element = container.current as HTMLDivElement;
-    const created = new uPlot(createOptions(element, series, onCursor), [[]], element);
+    const created = new uPlot(createOptions(element, props, onCursor), [[]], element);
     plot.current = created;
     const resize = new ResizeObserver(() =>
       created.setSize({ width: element.clientWidth, height: HEIGHT }),
@@ -131,19 +153,21 @@ function usePlot({ startAt, stepMs, series }: Props, onCursor: (step: number | n
       sums = sums.map((sum, step) => sum + (values[step] ?? 0));
       return sums.map((sum, step) => (values[step] ? sum : null));
     });
-    plot.current?.setData([times, ...tops.reverse()]);
+    const gaps = times.map((_, step) => (isGap(step) ? 1 : null));
+    plot.current?.setData([times, gaps, ...tops.reverse()]);
   }, [startAt, stepMs, series]);
   return { container, plot };
 }
 
 function createOptions(
   element: HTMLElement,
-  series: readonly BarSeries[],
+  { series, unit }: Props,
   onCursor: (step: number | null) => void,
 ): uPlot.Options {
   const style = getComputedStyle(element);
   const colour = (name: string) => () => style.getPropertyValue(`--${name}`);
   const axis = { stroke: colour('quiet'), font: `12px ${style.fontFamily}` };
+  const bars = uPlot.paths.bars as uPlot.Series.BarsPathBuilderFactory;
   const line = { stroke: colour('line'), width: 1 };
   const halfStep = ({ data: [times] }: uPlot): number => ((times[1] ?? 0) - (times[0] ?? 0)) / 2;
   return {
@@ -156,6 +180,7 @@ function createOptions(
     scales: {
       x: { range: (plot, min, max) => [min - halfStep(plot), max + halfStep(plot)] },
       y: { range: (_plot, _min, max) => [0, Math.max(4, max * 1.05)] },
+      gaps: { range: [0, 1] },
     },
     axes: [
       {
@@ -169,22 +194,29 @@ function createOptions(
       },
       {
         ...axis,
-        size: 40,
-        incrs: COUNT_TICKS,
+        size: 52,
+        incrs: UNITS[unit].ticks,
         grid: line,
         ticks: { show: false },
-        values: (_plot, ticks) => ticks.map((value) => COMPACT.format(value)),
+        values: (_plot, ticks) => ticks.map((value) => UNITS[unit].formatTick(value)),
       },
     ],
     series: [
       {},
+      {
+        scale: 'gaps',
+        fill: colour('gap'),
+        width: 0,
+        points: { show: false },
+        paths: bars({ size: [1] }),
+      },
       ...series.toReversed().map(({ kind }) => ({
         fill: colour(kind),
         stroke: colour(kind),
         // The outline keeps one failure visible beside thousands of successes.
         width: 1,
         points: { show: false },
-        paths: (uPlot.paths.bars as uPlot.Series.BarsPathBuilderFactory)({ size: [0.8, 24] }),
+        paths: bars({ size: [0.8, 24] }),
       })),
     ],
     hooks: { setCursor: [({ cursor }) => onCursor(cursor.idx ?? null)] },

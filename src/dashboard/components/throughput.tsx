@@ -1,9 +1,10 @@
+import type { ComponentChildren } from 'preact';
 import { useEffect, useMemo, useState } from 'preact/hooks';
 import type { Throughput, ThroughputRange } from '../../protocol/schemas/overview.js';
 import { useQuery } from '../hooks.js';
 import { linkTo, type Query } from '../router.js';
-import { duration, formatTime } from '../text.js';
-import { BarChart, Legend } from './bar-chart.js';
+import { count, duration, formatTime } from '../text.js';
+import { BarChart, type BarSeries, Legend } from './bar-chart.js';
 import { ErrorMessage, Section } from './common.js';
 
 const RANGES: { readonly [Range in ThroughputRange]: string } = {
@@ -13,20 +14,50 @@ const RANGES: { readonly [Range in ThroughputRange]: string } = {
   '24h': '24 hours',
 };
 const DEFAULT_RANGE = '15m';
-const POLL_MS = 5000;
+export const POLL_MS = 5000;
 /** The manager counts a further part of the past with each request. */
 const CATCH_UP_MS = 300;
 
-/** The chart of finished tasks, of one queue or all. Its range is `range` in the address. */
+export function readRange({ range = '' }: Query): ThroughputRange {
+  return Object.hasOwn(RANGES, range) ? (range as ThroughputRange) : DEFAULT_RANGE;
+}
+
+/** A section with links that choose the range of its charts, which is `range` in the address. */
+export const ChartSection = ({
+  title,
+  path,
+  query,
+  children,
+}: {
+  readonly title: string;
+  readonly path: readonly string[];
+  readonly query: Query;
+  readonly children: ComponentChildren;
+}) => (
+  <Section title={title}>
+    <nav class="choices" aria-label="Range of the chart">
+      {Object.entries(RANGES).map(([range, text]) => (
+        <a
+          key={range}
+          href={linkTo(path, { ...query, range })}
+          aria-current={range === readRange(query) ? 'true' : undefined}
+        >
+          {text}
+        </a>
+      ))}
+    </nav>
+    {children}
+  </Section>
+);
+
+/** The chart of finished tasks, of one queue or all. */
 export function FinishedTasks({
   queue,
-  query,
+  range,
 }: {
   readonly queue?: string;
-  readonly query: Query;
+  readonly range: ThroughputRange;
 }) {
-  const asked = query['range'] ?? '';
-  const range = Object.hasOwn(RANGES, asked) ? (asked as ThroughputRange) : DEFAULT_RANGE;
   const [isBehind, setBehind] = useState(false);
   const { response, error } = useQuery(
     'getThroughput',
@@ -37,26 +68,15 @@ export function FinishedTasks({
     () => setBehind(response !== null && response.completeSince > response.startAt),
     [response],
   );
-  const path = queue === undefined ? [] : ['queues', queue];
   return (
-    <Section title="Finished tasks">
-      <nav class="ranges" aria-label="Range of the chart">
-        {Object.entries(RANGES).map(([value, text]) => (
-          <a
-            key={value}
-            href={linkTo(path, { ...query, range: value })}
-            aria-current={value === range ? 'true' : undefined}
-          >
-            {text}
-          </a>
-        ))}
-      </nav>
-      <div class="finished">
-        {response === null ? <ErrorMessage error={error} /> : <Chart throughput={response} />}
-      </div>
-    </Section>
+    <div class="finished">
+      {response === null ? <ErrorMessage error={error} /> : <Chart throughput={response} />}
+    </div>
   );
 }
+
+const formatSum = ({ values }: BarSeries): string =>
+  count(values.reduce((sum: number, each) => sum + (each ?? 0), 0));
 
 function Chart({ throughput }: { readonly throughput: Throughput }) {
   const { startAt, stepMs, completeSince } = throughput;
@@ -69,11 +89,16 @@ function Chart({ throughput }: { readonly throughput: Throughput }) {
       })),
     [throughput],
   );
+  const isGap = (step: number): boolean => startAt + (step + 1) * stepMs <= completeSince;
   return (
     <>
-      <BarChart label="Finished tasks over time" {...{ startAt, stepMs, series }} />
+      <BarChart
+        label="Finished tasks over time"
+        unit="count"
+        {...{ startAt, stepMs, series, isGap }}
+      />
       <div class="caption">
-        <Legend series={series} value={(values) => values.reduce((sum, each) => sum + each, 0)} />
+        <Legend series={series} format={formatSum} />
         <small>
           {completeSince > startAt &&
             `Still counting the time before ${formatTime(completeSince)}. `}

@@ -122,7 +122,7 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
   const [retried, setRetried] = useState<string | null>(null);
   if (found === null)
     return error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />;
-  const { groups, count, isComplete } = found;
+  const { groups, count, isComplete, axis } = found;
   return (
     <div class="error-groups">
       <ErrorMessage error={error} />
@@ -145,6 +145,7 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
           key={group.fingerprint || group.ids[0]}
           group={group}
           filter={filter}
+          axis={axis}
           retry={canRetry(caller, group) ? () => setRetried(group.fingerprint) : null}
         />
       ))}

@@ -4,8 +4,9 @@ import { PAGES } from '../../protocol/pages.js';
 import { linkTo } from '../router.js';
 import type { ViewProps } from '../view-props.js';
 import { Figure } from '../components/figure.js';
-import { BusiestQueues } from '../components/queues/busiest.js';
-import { FinishedTasks } from '../components/throughput.js';
+import { QueueTable } from '../components/queues/table.js';
+import { can } from '../rights.js';
+import { ChartSection, FinishedTasks, readRange } from '../components/throughput.js';
 import { NodeGrid } from '../components/node-grid.js';
 import { Section, State, TaskLink } from '../components/common.js';
 import { formatTime, count, pluralize, describeEvent } from '../text.js';
@@ -29,8 +30,10 @@ export function OverviewPage(props: ViewProps) {
         <Alerts overview={overview} />
       </Section>
       <Figures overview={overview} />
-      <BusiestQueues {...props} title="Queues" />
-      <FinishedTasks query={query} />
+      <UrgentQueues {...props} />
+      <ChartSection title="Finished tasks" path={[]} query={query}>
+        <FinishedTasks range={readRange(query)} />
+      </ChartSection>
       {scope === undefined && (
         <Section title="Nodes" aside={formatNodeCounts(cluster.nodes, nodes.degraded?.length ?? 0)}>
           {nodes.ids.length === 0 ? (
@@ -117,6 +120,21 @@ function Figures({ overview: { at, cluster, finished, queues } }: { readonly ove
   );
 }
 type FigureRow = readonly [name: string, note: string, value: number, link: string];
+
+function UrgentQueues({ overview, role, scope, refreshOverview }: ViewProps) {
+  const { listed, total } = overview.queues;
+  const aside = total > listed.length && (
+    <>
+      the {listed.length} most urgent of <a href={linkTo(['queues'])}>{count(total)} queues</a>
+    </>
+  );
+  const canOperate = can({ role, scope }, 'updateQueue');
+  return (
+    <Section title="Queues" aside={aside}>
+      <QueueTable queues={listed} canOperate={canOperate} onChange={refreshOverview} />
+    </Section>
+  );
+}
 
 const formatNodeCounts = (
   { ready, draining, lost }: Overview['cluster']['nodes'],

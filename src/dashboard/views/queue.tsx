@@ -6,6 +6,7 @@ import { Figure } from '../components/figure.js';
 import { OutOfScope } from '../components/out-of-scope.js';
 import { QueueActions } from '../components/queues/actions.js';
 import { Cause, Settings, TaskCounts } from '../components/queues/details.js';
+import { History } from '../components/queues/history.js';
 import { LimitsDialog } from '../components/queues/limits-dialog.js';
 import {
   countRunning,
@@ -15,7 +16,6 @@ import {
   NONE,
   QueueStatus,
 } from '../components/queues/status.js';
-import { FinishedTasks } from '../components/throughput.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count, duration } from '../text.js';
@@ -55,7 +55,7 @@ function QueueInScope({ id, role, scope, query }: DetailProps) {
           )}
           <Cause queue={queue} seesNodes={scope === undefined} />
           <Figures queue={queue} />
-          <FinishedTasks queue={id} query={query} />
+          <History queue={id} query={query} />
           <div class="beside">
             <TaskCounts queue={queue} />
             <Settings queue={queue} />

@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks';
 import { callApi } from '../api.js';
 import { ErrorMessage, Section } from '../components/common.js';
-import { BusiestQueues, NoQueues } from '../components/queues/busiest.js';
+import { Pager } from '../components/pager.js';
 import { QueueTable } from '../components/queues/table.js';
 import { useAction, useQuery } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
@@ -12,12 +12,14 @@ import { can } from '../rights.js';
 const PAGE_SIZE = 50;
 const POLL_MS = 2000;
 
-export function Queues(props: ViewProps) {
-  const { role, scope, overview, query, refreshOverview } = props;
+const ORDERS = { urgency: 'By urgency', name: 'By name' };
+
+export function Queues({ role, scope, overview, query, refreshOverview }: ViewProps) {
   const { cursor } = query;
+  const order = query['order'] === 'name' || cursor !== undefined ? 'name' : 'urgency';
   const { response, error, refresh } = useQuery(
     'listQueues',
-    { query: { limit: PAGE_SIZE, ...(cursor !== undefined && { cursor }) } },
+    { query: { order, limit: PAGE_SIZE, ...(cursor !== undefined && { cursor }) } },
     POLL_MS,
   );
   const onChange = (): void => {
@@ -26,7 +28,9 @@ export function Queues(props: ViewProps) {
   };
   const resume = useAction(onChange);
   const canOperate = can({ role, scope }, 'updateQueue');
-  const hasPages = cursor !== undefined || response?.cursor != null;
+  const { total } = overview.queues;
+  const hasPages = total > PAGE_SIZE;
+  const part = hasPages && order === 'urgency' ? `the ${PAGE_SIZE} most urgent of ` : '';
   return (
     <>
       <div class="title queue-title">
@@ -44,34 +48,26 @@ export function Queues(props: ViewProps) {
           )}
         </p>
       )}
-      {hasPages && cursor === undefined && (
-        <BusiestQueues {...props} title="Late and busy" refreshOverview={onChange} />
-      )}
-      {response !== null && (
-        <Section
-          title={scope === undefined ? 'All queues' : 'Your queues'}
-          aside={count(overview.queues.total)}
-        >
-          {response.queues.length === 0 ? (
-            <NoQueues />
-          ) : (
-            <QueueTable queues={response.queues} canOperate={canOperate} onChange={onChange} />
-          )}
-        </Section>
-      )}
-      {hasPages && (
-        <nav class="queue-pages" aria-label="Pages">
-          {cursor !== undefined && <a href={linkTo(['queues'])}>First page</a>}
-          {response?.cursor != null && (
+      <Section
+        title={scope === undefined ? 'All queues' : 'Your queues'}
+        aside={part + count(total)}
+      >
+        <nav class="choices" aria-label="Order">
+          {Object.entries(ORDERS).map(([value, text]) => (
             <a
-              href={linkTo(['queues'], { cursor: response.cursor })}
-              onClick={() => scrollTo(0, 0)}
+              key={value}
+              href={linkTo(['queues'], { order: value })}
+              aria-current={value === order ? 'true' : undefined}
             >
-              Next page
+              {text}
             </a>
-          )}
+          ))}
         </nav>
-      )}
+        {response !== null && (
+          <QueueTable queues={response.queues} canOperate={canOperate} onChange={onChange} />
+        )}
+      </Section>
+      <Pager page="queues" query={query} next={response?.cursor ?? null} />
     </>
   );
 }

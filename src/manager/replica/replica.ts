@@ -15,6 +15,7 @@ import type { QuorateError } from '../../protocol/errors.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Leadership } from '../leadership/leadership.js';
 import type { ManagerEntry } from '../members/address-book.js';
+import type { QueueRecorder } from '../shared/queue-history.js';
 import type { Members } from '../members/members.js';
 import type { ManagerConfig } from '../shared/config.js';
 import { SLICE_MS, type WorkClass } from '../shared/work-queue.js';
@@ -137,6 +138,10 @@ export class Replica {
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
   get finished(): RecordLookup {
     return this.#machine.finished;
+  }
+
+  get queueHistory(): QueueRecorder {
+    return this.#machine.queueHistory;
   }
 
   /** Null unless this manager leads and has applied all entries of earlier terms. */

@@ -33,6 +33,14 @@ export const queueRoutes = {
     scoped: 'filter',
     summary: 'The settings and counts of a queue. Every name is a queue, even an unused one',
   },
+  getQueueHistory: {
+    method: 'GET',
+    path: '/v1/queues/:id/history',
+    where: 'leader',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'The backlog, wait and run time of a queue in each step of a range (default 1h)',
+  },
   upsertQueue: {
     method: 'POST',
     path: '/v1/queues/:id',

@@ -2,6 +2,7 @@ import { type Static, Type } from 'typebox';
 import { ManagerViewSchema } from './managers.js';
 import { QueueViewSchema } from './queues.js';
 import { ClusterViewSchema } from './cluster.js';
+import { Nullable } from './common.js';
 import { ErrorChainSchema } from './tasks.js';
 
 const Counts = Type.Array(Type.Integer());
@@ -27,6 +28,26 @@ export const ThroughputSchema = Type.Object(
  */
 export type Throughput = Static<typeof ThroughputSchema>;
 
+const Samples = (description: string) => Type.Array(Nullable(Type.Integer()), { description });
+
+export const QueueHistorySchema = Type.Object({
+  stepMs: Type.Integer(),
+  startAt: Type.Number({ description: 'The beginning of the first step' }),
+  recordedSince: Type.Number({
+    description: 'When the leader began to record: at its last start or snapshot, not its election',
+  }),
+  backlog: Samples(
+    'The highest of the samples, which are 10 s apart. Null if the step was not recorded: it ended before `recordedSince`, or over 250 queues were active and this one was left out',
+  ),
+  meanWaitMs: Samples('Of the attempts that were assigned. Null if none was, or not recorded'),
+  meanRunMs: Samples('Of the attempts that finished their task. Null if none did, or not recorded'),
+});
+/**
+ * The backlog, wait and run time of a queue in each step of `stepMs`, from `startAt` (milliseconds
+ * since 1970) on. `backlog` is null for a step that was not recorded.
+ */
+export type QueueHistory = Static<typeof QueueHistorySchema>;
+
 const QueueSummarySchema = Type.Object({
   total: Type.Integer(),
   late: Type.Integer({
@@ -42,8 +63,7 @@ const QueueSummarySchema = Type.Object({
     { description: 'The pending tasks of all queues. Each counts once' },
   ),
   listed: Type.Array(QueueViewSchema, {
-    description:
-      'At most ten: the late ones first, then paused ones with a backlog, then the busiest',
+    description: 'The ten most urgent, the most urgent first',
   }),
 });
 export type QueueSummary = Static<typeof QueueSummarySchema>;
@@ -118,6 +138,7 @@ export const ErrorGroupViewSchema = Type.Object({
   queues: FailureCounts,
   nodes: FailureCounts,
   ids: Type.Array(Type.String(), { description: 'All of them, newest first' }),
+  failedAt: Type.Array(Type.Number(), { description: 'When each of `ids` failed' }),
 });
 
 export const FailuresResponseSchema = Type.Object({

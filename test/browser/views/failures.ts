@@ -53,6 +53,17 @@ export default async (t: Test, demo: Demo): Promise<void> => {
 
   await page.goto(`${demo.address}/failures?queue=${queue}`);
   await page.getByText('4 failed tasks in 2 groups').waitFor();
+  t.match(
+    await groups.first().getByRole('heading').innerText(),
+    /last seen .* ago, first seen .* ago/,
+  );
+  const bars = await groups
+    .first()
+    .getByRole('img', { name: 'Trend' })
+    .locator('title')
+    .allTextContents();
+  const charted = bars.reduce((sum, text) => sum + Number(/(\d+) failed$/.exec(text)?.[1]), 0);
+  t.equal(charted, 3, 'the trend has each failure of its group');
   await groups.first().getByText('Last output').click();
   await groups.first().locator('pre').getByText('no invoice').waitFor();
   await groups.first().getByRole('link', { name: 'All tasks' }).click();

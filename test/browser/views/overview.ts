@@ -20,6 +20,11 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   const late = attention.getByRole('listitem').filter({ hasText: 'Queue mail is late' });
   t.match(await late.innerText(), /rate limit: \d+ a /);
   t.match(await attention.innerText(), /Queue reports is paused by \S+, and \d+ tasks wait/);
+  const workflow = attention
+    .getByRole('listitem')
+    .filter({ hasText: /Workflow release-\d+ failed/ })
+    .first();
+  t.match(await workflow.getByRole('link').getAttribute('href'), /^\/workflows\/release-\d+$/);
   t.equal(await page.title(), 'Overview · demo · Quorate');
   t.equal(await page.getByRole('banner').getByRole('link').first().innerText(), 'demo');
   t.ok((await figure(page, 'Delayed')) >= 3000, 'tasks that are due in three days are delayed');

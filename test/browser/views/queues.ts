@@ -11,12 +11,42 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.match(await row('billing').locator('[data-title=Delayed]').innerText(), /^3,0\d\d$/);
   await demo.inspect(t, page, 'queues');
 
+  const names = () => page.getByRole('rowheader').allInnerTexts();
+  const urgent = await names();
+  t.ok(urgent.indexOf('mail') < urgent.indexOf('billing'), `late before waiting: ${urgent}`);
+  await row('mail').hover();
+  const place = (await names()).indexOf('mail');
+  await client.pause('mail');
+  await row('mail').getByText('paused by').waitFor();
+  t.equal((await names()).indexOf('mail'), place, 'no row moves under the pointer');
+  await client.resume('mail');
+  await page.getByRole('link', { name: 'By name' }).click();
+  await page.locator('tbody tr:first-child', { hasText: /^billing/ }).waitFor();
+
   await row('mail').getByRole('link').click();
   await page.reload();
   const cause = page.getByRole('region', { name: 'Why tasks wait' });
   t.match(await cause.innerText(), /rate limit: .*tasks are due.*a higher rate would/is);
-  await page.getByRole('slider').waitFor();
+  await page.getByText("The leader's record begins on").waitFor();
   await demo.inspect(t, page, 'queue');
+  await page.getByRole('link', { name: '24 hours' }).click();
+  await page.mouse.move(0, 0);
+  await page.locator('[aria-label="Backlog over time"][aria-valuemax="95"]').waitFor();
+  for (const [name, value] of Object.entries({
+    Backlog: / [1-9]\d* due/,
+    Wait: / [\d.]+ (ms|s|min) mean wait/,
+    'Run time': / [\d.]+ m?s mean run time/,
+  })) {
+    const chart = page.getByRole('slider', { name: `${name} over time` });
+    const read = async (key: string, step: number) => {
+      await chart.press(key);
+      await chart.and(page.locator(`[aria-valuenow="${step}"]`)).waitFor();
+      return chart.getAttribute('aria-valuetext');
+    };
+    t.match(await read('Home', 0), /: no data$/, `${name}: a gap is not zero`);
+    // The newest step may have begun just now.
+    t.match(`${await read('End', 95)} ${await read('ArrowLeft', 94)}`, value, name);
+  }
 
   // On the first page, and by keyboard.
   await page.goto(demo.address);

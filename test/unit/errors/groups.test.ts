@@ -50,6 +50,8 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
     { name: 'sms', count: 1 },
   ]);
   t.ok(start <= small.firstSeenAt && small.lastSeenAt < large.firstSeenAt);
+  t.same([small.failedAt[0], small.failedAt[2]], [small.lastSeenAt, small.firstSeenAt]);
+  t.equal(large.failedAt.length, large.ids.length);
   t.match(await client.listErrorGroups({}, { maxTasks: 1 }), { isComplete: false });
 
   const { fingerprint } = small;

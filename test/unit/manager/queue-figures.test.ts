@@ -1,5 +1,6 @@
 /** What the leader says about queues: what holds them back, their activity, and their alerts. */
 import t from '../../exact-tap.js';
+import { computeWorkflowAlerts } from '../../../src/manager/api/handlers/overview/workflow-alerts.js';
 import { QueueActivity } from '../../../src/manager/leadership/queues/activity.js';
 import { taskId } from '../../../src/model/ids.js';
 import { MAX_QUEUES } from '../../../src/model/queue.js';
@@ -8,10 +9,11 @@ import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { succeeded, VirtualCluster } from './helpers.js';
 
 const ANN = { caller: { name: 'ann', role: 'admin' } } as never;
+const team = (...queues: string[]) => ({ caller: { name: 'team', role: 'read', queues } }) as never;
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 
-async function open(slots: number, managers = 1) {
-  const sim = await VirtualCluster.open({ managers });
+async function open(slots: number, managers = 1, timing = {}) {
+  const sim = await VirtualCluster.open({ managers, timing });
   const { session } = await sim.wait(sim.register(sim.leader, 'n', { slots }));
   const call: typeof sim.call = (...args) => sim.wait(sim.call(...args) as never) as never;
   return {
@@ -28,6 +30,12 @@ async function open(slots: number, managers = 1) {
           ),
         ),
       ),
+    /** Reports the end of an assigned task. */
+    end(id: string, state: 'succeeded' | 'failed') {
+      const epoch = sim.leader.replica.state.tasks.get(taskId(id))?.status.epoch ?? 0;
+      const item = { ...(succeeded(id, epoch) as object), state };
+      return sim.wait(sim.report(sim.leader, 'n', session, [item]));
+    },
     view: (id: string) => call(sim.leader, 'getQueue', { params: { id } }),
     overview: () => call(sim.leader, 'getOverview', {}),
   };
@@ -149,6 +157,112 @@ t.test('figures ignore retention, and say how far they reach after a failover', 
   t.equal((await view('kept')).bottleneck?.detail, 'paused', 'not by the actor of an older pause');
 });
 
+t.test('the overview and the list order queues by urgency', async (t) => {
+  const { sim, call, set, submit, end, overview } = await open(9);
+  await set('a-idle', { weight: 2 });
+  await submit('b-waiting', 9, { delay: '3d' });
+  await submit('c-busy', 1);
+  await submit('d-busier', 2);
+  await call(sim.leader, 'pause', { body: { queue: 'e-paused' } });
+  await submit('e-paused', 1);
+  await submit('f-failing', 1, { maxAttempts: 1 });
+  await end('f-failing-0', 'failed');
+  await set('g-full', { maxPending: 1 });
+  await submit('g-full', 1, { delay: '3d' });
+  await set('h-late', { rateLimit: { max: 1, per: '1m' } });
+  await submit('h-late', 3);
+  const initials = (queues: readonly { name: string }[]) =>
+    queues.map(({ name }) => name[0]).join('');
+  const list = async (query: object, context = {}) =>
+    initials((await call(sim.leader, 'listQueues', { query }, context)).queues);
+  t.equal(initials((await overview()).queues.listed), 'hgfedcba');
+  t.equal(await list({ order: 'urgency' }), 'hgfedcba');
+  t.equal(await list({ order: 'urgency', limit: 3 }), 'hgf');
+  t.equal(await list({ order: 'urgency' }, team('a-*', 'e-*')), 'ea');
+  t.equal(await list({}), 'abcdefgh');
+  const { cursor } = await call(sim.leader, 'listQueues', { query: { limit: 1 } });
+  await t.rejects(list({ order: 'urgency', cursor }), { code: 'invalidRequest' });
+});
+
+t.test(
+  'a failed workflow needs attention for an hour, or until it is retried or deleted',
+  async (t) => {
+    const { sim, call, end } = await open(9);
+    const step = (id: string, queue: string, more = {}) => ({
+      id,
+      queue,
+      maxAttempts: 1,
+      run: { type: 'handler', name: 'work' },
+      ...more,
+    });
+    const fail = async (id: string, tasks: object[] = [step('a', 'own')], failing = `${id}:a`) => {
+      await call(sim.leader, 'submitWorkflow', { body: { id, tasks } });
+      await sim.elapse(100);
+      await end(failing, 'failed');
+    };
+    const links = async (context = {}) => {
+      // The overview is cached for half a second.
+      await sim.elapse(600);
+      const { alerts } = await call(sim.leader, 'getOverview', {}, context);
+      return alerts.flatMap(({ about }) => (about?.startsWith('workflows') ? about : []));
+    };
+    await fail('first');
+    await fail('nested', [step('a', 'own', { array: { from: 0, to: 0 } })], 'nested:a:0');
+    await fail('shared', [step('a', 'own'), step('b', 'other', { dependsOn: ['a'] })]);
+    const all = ['workflows/shared', 'workflows/nested', 'workflows/first'];
+    t.same(await links(), all, 'newest first, and not the array within one');
+    t.same(await links(team('own')), all.slice(1), 'a team does not see one that has other queues');
+    t.same(await links(team('other')), []);
+    await fail('last');
+    t.same(await links(), ['workflows/last', ...all.slice(0, 2), 'workflows?state=failed']);
+
+    await call(sim.leader, 'retryTask', { params: { id: 'shared' }, body: {} });
+    await call(sim.leader, 'deleteTask', { params: { id: 'nested' } });
+    t.same(await links(), ['workflows/last', 'workflows/first']);
+    const { state, finished } = sim.leader.replica;
+    const after = (ms: number) =>
+      computeWorkflowAlerts(state, finished, undefined, sim.leader.replica.clusterMs() + ms);
+    t.equal(after(59 * 60_000)[0]?.text, 'Workflow last failed 59 min ago.');
+    t.same(after(60 * 60_000), []);
+  },
+);
+
+t.test(
+  'the history of a queue survives a failover, and begins again after a full restart',
+  async (t) => {
+    const { sim, call, set, submit, end } = await open(9, 3, { leaseMs: 600_000 });
+    const read = () =>
+      call(sim.leader, 'getQueueHistory', { params: { id: 'mail' }, query: { range: '15m' } });
+    await set('mail', { concurrency: 1 });
+    await submit('mail', 4);
+    await sim.elapse(21_000);
+    await end('mail-0', 'succeeded');
+    await sim.elapse(21_000);
+    const before = await read();
+    t.same([...new Set(before.backlog)], [null, 3, 2]);
+    for (const means of [before.meanWaitMs, before.meanRunMs])
+      t.equal(Math.floor(Math.max(...means.map(Number)) / 1000), 21);
+
+    const old = sim.leader;
+    sim.crash(old);
+    await sim.until(() => sim.leading !== null, 'a new leader');
+    const after = await read();
+    const shift = (after.startAt - before.startAt) / before.stepMs;
+    t.equal(after.recordedSince, before.recordedSince);
+    for (const name of ['backlog', 'meanWaitMs', 'meanRunMs'] as const)
+      t.same(after[name].slice(0, 90 - shift), before[name].slice(shift), name);
+
+    for (const manager of sim.managers) if (manager.up) sim.crash(manager);
+    await sim.elapse(120_000);
+    for (const manager of sim.managers) await sim.wait(sim.boot(manager));
+    await sim.until(() => sim.leading !== null, 'a leader');
+    await sim.elapse(3000);
+    const restarted = await read();
+    t.ok(restarted.recordedSince > before.recordedSince + 120_000);
+    t.same([...new Set(restarted.backlog.slice(0, -2))], [null], 'the downtime is a gap');
+  },
+);
+
 t.test('activity covers five minutes, and a bounded number of queues', async (t) => {
   const activity = new QueueActivity(0);
   activity.started('a', 100, 1000);
@@ -164,7 +278,7 @@ t.test('activity covers five minutes, and a bounded number of queues', async (t)
   t.match(activity.summarize('a', 310_000), { windowMs: 280_000, succeeded: 0, meanWaitMs: 300 });
   for (let at = 0; at <= MAX_QUEUES; at++) activity.finished(`q${at}`, 'failed', 310_000);
   t.same(
-    ['q0', `q${MAX_QUEUES}`].map((name) => activity.countEvents(name, 311_000)),
+    ['q0', `q${MAX_QUEUES}`].map((name) => activity.summarize(name, 311_000).failed),
     [0, 1],
   );
   t.match(activity.summarize('a', 311_000), { windowMs: 1000, failed: 0 });

@@ -91,6 +91,8 @@ t.test('the chart of a team has only its queues', async (t) => {
   t.ok(Math.max(...(await admin.throughput()).failed) > 0);
   t.equal(Math.max(...(await team.throughput()).failed), 0);
   await t.rejects(team.throughput({ queue: 'other' }), DENIED);
+  await t.rejects(team.getQueueHistory('other'), DENIED);
+  t.equal((await team.getQueueHistory('billing-echo', { range: '15m' })).stepMs, 10_000);
 });
 
 t.test('a team works within its queues, and counts only them', async (t) => {

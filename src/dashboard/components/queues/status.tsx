@@ -1,4 +1,4 @@
-import { isFull } from '../../../model/queue.js';
+import { isFailing, isFull } from '../../../model/queue.js';
 import type { QueueActivityView, QueueView } from '../../../protocol/schemas/queues.js';
 import { count, duration } from '../../text.js';
 
@@ -39,6 +39,7 @@ function describe(queue: QueueView): readonly [kind: string, text: string] {
   const { bottleneck, recent, counts } = queue;
   if (bottleneck != null)
     return [bottleneck.code === 'noSuchNode' ? 'failed' : 'warn', bottleneck.detail];
+  if (isFailing(recent)) return ['failed', 'tasks fail'];
   if (countRunning(queue) > 0 || (recent?.started ?? 0) > 0) return ['good', 'no backlog'];
   return ['', counts.pending > 0 ? 'nothing is due' : 'idle'];
 }

@@ -1,4 +1,5 @@
-import { useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
+import { isFailing } from '../../../model/queue.js';
 import type { QueueView } from '../../../protocol/schemas/queues.js';
 import { linkTo } from '../../router.js';
 import { count, duration } from '../../text.js';
@@ -40,10 +41,12 @@ export function QueueTable({
   readonly onChange: () => void;
 }) {
   const [edited, setEdited] = useState<QueueView | null>(null);
+  const { table, rows } = useSteadyOrder(queues);
+  if (rows.length === 0) return <p class="quiet">None yet. A submit creates its queue.</p>;
   const recent = queues[0]?.recent;
   return (
     <>
-      <table class="queues">
+      <table class="queues" ref={table}>
         <thead>
           <tr>
             <th>Queue</th>
@@ -61,7 +64,7 @@ export function QueueTable({
           </tr>
         </thead>
         <tbody>
-          {queues.map((queue) => (
+          {rows.map((queue) => (
             <tr key={queue.name}>
               <th scope="row">
                 <a href={linkTo(['queues', queue.name])}>{queue.name}</a>
@@ -94,13 +97,22 @@ export function QueueTable({
   );
 }
 
+/** Keeps the order while the pointer or the focus is in the table, so that no button moves away. */
+function useSteadyOrder(queues: readonly QueueView[]) {
+  const table = useRef<HTMLTableElement>(null);
+  const places = useRef(new Map<string, number>());
+  if (!table.current?.matches(':hover, :focus-within')) places.current.clear();
+  const place = ({ name }: QueueView): number => places.current.get(name) ?? places.current.size;
+  const rows = queues.toSorted((a, b) => place(a) - place(b));
+  places.current = new Map(rows.map(({ name }, index) => [name, index]));
+  return { table, rows };
+}
+
 const NOTHING = new Set(['0', '0%', NONE]);
-/** A failure rate from this on stands out. */
-const HIGH_FAILURE_RATE = 0.1;
 
 function Cell({ title, queue }: { readonly title: string; readonly queue: QueueView }) {
   const text = COLUMNS[title]?.(queue) ?? NONE;
-  const isHigh = title === 'Failure rate' && (queue.recent?.failureRate ?? 0) >= HIGH_FAILURE_RATE;
+  const isHigh = title === 'Failure rate' && isFailing(queue.recent);
   return (
     <td class={`number ${isHigh ? 'error' : NOTHING.has(text) ? 'quiet' : ''}`} data-title={title}>
       {text}

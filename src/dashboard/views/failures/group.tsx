@@ -4,16 +4,19 @@ import { ErrorView } from '../../components/error-view.js';
 import { linkTo } from '../../router.js';
 import { count, pluralize } from '../../text.js';
 import type { Filter } from '../tasks/filter.js';
+import { type Axis, Trend } from './trend.js';
 
 const MAX_NAMED = 3;
 
 export function Group({
   group,
   filter,
+  axis,
   retry,
 }: {
   readonly group: ErrorGroup;
   readonly filter: Filter;
+  readonly axis: Axis;
   /** Null if the token cannot retry. */
   readonly retry: (() => void) | null;
 }) {
@@ -28,10 +31,10 @@ export function Group({
       <h2>
         {what}{' '}
         <small>
-          <Ago at={group.lastSeenAt} />
+          last seen <Ago at={group.lastSeenAt} />
           {group.count > 1 && (
             <>
-              , first <Ago at={group.firstSeenAt} />
+              , first seen <Ago at={group.firstSeenAt} />
             </>
           )}
         </small>
@@ -70,6 +73,7 @@ export function Group({
           )}
         </dl>
       </div>
+      <Trend failedAt={group.failedAt} axis={axis} />
       <div class="buttons">
         <a href={linkTo(['tasks', ids[0] as string])}>{group.count > 1 ? 'Newest task' : 'Task'}</a>
         {group.count > 1 && fingerprint !== '' && (

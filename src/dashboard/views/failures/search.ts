@@ -3,8 +3,10 @@ import { type ErrorGroup, ErrorGroupTotals } from '../../../model/error-groups.j
 import type { QueryOf } from '../../../protocol/http.js';
 import { type ApiError, callApi } from '../../api.js';
 import { untilVisible } from '../../hooks.js';
+import { clusterNow } from '../../text.js';
 import { type Filter, toApiQuery } from '../tasks/filter.js';
 import { sleep } from '../tasks/search.js';
+import { type Axis, toAxis } from './trend.js';
 
 /** One step of a search ends after this many failures or requests. */
 const MAX_FAILURES = 5000;
@@ -18,19 +20,30 @@ export interface FoundGroups {
   /** False if older tasks were not searched. */
   readonly isComplete: boolean;
   readonly requests: number;
+  readonly axis: Axis;
 }
 
 async function search(filter: Filter, steps: number, signal: AbortSignal): Promise<FoundGroups> {
-  const totals = new ErrorGroupTotals();
+  const totals = new ErrorGroupTotals(Number.POSITIVE_INFINITY);
   const query: QueryOf<'listFailures'> = toApiQuery(filter);
   for (let requests = 1; ; requests++) {
     const { groups, cursor } = await callApi('listFailures', { query });
     for (const group of groups) totals.add(group);
     const isEnough = totals.count >= steps * MAX_FAILURES || requests >= steps * MAX_REQUESTS;
     if (cursor === null || isEnough || signal.aborted)
-      return { groups: totals.list(), count: totals.count, isComplete: cursor === null, requests };
+      return { ...summarize(totals, query, cursor === null), requests };
     query.cursor = cursor;
   }
+}
+
+function summarize(totals: ErrorGroupTotals, query: QueryOf<'listFailures'>, isComplete: boolean) {
+  const groups = totals.list();
+  const oldestAt = groups.reduce((at, group) => Math.min(at, group.firstSeenAt), clusterNow());
+  // The clock of this page may be a little behind that of the cluster.
+  const nowMs = groups.reduce((at, group) => Math.max(at, group.lastSeenAt), clusterNow());
+  const untilAt = Math.min(nowMs, Number(query.until ?? nowMs));
+  const axis = toAxis(oldestAt, untilAt, isComplete ? Number(query.since ?? 0) : oldestAt);
+  return { groups, count: totals.count, isComplete, axis };
 }
 
 /** The groups that match the filter, kept up to date. `found` stays while later searches fail. */

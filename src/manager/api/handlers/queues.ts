@@ -6,6 +6,7 @@ import type { Replica } from '../../replica/replica.js';
 import { type ApiHandlers, type CallContext, implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
+import { rankQueues } from './overview/queue-summary.js';
 import { proposeOrThrow } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership } from './reads.js';
 import { parseOptions } from './task-options.js';
@@ -31,24 +32,37 @@ export function queueHandlers({ replica }: HandlersOptions) {
   return implement({
     listQueues: async ({ query }, { caller }) => {
       await replica.read();
-      const position = parseCursor(replica, query.cursor) ?? CURSOR_PREFIX;
+      const { order, cursor, limit = DEFAULT_PAGE_SIZE } = query;
+      const { state } = replica;
+      if (order === 'urgency') {
+        if (cursor !== undefined) throw invalidCursor(cursor);
+        const { first } = rankQueues(state, requireLeadership(replica), caller?.queues, limit);
+        return { queues: first.map(getView), cursor: null, revision: state.revision };
+      }
+      const position = parseCursor(replica, cursor) ?? CURSOR_PREFIX;
       if (!position.startsWith(CURSOR_PREFIX)) throw invalidCursor(position);
       const after = position.slice(CURSOR_PREFIX.length);
-      const names = listQueueNames(replica.state).filter(
+      const names = listQueueNames(state).filter(
         (name) => name > after && inScope(caller?.queues, name),
       );
-      const page = names.slice(0, query.limit ?? DEFAULT_PAGE_SIZE);
+      const page = names.slice(0, limit);
       const next = page.length < names.length ? CURSOR_PREFIX + page.at(-1) : null;
       return {
         queues: page.map(getView),
         cursor: formatCursor(replica, next),
-        revision: replica.state.revision,
+        revision: state.revision,
       };
     },
     getQueue: async ({ params }, { caller }) => {
       requireQueueInScope(caller, params.id);
       await replica.read();
       return getView(params.id);
+    },
+    getQueueHistory: async ({ params, query: { range = '1h' } }, { caller }) => {
+      requireQueueInScope(caller, params.id);
+      await replica.read();
+      const nowMs = requireLeadership(replica).time.nowMs();
+      return replica.queueHistory.read(replica.state, params.id, range, nowMs);
     },
     upsertQueue: upsert(false),
     updateQueue: upsert(true),

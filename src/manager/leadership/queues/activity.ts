@@ -43,16 +43,6 @@ export class QueueActivity {
     this.#getCounts(queue, nowMs)[outcome]++;
   }
 
-  /** A measure of how busy a queue is: its starts and ends in the last two steps. */
-  countEvents(queue: string, nowMs: ClusterTime): number {
-    let sum = 0;
-    for (const { step, byQueue } of this.#steps) {
-      const counts = (step + 2) * STEP_MS > nowMs ? byQueue.get(queue) : undefined;
-      if (counts !== undefined) sum += counts.started + counts.succeeded + counts.failed;
-    }
-    return sum;
-  }
-
   summarize(queue: string, nowMs: ClusterTime): QueueActivityView {
     const sum = createCounts();
     for (const { byQueue } of this.#getSteps(nowMs)) {

@@ -75,5 +75,6 @@ function toGroup(task: TaskSnapshot, finishedAt: WallTime): ErrorGroup {
     queues: [{ name: task.queue, count: 1 }],
     nodes: task.nodeId === null ? [] : [{ name: task.nodeId, count: 1 }],
     ids: [task.id],
+    failedAt: [finishedAt],
   };
 }

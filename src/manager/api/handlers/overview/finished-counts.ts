@@ -18,7 +18,7 @@ const SKIPPED_PACK_COST = 0.05;
 /** If more tasks than this have finished since the last call, the count begins again. */
 const MAX_LAG_TASKS = 100_000;
 
-export interface Steps {
+interface Steps {
   readonly stepMs: number;
   readonly steps: number;
 }

@@ -17,6 +17,7 @@ import { untilConsistent } from '../reads.js';
 import { toSummary } from '../services/views.js';
 import { MAX_LISTED_GROUPS, type UnschedulableGroup, computeAlerts } from './alerts.js';
 import { computeStateAlerts } from './state-alerts.js';
+import { computeWorkflowAlerts } from './workflow-alerts.js';
 import { NO_INPUT } from '../../../shared/calls.js';
 import { inScope, isWithin, type Scope } from '../../../../model/scope.js';
 import { isJob } from '../../../../model/kind.js';
@@ -55,12 +56,10 @@ export function overviewHandlers(options: HandlersOptions) {
       .map((service) => toSummary(replica, service, scope));
     return {
       ...summary,
-      alerts: computeAlerts(
-        summary,
-        findUnschedulable(state, scope),
-        services,
-        computeStateAlerts(state, scope),
-      ),
+      alerts: computeAlerts(summary, findUnschedulable(state, scope), services, [
+        ...computeStateAlerts(state, scope),
+        ...computeWorkflowAlerts(state, replica.finished, scope, replica.clusterMs()),
+      ]),
     };
   };
 

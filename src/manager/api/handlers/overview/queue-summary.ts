@@ -1,11 +1,13 @@
 import { collectQueueNames, queueView } from '../../../../cluster/queries/queues.js';
 import type { QueueEntry } from '../../../../cluster/state/entries.js';
+import { Heap } from '../../../../cluster/state/heap.js';
 import { isPaused } from '../../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
+import { isFailing, isFull } from '../../../../model/queue.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import type { QueueSummary } from '../../../../protocol/schemas/overview.js';
-import type { QueueView } from '../../../../protocol/schemas/queues.js';
+import type { QueueActivityView, QueueView } from '../../../../protocol/schemas/queues.js';
 import { scanNodes } from '../../../../scheduler/pending-reason.js';
 import type { Leadership } from '../../../leadership/leadership.js';
 import { findBottleneck } from '../../../leadership/queues/bottleneck.js';
@@ -20,61 +22,76 @@ export function summarizeQueues(
   leadership: Leadership | null,
   scope: Scope,
 ): QueueSummary {
-  const nowMs = leadership?.time.nowMs() ?? state.nowMs;
   const { queues, paused } = state;
   const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
-  const first: Ranked[] = [];
-  let total = 0;
-  let late = 0;
-  for (const name of collectQueueNames(state)) {
+  for (const [name, queue] of queues.byName) {
     if (!inScope(scope, name)) continue;
-    const rank = rankQueue(state, name, leadership?.activity.countEvents(name, nowMs) ?? 0, nowMs);
-    keepFirst(first, { name, rank });
-    total++;
-    if (rank[0] === Tier.late) late++;
-    const queue = queues.byName.get(name);
-    if (queue === undefined) continue;
     const delayed = queue.counts.scheduled + queue.counts.backoff + queue.counts.suspended;
     pending[isPaused(paused, name) ? 'paused' : 'backlog'] += queue.due.size;
     pending.delayed += delayed;
     pending.blocked += queue.counts.pending - delayed - queue.due.size;
   }
+  const { first, total, late } = rankQueues(state, leadership, scope, MAX_LISTED_QUEUES);
   const listed = first.map(
-    ({ name }) => leadership?.describeQueue(name) ?? describeOnFollower(state, name),
+    (name) => leadership?.describeQueue(name) ?? describeOnFollower(state, name),
   );
   return { total, late, pending, listed };
 }
+
+/** The names of the `limit` most urgent queues of a scope, in order. PERF: O(queues). */
+export function rankQueues(
+  state: ClusterState,
+  leadership: Leadership | null,
+  scope: Scope,
+  limit: number,
+) {
+  const nowMs = leadership?.time.nowMs() ?? state.nowMs;
+  const heap = new Heap(isMoreUrgent);
+  let late = 0;
+  for (const name of collectQueueNames(state)) {
+    if (!inScope(scope, name)) continue;
+    const rank = rankQueue(state, name, leadership?.activity.summarize(name, nowMs), nowMs);
+    heap.push({ name, rank });
+    if (rank[0] === Tier.late) late++;
+  }
+  const total = heap.items.length;
+  const first = Array.from(
+    { length: Math.min(limit, total) },
+    () => (heap.remove() as Ranked).name,
+  );
+  return { first, total, late };
+}
+
+const Tier = { late: 6, full: 5, failing: 4, paused: 3, busy: 2, waiting: 1, idle: 0 };
+/** A tier, and a weight within it. Higher ones come first. */
+type Rank = readonly [number, number];
 
 interface Ranked {
   readonly name: string;
   readonly rank: Rank;
 }
 
-const compare = (a: Ranked, b: Ranked): number =>
-  b.rank[0] - a.rank[0] || b.rank[1] - a.rank[1] || (a.name < b.name ? -1 : 1);
+const isMoreUrgent = (a: Ranked, b: Ranked): boolean =>
+  (a.rank[0] - b.rank[0] || a.rank[1] - b.rank[1] || (a.name < b.name ? 1 : -1)) > 0;
 
-/** Adds a queue to the sorted list, if it is among the first MAX_LISTED_QUEUES. */
-function keepFirst(first: Ranked[], queue: Ranked): void {
-  const last = first[MAX_LISTED_QUEUES - 1];
-  if (last !== undefined && compare(last, queue) < 0) return;
-  first.push(queue);
-  first.sort(compare).splice(MAX_LISTED_QUEUES);
-}
-
-const Tier = { late: 4, paused: 3, busy: 2, waiting: 1, idle: 0 };
-/** A tier, and a weight within it. Higher ones come first. */
-type Rank = readonly [number, number];
-
-function rankQueue(state: ClusterState, name: string, events: number, nowMs: ClusterTime): Rank {
+/** The rule of urgency (docs/operations/dashboard.md). Only a leader has `recent`. */
+function rankQueue(
+  state: ClusterState,
+  name: string,
+  recent: QueueActivityView | undefined,
+  nowMs: ClusterTime,
+): Rank {
   const queue = state.queues.byName.get(name);
   const waitMs =
     queue === undefined || isPaused(state.paused, name) ? 0 : longestWait(queue, nowMs);
   if (waitMs >= LATE_MS) return [Tier.late, waitMs];
+  const pending = queue?.counts.pending ?? 0;
+  if (queue !== undefined && isFull(queue)) return [Tier.full, pending];
+  if (isFailing(recent)) return [Tier.failing, recent?.failed ?? 0];
   const due = queue?.due.size ?? 0;
   if (state.paused.has(name) && due > 0) return [Tier.paused, due];
-  const work = due + (queue?.active ?? 0) + events;
+  const work = due + (queue?.active ?? 0) + (recent?.started ?? 0);
   if (work > 0 || state.paused.has(name)) return [Tier.busy, work];
-  const pending = queue?.counts.pending ?? 0;
   if (pending > 0) return [Tier.waiting, pending];
   return [Tier.idle, state.finished.byQueue.get(name)?.failed ?? 0];
 }

@@ -1,16 +1,10 @@
-import type { ThroughputRange } from '../../../../protocol/schemas/overview.js';
+import { RANGES } from '../../../shared/queue-history.js';
 import { implement } from '../../api.js';
 import { requireQueueInScope } from '../../access/roles.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
-import { FinishedCounts, type Steps } from './finished-counts.js';
+import { FinishedCounts } from './finished-counts.js';
 
-const RANGES: { readonly [Range in ThroughputRange]: Steps } = {
-  '15m': { stepMs: 10_000, steps: 90 },
-  '1h': { stepMs: 60_000, steps: 60 },
-  '6h': { stepMs: 300_000, steps: 72 },
-  '24h': { stepMs: 900_000, steps: 96 },
-};
 /** Beyond this, the one that was read longest ago is dropped. */
 const MAX_COUNTERS = 200;
 

@@ -1,0 +1,68 @@
+import { useMemo } from 'preact/hooks';
+import type { QueueHistory } from '../../../protocol/schemas/overview.js';
+import { useQuery } from '../../hooks.js';
+import type { Query } from '../../router.js';
+import { formatDateTime } from '../../text.js';
+import { BarChart } from '../bar-chart.js';
+import { ErrorMessage } from '../common.js';
+import { ChartSection, FinishedTasks, POLL_MS, readRange } from '../throughput.js';
+
+const CHARTS = {
+  backlog: { title: 'Backlog', note: 'highest', label: 'due', kind: 'pending' },
+  meanWaitMs: { title: 'Wait', note: 'mean', label: 'mean wait', kind: 'pending' },
+  meanRunMs: { title: 'Run time', note: 'mean', label: 'mean run time', kind: 'running' },
+};
+type Name = keyof typeof CHARTS;
+
+/** The charts of one queue. */
+export function History({ queue, query }: { readonly queue: string; readonly query: Query }) {
+  const range = readRange(query);
+  const input = { params: { id: queue }, query: { range } };
+  const { response: history, error } = useQuery('getQueueHistory', input, POLL_MS);
+  return (
+    <ChartSection title="History" path={['queues', queue]} query={query}>
+      <div class="charts">
+        {(Object.keys(CHARTS) as Name[]).map((name) => (
+          <div key={name}>
+            <h3>
+              {CHARTS[name].title} <small>{CHARTS[name].note} in each bar</small>
+            </h3>
+            {history !== null && <Chart history={history} name={name} />}
+          </div>
+        ))}
+        <div>
+          <h3>Finished tasks</h3>
+          <FinishedTasks queue={queue} range={range} />
+        </div>
+      </div>
+      {history === null ? <ErrorMessage error={error} /> : <Gaps history={history} />}
+    </ChartSection>
+  );
+}
+
+function Chart({ history, name }: { readonly history: QueueHistory; readonly name: Name }) {
+  const { startAt, stepMs, backlog } = history;
+  const { title, label, kind } = CHARTS[name];
+  const unit = name === 'backlog' ? 'count' : 'ms';
+  const series = useMemo(() => [{ label, kind, values: history[name] }], [history]);
+  const isGap = (step: number): boolean => backlog[step] === null;
+  return <BarChart label={`${title} over time`} {...{ startAt, stepMs, series, unit, isGap }} />;
+}
+
+function Gaps({ history }: { readonly history: QueueHistory }) {
+  const { startAt, stepMs, recordedSince, backlog } = history;
+  if (!backlog.includes(null)) return null;
+  const wasLeftOut = backlog.some(
+    (value, step) => value === null && startAt + (step + 1) * stepMs > recordedSince,
+  );
+  return (
+    <p>
+      <small>
+        Shaded times were not recorded.
+        {recordedSince > startAt &&
+          ` The leader's record begins on ${formatDateTime(recordedSince)}.`}
+        {wasLeftOut && ' When many queues are active, it keeps those with the largest backlog.'}
+      </small>
+    </p>
+  );
+}

@@ -1,0 +1,66 @@
+import { type RecordLookup, readPack } from '../../../../cluster/state/finished.js';
+import {
+  getSlot,
+  type PackSummary,
+  type SlotGroup,
+} from '../../../../cluster/state/pack-header.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import { formatDuration } from '../../../../model/durations.js';
+import { canSee, inScope, type Scope } from '../../../../model/scope.js';
+import type { ClusterTime } from '../../../../model/time.js';
+import type { Overview } from '../../../../protocol/schemas/overview.js';
+
+const MAX_NAMED_WORKFLOWS = 3;
+const HOUR_MS = 3_600_000;
+/** The most packs and workflows that one search decodes. */
+const MAX_READS = 250;
+
+/**
+ * The workflows and arrays that failed in the last hour, newest first. One that is retried or
+ * deleted is no longer stored as failed, so its alert ends at once.
+ */
+export function computeWorkflowAlerts(
+  state: ClusterState,
+  lookup: RecordLookup,
+  scope: Scope,
+  nowMs: ClusterTime,
+): Overview['alerts'] {
+  const alerts: Overview['alerts'] = [];
+  for (const { id, failedAt } of findFailed(state, lookup, scope, nowMs - HOUR_MS)) {
+    if (alerts.length === MAX_NAMED_WORKFLOWS) {
+      const text = 'More workflows failed in the last hour.';
+      return [...alerts, { level: 'bad', text, about: 'workflows?state=failed' }];
+    }
+    const text = `Workflow ${id} failed ${formatDuration(nowMs - failedAt)} ago.`;
+    alerts.push({ level: 'bad', text, about: `workflows/${encodeURIComponent(id)}` });
+  }
+  return alerts;
+}
+
+/** Leaves out parts of a workflow and children of a handler, which may tolerate the failure. */
+function* findFailed(
+  { finished }: ClusterState,
+  lookup: RecordLookup,
+  scope: Scope,
+  sinceMs: ClusterTime,
+) {
+  const isFailedWorkflow = ({ kind, state, queue }: SlotGroup): boolean =>
+    kind === 'workflow' && state === 'failed' && inScope(scope, queue);
+  let reads = 0;
+  for (let index = finished.heads.length - 1; index >= 0 && reads < MAX_READS; index--) {
+    const { first, untilMs, groups } = finished.heads[index] as PackSummary;
+    if (untilMs < sinceMs) return;
+    if (!groups.some(isFailedWorkflow)) continue;
+    reads++;
+    const pack = readPack(finished, first, lookup);
+    const { header } = pack;
+    for (let offset = header.ids.length - 1; offset >= 0; offset--) {
+      const slot = getSlot(header, offset);
+      if (!isFailedWorkflow(slot) || slot.finishedAt < sinceMs) continue;
+      if (header.members.includes(offset)) continue;
+      if (scope !== undefined) reads++;
+      if (scope === undefined || canSee(scope, pack.getTask(offset)))
+        yield { id: header.ids[offset] as string, failedAt: slot.finishedAt };
+    }
+  }
+}

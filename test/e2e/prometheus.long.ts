@@ -1,6 +1,7 @@
 /**
  * A real Prometheus with the rules in deploy/ discovers the whole cluster through one manager, and
- * alerts when the leader is killed. It also sees the first failures of a handler.
+ * alerts when the leader is killed. It also sees the first failures of a handler, and has data for
+ * every panel of the Grafana dashboard.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -8,12 +9,19 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
 import { freePort } from '../../src/cli/lib/local/children.js';
-import { RULES } from '../unit/metrics/rules.js';
+import { DASHBOARD, RULES } from '../unit/metrics/rules.js';
 import { startCli, temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 
 const installed = spawnSync('prometheus', ['--version']).error === undefined;
+
+function listQueries(): { title: string; expr: string }[] {
+  const { panels } = JSON.parse(readFileSync(DASHBOARD, 'utf8')) as {
+    panels: { title: string; targets?: { expr: string }[] }[];
+  };
+  return panels.flatMap(({ title, targets = [] }) => targets.map(({ expr }) => ({ title, expr })));
+}
 
 t.test(
   'an alert fires when the leader is killed, and clears when it is back',
@@ -87,7 +95,12 @@ t.test(
       async () => (await targets()) === all,
       () => seen,
     );
-    t.equal(await firing(), '', 'all is well');
+    // The alert about missing targets fires if their discovery was slow.
+    await waitFor(
+      'all to be well',
+      async () => (await firing()) === '',
+      () => seen,
+    );
     const { serverId } = await cluster.killLeader();
     await waitFor(
       'the alert',
@@ -127,5 +140,33 @@ t.test(
     // Prometheus extrapolates an increase, so only its sign is exact.
     for (const series of [finished, attempts])
       await untilQuery(`sum(increase(${series}[5m])) > bool 0`, 1);
+
+    const { client } = cluster;
+    const run = (program: string) => ({ type: 'exec' as const, argv: [program] });
+    await client.upsertService('sleeper', { command: ['sleep', '600'] });
+    await client.upsertSchedule({
+      id: 'broken',
+      every: '1s',
+      task: { run: run('false'), maxAttempts: 1 },
+    });
+    const { clusterId } = await client.cluster();
+    for (const { title, expr } of listQueries()) {
+      const query = expr.replaceAll('$cluster', clusterId).replaceAll(/\$__\w*interval/g, '1m');
+      await waitFor(
+        `data for "${title}": ${query}`,
+        async () => {
+          const path = `query?query=${encodeURIComponent(query)}`;
+          const data = await ask<{ result: { value: [number, string] }[] }>(path);
+          seen = JSON.stringify(data);
+          if (data?.result.some(({ value }) => Number.isFinite(Number(value[1])))) return true;
+          // A rate needs events after the first scrape of its series.
+          await client.submit({ run: run('true') });
+          await client.getTask('missing').catch(() => {});
+          return false;
+        },
+        () => seen,
+      );
+      t.pass(`"${title}" has data`);
+    }
   },
 );

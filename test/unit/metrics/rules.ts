@@ -81,7 +81,7 @@ export function promtool(t: Test, what: readonly [string, string, ...string[]], 
 
 export const DEPLOY = join(packageRoot(), 'deploy');
 export const RULES = join(DEPLOY, 'prometheus/quorate.rules.yml');
-const DASHBOARD = join(DEPLOY, 'grafana/quorate.json');
+export const DASHBOARD = join(DEPLOY, 'grafana/quorate.json');
 
 /**
  * Returns the metrics that the alerts, the dashboard or docs/operations/metrics.md use but the /metrics page

@@ -99,6 +99,7 @@ export class Managers {
   readonly #waiters = new Set<Waiter>();
   #leaderLostAt: number | null = null;
   #polling = false;
+  #hasDiscovered = false;
   #nextIndex = 0;
   #checking: Promise<void> | null = null;
 
@@ -124,11 +125,22 @@ export class Managers {
     for (const address of addresses) this.#getState(address);
   }
 
-  /** Asks one manager for the addresses of the others, so that the client can fail over. */
-  async discover(address: string, timeoutMs: number): Promise<void> {
+  /**
+   * Asks one manager for the addresses of the others, so that the client can fail over. Returns
+   * false if it is worth asking again.
+   */
+  async discover(address: string, timeoutMs: number): Promise<boolean> {
     const input = { params: {}, query: {}, body: null };
     const result = await this.#transport.call(address, 'getCluster', input, { timeoutMs });
     if (result.kind === 'ok') this.learn(result.response.managers.map((each) => each.address));
+    return result.kind === 'rejected' ? result.problem.code !== 'overloaded' : result.kind === 'ok';
+  }
+
+  /** A client with one address would fail with that manager, so it asks once for the others. */
+  async discoverOnce(address: string, timeoutMs: number): Promise<void> {
+    if (this.#hasDiscovered || this.#managers.size > 1) return;
+    this.#hasDiscovered = true;
+    this.#hasDiscovered = await this.discover(address, timeoutMs);
   }
 
   /** Reports that `address` served a call. */

@@ -79,6 +79,7 @@ export async function execute<Name extends RouteName>(
     );
     if (result.kind === 'ok') {
       if (!leaderless) managers.succeeded(address);
+      if (managers.target !== null) void managers.discoverOnce(managers.target, limits.attemptMs);
       return { ...result, ambiguous };
     }
     if (result.kind === 'moved') {

@@ -41,7 +41,6 @@ export abstract class BaseClient {
   readonly timeoutMs: number;
   readonly #attemptMs: number;
   readonly #context: RetryContext;
-  #learned = false;
 
   constructor(options: ClientOptions) {
     const { transport } = options;
@@ -92,7 +91,6 @@ export abstract class BaseClient {
   ): Promise<ResponseOf<Name>> {
     const result = await this.execute(name, input, limits);
     if (result.kind === 'rejected') throw fromProblem(result.problem);
-    this.#learnManagers();
     return result.response;
   }
 
@@ -125,14 +123,6 @@ export abstract class BaseClient {
     const result = await this.execute(route, { params: { id } });
     if (result.kind === 'ok' || (result.ambiguous && result.problem.code === notFoundCode)) return;
     throw fromProblem(result.problem);
-  }
-
-  /** A client with one address would fail with that manager, so it asks once for the others. */
-  #learnManagers(): void {
-    if (this.#learned) return;
-    this.#learned = true;
-    if (this.context.managers.addresses.length > 1 || this.context.managers.target === null) return;
-    void this.context.managers.discover(this.context.managers.target, this.#attemptMs);
   }
 }
 

@@ -765,3 +765,32 @@ t.test('the pauses after `overloaded` grow, and are never shorter than asked', a
   const pauses = times.slice(1).map((at, index) => at - (times[index] as number));
   t.ok(Math.min(...pauses) >= 25 && (pauses[5] as number) >= 400, pauses.join());
 });
+
+t.test(
+  'a client that was given only the leader outlives it, even if it only submits',
+  async (t) => {
+    const calls: Record<string, (client: QuorateClient) => Promise<unknown>> = {
+      submit: (client) => client.submit({ run }),
+      submitMany: (client) => client.submitMany([{ run }]),
+    };
+    for (const [name, call] of Object.entries(calls))
+      for (const shedQuestions of [0, 1]) {
+        const { clock, cluster, client } = setUp({ managers: ['http://m1:1'] });
+        let questions = 0;
+        cluster.intercept = (each) =>
+          each.name === 'getCluster' && ++questions <= shedQuestions ? refusal('overloaded') : null;
+        for (let round = 0; round < 3; round++) {
+          await call(client);
+          await clock.advance(10);
+        }
+        t.equal(questions, shedQuestions + 1, `${name}: it asks until it has the other addresses`);
+        cluster.down.add('http://m1:1');
+        cluster.leader = 'http://m2:1';
+        cluster.term++;
+        const submitted = outcome(client.submit({ id: 'after', run }));
+        await clock.advance(5000);
+        t.equal(submitted.value?.id, 'after', name);
+        await client.close();
+      }
+  },
+);

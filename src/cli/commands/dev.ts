@@ -279,9 +279,12 @@ class DevCluster {
 
   #reportLeader(view: ClusterView, afterMs: number | null): void {
     const after = afterMs === null ? '' : ` (${formatDuration(afterMs)} after the start)`;
+    // A manager that was started again by hand has another process.
+    const child = this.#managers[(view.leader ?? 0) - 1];
+    const pid = child?.alive === true ? `  pid ${child.pid}` : '';
     this.report(
       'leader',
-      `manager ${view.leader ?? '?'}  ${colorize(process.stdout, 'green', 'leads')} in term ${view.term}${after}`,
+      `manager ${view.leader ?? '?'}  ${colorize(process.stdout, 'green', 'leads')} in term ${view.term}${after}${pid}`,
       { manager: view.leader, term: view.term },
     );
   }

@@ -1,4 +1,6 @@
 import { isatty } from 'node:tty';
+import { type Clock, systemClock } from '../../clock.js';
+import type { MonotonicTime } from '../../model/time.js';
 import { EXIT, formatErrorMessage, toExitCode } from './exit.js';
 import { printStderr, print, printJson } from './output.js';
 
@@ -6,6 +8,23 @@ import { printStderr, print, printJson } from './output.js';
 
 /** Why the process should stop: a signal, or the end of the parent that holds its stdin. */
 export type ShutdownReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
+
+/** The time within which npm passes on a signal. */
+const FORWARDING_MS = 1000;
+
+/**
+ * Returns a function to call at each signal. It is true if the signal only repeats the first one:
+ * under `npx quorate`, one Ctrl-C can arrive from the terminal and again from npm.
+ */
+export function createDuplicateCheck(env = process.env, clock: Clock = systemClock): () => boolean {
+  const isUnderNpm = /^"?quorate\b/.test(env['npm_lifecycle_script'] ?? '');
+  let first: MonotonicTime | null = null;
+  return () => {
+    const isDuplicate = isUnderNpm && first !== null && clock.nowMs() - first < FORWARDING_MS;
+    first ??= clock.nowMs();
+    return isDuplicate;
+  };
+}
 
 /**
  * Resolves at the first reason to stop. A second signal ends the process at once. With
@@ -19,10 +38,11 @@ export type ShutdownReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
 export function untilStopped(withParent: boolean): Promise<ShutdownReason> {
   return new Promise((resolve) => {
     let stopping = false;
+    const isDuplicate = createDuplicateCheck();
     const onTerminal = [0, 1, 2].some((fd) => isatty(fd));
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
       process.on(signal, () => {
-        if (signal === 'SIGHUP' && !onTerminal) return;
+        if ((signal === 'SIGHUP' && !onTerminal) || isDuplicate()) return;
         if (stopping && signal !== 'SIGHUP') process.exit(130);
         stopping = true;
         resolve(signal);

@@ -1,6 +1,8 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
+import { createDuplicateCheck } from '../../../src/cli/lib/lifetime.js';
+import { ManualClock } from '../../manual-clock.js';
 import { waitUntil } from '../worker/programs.js';
 
 t.setTimeout(200_000);
@@ -46,3 +48,18 @@ t.test(
     t.match(onTerminal.said(), /SIGHUP/);
   },
 );
+
+t.test('a Ctrl-C that npm passes on does not count as a second one', async (t) => {
+  const findDuplicates = (script: string | undefined): boolean[] => {
+    const clock = new ManualClock();
+    const isDuplicate = createDuplicateCheck({ npm_lifecycle_script: script }, clock);
+    return [0, 5, 2000].map((afterMs) => {
+      clock.jump(afterMs);
+      return isDuplicate();
+    });
+  };
+  for (const script of ['quorate', '"quorate"', 'quorate dev'])
+    t.same(findDuplicates(script), [false, true, false], script);
+  for (const script of [undefined, 'make test'])
+    t.same(findDuplicates(script), [false, false, false], `under ${script}`);
+});

@@ -10,6 +10,7 @@ import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { formatDependencies, formatProgress } from '../../lib/describe.js';
 import { EXIT, ExitError, formatError } from '../../lib/exit.js';
+import { createDuplicateCheck } from '../../lib/lifetime.js';
 import {
   formatDuration,
   printStderr,
@@ -222,7 +223,9 @@ function cancelOnSignal(
       },
     );
   };
+  const isDuplicate = createDuplicateCheck();
   const onSignal = (): void => {
+    if (isDuplicate()) return;
     if (isCancelRequested || isShared) {
       abandoned.abort();
       return;

@@ -28,10 +28,10 @@ const documents = new Map(
 );
 
 /**
- * Names that a text may mention though the repository has no such file: an example, and documents
+ * Names that a text may mention though the repository has no such file: examples, and documents
  * of LevelDB.
  */
-const NOT_OURS = new Set(['app.ts', 'doc/table_format.md', 'doc/log_format.md']);
+const NOT_OURS = new Set(['app.ts', 'orders.ts', 'doc/table_format.md', 'doc/log_format.md']);
 
 /** The heading anchors, as GitHub generates them. */
 function anchorsOf(document: string): Set<string> {

@@ -29,6 +29,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
     /^(README.md, Two commands:|docs\/internals\/releasing.md,)/,
   'run by test/install/readme.long.ts':
     /^README.md, (Three examples|A job|A workflow|A service):|^README.md, .*: (make build|npm )/,
+  'run by test/install/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
   'not run: they need a running systemd (test/deploy/systemd.test.ts checks the units)':
     /^docs\/operations\/deploy.md, systemd:|: (systemctl|timedatectl)\b/,

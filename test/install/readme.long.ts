@@ -2,15 +2,15 @@
  * Types the examples of README.md as they stand, in an empty project, with the packed file. A
  * `text` block is what the command before it prints. Needs the npm registry and port 7101.
  */
-import { execFileSync, spawn } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { homedir } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
 import { temporary, waitFor } from '../e2e/cluster.js';
 import { BLOCKS, Terminal } from '../e2e/pages.js';
 import { packageRoot } from '../package-root.js';
+import { getNpmEnvironment, toPattern } from './examples.js';
 
 t.setTimeout(600_000);
 
@@ -22,12 +22,6 @@ const toCommands = (text: string): string[] =>
     .trim()
     .split('\n')
     .map((line) => line.replace(/ {2,}#.*/, ''));
-
-/** In the README, `...` stands for any text. The width of a table's columns does not matter. */
-function toPattern(shown: string): RegExp {
-  const parts = shown.split('...').map((part) => part.replace(/[^\w\s]/g, '\\$&'));
-  return new RegExp(`^${parts.join('[^]*').replace(/ +/g, ' +')}$`);
-}
 
 /** The elements of an array run in parallel, so their lines come in any order. */
 const sortShards = (output: string): string =>
@@ -46,16 +40,8 @@ t.test('the examples of README.md print what it shows', async (t) => {
     QUORATE_EXEC_USER: '',
     QUORATE_DATA_DIR: '',
     QUORATE_MAX_RESERVE_BYTES: '',
-    ...Object.fromEntries(
-      Object.entries(process.env).filter(([name]) =>
-        /^npm_config_|_proxy$|^NODE_EXTRA_CA_CERTS$/i.test(name),
-      ),
-    ),
-    npm_config_userconfig: join(homedir(), '.npmrc'),
-    npm_config_cache: execFileSync('npm', ['config', 'get', 'cache'], { encoding: 'utf8' }).trim(),
+    ...getNpmEnvironment(),
     npm_config_prefix: prefix,
-    npm_config_prefer_offline: 'true',
-    npm_config_audit: 'false',
   });
   const project = join(terminal.home, 'project');
   mkdirSync(project);

@@ -11,6 +11,7 @@ const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
 const SHOP_TEST = 'dist/test/e2e/shop.long.js';
 const README_TEST = 'dist/test/install/readme.long.js';
+const TUTORIAL_TEST = 'dist/test/install/tutorial.long.js';
 const RANDOM_CALL_TESTS = [
   'dist/test/restarts/restarts.long.js',
   'dist/test/unit/manager/fuzz.long.js',
@@ -233,6 +234,11 @@ export const PARTS: readonly Part[] = [
     args: [...TEST, README_TEST],
   },
   {
+    name: 'tutorial',
+    what: 'docs/tutorial.md is followed with the packed file, and prints what it shows',
+    args: [...TEST, TUTORIAL_TEST],
+  },
+  {
     name: 'install',
     what: 'the packed file is installed and used on each supported release of Node.js',
     args: ['dist/test/install/main.js'],
@@ -251,7 +257,6 @@ function hasSlowCases(file: string): boolean {
 }
 
 function hasOwnPart(file: string): boolean {
-  return [DASHBOARD_TEST, TRAEFIK_TEST, SHOP_TEST, README_TEST, ...RANDOM_CALL_TESTS].includes(
-    file,
-  );
+  const files = [DASHBOARD_TEST, TRAEFIK_TEST, SHOP_TEST, README_TEST, TUTORIAL_TEST];
+  return [...files, ...RANDOM_CALL_TESTS].includes(file);
 }

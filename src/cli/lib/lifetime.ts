@@ -17,7 +17,7 @@ const FORWARDING_MS = 1000;
  * under `npx quorate`, one Ctrl-C can arrive from the terminal and again from npm.
  */
 export function createDuplicateCheck(env = process.env, clock: Clock = systemClock): () => boolean {
-  const isUnderNpm = /^"?quorate\b/.test(env['npm_lifecycle_script'] ?? '');
+  const isUnderNpm = /^['"]?quorate\b/.test(env['npm_lifecycle_script'] ?? '');
   let first: MonotonicTime | null = null;
   return () => {
     const isDuplicate = isUnderNpm && first !== null && clock.nowMs() - first < FORWARDING_MS;

@@ -58,7 +58,7 @@ t.test('a Ctrl-C that npm passes on does not count as a second one', async (t) =
       return isDuplicate();
     });
   };
-  for (const script of ['quorate', '"quorate"', 'quorate dev'])
+  for (const script of ["'quorate'", '"quorate"', 'quorate dev'])
     t.same(findDuplicates(script), [false, true, false], script);
   for (const script of [undefined, 'make test'])
     t.same(findDuplicates(script), [false, false, false], `under ${script}`);

@@ -1,11 +1,11 @@
 import type { SerializedError } from '../model/model.js';
-import { ERROR_STATUS, type ErrorCode, QuorateError } from '../protocol/errors.js';
+import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.js';
 import { formatErrorChain, formatStack } from '../model/error-text.js';
 
 /** The code of a rejected task. A code that this release does not know becomes `internal`. */
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>
-  Object.hasOwn(ERROR_STATUS, code) ? (code as ErrorCode) : 'internal';
+  Object.hasOwn(API_ERRORS, code) ? (code as ErrorCode) : 'internal';
 
 /** Some tasks of a submitMany() were rejected, the others accepted. `code` is the first error's. */
 export class TasksRejectedError extends QuorateError {

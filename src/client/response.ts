@@ -1,6 +1,6 @@
 import type { RequestResult, Unreachable } from '../protocol/transport.js';
 import {
-  ERROR_STATUS,
+  API_ERRORS,
   TOKEN_HINT,
   type Problem,
   problem,
@@ -100,7 +100,7 @@ export function parseProblem(label: string, status: number, text: string): Probl
       value !== null &&
       typeof value === 'object' &&
       typeof value.code === 'string' &&
-      Object.hasOwn(ERROR_STATUS, value.code) &&
+      Object.hasOwn(API_ERRORS, value.code) &&
       typeof value.detail === 'string'
     ) {
       const { code, detail, retryAfterMs, cursor, path, reason } = value;

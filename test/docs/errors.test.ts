@@ -1,5 +1,5 @@
 import t from '../exact-tap.js';
-import { ERROR_STATUS, type ErrorCode } from '../../src/protocol/errors.js';
+import { API_ERRORS, type ErrorCode } from '../../src/protocol/errors.js';
 import { ERRORS, SECTIONS } from './error-table.js';
 import { checkPage, formatTable } from './generated.js';
 
@@ -15,14 +15,14 @@ Every error has a stable code, and a message that says what happened and what to
 
 t.test('docs/reference/errors.md has every code with its cause and cure', async (t) => {
   for (const [code, [section]] of Object.entries(ERRORS))
-    t.equal(section === 'api', code in ERROR_STATUS, `${code} is in the right section`);
+    t.equal(section === 'api', code in API_ERRORS, `${code} is in the right section`);
   const sections = Object.entries(SECTIONS).map(([name, title]) => {
     const ifApi = (cell: string): string[] => (name === 'api' ? [cell] : []);
     const rows = Object.entries(ERRORS)
       .filter(([, [section]]) => section === name)
       .map(([code, [, cause, cure]]) => [
         `\`${code}\``,
-        ...ifApi(String(ERROR_STATUS[code as ErrorCode])),
+        ...ifApi(String(API_ERRORS[code as ErrorCode]?.status)),
         cause,
         cure,
       ]);

@@ -4,7 +4,7 @@ import type { ConfigError } from '../../manager/shared/config.js';
 import type { FatalError } from '../../manager/shared/fatal-error.js';
 import type { FatalCode } from '../../manager/peers/handshake.js';
 import type { ListenError } from '../../manager/shared/listen-error.js';
-import { ERROR_STATUS, type ErrorCode, QuorateError } from '../../protocol/errors.js';
+import { API_ERRORS, type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import { sanitize } from './text.js';
 
 /** The exit codes. `run` exits with its task's code, or `lost` if the cluster is unreachable. */
@@ -162,7 +162,7 @@ export type CliCode = ErrorCode | (typeof OWN_CODES)[number] | keyof typeof OTHE
 export const CLI_CODES: ReadonlySet<string> = new Set<CliCode>([
   ...OWN_CODES,
   ...(Object.keys(OTHER_CODES) as (keyof typeof OTHER_CODES)[]),
-  ...(Object.keys(ERROR_STATUS) as ErrorCode[]),
+  ...(Object.keys(API_ERRORS) as ErrorCode[]),
 ]);
 
 /** Returns one of `CLI_CODES`. Unstable OS and Node.js codes become `systemError` or `internal`. */

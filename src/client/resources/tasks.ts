@@ -1,5 +1,5 @@
 import { type ErrorGroup, ErrorGroupTotals } from '../../model/error-groups.js';
-import { ERROR_STATUS, type ErrorCode, QuorateError, fromProblem } from '../../protocol/errors.js';
+import { API_ERRORS, type ErrorCode, QuorateError, fromProblem } from '../../protocol/errors.js';
 import type { QueryOf, ResponseOf } from '../../protocol/http.js';
 import type {
   CheckpointView,
@@ -517,4 +517,4 @@ const describeType = (value: unknown): string =>
 
 /** Whether a retry of another task may succeed after this error. */
 const concernsOneTask = (code: ErrorCode): boolean =>
-  code === 'queueFull' || [404, 409].includes(ERROR_STATUS[code]);
+  code === 'queueFull' || [404, 409].includes(API_ERRORS[code].status);

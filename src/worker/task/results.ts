@@ -1,6 +1,6 @@
 import { pause } from '../../client/retry.js';
 import type { Clock } from '../../clock.js';
-import { ERROR_STATUS, QuorateError } from '../../protocol/errors.js';
+import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
@@ -40,6 +40,7 @@ export async function fetchResults(
     if (result.kind === 'ok') return result.response;
     if (result.kind !== 'rejected') continue;
     const { code, detail } = result.problem;
-    if (ERROR_STATUS[code] < 429) throw new QuorateError(code, detail);
+    // The code of a newer manager may be unknown here, and is then retried.
+    if (API_ERRORS[code]?.status < 429) throw new QuorateError(code, detail);
   }
 }

@@ -10,7 +10,7 @@ import {
   type HttpOptions,
   type HttpServer,
 } from '../../../src/manager/api/http/server.js';
-import { ERROR_STATUS, type ErrorCode, type Problem } from '../../../src/protocol/errors.js';
+import { API_ERRORS, type ErrorCode, type Problem } from '../../../src/protocol/errors.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
@@ -131,12 +131,16 @@ export function isProblem(
   detail: RegExp,
   name = '',
 ): void {
-  t.equal(response.status, ERROR_STATUS[code], `${name}: status`);
+  t.equal(response.status, API_ERRORS[code].status, `${name}: status`);
   t.match(response.headers['content-type'], /^application\/problem\+json/, `${name}: content type`);
   const problem = JSON.parse(response.text) as Problem;
   t.equal(problem.code, code, `${name}: code`);
   t.match(problem.detail, detail, `${name}: detail`);
-  t.match(problem, { type: `urn:quorate:error:${code}`, status: ERROR_STATUS[code], title: /./ });
+  t.match(problem, {
+    type: `urn:quorate:error:${code}`,
+    status: API_ERRORS[code].status,
+    title: /./,
+  });
 }
 declare namespace Tap {
   type Test = Parameters<Exclude<Parameters<typeof t.test>[0], string>>[0];

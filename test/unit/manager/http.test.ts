@@ -7,7 +7,7 @@ import { MAX_FULL_SIZE_BODIES } from '../../../src/manager/api/http/body-budget.
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { HostCheck } from '../../../src/manager/api/http/host-check.js';
 import {
-  ERROR_STATUS,
+  API_ERRORS,
   type ErrorCode,
   type Problem,
   QuorateError,
@@ -519,7 +519,7 @@ t.test(
         throw failure;
       },
     });
-    for (const code of Object.keys(ERROR_STATUS) as ErrorCode[]) {
+    for (const code of Object.keys(API_ERRORS) as ErrorCode[]) {
       failure = new QuorateError(code, `about ${code}`);
       isProblem(
         t,

@@ -2,7 +2,7 @@ import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
 import {
-  ERROR_STATUS,
+  API_ERRORS,
   isPermanent,
   type Problem,
   problem,
@@ -383,7 +383,7 @@ export class WorkerGateway {
     try {
       await connection.peer.admit?.(CONNECT_RULE);
     } catch (error) {
-      if (error instanceof QuorateError && ERROR_STATUS[error.code] < 500)
+      if (error instanceof QuorateError && API_ERRORS[error.code].status < 500)
         this.#disconnect(connection, error.message);
     }
   }

@@ -1,12 +1,10 @@
-import type { Route } from './route.js';
+import { ADMIN, type Route } from './route.js';
 
 export const accessRoutes = {
   setRecoveryKey: {
+    ...ADMIN,
     method: 'POST',
     path: '/v1/recovery-key',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary:
       'Set a new recovery key, for which backups encrypt the CA. The cluster gets only its public half',
   },
@@ -61,44 +59,34 @@ export const accessRoutes = {
     summary: 'A manager reports a certificate that it issued to itself, for the audit log',
   },
   rotateCa: {
+    ...ADMIN,
     method: 'POST',
     path: '/v1/ca',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary:
       'Create a new CA, which signs from now on. Earlier ones stay trusted until they are removed',
   },
   pruneCa: {
+    ...ADMIN,
     method: 'DELETE',
     path: '/v1/ca/previous',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary: 'Remove all CAs but the newest',
   },
   listTokens: {
+    ...ADMIN,
     method: 'GET',
     path: '/v1/tokens',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary: 'The tokens of the cluster, without their secrets',
   },
   createToken: {
+    ...ADMIN,
     method: 'POST',
     path: '/v1/tokens',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary: 'Make a token. Only this response has its secret text',
   },
   revokeToken: {
+    ...ADMIN,
     method: 'DELETE',
     path: '/v1/tokens/:id',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary:
       'Revoke a token, and end its logins and open streams. Its schedules keep running, and the response lists them',
   },

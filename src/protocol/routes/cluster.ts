@@ -1,4 +1,4 @@
-import type { Route } from './route.js';
+import { ADMIN, READ, type Route } from './route.js';
 
 export const clusterRoutes = {
   getLeader: {
@@ -35,35 +35,27 @@ export const clusterRoutes = {
     summary: 'A new manager joins the cluster',
   },
   removeManager: {
+    ...ADMIN,
     method: 'DELETE',
     path: '/v1/managers/:id',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary: 'Remove a manager from the cluster for good; its data stays on its disk',
   },
   promoteManager: {
+    ...ADMIN,
     method: 'POST',
     path: '/v1/managers/:id/promote',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary: 'Make a learner a voter',
   },
   demoteManager: {
+    ...ADMIN,
     method: 'POST',
     path: '/v1/managers/:id/demote',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary: 'Make a voter a learner, until it is promoted',
   },
   moveManager: {
+    ...ADMIN,
     method: 'POST',
     path: '/v1/managers/:id/address',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary: 'Change the addresses of a manager',
   },
   transferLeadership: {
@@ -108,19 +100,15 @@ export const clusterRoutes = {
     summary: 'The settings of the cluster, and the size of its state',
   },
   updateSettings: {
+    ...ADMIN,
     method: 'POST',
     path: '/v1/settings',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary: 'Change the settings of the cluster. A lower limit deletes nothing',
   },
   finishUpgrade: {
+    ...ADMIN,
     method: 'POST',
     path: '/v1/upgrade/finish',
-    where: 'leader',
-    role: 'admin',
-    scoped: 'deny',
     summary:
       'Let the newest cluster version that all managers know take effect now. The previous release cannot come back afterwards',
   },
@@ -142,11 +130,8 @@ export const clusterRoutes = {
       'The first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hours. Up to a second old',
   },
   getThroughput: {
-    method: 'GET',
+    ...READ,
     path: '/v1/throughput',
-    where: 'any',
-    role: 'read',
-    scoped: 'filter',
     summary:
       'How many tasks finished in each step of a range (default 1h), in all queues or in one',
   },

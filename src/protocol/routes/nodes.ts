@@ -1,5 +1,13 @@
 import type { Route } from './route.js';
 
+/** The calls of workers. */
+const WORKER = {
+  where: 'leader',
+  role: 'worker',
+  scoped: 'filter',
+  onWorkerConnection: true,
+} as const;
+
 export const nodeRoutes = {
   listNodes: {
     method: 'GET',
@@ -18,21 +26,15 @@ export const nodeRoutes = {
     summary: 'One node',
   },
   registerNode: {
+    ...WORKER,
     method: 'POST',
     path: '/v1/nodes',
-    where: 'leader',
-    role: 'worker',
-    scoped: 'filter',
-    onWorkerConnection: true,
     summary: 'A worker registers its node',
   },
   getRegistration: {
+    ...WORKER,
     method: 'GET',
     path: '/v1/nodes/:id/registration',
-    where: 'leader',
-    role: 'worker',
-    scoped: 'filter',
-    onWorkerConnection: true,
     summary: 'A worker asks who has registered its node last',
   },
   drainNode: {
@@ -61,51 +63,36 @@ export const nodeRoutes = {
       'Remove the node, revoke its certificate and free its name; its attempts are lost at once',
   },
   reportNode: {
+    ...WORKER,
     method: 'POST',
     path: '/v1/nodes/:id/reports',
-    where: 'leader',
-    role: 'worker',
-    scoped: 'filter',
-    onWorkerConnection: true,
     summary: 'A worker reports its attempts. Also counts as a heartbeat',
   },
   renewLeases: {
+    ...WORKER,
     method: 'POST',
     path: '/v1/nodes/:id/leases',
-    where: 'leader',
-    role: 'worker',
-    scoped: 'filter',
-    onWorkerConnection: true,
     summary: 'A worker gets or renews the leases of its exclusive attempts',
   },
   listResults: {
+    ...WORKER,
     method: 'GET',
     path: '/v1/nodes/:id/results',
-    where: 'leader',
-    role: 'worker',
-    scoped: 'filter',
-    onWorkerConnection: true,
     summary:
       'A worker reads the results of the dependencies of one of its attempts, or of its `children` with this name, a page at a time',
   },
   leaveNode: {
+    ...WORKER,
     method: 'POST',
     path: '/v1/nodes/:id/leave',
-    where: 'leader',
-    role: 'worker',
-    scoped: 'filter',
-    onWorkerConnection: true,
     summary:
       'A worker that stops removes its node from the registry. A draining node stays listed as lost, and is still draining when it comes back',
   },
   watchAssignments: {
+    ...WORKER,
     method: 'GET',
     path: '/v1/nodes/:id/assignments',
-    where: 'leader',
-    role: 'worker',
-    scoped: 'filter',
     stream: true,
-    onWorkerConnection: true,
     summary: 'NDJSON stream of assignments, on the leader only',
   },
 } as const satisfies Record<string, Route>;

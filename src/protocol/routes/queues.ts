@@ -1,20 +1,19 @@
 import type { Route } from './route.js';
 
+/** Changes of queues. */
+const OPERATE = { where: 'leader', role: 'operate', scoped: 'filter' } as const;
+
 export const queueRoutes = {
   pause: {
+    ...OPERATE,
     method: 'POST',
     path: '/v1/pause',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'filter',
     summary: 'Stop starting tasks of a queue, or all tasks. Running tasks continue',
   },
   resume: {
+    ...OPERATE,
     method: 'POST',
     path: '/v1/resume',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'filter',
     summary: 'Start tasks again. A queue that was paused by name must be resumed by name',
   },
   listQueues: {
@@ -42,27 +41,21 @@ export const queueRoutes = {
     summary: 'The backlog, wait and run time of a queue in each step of a range (default 1h)',
   },
   upsertQueue: {
+    ...OPERATE,
     method: 'POST',
     path: '/v1/queues/:id',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'filter',
     summary: 'Replace the settings of a queue. Omitted ones get their defaults; a pause stays',
   },
   updateQueue: {
+    ...OPERATE,
     method: 'POST',
     path: '/v1/queues/:id/update',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'filter',
     summary: 'Change only the given settings of a queue. null restores a default',
   },
   resetQueue: {
+    ...OPERATE,
     method: 'POST',
     path: '/v1/queues/:id/reset',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'filter',
     summary: 'Remove the settings of a queue. Its tasks and its pause stay',
   },
 } as const satisfies Record<string, Route>;

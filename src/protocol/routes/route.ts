@@ -40,3 +40,17 @@ export interface Route {
 }
 
 export type ScopePolicy = 'deny' | 'filter' | 'allow';
+
+/* Who may call, and which manager responds, for the kinds of routes that several resources have. */
+
+/** Reads of the replicated state, which every manager serves. */
+export const READ = { method: 'GET', where: 'any', role: 'read', scoped: 'filter' } as const;
+
+/** Changes of tasks, workflows and schedules. */
+export const SUBMIT = { where: 'leader', role: 'submit', scoped: 'filter' } as const;
+
+/** Changes of services and volumes. */
+export const EXECUTE = { where: 'leader', role: 'execute', scoped: 'filter' } as const;
+
+/** The administration of the whole cluster. */
+export const ADMIN = { where: 'leader', role: 'admin', scoped: 'deny' } as const;

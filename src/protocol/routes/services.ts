@@ -1,86 +1,64 @@
-import type { Route } from './route.js';
+import { EXECUTE, READ, type Route, SUBMIT } from './route.js';
+
+/** Reads by proxies and monitors. */
+const DISCOVERY = { method: 'GET', where: 'any', role: 'metrics', scoped: 'filter' } as const;
 
 export const serviceRoutes = {
   apply: {
+    ...SUBMIT,
     method: 'POST',
     path: '/v1/apply',
-    where: 'leader',
-    role: 'submit',
-    scoped: 'filter',
     summary:
       'Create or change services, queues and schedules together. Services need the role execute, and queues operate. Idempotent',
   },
   listServices: {
-    method: 'GET',
+    ...READ,
     path: '/v1/services',
-    where: 'any',
-    role: 'read',
-    scoped: 'filter',
     summary: 'All services, sorted by id',
   },
   getService: {
-    method: 'GET',
+    ...READ,
     path: '/v1/services/:id',
-    where: 'any',
-    role: 'read',
-    scoped: 'filter',
     summary: 'One service, with its instances and its rollout',
   },
   scaleService: {
+    ...EXECUTE,
     method: 'POST',
     path: '/v1/services/:id/scale',
-    where: 'leader',
-    role: 'execute',
-    scoped: 'filter',
     summary: 'Change the number of replicas',
   },
   restartService: {
+    ...EXECUTE,
     method: 'POST',
     path: '/v1/services/:id/restart',
-    where: 'leader',
-    role: 'execute',
-    scoped: 'filter',
     summary: 'Replace all instances, as an update does',
   },
   rollbackService: {
+    ...EXECUTE,
     method: 'POST',
     path: '/v1/services/:id/rollback',
-    where: 'leader',
-    role: 'execute',
-    scoped: 'filter',
     summary: 'Roll out an earlier version',
   },
   removeService: {
+    ...EXECUTE,
     method: 'DELETE',
     path: '/v1/services/:id',
-    where: 'leader',
-    role: 'execute',
-    scoped: 'filter',
     summary: 'Stop all instances, and then delete the service',
   },
   listEndpoints: {
-    method: 'GET',
+    ...DISCOVERY,
     path: '/v1/services/:id/endpoints',
-    where: 'any',
-    role: 'metrics',
-    scoped: 'filter',
     summary: 'The addresses of the healthy instances. 503 without a quorum',
   },
   listServiceTargets: {
-    method: 'GET',
+    ...DISCOVERY,
     path: '/v1/discovery/prometheus',
-    where: 'any',
-    role: 'metrics',
-    scoped: 'filter',
     summary:
       'The ports of healthy instances, for http_sd_configs of Prometheus. 503 without a quorum',
   },
   getTraefikConfig: {
-    method: 'GET',
+    ...DISCOVERY,
     path: '/v1/discovery/traefik',
-    where: 'any',
-    role: 'metrics',
-    scoped: 'filter',
     summary: 'Healthy instances and routes, for the HTTP provider of Traefik. 503 without a quorum',
   },
 } as const satisfies Record<string, Route>;

@@ -1,90 +1,66 @@
-import type { Route } from './route.js';
+import { READ, type Route, SUBMIT } from './route.js';
 
 export const taskRoutes = {
   submitTasks: {
+    ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks',
-    where: 'leader',
-    role: 'submit',
-    scoped: 'filter',
     admission: 'submit',
     summary: 'Submit one task or an array; responds after the commit, or with `wait` after the end',
   },
   listTasks: {
-    method: 'GET',
+    ...READ,
     path: '/v1/tasks',
-    where: 'any',
-    role: 'read',
-    scoped: 'filter',
     summary:
       'List jobs, or the tasks of another `kind`: unfinished ones in the order of submission, then finished ones, newest first; `order` is for both. A page has what was found within some milliseconds, at most limit; the last one has no cursor',
   },
   getTask: {
-    method: 'GET',
+    ...READ,
     path: '/v1/tasks/:id',
-    where: 'any',
-    role: 'read',
-    scoped: 'filter',
     summary: 'One task; `wait` holds the response until it is finished',
   },
   getLog: {
-    method: 'GET',
+    ...READ,
     path: '/v1/tasks/:id/log',
-    where: 'any',
-    role: 'read',
-    scoped: 'filter',
     summary:
       'A chunk of the output of a task, while it runs and afterwards. `next` has the position of the next chunk. With `wait` the response waits for new output',
   },
   cancelTask: {
+    ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks/:id/cancel',
-    where: 'leader',
-    role: 'submit',
-    scoped: 'filter',
     summary:
       'Cancel a task; a running attempt is stopped by its worker. With `force` the task ends at once, even if its code still runs',
   },
   retryTask: {
+    ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks/:id/retry',
-    where: 'leader',
-    role: 'submit',
-    scoped: 'filter',
     summary:
       'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once. A workflow or array reruns only what did not succeed',
   },
   signalTask: {
+    ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks/:id/signal',
-    where: 'leader',
-    role: 'submit',
-    scoped: 'filter',
     summary:
       'Send a signal to an unfinished handler task. It is kept if it comes early, and only the first with its name counts',
   },
   listCheckpoints: {
-    method: 'GET',
+    ...READ,
     path: '/v1/tasks/:id/checkpoints',
-    where: 'any',
-    role: 'read',
-    scoped: 'filter',
     summary: 'The steps, waits, signals and values of a handler task, oldest first',
   },
   updateTask: {
+    ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks/:id/update',
-    where: 'leader',
-    role: 'submit',
-    scoped: 'filter',
     summary: 'Change the priority or the start time of a pending task',
   },
   deleteTask: {
+    ...SUBMIT,
     method: 'DELETE',
     path: '/v1/tasks/:id',
-    where: 'leader',
-    role: 'submit',
-    scoped: 'filter',
     summary: 'Delete a finished task, with its input and result',
   },
   explainTask: {
@@ -105,11 +81,8 @@ export const taskRoutes = {
       'Delete jobs, or tasks of another `kind`, that finished more than `olderThan` ago, with their results. If the response has `more`, call it again',
   },
   listFailures: {
-    method: 'GET',
+    ...READ,
     path: '/v1/failures',
-    where: 'any',
-    role: 'read',
-    scoped: 'filter',
     summary:
       'Failed jobs grouped by their error, without those that only failed because of another. Pages go back in time, and the search for one ends after some milliseconds, so groups must be summed by fingerprint over all pages',
   },

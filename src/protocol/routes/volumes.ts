@@ -1,25 +1,22 @@
-import type { Route } from './route.js';
-
-const READ = { method: 'GET', where: 'any', role: 'read', scoped: 'filter' } as const;
-const CHANGE = { where: 'leader', role: 'execute', scoped: 'filter' } as const;
+import { EXECUTE, READ, type Route } from './route.js';
 
 export const volumeRoutes = {
   listVolumes: { ...READ, path: '/v1/volumes', summary: 'All volumes, sorted by name' },
   getVolume: { ...READ, path: '/v1/volumes/:id', summary: 'One volume, and what uses it' },
   createVolume: {
-    ...CHANGE,
+    ...EXECUTE,
     method: 'POST',
     path: '/v1/volumes/:id',
     summary: 'Create an empty volume on a node. Idempotent',
   },
   moveVolume: {
-    ...CHANGE,
+    ...EXECUTE,
     method: 'POST',
     path: '/v1/volumes/:id/move',
     summary: 'Use the copy of a volume that a node has. It copies no data. Idempotent',
   },
   deleteVolume: {
-    ...CHANGE,
+    ...EXECUTE,
     method: 'DELETE',
     path: '/v1/volumes/:id',
     summary: 'Delete a volume with its data, unless it is in use',

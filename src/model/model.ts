@@ -259,22 +259,24 @@ export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'fail
 export type FinishedState = 'succeeded' | 'failed' | 'cancelled';
 export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 'cancelled']);
 
+export const ATTEMPT_OUTCOMES = [
+  'succeeded',
+  'failed',
+  'timedOut',
+  'cancelled',
+  'released',
+  'postponed',
+  'suspended',
+  'skipped',
+  'rejected',
+  'lost',
+] as const;
 /**
  * lost: its node was lost, removed or came back without it. released: its worker gave it up.
  * postponed: its handler asked for a later run. rejected: this node could not run it; another may.
  * skipped: its code found that there is nothing to do. suspended: its handler waits for something.
  */
-export type AttemptOutcome =
-  | 'succeeded'
-  | 'failed'
-  | 'timedOut'
-  | 'cancelled'
-  | 'released'
-  | 'postponed'
-  | 'suspended'
-  | 'rejected'
-  | 'skipped'
-  | 'lost';
+export type AttemptOutcome = (typeof ATTEMPT_OUTCOMES)[number];
 
 /** One call in the stack of an error. */
 export interface StackFrame {

@@ -129,6 +129,8 @@ const Fingerprint = Type.Optional(
   }),
 );
 const Cursor = Type.Optional(Type.String({ maxLength: 512 }));
+/** The end of the query of a list with pages. */
+const PageFields = { limit: Limit, cursor: Cursor, consistency: Consistency };
 const read = Type.Object({ consistency: Consistency }, closed);
 
 const When = Type.Optional(
@@ -172,9 +174,7 @@ const TaskQuerySchema = Type.Object(
     ),
     fingerprint: Fingerprint,
     order: Type.Optional(Type.Enum(['newest', 'oldest'])),
-    limit: Limit,
-    cursor: Cursor,
-    consistency: Consistency,
+    ...PageFields,
   },
   closed,
 );
@@ -295,9 +295,7 @@ const ROWS = {
       {
         state: Type.Optional(MemberStateSchema),
         step: Type.Optional({ ...Id, description: 'The id of a step of its graph' } as typeof Id),
-        limit: Limit,
-        cursor: Cursor,
-        consistency: Consistency,
+        ...PageFields,
       },
       closed,
     ),
@@ -333,9 +331,7 @@ const ROWS = {
     query: Type.Object(
       {
         failing: Type.Optional(Type.Enum(['true'], { description: 'Only those that are failing' })),
-        limit: Limit,
-        cursor: Cursor,
-        consistency: Consistency,
+        ...PageFields,
       },
       closed,
     ),
@@ -408,9 +404,7 @@ const ROWS = {
               'Default: id. A minus sorts downwards. Nodes whose value changes between two pages can be missed or repeated',
           }),
         ),
-        limit: Limit,
-        cursor: Cursor,
-        consistency: Consistency,
+        ...PageFields,
       },
       closed,
     ),
@@ -503,12 +497,10 @@ const ROWS = {
     query: Type.Object(
       {
         ...EventFilterFields,
-        /** people: changes by people, except submits. They are kept for longer. */
+        /** users: changes by people, except submits. They are kept for longer. */
         of: Type.Optional(Type.Enum(['everything', 'users'])),
         since: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
-        limit: Limit,
-        cursor: Cursor,
-        consistency: Consistency,
+        ...PageFields,
       },
       closed,
     ),

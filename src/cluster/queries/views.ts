@@ -26,7 +26,6 @@ import {
   revisionOf,
   type Task,
   TASK_OPTIONS,
-  type TaskStatus,
   type TaskSpecOptions,
   type TaskSpec,
   type TimeOption,
@@ -41,7 +40,7 @@ import { invariant } from '../../model/invariant.js';
 
 /**
  * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
- * of TaskSnapshot, NodeSnapshot and Assignment in src/protocol, which this folder may not import; a
+ * of TaskView, NodeView and Assignment in src/protocol, which this folder may not import; a
  * test compares them.
  */
 
@@ -66,19 +65,7 @@ export const resultView = (
     ? (result as AttemptResult<never>)
     : { ...result, payload: readValue(result.payload, readPayload) };
 
-type StatusView = Omit<
-  TaskStatus,
-  | 'finishedSeq'
-  | 'original'
-  | 'inheritsSeq'
-  | 'postponedSeq'
-  | 'debouncedSince'
-  | 'revision'
-  | 'attempts'
-  | 'result'
-  | 'checkpoints'
-  | 'suspension'
->;
+type StatusView = Readonly<typeof VIEW_FIELDS>;
 export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   id: string;
   kind: TaskKind;
@@ -181,34 +168,22 @@ export interface NodeSnapshot
 }
 
 export function nodeView(node: NodeEntry): NodeSnapshot {
-  const {
-    id,
-    state,
-    used,
-    usedDevices,
-    assigned,
-    incarnation,
-    session,
-    registeredAt,
-    updatedAt,
-    revision,
-  } = node;
   const { volumes: _, ...spec } = pickFields(NODE_SPEC, node);
   return {
-    id,
-    state,
+    id: node.id,
+    state: node.state,
     ...spec,
-    used: { ...used },
-    usedDevices: Object.fromEntries(usedDevices),
-    tasks: assigned.size,
-    stuckTasks: [...assigned.values()].filter((task) => task.status.stuckAt > 0).length,
+    used: { ...node.used },
+    usedDevices: Object.fromEntries(node.usedDevices),
+    tasks: node.assigned.size,
+    stuckTasks: [...node.assigned.values()].filter((task) => task.status.stuckAt > 0).length,
     degraded: node.streaks.filter(isDegraded).map(({ work }) => work),
     drainDeadline: node.drainDeadline,
-    incarnation,
-    session,
-    registeredAt,
-    updatedAt,
-    revision,
+    incarnation: node.incarnation,
+    session: node.session,
+    registeredAt: node.registeredAt,
+    updatedAt: node.updatedAt,
+    revision: node.revision,
   };
 }
 

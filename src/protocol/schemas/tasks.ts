@@ -1,5 +1,10 @@
 import { type Static, Type } from 'typebox';
-import { CONDITIONS, type SerializedError, type TaskStatus } from '../../model/model.js';
+import {
+  ATTEMPT_OUTCOMES,
+  CONDITIONS,
+  type SerializedError,
+  type TaskStatus,
+} from '../../model/model.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
@@ -120,18 +125,7 @@ export const TaskStateSchema = Type.Enum([
   'cancelled',
 ]);
 
-export const AttemptOutcomeSchema = Type.Enum([
-  'succeeded',
-  'failed',
-  'timedOut',
-  'cancelled',
-  'released',
-  'postponed',
-  'suspended',
-  'skipped',
-  'rejected',
-  'lost',
-]);
+export const AttemptOutcomeSchema = Type.Enum(ATTEMPT_OUTCOMES);
 
 const Position = Nullable(Type.Integer({ minimum: 0, maximum: 2 ** 31 - 1 }));
 const StackFrameSchema = Type.Object({

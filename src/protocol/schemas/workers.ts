@@ -110,15 +110,11 @@ export const RegistrationSchema = Type.Object({
 /** The result of an attempt in a report. A missing field is null, empty or false. */
 export const ReportedResultSchema = Type.Partial(AttemptResultSchema);
 
-const {
-  id: _id,
-  dependsOn: _on,
-  array: _array,
-  failFast: _fast,
-  ...CHILD_FIELDS
-} = TaskRequestSchema.properties;
-export type ChildRequest = Omit<TaskRequest, 'id' | 'dependsOn' | 'array' | 'failFast'>;
-const ChildSchema = Type.Unsafe<ChildRequest>(Type.Object(CHILD_FIELDS, closed));
+const NOT_FOR_CHILDREN = ['id', 'dependsOn', 'array', 'failFast'] as const;
+export type ChildRequest = Omit<TaskRequest, (typeof NOT_FOR_CHILDREN)[number]>;
+const ChildSchema = Type.Unsafe<ChildRequest>(
+  Type.Omit(TaskRequestSchema, [...NOT_FOR_CHILDREN], closed),
+);
 
 const WaitSchema = Type.Object({
   kind: Type.Enum(WAIT_KINDS),
@@ -129,8 +125,7 @@ const WaitSchema = Type.Object({
 
 export const ReportItemSchema = Type.Union([
   Type.Object({
-    taskId: Id,
-    epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
+    ...HeldAttemptSchema.properties,
     state: Type.Literal('running'),
     progress: Nullable(ProgressSchema),
     /** Set if the code runs beyond its stop timeout: the output so far. */
@@ -148,8 +143,7 @@ export const ReportItemSchema = Type.Union([
     ),
   }),
   Type.Object({
-    taskId: Id,
-    epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
+    ...HeldAttemptSchema.properties,
     /** released: the worker gave up the attempt, as in a shutdown. It does not count. */
     state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
     result: Type.Optional(ReportedResultSchema),

@@ -110,13 +110,6 @@ export class PeerConnection {
     this.#socket.end(() => this.#socket.destroy());
   }
 
-  pause(): void {
-    this.#socket.pause();
-  }
-  resume(): void {
-    this.#socket.resume();
-  }
-
   flush(): void {
     this.#flushing = false;
     if (this.#closed || this.#reason !== null || this.#queue.length === 0) return;

@@ -10,19 +10,7 @@ import type { LimitedLog } from '../shared/log-limit.js';
 import type { TransportEvents } from './transport.js';
 
 /** Counters for metrics. */
-export interface PeerStats {
-  messagesSent: number;
-  messagesReceived: number;
-  messagesDropped: number;
-  connectionsOpened: number;
-  snapshotsSent: number;
-  snapshotsReceived: number;
-  snapshotsFailed: number;
-  /** Incoming connections that were rejected or closed for an error, by reason. */
-  readonly rejected: { [reason: string]: number };
-}
-
-export const createPeerStats = (): PeerStats => ({
+export const createPeerStats = () => ({
   messagesSent: 0,
   messagesReceived: 0,
   messagesDropped: 0,
@@ -30,8 +18,10 @@ export const createPeerStats = (): PeerStats => ({
   snapshotsSent: 0,
   snapshotsReceived: 0,
   snapshotsFailed: 0,
-  rejected: {},
+  /** Incoming connections that were rejected or closed for an error, by reason. */
+  rejected: {} as { [reason: string]: number },
 });
+export type PeerStats = ReturnType<typeof createPeerStats>;
 
 export interface PeerLimits {
   /** How long connecting and the handshake may take. */

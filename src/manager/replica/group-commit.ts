@@ -29,15 +29,9 @@ export interface GroupCommitHost {
   writeFailed(error: unknown): void;
 }
 
-export interface WriteStats {
-  writes: number;
-  entries: number;
-  entryBytes: number;
-}
-
 /** Writes one synced batch at a time, and nothing after a failure (raft/README.md, R4). */
 export class GroupCommit {
-  readonly stats: WriteStats = { writes: 0, entries: 0, entryBytes: 0 };
+  readonly stats = { writes: 0, entries: 0, entryBytes: 0 };
   readonly #storage: Storage;
   readonly #host: GroupCommitHost;
   #queue: WriteRequest[] = [];

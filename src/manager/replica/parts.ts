@@ -4,6 +4,7 @@ import { DEFAULT_OPTIONS, Raft, type RaftOptions } from '../../../raft/index.js'
 import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
+import { dirtyCount } from '../../cluster/state/dirty-set.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { Logger } from '../../logger.js';
@@ -364,5 +365,31 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     verifier,
     waiters,
     work,
+  };
+}
+
+/** Counts since the process started; `leadership` counts since this leadership began. */
+export function collectStats(parts: Parts) {
+  const { counters, groupCommit, proposals, reads, snapshots, machine, waiters } = parts;
+  const { leadership } = parts.role;
+  const dirty = dirtyCount(machine.state);
+  return {
+    ...counters,
+    storage: { ...groupCommit.stats },
+    proposals: { ...proposals.stats },
+    snapshots: { ...snapshots.stats },
+    leadership: leadership === null ? null : { ...leadership.stats },
+    pendingCommands: proposals.pendingCommands,
+    pendingBytes: proposals.pendingBytes,
+    readsServed: reads.served,
+    readRounds: reads.rounds,
+    entriesApplied: machine.entriesApplied,
+    commandsApplied: machine.commandsApplied,
+    appliedIndex: machine.index,
+    dirtyRecords: dirty.unfinished + dirty.finished + dirty.nodes,
+    waiters: waiters.finished.size,
+    watches: leadership === null ? 0 : leadership.watches.size,
+    /** The longest recent delay of a tick. */
+    tickDelayMs: parts.ticker.delays.longestMs,
   };
 }

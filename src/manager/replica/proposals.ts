@@ -37,15 +37,6 @@ export interface ProposalLimits {
  */
 export type ProposalClass = 'client' | 'worker' | 'internal';
 
-export interface ProposalStats {
-  proposals: number;
-  commands: number;
-  batches: number;
-  rejected: number;
-  unknown: number;
-  timedOut: number;
-}
-
 /** The limits of a batch, which is one value on disk and one part of a message. */
 const MAX_BATCH_BYTES = 1 << 20;
 const MAX_BATCH_COMMANDS = 4096;
@@ -59,7 +50,7 @@ export type BatchCompleter = (batch: CommandBatch, maxBytes: number) => Command 
 
 /** Commands until they are applied: queued, then batched in the log in order. Limits count both. */
 export class Proposals {
-  readonly stats: ProposalStats = {
+  readonly stats = {
     proposals: 0,
     commands: 0,
     batches: 0,

@@ -26,9 +26,8 @@ import {
   noLeaderError,
   stoppingError,
 } from './errors.js';
-import { createCore, createParts, type Parts, type ReplicaOptions } from './parts.js';
+import { type Parts, type ReplicaOptions, collectStats, createCore, createParts } from './parts.js';
 import type { ProposalClass } from './proposals.js';
-import { collectStats, type ReplicaStats } from './replica-stats.js';
 import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.js';
 
 const STOP_WAIT_MS = 1000;
@@ -214,7 +213,7 @@ export class Replica {
       : { ...status, role: 'follower', leader: NO_SERVER, progress: [] };
   }
 
-  get stats(): ReplicaStats {
+  get stats() {
     return collectStats(this.#parts);
   }
 
@@ -549,7 +548,6 @@ export class Replica {
     }
     if (!this.#alive) return;
     this.role.accountForDelay(ticks);
-    this.#parts.counters.tickDeliveries += 1;
     const graceTicks = this.#parts.heartbeatDelay.getGraceTicks(nowMs);
     for (let count = 0; count < ticks.count; count += 1)
       this.#step({ type: 'tick', stalled: stalledMs > 0, graceTicks });

@@ -44,15 +44,6 @@ export interface SnapshotHost {
   isTooLargeFor(to: ServerId): boolean;
 }
 
-export interface SnapshotStats {
-  sent: number;
-  received: number;
-  receiveFailures: number;
-  /** Streams that continued where an earlier one broke. */
-  resumed: number;
-  installed: number;
-}
-
 /** How long the sender keeps a snapshot for resuming. It pins deleted records on disk. */
 const READER_TTL_MS = 30_000;
 /** How long the receiver keeps what it has staged of a broken stream. */
@@ -81,10 +72,11 @@ interface ResumableStage {
 
 /** Sends and receives snapshots: at most one to each peer, and one from the leader. */
 export class Snapshots {
-  readonly stats: SnapshotStats = {
+  readonly stats = {
     sent: 0,
     received: 0,
     receiveFailures: 0,
+    /** Streams that continued where an earlier one broke. */
     resumed: 0,
     installed: 0,
   };

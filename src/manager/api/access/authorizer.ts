@@ -193,14 +193,7 @@ export class Authorizer {
       Math.min(login.expiresAt, token.expiresAt ?? login.expiresAt) <= replica.dateMs()
     )
       return null;
-    return {
-      ...ANONYMOUS,
-      name: token.name,
-      role: token.role,
-      token: token.id,
-      queues: token.queues,
-      authorization,
-    };
+    return toCaller(token, authorization);
   }
 
   #isValid(token: Token): boolean {
@@ -210,15 +203,8 @@ export class Authorizer {
   }
 
   #addToCache(authorization: string, token: Token): Caller | null {
-    const caller: Caller = {
-      name: token.name,
-      role: token.role,
-      boundTo: null,
-      token: token.id,
-      queues: token.queues,
-      authorization,
-    };
     if (!this.#isValid(token)) return null;
+    const caller = toCaller(token, authorization);
     if (this.#cache.size >= MAX_CACHED_TOKENS) this.#cache.clear();
     this.#cache.set(authorization, { caller, token });
     return caller;
@@ -259,6 +245,10 @@ export class Authorizer {
       );
     throw invalidToken(id, role);
   }
+}
+
+function toCaller({ name, role, id, queues }: Token, authorization: string): Caller {
+  return { name, role, boundTo: null, token: id, queues, authorization };
 }
 
 function invalidToken(id: string, role: Role): QuorateError {

@@ -106,21 +106,9 @@ function readEventPage(
   return { events, next: null };
 }
 
-type FilterQuery = Pick<
-  QueryOf<'listAuditEvents'>,
-  'actor' | 'action' | 'task' | 'node' | 'handler' | 'queue' | 'type'
->;
-
 /** Throws QuorateError invalidRequest for an unknown type or action. */
-export function toEventFilter({
-  actor,
-  action,
-  task,
-  node,
-  handler,
-  queue,
-  type,
-}: FilterQuery): EventLogFilter {
+export function toEventFilter(query: QueryOf<'listAuditEvents' | 'watchEvents'>): EventLogFilter {
+  const { actor, action, task, node, handler, queue, type } = query;
   const types = type?.split(',');
   for (const item of types ?? []) requireKnown('type', item, EVENT_TYPES);
   if (action !== undefined) requireKnown('action', action, EVENT_ACTIONS);

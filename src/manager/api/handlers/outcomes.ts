@@ -22,7 +22,7 @@ export const withCaller = (command: Command, caller: Caller | null | undefined):
   actor: getActor(caller),
 });
 
-const COMMAND_BYTES = 256;
+export const COMMAND_BYTES = 256;
 
 /** Proposes one command of about `bytes` for the caller, and returns its outcome, even a rejection. */
 export async function proposeOne(

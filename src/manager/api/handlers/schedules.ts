@@ -29,7 +29,7 @@ import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { parseOptions } from './task-options.js';
-import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
+import { COMMAND_BYTES, proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound } from './errors.js';
@@ -62,7 +62,6 @@ export function scheduleHandlers(options: HandlersOptions) {
 
   const getView = (id: string, caller: Caller | null | undefined): ScheduleView =>
     toView(replica, requireSchedule(id, caller), UPCOMING_COUNT, caller);
-  const COMMAND_BYTES = 256;
 
   return implement({
     listSchedules: async ({ query }, { caller }) => {
@@ -173,15 +172,6 @@ const getTriggerTime = (replica: Replica, trigger: Trigger): number =>
 const invalidField = (path: FieldPath, reason: string): QuorateError =>
   fieldError(path, reason, 'schedule');
 
-/** Turns a TriggerError into an error for the caller. */
-function checkTrigger<Value>(work: () => Value): Value {
-  try {
-    return work();
-  } catch (error) {
-    throw error instanceof TriggerError ? invalidField([error.field], error.message) : error;
-  }
-}
-
 /** Also reads `CRON_TZ=ZONE PATTERN` and `@every DURATION`, which Go programs use. */
 function parseCron(replica: Replica, cron: string, timeZone: string | undefined): Trigger {
   const [, zone = timeZone, pattern = cron] = /^(?:CRON_)?TZ=(\S+)\s+(.*)$/.exec(cron) ?? [];
@@ -222,8 +212,12 @@ function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | 
   const existing = replica.state.schedules.get(id);
   if (existing !== undefined && sameJson(existing.trigger, trigger)) return null;
   const nowMs = getTriggerTime(replica, trigger);
-  const first = checkTrigger(() => nextOccurrence(trigger, nowMs, nowMs));
-  if (first !== null) return first;
+  try {
+    const first = nextOccurrence(trigger, nowMs, nowMs);
+    if (first !== null) return first;
+  } catch (error) {
+    throw error instanceof TriggerError ? invalidField([error.field], error.message) : error;
+  }
   if (trigger.type === 'cron')
     throw invalidField(
       ['cron'],

@@ -8,7 +8,7 @@ import { implement } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOrThrow } from './outcomes.js';
+import { COMMAND_BYTES, proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
 import { allows } from '../../../model/permissions.js';
@@ -111,7 +111,6 @@ const toView = ({
 });
 
 const LOGIN_TTL_MS = 86_400_000;
-const COMMAND_BYTES = 256;
 
 /** Login events have no actor, so that a read-only caller cannot fill the long-lived audit log. */
 export function loginHandlers({ replica, random }: HandlersOptions) {

@@ -228,7 +228,7 @@ function requireSession(
   return node;
 }
 
-function requireOwnedNode(
+export function requireOwnedNode(
   replica: Replica,
   id: string,
   caller: Caller | null | undefined,

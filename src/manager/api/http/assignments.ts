@@ -66,17 +66,7 @@ export class AssignmentStreams {
       }
       if (!raw.writableEnded) raw.end();
     } catch (error) {
-      if (!raw.headersSent) this.#replies.fail(error, request, reply);
-      else {
-        if (!raw.destroyed)
-          this.#replies.log.log(
-            'watch',
-            'error',
-            `a stream of assignments failed: ${(error as Error).message}`,
-            { node: input.params.id },
-          );
-        raw.destroy();
-      }
+      this.#replies.failStream('assignments', error, reply, { node: input.params.id });
     } finally {
       context.abort();
       if (stop !== null) {

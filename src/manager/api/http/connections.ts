@@ -1,7 +1,7 @@
-import { type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from 'node:http';
+import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { type Problem, problem } from '../../../protocol/errors.js';
-import { PROBLEM_TYPE } from './errors.js';
+import { formatLastResponse, writeProblem } from './errors.js';
 
 /** The maximum share of unauthenticated connections, so that they cannot lock others out. */
 const UNKNOWN_SHARE = 0.1;
@@ -51,16 +51,11 @@ export class Connections {
     });
     server.on('checkExpectation', (_request, response: ServerResponse) => {
       this.#count('other', 400);
-      const body = JSON.stringify(
+      response.setHeader('connection', 'close');
+      writeProblem(
+        response,
         problem('invalidRequest', 'header expect: only 100-continue is supported'),
       );
-      response
-        .writeHead(400, {
-          'content-type': PROBLEM_TYPE,
-          'content-length': Buffer.byteLength(body),
-          connection: 'close',
-        })
-        .end(body);
     });
     server.on('connect', (request, socket) => {
       socket.on('error', () => socket.destroy());
@@ -140,14 +135,6 @@ export class Connections {
       socket.destroy();
       return;
     }
-    const body = JSON.stringify(response);
-    const head = [
-      `HTTP/1.1 ${response.status} ${STATUS_CODES[response.status]}`,
-      `content-type: ${PROBLEM_TYPE}`,
-      `content-length: ${Buffer.byteLength(body)}`,
-      ...(response.code === 'methodNotAllowed' ? ['allow: GET, POST, DELETE'] : []),
-      'connection: close',
-    ];
-    socket.end(`${head.join('\r\n')}\r\n\r\n${body}`);
+    socket.end(formatLastResponse(response));
   }
 }

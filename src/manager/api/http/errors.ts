@@ -1,4 +1,4 @@
-import type { IncomingHttpHeaders } from 'node:http';
+import { type IncomingHttpHeaders, STATUS_CODES, type ServerResponse } from 'node:http';
 import type { FastifyReply } from 'fastify';
 import {
   type ErrorCode,
@@ -57,4 +57,24 @@ export function sendProblem(reply: FastifyReply, response: Problem): void {
   if ((response.status === 401 || response.status === 403) && bodyIsLarge(reply.request.headers))
     reply.header('connection', 'close');
   reply.code(response.status).header('content-type', PROBLEM_TYPE).send(JSON.stringify(response));
+}
+
+/** Like `sendProblem`, for a request that does not reach fastify. */
+export function writeProblem(to: ServerResponse, response: Problem): void {
+  const body = JSON.stringify(response);
+  const headers = { 'content-type': PROBLEM_TYPE, 'content-length': Buffer.byteLength(body) };
+  to.writeHead(response.status, headers).end(body);
+}
+
+/** The whole text of a response that ends its connection, for a socket without a valid request. */
+export function formatLastResponse(response: Problem): string {
+  const body = JSON.stringify(response);
+  const head = [
+    `HTTP/1.1 ${response.status} ${STATUS_CODES[response.status]}`,
+    `content-type: ${PROBLEM_TYPE}`,
+    `content-length: ${Buffer.byteLength(body)}`,
+    ...(response.code === 'methodNotAllowed' ? ['allow: GET, POST, DELETE'] : []),
+    'connection: close',
+  ];
+  return `${head.join('\r\n')}\r\n\r\n${body}`;
 }

@@ -86,16 +86,7 @@ export class EventStreams {
       }
       if (!raw.writableEnded) raw.end();
     } catch (error) {
-      if (!raw.headersSent) this.#replies.fail(error, request, reply);
-      else {
-        if (!raw.destroyed)
-          this.#replies.log.log(
-            'events',
-            'error',
-            `a stream of events failed: ${(error as Error).message}`,
-          );
-        raw.destroy();
-      }
+      this.#replies.failStream('events', error, reply);
     } finally {
       context.abort();
       if (counted) this.open -= 1;

@@ -1,5 +1,7 @@
 import type { FastifyInstance, FastifyReply } from 'fastify';
+import type { RequiredRole } from '../../../model/permissions.js';
 import { type Problem, problem } from '../../../protocol/errors.js';
+import { createOpenApi } from '../../../protocol/openapi.js';
 import { sendProblem } from './errors.js';
 
 export interface Health {
@@ -11,33 +13,38 @@ export interface Health {
 
 export interface OperationsOptions {
   readonly health: Health;
+  readonly version: string;
   /** The text of /metrics. */
   readonly metrics: { readonly contentType: string; scrape(): Promise<string> };
 }
 
-/** Serves health and metrics. They are never forwarded, so they are not in the route table. */
+/** Serves health, metrics and OpenAPI. They are never forwarded, so they are not in the route table. */
 export function registerOperations(
   app: FastifyInstance,
-  { health, metrics }: OperationsOptions,
+  { health, metrics, version }: OperationsOptions,
   count: (name: string, status: number) => void,
 ): void {
-  const hidden = {
-    config: { name: 'other', need: 'anybody' } as object,
-  };
-  const addProbe = (url: string, failure: () => Promise<Problem | null>): void => {
+  const serve = (
+    url: string,
+    need: RequiredRole,
+    respond: (reply: FastifyReply) => Promise<unknown>,
+  ): void => {
     app.route({
       method: ['GET', 'HEAD'],
       url,
-      ...hidden,
-      handler: async (_request, reply) => {
-        const response = await failure();
-        count('other', response?.status ?? 200);
-        if (response === null) reply.send({ status: 'ok' });
-        else sendProblem(reply, response);
-        return reply;
-      },
+      config: { name: 'other', need } as object,
+      handler: (_request, reply) => respond(reply),
     });
   };
+  const addProbe = (url: string, failure: () => Promise<Problem | null>): void =>
+    serve(url, 'anybody', async (reply) => {
+      const response = await failure();
+      count('other', response?.status ?? 200);
+      if (response === null) reply.send({ status: 'ok' });
+      else sendProblem(reply, response);
+      return reply;
+    });
+
   addProbe('/healthz', async () => {
     const failure = health.alive();
     return failure === null ? null : problem('internal', failure);
@@ -46,16 +53,17 @@ export function registerOperations(
     const failure = health.alive() ?? (await health.ready());
     return failure === null ? null : problem('notReady', failure, 1000);
   });
-  app.route({
-    method: ['GET', 'HEAD'],
-    url: '/metrics',
-    ...hidden,
-    config: { name: 'other', need: 'metrics' } as object,
-    handler: async (_request, reply: FastifyReply) => {
-      reply.header('content-type', metrics.contentType);
-      const text = await metrics.scrape();
-      count('other', 200);
-      return text;
-    },
+  serve('/metrics', 'metrics', async (reply) => {
+    reply.header('content-type', metrics.contentType);
+    const text = await metrics.scrape();
+    count('other', 200);
+    return text;
+  });
+
+  let document: object | null = null;
+  serve('/v1/openapi.json', 'anybody', async () => {
+    document ??= createOpenApi(version);
+    count('other', 200);
+    return document;
   });
 }

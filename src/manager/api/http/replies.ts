@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import type { Clock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
-import { type Problem, problem } from '../../../protocol/errors.js';
+import { problem } from '../../../protocol/errors.js';
 import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.js';
 import { createHistogram } from '../../../metrics/page.js';
 import { LimitedLog } from '../../shared/log-limit.js';
@@ -95,7 +95,7 @@ export class Replies {
 
   fail(error: unknown, request: FastifyRequest, reply: FastifyReply): void {
     const name = getRouteName(request);
-    let response = this.toProblem(error);
+    let response = toProblem(error, this.#maxBodyBytes);
     if (response === null) {
       this.log.log(
         `internal:${name}`,
@@ -112,8 +112,14 @@ export class Replies {
     sendProblem(reply, response);
   }
 
-  /** Returns the problem document for an error, or null for an unexpected one. */
-  toProblem(error: unknown): Problem | null {
-    return toProblem(error, this.#maxBodyBytes);
+  /** Like `fail`, for a stream of `what`. One that has begun can only be cut off. */
+  failStream(what: string, error: unknown, reply: FastifyReply, fields = {}): void {
+    const { raw, request } = reply;
+    if (!raw.headersSent) this.fail(error, request, reply);
+    else if (!raw.destroyed) {
+      const message = `a stream of ${what} failed: ${(error as Error).message}`;
+      this.log.log(what, 'error', message, fields);
+      raw.destroy();
+    }
   }
 }

@@ -24,7 +24,6 @@ import type { RequestContext } from './context.js';
 import { registerDashboard } from './dashboard.js';
 import type { HostCheck } from './host-check.js';
 import { registerFallbacks } from './methods.js';
-import { registerOpenApi } from './openapi.js';
 import { type OperationsOptions, registerOperations } from './operations.js';
 import { type ResponseCounts, Replies } from './replies.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
@@ -44,7 +43,6 @@ export interface HttpOptions extends OperationsOptions {
   readonly limits: Pick<Limits, 'maxBodyBytes' | 'maxConnections' | 'maxWorkers'>;
   readonly logger: Logger;
   readonly clock: Clock;
-  readonly version: string;
   /** The date of the cluster, in milliseconds since 1970. */
   dateMs(): WallTime;
 }
@@ -142,8 +140,6 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   limitBodies(app, limits.maxBodyBytes);
   registerBodies(app);
   queueRequests(app, options.work);
-  // Must come before the routes are registered, because it collects them.
-  registerOpenApi(app, options, count);
   registerRoutes(app, {
     handlers,
     replies,

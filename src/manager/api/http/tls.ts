@@ -7,7 +7,7 @@ import { TOKEN_HINT, problem } from '../../../protocol/errors.js';
 import { readPem } from '../../keys/pem-files.js';
 import type { Keyring } from '../../keys/keyring.js';
 import type { PemFiles } from '../../shared/config.js';
-import { PROBLEM_TYPE } from './errors.js';
+import { formatLastResponse } from './errors.js';
 
 export interface ServerTls {
   readonly ring: Keyring;
@@ -41,13 +41,12 @@ const MAX_SILENT_CONNECTIONS = 1000;
 export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: Clock): () => void {
   const silent = new Set<Socket>();
   const accept = server.listeners('connection') as ((socket: Socket) => void)[];
-  const body = JSON.stringify(
+  const response = formatLastResponse(
     problem(
       'wrongScheme',
       `this manager uses TLS and requires a token: use ${address} and your token (${TOKEN_HINT})`,
     ),
   );
-  const response = `HTTP/1.1 400 Bad Request\r\ncontent-type: ${PROBLEM_TYPE}\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`;
   server.removeAllListeners('connection').on('connection', (socket: Socket) => {
     const end = (): void => {
       timeout.cancel();

@@ -1,31 +1,16 @@
 import type { Transport } from '../../../protocol/transport.js';
-import type { ClusterRef } from '../../../protocol/timeline.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
 import { QuorateError, fromProblem } from '../../../protocol/errors.js';
-import type { RequestInput } from '../../../protocol/http.js';
-import type { LeaderInfo, WorkerHeartbeat } from '../../../protocol/worker-messages.js';
-import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
-import type { Caller } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
 import { checkWorkerCluster } from '../handlers/check-cluster.js';
 import type { HandlersOptions } from '../handlers/options.js';
-import type { WorkQueue } from '../../shared/work-queue.js';
+import type { GatewayOptions } from './gateway.js';
 
 /** The gateway's dependencies other than the API handlers. */
-export interface GatewaySource {
-  readonly work: WorkQueue;
-  /** Throws a QuorateError if the worker belongs elsewhere. */
-  checkCluster(cluster: ClusterRef): void;
-  leader(): LeaderInfo;
-  onLeaderChange(listener: () => void): void;
-  onWaiting(nodeId: string): void;
-  onHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void;
-  relay(
-    input: RequestInput<'watchAssignments'>,
-    signal: AbortSignal,
-    caller: Caller | null,
-  ): Promise<AsyncIterable<AssignmentUpdate>>;
-}
+type GatewaySource = Omit<
+  GatewayOptions,
+  'handlers' | 'workerRequests' | 'limits' | 'clock' | 'logger'
+>;
 
 /** A follower forwards what it cannot handle: `relay` opens the stream at the leader. */
 export function createGatewaySource(

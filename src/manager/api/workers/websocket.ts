@@ -2,14 +2,14 @@ import { type IncomingMessage, type Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { WebSocketServer } from 'ws';
-import { type Problem, problem, QuorateError } from '../../../protocol/errors.js';
+import { type Problem, QuorateError, errorToProblem, problem } from '../../../protocol/errors.js';
 import { WORKER_CONNECT_PATH } from '../../../protocol/worker-messages.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
 import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from '../http/parse-budget.js';
 import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
 import { MIN_SCANNED_LENGTH } from '../http/bodies.js';
-import { PROBLEM_TYPE } from '../http/errors.js';
+import { writeProblem } from '../http/errors.js';
 import type { AccessRule, Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import type { HostCheck } from '../http/host-check.js';
@@ -132,14 +132,8 @@ export function acceptWorkerConnections(
         if (typeof reserved === 'number') return enqueue(data, () => budget.release(reserved));
         // A long message without an id is part of a log, whose request then times out.
         const id = CALL_PREFIX.exec(data.toString('latin1', 0, 32))?.[1];
-        const { code, message, retryAfterMs } = reserved;
         if (id !== undefined)
-          accepted.send(
-            JSON.stringify({
-              id: Number(id),
-              problem: problem(code, message, retryAfterMs ?? undefined),
-            }),
-          );
+          accepted.send(JSON.stringify({ id: Number(id), problem: errorToProblem(reserved) }));
       });
       accepted.on('error', () => accepted.terminate());
       accepted.on('close', () => work.add('worker', connection.closed));
@@ -188,11 +182,5 @@ function serveWithoutUpgrade(server: Server, request: IncomingMessage, socket: D
 }
 
 function reject(request: IncomingMessage, socket: Duplex, response: Problem): void {
-  const body = JSON.stringify(response);
-  responseOn(request, socket)
-    .writeHead(response.status, {
-      'content-type': PROBLEM_TYPE,
-      'content-length': Buffer.byteLength(body),
-    })
-    .end(body);
+  writeProblem(responseOn(request, socket), response);
 }

@@ -1,4 +1,3 @@
-import { ownsNode } from '../../../../cluster/commands/node-owners.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import {
   countActiveMembers,
@@ -18,17 +17,17 @@ import { readValue } from '../../../../model/payload.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { measureView } from '../../../shared/page-size.js';
-import { ownershipError, toWorkerCredential } from '../../access/node-owners.js';
 import { type Caller, requireOwnNode } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import { formatCursor, invalidCursor, parseCursor } from '../cursors.js';
 import { createListSource, readTaskPage } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
-import { DEFAULT_PAGE_SIZE, requireNode, untilConsistent } from '../reads.js';
+import { DEFAULT_PAGE_SIZE, untilConsistent } from '../reads.js';
 import { submitSpec } from '../submit.js';
 import { taskFilter } from '../task-filter.js';
 import { TaskIds } from '../task-ids.js';
 import { requireDuration } from '../task-options.js';
+import { requireOwnedNode } from '../workers.js';
 import { WorkflowGraphs } from './graphs.js';
 import { toWorkflowSpec, locateRejection } from './workflow-spec.js';
 import { findDenial } from '../../../../model/permissions.js';
@@ -189,10 +188,7 @@ export function workflowHandlers(options: HandlersOptions) {
     listResults: async ({ params, query }, { caller }) => {
       requireOwnNode(caller, params.id);
       if (replica.leadership === null) await replica.read('worker');
-      const node = requireNode(replica, params.id);
-      const credential = toWorkerCredential(caller);
-      if (credential !== null && !ownsNode(replica.state, node.id, credential))
-        throw ownershipError(replica, { code: 'nodeOwned', nodeId: node.id, reason: 'otherToken' });
+      const node = requireOwnedNode(replica, params.id, caller);
       const task = node.assigned.get(query.task as TaskId);
       if (task?.status.epoch !== query.epoch)
         throw new QuorateError(

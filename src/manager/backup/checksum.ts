@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { type Hash, createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 
 /**
@@ -11,9 +11,9 @@ const GZIP_HEADER = Buffer.from([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
 const TEXT_BYTES = 72;
 export const TRAILER_BYTES = GZIP_HEADER.length + 5 + TEXT_BYTES + 8;
 
-/** `digest` is hex. Uncompressed, so that the bytes do not depend on the zlib version. */
-function encodeTrailer(digest: string): Buffer {
-  const text = Buffer.from(`sha256 ${digest}\n`);
+/** `hash` has all bytes before it. Uncompressed, so that it does not depend on the zlib version. */
+export function encodeTrailer(hash: Hash): Buffer {
+  const text = Buffer.from(`sha256 ${hash.digest('hex')}\n`);
   // RFC 1951, section 3.2.4: a final stored block, with its length and the complement of that.
   const block = Buffer.from([1, 0, 0, 0, 0]);
   block.writeUInt16LE(text.length, 1);
@@ -24,33 +24,20 @@ function encodeTrailer(digest: string): Buffer {
   return Buffer.concat([GZIP_HEADER, block, text, end]);
 }
 
-/** Computes the trailer from the bytes before it. */
-export class ChecksumWriter {
-  readonly #hash = createHash('sha256');
-
-  add(bytes: Uint8Array): void {
-    this.#hash.update(bytes);
-  }
-
-  trailer(): Buffer {
-    return encodeTrailer(this.#hash.digest('hex'));
-  }
-}
-
 /** Checks a whole file, whose bytes are added in order. */
 export class ChecksumVerifier {
-  readonly #checksum = new ChecksumWriter();
+  readonly #hash = createHash('sha256');
   #tail: Buffer = Buffer.alloc(0);
 
   add(bytes: Uint8Array): void {
     const seen = Buffer.concat([this.#tail, bytes]);
     const before = Math.max(0, seen.length - TRAILER_BYTES);
-    this.#checksum.add(seen.subarray(0, before));
+    this.#hash.update(seen.subarray(0, before));
     this.#tail = seen.subarray(before);
   }
 
   /** Must be called once, after the last byte. */
   isValid(): boolean {
-    return this.#tail.equals(this.#checksum.trailer());
+    return this.#tail.equals(encodeTrailer(this.#hash));
   }
 }

@@ -1,10 +1,12 @@
+import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
+import { syncDirectory } from '../../../storage/directory.js';
 import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.js';
-import { TRAILER_BYTES, ChecksumVerifier, ChecksumWriter } from './checksum.js';
+import { ChecksumVerifier, TRAILER_BYTES, encodeTrailer } from './checksum.js';
 
 /**
  * A backup file is gzip, so `gzip -t` and `zcat` read it. It holds
@@ -27,12 +29,12 @@ export async function* packBackup(
   const gzip = createGzip({ level: GZIP_LEVEL, chunkSize: 64 << 10 });
   // An error of the source destroys gzip with that error, which the loop below throws.
   pipeline(Readable.from(frames(header, chunks), { highWaterMark: 1 }), gzip, () => {});
-  const checksum = new ChecksumWriter();
+  const hash = createHash('sha256');
   for await (const bytes of gzip as AsyncIterable<Buffer>) {
-    checksum.add(bytes);
+    hash.update(bytes);
     yield bytes;
   }
-  yield checksum.trailer();
+  yield encodeTrailer(hash);
 }
 
 async function* frames(
@@ -85,8 +87,7 @@ export async function saveBackup(
     await fsp.rm(part, { force: true }).catch(() => undefined);
     throw error;
   }
-  const folder = await fsp.open(dirname(path), 'r');
-  await folder.sync().finally(() => folder.close());
+  await syncDirectory(dirname(path));
   return size;
 }
 

@@ -244,7 +244,7 @@ const JOIN_TOKEN = 'join-token';
 export const writeJoinToken = (directory: string, token: string): void =>
   writeSecret(directory, JOIN_TOKEN, token);
 export const readJoinToken = (directory: string): string | undefined =>
-  (readSecret(directory, JOIN_TOKEN) as string | null | undefined) ?? undefined;
+  readSecret<string>(directory, JOIN_TOKEN) ?? undefined;
 
 /** Returns null if there is none. */
 export function readIntent(directory: string): BootstrapIntent | null {

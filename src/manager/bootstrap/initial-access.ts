@@ -52,9 +52,8 @@ export function commitInitialAccess(
   clock: Clock,
 ): InitialAccess {
   let timer: Timer | null = null;
-  let token = (readSecret(directory, FIRST_TOKEN) as Token | null | undefined) ?? null;
-  const publicKey =
-    (readSecret(directory, FIRST_RECOVERY_KEY) as string | null | undefined) ?? null;
+  let token = readSecret<Token>(directory, FIRST_TOKEN);
+  const publicKey = readSecret<string>(directory, FIRST_RECOVERY_KEY);
   const commands: Command[] = [];
   if (token !== null && ca !== undefined) commands.push({ type: 'addCa', ca, after: null });
   if (token !== null) commands.push({ type: 'putToken', token });

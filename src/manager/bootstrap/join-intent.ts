@@ -4,7 +4,7 @@ import { type Random, randomString } from '../../random.js';
 import type { BootstrapIntent } from './bootstrapper.js';
 import { NO_INPUT } from '../shared/calls.js';
 
-const REQUEST_TIMEOUT_MS = 5000;
+const CALL_OPTIONS = { timeoutMs: 5000 };
 
 /** Creates the intent to join the cluster at `address`. Rejects with a QuorateError. */
 export async function createJoinIntent(
@@ -12,9 +12,7 @@ export async function createJoinIntent(
   address: string,
   random: Random,
 ): Promise<BootstrapIntent> {
-  const result = await transport.call(address, 'getManager', NO_INPUT, {
-    timeoutMs: REQUEST_TIMEOUT_MS,
-  });
+  const result = await transport.call(address, 'getManager', NO_INPUT, CALL_OPTIONS);
   if (result.kind === 'rejected') throw fromProblem(result.problem);
   if (result.kind === 'unreachable')
     throw new QuorateError(
@@ -29,9 +27,7 @@ export async function createJoinIntent(
     );
   await checkToken(transport, address);
   // Store the addresses of all managers, because this one may be down when the new one starts.
-  const all = await transport.call(address, 'listManagers', NO_INPUT, {
-    timeoutMs: REQUEST_TIMEOUT_MS,
-  });
+  const all = await transport.call(address, 'listManagers', NO_INPUT, CALL_OPTIONS);
   const others = all.kind === 'ok' ? all.response.managers.map(({ api }) => api) : [];
   return {
     key: randomString(random, 24),
@@ -43,9 +39,7 @@ export async function createJoinIntent(
 
 /** Fails early if the token does not allow joining. Cannot check without a leader. */
 async function checkToken(transport: Transport, address: string): Promise<void> {
-  const result = await transport.call(address, 'whoAmI', NO_INPUT, {
-    timeoutMs: REQUEST_TIMEOUT_MS,
-  });
+  const result = await transport.call(address, 'whoAmI', NO_INPUT, CALL_OPTIONS);
   if (result.kind === 'rejected' && isPermanent(result.problem.code)) {
     const { code, detail } = result.problem;
     throw new QuorateError(

@@ -87,8 +87,8 @@ export async function isolateFromOrigin(
   hints: readonly string[],
   logger: Logger,
 ): Promise<{ readonly settings: ManagerSettings; readonly hints: readonly string[] }> {
-  const origin = readSecret(settings.directory, ORIGIN_FILE) as RestoreOrigin | null | undefined;
-  if (origin == null) return { settings, hints };
+  const origin = readSecret<RestoreOrigin>(settings.directory, ORIGIN_FILE);
+  if (origin === null) return { settings, hints };
   const isLive = (address: string): boolean =>
     origin.addresses.map(withoutScheme).includes(withoutScheme(address));
   const ownAddress = async (port: 'api' | 'peer', flag: string): Promise<string> => {

@@ -112,32 +112,23 @@ export function createTimelineEntries(
   commands: readonly Command[],
 ): Entry[] {
   return [
-    createEntry(
-      plus(after, 1),
-      entryTerm,
-      'configuration',
-      encodeConfiguration({ ...plainConfiguration([self]), book }),
-    ),
-    createEntry(
-      plus(after, 2),
-      entryTerm,
-      'command',
-      encodeBatch({ at: 0, commands: [{ type: 'beginTimeline', actor: CONSOLE }, ...commands] }),
-    ),
+    {
+      index: plus(after, 1),
+      term: entryTerm,
+      kind: 'configuration',
+      data: encodeConfiguration({ ...plainConfiguration([self]), book }),
+    },
+    {
+      index: plus(after, 2),
+      term: entryTerm,
+      kind: 'command',
+      data: encodeBatch({
+        at: 0,
+        commands: [{ type: 'beginTimeline', actor: CONSOLE }, ...commands],
+      }),
+    },
   ];
 }
 
 /** The audit log's actor for someone with access to a manager's files (keys/console.ts). */
 export const CONSOLE = 'console';
-
-const createEntry = (
-  index: LogIndex,
-  entryTerm: Term,
-  kind: Entry['kind'],
-  data: Uint8Array,
-): Entry => ({
-  index,
-  term: entryTerm,
-  kind,
-  data,
-});

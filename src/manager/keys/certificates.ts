@@ -205,12 +205,7 @@ function signCertificate(
 }
 
 const publicKeyInfo = (key: KeyObject): SubjectPublicKeyInfo =>
-  AsnConvert.parse(
-    createPublicKey(
-      key.type === 'public' ? key.export({ type: 'spki', format: 'pem' }) : key,
-    ).export({ type: 'spki', format: 'der' }),
-    SubjectPublicKeyInfo,
-  );
+  AsnConvert.parse(key.export({ type: 'spki', format: 'der' }), SubjectPublicKeyInfo);
 /** RFC 5280, section 4.2.1.2, method 1. */
 const keyId = ({ subjectPublicKey }: SubjectPublicKeyInfo): ArrayBuffer =>
   toArrayBuffer(createHash('sha1').update(Buffer.from(subjectPublicKey)).digest());

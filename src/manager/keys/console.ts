@@ -38,4 +38,4 @@ export function newConsoleKey(
 
 /** Returns null if no manager with authentication has run here, or its files are unreadable. */
 export const readConsoleKey = (directory: string): ConsoleKey | null =>
-  (readSecret(directory, CONSOLE) as ConsoleKey | null | undefined) ?? null;
+  readSecret<ConsoleKey>(directory, CONSOLE);

@@ -49,7 +49,7 @@ const CHECK_INTERVAL_MS = 10_000;
 export const writeKeyring = (directory: string, stored: StoredKeyring): void =>
   writeSecret(directory, FILE, stored);
 export const readKeyring = (directory: string): StoredKeyring | null =>
-  (readSecret(directory, FILE) as StoredKeyring | null | undefined) ?? null;
+  readSecret<StoredKeyring>(directory, FILE);
 
 /** This manager's certificate and the CAs that it trusts. Renews the certificate in time. */
 export class Keyring {

@@ -18,9 +18,9 @@ function keysFolder(directory: string): string {
 
 export const writeSecret = (directory: string, name: string, value: unknown): void =>
   writeChecksummed(join(keysFolder(directory), name), value, OWNER_ONLY);
-/** Returns undefined if the secret does not exist, and null if its file is damaged. */
-export const readSecret = (directory: string, name: string): unknown =>
-  readChecksummed(join(directory, KEYS, name));
+/** Returns null if the secret does not exist, or its file is damaged. */
+export const readSecret = <Value>(directory: string, name: string): Value | null =>
+  (readChecksummed(join(directory, KEYS, name)) ?? null) as Value | null;
 /** Durable when it returns, so that a used secret does not come back after a power cut. */
 export function removeSecret(directory: string, name: string): void {
   const path = join(directory, KEYS, name);

@@ -1,6 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { Retention } from '../../cluster/state/event-log.js';
 import type { Endpoint } from '../../endpoint.js';
+import { formatExactDuration } from '../../model/durations.js';
 
 export type { Endpoint };
 
@@ -66,10 +67,7 @@ export interface ManagerConfig extends ManagerSettings {
 /** The configuration is invalid. The text names the flag and a valid value. */
 export class ConfigError extends Error {
   readonly code = 'invalidConfig';
-  constructor(message: string) {
-    super(message);
-    this.name = 'ConfigError';
-  }
+  override readonly name = 'ConfigError';
 }
 
 export interface Timing {
@@ -146,11 +144,8 @@ export const toFlag = (name: string): string =>
   `--${name.replace(/Ms$/, '').replace(/[A-Z]/g, '-$&').toLowerCase()}`;
 
 /** Formats a duration exactly, as a flag takes it: `1500ms`, `6s`, `7d`. */
-export function formatDurationFlag(ms: number): string {
-  for (const [unit, unitMs] of Object.entries({ d: 86_400_000, h: 3_600_000, m: 60_000, s: 1000 }))
-    if (ms > 0 && ms % unitMs === 0) return `${ms / unitMs}${unit}`;
-  return `${ms}ms`;
-}
+export const formatDurationFlag = (ms: number): string =>
+  ms === 0 ? '0ms' : formatExactDuration(ms);
 
 /** The duties of a leader (leadership/controllers/). */
 export const CONTROLLER_NAMES = [

@@ -3,10 +3,7 @@ import { CodecError } from '../../cluster/codec/bytes.js';
 /** A newer build wrote data that this one cannot read. The data was not changed. */
 export class TooOldError extends Error {
   readonly code = 'versionTooOld';
-  constructor(message: string, options?: ErrorOptions) {
-    super(message, options);
-    this.name = 'TooOldError';
-  }
+  override readonly name = 'TooOldError';
 }
 
 /** Maps an unknown version or command to a TooOldError. Returns other errors unchanged. */

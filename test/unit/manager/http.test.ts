@@ -11,6 +11,7 @@ import {
   type ErrorCode,
   type Problem,
   QuorateError,
+  errorToProblem,
 } from '../../../src/protocol/errors.js';
 import type { Route } from '../../../src/protocol/routes/route.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
@@ -894,3 +895,8 @@ t.test(
       t.not(local.check(host, undefined), null, host);
   },
 );
+
+t.test('a problem can have the code of a newer release', async (t) => {
+  const { code, detail } = errorToProblem(new QuorateError('newer' as ErrorCode, 'why'));
+  t.strictSame({ code, detail }, { code: 'newer', detail: 'why' });
+});

@@ -10,6 +10,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
 import { QuorateClient } from '../src/client/index.js';
+import { silentLogger } from '../src/logger.js';
 import { Worker } from '../src/worker/index.js';
 import { packageRoot } from '../test/package-root.js';
 import { getAnonymousMiB } from './support/memory.js';
@@ -34,7 +35,15 @@ const client = new QuorateClient<typeof handlers>({ managers, requestTimeout: '2
 
 async function startWorker(nodeId: string): Promise<Worker> {
   const capacity = { slots: 100 };
-  const worker = new Worker({ nodeId, managers, capacity, handlers, exec: false, dataDir: null });
+  const worker = new Worker({
+    nodeId,
+    managers,
+    capacity,
+    handlers,
+    exec: false,
+    dataDir: null,
+    logger: silentLogger,
+  });
   await worker.start();
   return worker;
 }

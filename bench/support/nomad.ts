@@ -1,5 +1,6 @@
 /** A Nomad cluster on loopback, with default timing. Null where `nomad` is not installed. */
-import { writeFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { installed } from './etcd.js';
 import { end, freePorts, remove, start, temporary, waitFor } from './processes.js';
@@ -10,6 +11,13 @@ const CLOUD_FINGERPRINTS = 'env_aws,env_gce,env_azure,env_digitalocean';
 
 /** The CPU that takes one slot of a client, in MHz. */
 export const SLOT_MHZ = 100;
+
+/** As root, a client mounts two file systems for each task, which stay after its end. */
+function unmountBelow(directory: string): void {
+  const words = readFileSync('/proc/mounts', 'utf8').split(' ');
+  const mounts = words.filter((word) => word.startsWith(`${directory}/`));
+  if (mounts.length > 0) execFileSync('umount', ['--lazy', ...mounts]);
+}
 
 export interface Nomad {
   /** The HTTP API of the first server. */
@@ -26,6 +34,8 @@ export async function startNomad(
 ): Promise<Nomad | null> {
   if (!installed('nomad')) return null;
   const directory = temporary('nomad');
+  // This runs before the directories are removed, also if the bench is interrupted.
+  process.prependListener('exit', () => unmountBelow(directory));
   const free = await freePorts(3 * (servers + clients));
   const ports = Array.from({ length: servers + clients }, (_, at) => {
     const [http, rpc, serf] = free.slice(3 * at);
@@ -74,6 +84,7 @@ export async function startNomad(
     pids: agents.map(({ child }) => child.pid as number),
     async stop() {
       await Promise.all(agents.map((agent) => end(agent, 'SIGKILL')));
+      unmountBelow(directory);
       remove(directory);
     },
   };

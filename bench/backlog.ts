@@ -8,15 +8,7 @@ import { parseArgs } from 'node:util';
 import type { HttpLoad, LoadResult } from './support/http-load.js';
 import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import {
-  number,
-  printTable,
-  progress,
-  ratios,
-  series,
-  spread,
-  writeResult,
-} from './support/report.js';
+import { number, printTable, progress, ratios, series, spread } from './support/report.js';
 
 const { values } = parseArgs({
   options: {
@@ -144,7 +136,6 @@ try {
       ],
     ],
   );
-  writeResult('backlog', result);
 } finally {
   await http.end();
   await quorate.stop();

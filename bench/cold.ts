@@ -7,7 +7,7 @@ import { parseArgs } from 'node:util';
 import type { HttpLoad, LoadResult } from './support/http-load.js';
 import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
+import { printTable, progress, ratios, series, spread } from './support/report.js';
 import { atRest } from './support/stolen.js';
 
 const { values } = parseArgs({
@@ -69,4 +69,3 @@ printTable(
     spread(ratios(cold, warm)),
   ]),
 );
-writeResult('cold', { rounds, nodeFlags: values['node-flag'], windows });

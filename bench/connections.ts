@@ -8,7 +8,7 @@ import { cpuMs } from './support/cpu-time.js';
 import type { LoadCommand } from './support/connection-load.js';
 import type { ServerStats, ServerCommand, Transport } from './support/connection-server.js';
 import { Remote, waitFor } from './support/processes.js';
-import { printTable, progress, series, spread, writeResult } from './support/report.js';
+import { printTable, progress, series, spread } from './support/report.js';
 
 const { values } = parseArgs({
   options: {
@@ -110,4 +110,3 @@ printTable(
     spread(of(transport, 'backSeconds')),
   ]),
 );
-writeResult('connections', { workers, rounds, results });

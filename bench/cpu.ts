@@ -11,7 +11,7 @@ import { cpuMs } from './support/cpu-time.js';
 import type { HttpLoad, LoadResult } from './support/http-load.js';
 import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, series, spread, writeResult } from './support/report.js';
+import { number, printTable, progress, series, spread } from './support/report.js';
 import type { Fleet } from './support/worker-fleet.js';
 
 const { values } = parseArgs({
@@ -76,7 +76,6 @@ const loads: Load[] = [
 ];
 
 const rows: string[][] = [];
-const results: object[] = [];
 for (const { name, load, run } of loads) {
   if (!name.includes(values.only)) continue;
   // Use a new cluster, so that tasks and nodes of earlier scenarios do not interfere.
@@ -117,13 +116,6 @@ for (const { name, load, run } of loads) {
     spread(of('load')),
     number(of('rate').median),
   ]);
-  results.push({
-    name,
-    leader: of('leader'),
-    follower: of('follower'),
-    load: of('load'),
-    operationsPerSecond: of('rate'),
-  });
 }
 await Promise.all([http.end(), client.end(), fleet.end()]);
 await quorate.stop();
@@ -132,6 +124,5 @@ printTable(
   ['load', 'leader', 'a follower', 'the load', 'operations/s'],
   rows,
 );
-writeResult('cpu', { rounds, seconds, results });
 if (profile !== undefined)
   process.stdout.write(`profiles: ${readdirSync(profile).length} files in ${profile}\n`);

@@ -275,11 +275,4 @@ for (const name of values.only.split(',')) {
 }
 progress('');
 printTable('A large fleet at three managers', ['what', 'measured', 'goal'], rows);
-writeResult(managerCpu === null ? 'fleet' : 'fleet-limited', {
-  managerCpu,
-  idle,
-  workers,
-  slots,
-  tasks,
-  rows,
-});
+if (managerCpu === null) writeResult('fleet', { idle, workers, slots, tasks, rows });

@@ -11,7 +11,7 @@ import { limitCpu } from './support/cpu-limit.js';
 import { Fleet, WATCHED } from './support/fleet.js';
 import { waitFor } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, writeResult } from './support/report.js';
+import { number, printTable, progress } from './support/report.js';
 
 const { values } = parseArgs({
   options: {
@@ -151,4 +151,3 @@ printTable(
     ...[result.elections, result.nodesLost].map(String),
   ]),
 );
-writeResult('floods', { managerCpu: Number(values['manager-cpu']), results });

@@ -15,15 +15,7 @@ import {
   type Term,
   type WriteSeq,
 } from '../raft/index.js';
-import {
-  number,
-  printTable,
-  progress,
-  type Series,
-  series,
-  spread,
-  writeResult,
-} from './support/report.js';
+import { printTable, progress, type Series, series, spread } from './support/report.js';
 
 const runs = Number(process.argv[2] ?? 9);
 if (!Number.isInteger(runs) || runs < 1)
@@ -141,22 +133,9 @@ const rows: Row[] = [
     deliver(ticking, wire);
   }),
 ];
-const heapBefore = process.memoryUsage().heapUsed;
 
 printTable(
   `The Raft core, CPU microseconds: median (lowest .. highest) of ${runs} runs`,
   ['what', 'us'],
   rows.map(({ what, us }) => [what, spread(us)]),
 );
-writeResult('raft-step', {
-  unit: 'CPU microseconds',
-  runs,
-  commandBytes: COMMAND.length,
-  heapMiB: Number(number(heapBefore / 1024 / 1024)),
-  rows: rows.map(({ what, us }) => ({
-    what,
-    median: us.median,
-    lowest: us.lowest,
-    highest: us.highest,
-  })),
-});

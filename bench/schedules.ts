@@ -11,7 +11,7 @@ import type { ScheduleBody } from '../src/protocol/schemas/schedules.js';
 import { Worker } from '../src/worker/index.js';
 import { cpuMs } from './support/cpu-time.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, writeResult } from './support/report.js';
+import { number, printTable, progress } from './support/report.js';
 
 const { values } = parseArgs({
   options: {
@@ -122,20 +122,6 @@ try {
   const beganMs = systemClock.wallMs();
   await client.submitMany(Array.from({ length: due }, () => task));
   const submittedAtOnce = (await startsSince(beganMs)).at(-1);
-  const result = {
-    schedules,
-    restCpuMsPerSecond: withThem,
-    restCpuMsPerSecondWithout: without,
-    due,
-    started: delays.length,
-    firstMs: delays[0],
-    halfMs: delays[due >> 1],
-    lastMs: delays.at(-1),
-    ...steps,
-    leaderCpuMs,
-    workerCpuMs,
-    lastOfSubmittedMs: submittedAtOnce,
-  };
   progress('');
   printTable(
     `${number(schedules)} schedules on three managers`,
@@ -168,7 +154,6 @@ try {
       ],
     ],
   );
-  writeResult('schedules', result);
 } finally {
   await worker.close();
   await client.close();

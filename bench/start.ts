@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/package-root.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
+import { printTable, progress, ratios, series, spread } from './support/report.js';
 
 const { values } = parseArgs({ options: { rounds: { type: 'string', default: '40' } } });
 const rounds = Number(values.rounds);
@@ -77,5 +77,4 @@ printTable(
     String(most),
   ]),
 );
-writeResult('start', { rounds, nodeMs: series(bare), results });
 if (results.some(({ ratio, most }) => ratio.median > most)) process.exitCode = 1;

@@ -1,12 +1,11 @@
 /**
- * What TLS costs: this build with it and without it, in interleaved windows of the same run. Writes
- * bench/results/tls.json. `make bench NAME=tls`, or by hand: node dist/bench/tls.js [--loads
+ * What TLS costs: this build with it and without it, in interleaved windows of the same run.
+ * `make bench NAME=tls`, or by hand: node dist/bench/tls.js [--loads
  * submit,arrays] [--rounds 12] [--warm 4] [--seconds 3]
  */
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/package-root.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { type Series, writeResult } from './support/report.js';
 import { compare } from './support/sides.js';
 
 const { values } = parseArgs({
@@ -23,7 +22,6 @@ const rounds = {
   seconds: Number(values.seconds),
 };
 const root = packageRoot();
-const ratios: Record<string, Series> = {};
 for (const load of values.loads.split(',')) {
   const secure = {
     name: 'with TLS',
@@ -31,10 +29,5 @@ for (const load of values.loads.split(',')) {
     start: () => QuorateProcesses.start({ managers: 3, tls: true }),
   };
   const plain = { name: 'without', root, start: () => QuorateProcesses.start({ managers: 3 }) };
-  Object.assign(ratios, await compare([secure, plain], { load, ...rounds }));
+  await compare([secure, plain], { load, ...rounds });
 }
-writeResult('tls', {
-  what: 'operations a second with TLS and tokens, over those without, in interleaved windows',
-  ...rounds,
-  ratios,
-});

@@ -1,4 +1,4 @@
-/** The two ways to replay a trace (docs/guides/scheduling.md). */
+/** The two ways to replay a trace. */
 import { Heap } from '../../src/cluster/state/heap.js';
 import type { NodeSpec } from '../../src/model/model.js';
 import type { ReplayCluster, Request } from './cluster.js';

@@ -113,7 +113,7 @@ export interface GroupRecord {
   readonly heldUntil?: ClusterTime;
 }
 
-/** Why a task is pending. docs/guides/queues.md explains each. */
+/** Why a task is pending. docs/guides/scheduling.md explains each. */
 export const PENDING_REASONS = [
   'scheduled',
   'backoff',

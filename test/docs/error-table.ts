@@ -305,7 +305,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   invalidHandlers: [
     'cli',
     'The file of `--handlers` cannot be loaded or holds no handlers',
-    'Use an ES module whose default export is `defineHandlers({...})`: [worker.md](../guides/worker.md#typed-handlers)',
+    'Use an ES module whose default export is `defineHandlers({...})`: [handlers.md](../guides/handlers.md)',
   ],
   devFailed: [
     'cli',

@@ -17,7 +17,7 @@ const SCHEMAS = createOpenApi('').components.schemas;
 const ENTRIES = ['client', 'worker', 'agent', 'opentelemetry', 'testing'];
 const INTRODUCTION = [
   '# SDK reference',
-  'Every export of the package, from its type declarations. [worker.md](../guides/worker.md#typed-handlers), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate` exports everything of `quorate/client` and `quorate/worker`. `quorate/raft` has [its own page](../../raft/README.md).',
+  'Every export of the package, from its type declarations. [handlers.md](../guides/handlers.md), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate` exports everything of `quorate/client` and `quorate/worker`. `quorate/raft` has [its own page](../../raft/README.md).',
   "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](../openapi.json). `WithDates` allows a `Date` for each point in time. [tasks.md](../guides/tasks.md) explains the options of a task, [queues.md](../guides/queues.md) those of a queue, and [schedules.md](../guides/schedules.md) those of a schedule.",
 ];
 

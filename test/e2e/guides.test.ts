@@ -1,5 +1,5 @@
 /**
- * Each `ts` block of README.md and docs/ compiles. Those of docs/guides/from-bullmq.md that name their
+ * Each `ts` block of README.md and docs/ compiles. Those of docs/guides/handlers.md that name their
  * files are programs, which run. test/install/readme.long.ts runs the one of README.md.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -25,7 +25,7 @@ const getExamples = (document: string): [string, string][] =>
 const AROUND = `
 import type { Static as StaticOf, TSchema as AnySchema } from 'typebox';
 import type { QuorateClient as Client, Worker as AnyWorker, TypedTaskRequest as Request, StandardSchema as Standard } from 'quorate';
-import type { jobs as theirs } from './bullmq/jobs.js';
+import type { jobs as theirs } from './programs/jobs.js';
 declare global {
   const { defineHandlers, QuorateClient }: typeof import('quorate');
   const { Value }: typeof import('typebox/value');
@@ -82,7 +82,7 @@ function run(args: readonly string[]): {
 }
 
 t.test(
-  'the TypeScript in the documentation compiles; the programs of docs/guides/from-bullmq.md run',
+  'the TypeScript in the documentation compiles; the programs of docs/guides/handlers.md run',
   async (t) => {
     const cluster = await InProcessCluster.create(t);
     const { api } = cluster.portsOf(1);
@@ -93,11 +93,11 @@ t.test(
         rmSync(each, { recursive: true, force: true });
     });
     const sources: string[] = [];
-    mkdirSync(join(folder, 'bullmq'), { recursive: true });
-    const examples = [...getExamples('docs/guides/from-bullmq.md'), ...getExamples('README.md')];
+    mkdirSync(join(folder, 'programs'), { recursive: true });
+    const examples = [...getExamples('docs/guides/handlers.md'), ...getExamples('README.md')];
     t.same(examples.map(([name]) => name).sort(), ['app.ts', 'jobs.ts', 'resize.mts', 'worker.ts']);
     for (const [name, text] of examples) {
-      const source = join(folder, 'bullmq', name);
+      const source = join(folder, 'programs', name);
       writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));
       sources.push(source);
     }
@@ -124,12 +124,12 @@ t.test(
     t.equal(compiled.said, '');
 
     await cluster.start(1);
-    const worker = run([join(folder, 'bullmq', 'worker.js')]);
+    const worker = run([join(folder, 'programs', 'worker.js')]);
     t.teardown(async () => {
       worker.child.kill('SIGTERM');
       await worker.ended;
     });
-    const app = await run([join(folder, 'bullmq', 'app.js')]).ended;
+    const app = await run([join(folder, 'programs', 'app.js')]).ended;
     t.equal(
       app.said,
       'a.jpg is 640 wide\nsucceeded\n2 more\nthere is no file without a name, after 1 attempt\n',

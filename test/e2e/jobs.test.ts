@@ -18,7 +18,7 @@ import { InProcessCluster } from '../unit/manager/in-process.js';
 
 t.setTimeout(300_000);
 
-/** The adapter shown in docs/guides/worker.md. */
+/** The adapter shown in docs/guides/sdk.md. */
 const checked = <Schema extends TSchema>(schema: Schema): StandardSchema<Static<Schema>> => ({
   '~standard': {
     version: 1,

@@ -4,6 +4,7 @@
  */
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { release } from 'node:os';
 import { join } from 'node:path';
 import { containing } from '../pattern.js';
 import t from '../exact-tap.js';
@@ -140,7 +141,9 @@ t.test(
       /50 succeeded/,
     );
     await page('docs/operations/dashboard.md');
-    await page('docs/guides/worker.md');
+    t.equal(JSON.parse(await page('docs/guides/http-api.md')).result.output, 'hello\n');
+    await page('docs/guides/handlers.md');
+    t.match(await page('docs/guides/worker.md'), containing(release()));
     t.match(await page('docs/guides/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);
   },
 );

@@ -53,7 +53,9 @@ t.test('docs/reference/cli.md lists every exit code', async (t) => {
 
 t.test('docs/guides/tasks.md has every field of a task, and no other', async (t) => {
   const rows = rowsOf(
-    readFileSync(join(packageRoot(), 'docs/guides/tasks.md'), 'utf8').split('\n## ')[0] as string,
+    readFileSync(join(packageRoot(), 'docs/guides/tasks.md'), 'utf8').split(
+      '\n## All fields\n',
+    )[1] as string,
   ).map((row) => cellsOf(row).map((cell) => cell.trim()));
   t.same(
     rows.map(([, name]) => name?.replaceAll('`', '')).sort(),

@@ -49,9 +49,7 @@ export class TaskFailedError extends Error {
       causes.length === 0 ? undefined : { cause: deserializeError(causes) },
     );
     this.name = 'TaskFailedError';
-    this.code =
-      first?.code ??
-      (task.state === 'cancelled' ? 'cancelled' : (task.attempts.at(-1)?.outcome ?? 'failed'));
+    this.code = first?.code ?? getOutcomeCode(task);
     this.taskId = task.id;
     this.#task = task;
     const own = this.stack ?? '';
@@ -64,6 +62,13 @@ export class TaskFailedError extends Error {
   get task(): TaskView {
     return this.#task;
   }
+}
+
+/** A task can also fail by a deadline while it waits, after an attempt with any outcome. */
+function getOutcomeCode({ state, attempts }: TaskView): string {
+  if (state === 'cancelled') return state;
+  const outcome = attempts.at(-1)?.outcome;
+  return outcome === 'timedOut' || outcome === 'lost' ? outcome : 'failed';
 }
 
 /** Rebuilds an error with its stack and its causes. */

@@ -242,6 +242,16 @@ t.test('a cancel by filter ends what matches, and lets no task of it start', asy
   t.same(await client.cancelTasks({ state: 'succeeded' }), { cancelled: 0, rejected: [] });
 });
 
+t.test('a postponed task that misses its deadline throws the code failed', async (t) => {
+  const postpone = (): never => {
+    throw new PostponeError('1h');
+  };
+  const { cluster, client } = await start(t, { postpone });
+  const thrown = client.run('postpone', null, { deadline: START + 60_000 }).catch((error) => error);
+  await cluster.advance('2m');
+  t.match(await thrown, { name: 'TaskFailedError', code: 'failed', message: /^deadline: / });
+});
+
 t.test('the limiter of from-bullmq.md starts ten tasks in each minute', async (t) => {
   const page = readFileSync(join(packageRoot(), 'docs/guides/from-bullmq.md'), 'utf8');
   const row = /^\| `limiter: \{ max: 10, duration: 60000 \}` \|.*?rateLimit: (\{.*?\})/m.exec(page);

@@ -113,6 +113,7 @@ t.test(
       'quorate dev': `quorate dev --port ${port}`,
       ':7101': `:${port}`,
       ID: 'example',
+      'tasks?wait=10s': 'tasks?wait=1m',
       '/tmp/old': 'old',
       '/etc/quorate/secrets': 'secrets',
       // The task of docs/guides/tasks.md needs devices and secrets on the same worker.

@@ -200,3 +200,18 @@ export function pause(clock: Clock, ms: number, signal?: AbortSignal): Promise<v
     signal?.addEventListener('abort', done);
   });
 }
+
+/** Waits for `promise`, but at most `ms`. Returns false if it takes longer. */
+export async function waitAtMost(
+  clock: Clock,
+  ms: number,
+  promise: Promise<unknown>,
+): Promise<boolean> {
+  const timeout = new AbortController();
+  const inTime = await Promise.race([
+    promise.then(() => true),
+    pause(clock, ms, timeout.signal).then(() => false),
+  ]);
+  timeout.abort();
+  return inTime;
+}

@@ -6,7 +6,7 @@ import { describeHandlers, type HandlerInfo } from './executors/handler/describe
 import { isLoopback } from '../client/loopback.js';
 import type { Clock } from '../clock.js';
 import type { Logger } from '../logger.js';
-import type { Executors } from './task/attempts.js';
+import type { Executors } from './task/launch.js';
 import { findDockerSocket } from './executors/docker/client.js';
 import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.js';
 import { ALLOW_ALL } from './executors/docker/policy.js';

@@ -10,7 +10,7 @@ import {
 } from 'node:fs';
 import { homedir, hostname, tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
-import { stringify } from 'uuid';
+import { v4 } from 'uuid';
 import { type FolderLock, lockFolder } from './shared/folder-lock.js';
 import { findOwnInstance } from './own-instance.js';
 import type { Logger } from '../logger.js';
@@ -53,7 +53,7 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
   };
 }
 
-const generateKey = (random: Random): string => stringify(setUuidVersion(uuidBytes(random)));
+const generateKey = (random: Random): string => v4({ random: uuidBytes(random) });
 
 export const getDefaultNodeId = (): string =>
   (findOwnInstance()?.nodeId ?? hostname()).replace(/^[^a-z0-9]+|[^\w.-]/gi, '').slice(0, 100) ||
@@ -188,11 +188,4 @@ function read(path: string): IdentityFile | null {
   } catch {
     return null;
   }
-}
-
-/** RFC 9562, version 4. */
-function setUuidVersion(bytes: Uint8Array): Uint8Array {
-  bytes[6] = ((bytes[6] as number) & 0x0f) | 0x40;
-  bytes[8] = ((bytes[8] as number) & 0x3f) | 0x80;
-  return bytes;
 }

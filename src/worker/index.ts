@@ -16,7 +16,7 @@ export {
   type StepContext,
 } from '../protocol/handlers.js';
 export type { Random } from '../random.js';
-export type { Executors } from './task/attempts.js';
+export type { Executors } from './task/launch.js';
 export type { SucceededEvent, FailedEvent, WorkerEvents, WorkerListener } from './task/events.js';
 export type {
   ExecutionOutcome,

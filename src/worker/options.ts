@@ -6,7 +6,7 @@ import type { ExternalLogger, Logger } from '../logger.js';
 import { parseDurationMs } from '../model/durations.js';
 import type { Handlers } from '../protocol/handlers.js';
 import type { Random } from '../random.js';
-import type { Executors } from './task/attempts.js';
+import type { Executors } from './task/launch.js';
 import type { ContainerPolicy } from './executors/docker/policy.js';
 import type { Isolation } from './executors/exec/launcher.js';
 import type { WorkerIdentity } from './identity.js';

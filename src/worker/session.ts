@@ -1,14 +1,13 @@
-import { pause } from '../client/retry.js';
+import { pause, waitAtMost } from '../client/retry.js';
 import type { Clock } from '../clock.js';
-import type { Capabilities, Resources } from '../model/model.js';
+import type { Resources } from '../model/model.js';
 import type { Logger } from '../logger.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { ClusterRef } from '../protocol/timeline.js';
-import type { BodyOf } from '../protocol/http.js';
+import type { BodyOf, RequestInput } from '../protocol/http.js';
 import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
 import { jitter, type Random } from '../random.js';
 import type { Attempts } from './task/attempts.js';
-import { sendLastReport } from './task/last-report.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
 import {
   FinishedEpochs,
@@ -17,26 +16,24 @@ import {
   type StateVersion,
   type StateUpdate,
 } from './task/reconcile.js';
-import { type ReportStats, ReportSender, type ReportsEnd } from './task/report-sender.js';
+import {
+  type ReportStats,
+  ReportSender,
+  type ReportsEnd,
+  MAX_REPORT_BYTES,
+  MAX_REPORT_ITEMS,
+} from './task/report-sender.js';
 import type { Outbox } from './task/reports.js';
 import type { Volumes } from './services/volumes.js';
 
-/** Fields that change while the worker runs are getters: the session reads them at each use. */
+/** What the worker says about its node when it registers. */
+type NodeSpec = Omit<BodyOf<'registerNode'>, 'id' | 'held'>;
+
+/** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
 export interface SessionOptions {
   readonly nodeId: string;
-  readonly labels: { readonly [label: string]: string };
-  readonly capacity: Resources;
-  readonly paused: boolean;
-  readonly devices: { readonly [kind: string]: readonly string[] };
-  /** Programs are held to the memory and CPU that they asked for. */
-  readonly limits: boolean;
-  /** The names, never the values. */
-  readonly secrets: readonly string[];
-  readonly capabilities: Capabilities;
-  readonly volumes: Pick<Volumes, 'declared' | 'change'>;
-  readonly incarnation: string;
-  /** HOST:PORT of this worker's metrics, or null. */
-  readonly metrics: string | null;
+  readonly getSpec: () => NodeSpec;
+  readonly volumes: Pick<Volumes, 'change'>;
   readonly connection: ConnectionPort;
   readonly attempts: Attempts;
   readonly outbox: Outbox;
@@ -162,23 +159,34 @@ export class WorkerSession {
     this.#restarting = isRestarting;
     const last = this.updateSpec();
     if (this.stats.registrations === 0) return;
-    const timeout = new AbortController();
-    await Promise.race([last, pause(this.#clock, timeoutMs, timeout.signal)]);
-    timeout.abort();
+    await waitAtMost(this.#clock, timeoutMs, last);
   }
 
-  /** Sends the reports that wait, for a process that ends now. Blocks: see task/last-report.ts. */
+  /**
+   * For a process that ends now: registers the node again without capacity, and then sends all
+   * reports. In the other order the leader would assign the released tasks to this same node. Blocks
+   * until both calls complete, for at most `timeoutMs` each.
+   */
   reportSync(timeoutMs: number, isShutdown: boolean): void {
     this.#stopping ||= isShutdown;
-    if (this.#leaderAddress === null) return;
-    this.#outbox.requeue();
-    sendLastReport(
-      this.#connection,
-      this.#leaderAddress,
-      this.#registration(),
-      this.#outbox,
-      timeoutMs,
-    );
+    const leader = this.#leaderAddress;
+    if (leader === null) return;
+    const connection = this.#connection;
+    const outbox = this.#outbox;
+    outbox.requeue();
+    const body = { ...this.#registration(), capacity: NO_CAPACITY };
+    const announcesShutdown = body.stopping === true && body.held.length > 0;
+    if (connection.callSync === undefined || (outbox.size === 0 && !announcesShutdown)) return;
+    const registration = { params: {}, query: {}, body };
+    const [registered] = connection.callSync(leader, 'registerNode', [registration], timeoutMs);
+    const session = registered?.session ?? body.session;
+    if (session === undefined) return;
+    const reports: RequestInput<'reportNode'>[] = [];
+    while (outbox.size > 0) {
+      const items = outbox.take(MAX_REPORT_ITEMS, MAX_REPORT_BYTES);
+      reports.push({ params: { id: body.id }, query: {}, body: { session, items } });
+    }
+    if (reports.length > 0) connection.callSync(leader, 'reportNode', reports, timeoutMs);
   }
 
   announceShutdown(): void {
@@ -269,18 +277,6 @@ export class WorkerSession {
   }
 
   #registration(): BodyOf<'registerNode'> {
-    const {
-      nodeId,
-      labels,
-      capacity,
-      devices,
-      secrets,
-      limits,
-      capabilities,
-      incarnation,
-      metrics,
-    } = this.#options;
-    const { declared } = this.#options.volumes;
     // The epoch of a finished attempt must stay valid until its report is acknowledged, so it is
     // held like one that runs.
     const held = new Map(
@@ -291,18 +287,10 @@ export class WorkerSession {
     );
     return {
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
-      id: nodeId,
-      labels,
-      capabilities,
-      capacity: this.#withoutCapacity ? NO_CAPACITY : capacity,
-      devices,
-      secrets,
-      ...(declared && { volumes: declared }),
-      limits,
-      incarnation,
-      ...(metrics === null ? {} : { metrics }),
+      id: this.#options.nodeId,
+      ...this.#options.getSpec(),
+      ...(this.#withoutCapacity ? { capacity: NO_CAPACITY } : {}),
       ...(this.#leaving || this.#stopping ? { stopping: true } : {}),
-      ...(this.#options.paused ? { paused: true } : {}),
       ...(this.#restarting ? { restarting: true } : {}),
       held: [...held.values()],
       ...(this.#session === null ? {} : { session: this.#session }),
@@ -543,7 +531,8 @@ export class WorkerSession {
    * worker, and costs their tasks an attempt.
    */
   async #checkTakeover(): Promise<void> {
-    const { nodeId, incarnation } = this.#options;
+    const { nodeId } = this.#options;
+    const { incarnation } = this.#options.getSpec();
     const { signal } = this.#closing;
     while (!signal.aborted) {
       const leader = await this.#findLeader();

@@ -1,13 +1,14 @@
 import { checkOptions } from '../client/check-options.js';
 import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
 import { checkAddresses } from '../client/managers.js';
-import { pause } from '../client/retry.js';
+import { waitAtMost } from '../client/retry.js';
 import { type Clock, systemClock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
 import { toLogger, type Logger } from '../logger.js';
 import { QuorateError } from '../protocol/errors.js';
 import { type Random, systemRandom } from '../random.js';
-import { Attempts, type AttemptStats, type Executors } from './task/attempts.js';
+import { Attempts, type AttemptStats } from './task/attempts.js';
+import type { Executors } from './task/launch.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
 import type { ExecUser } from './executors/exec/exec-user.js';
 import type { Isolation } from './executors/exec/launcher.js';
@@ -228,36 +229,25 @@ export class Worker {
       get nodeId() {
         return worker.#identity.nodeId;
       },
-      labels: options.labels ?? {},
-      get capacity() {
-        return worker.#capacity;
-      },
-      get paused() {
-        return worker.#paused;
-      },
-      get devices() {
-        return worker.#devices.allocatable;
-      },
-      get secrets() {
-        return worker.#secrets?.names ?? [];
-      },
-      volumes: this.#volumes,
-      limits,
-      get capabilities() {
-        return {
+      getSpec: () => ({
+        labels: this.#options.labels ?? {},
+        capabilities: {
           programs: executors.exec !== undefined,
-          containers: worker.runsContainers,
-          ...worker.#handlerCapabilities,
-        };
-      },
-      // Each start is a new incarnation, so the cluster knows that the attempts of the previous one
-      // are gone.
-      get incarnation() {
-        return `${worker.#identity.key}.${start}`;
-      },
-      get metrics() {
-        return worker.#metrics?.advertisedAddress ?? null;
-      },
+          containers: this.runsContainers,
+          ...this.#handlerCapabilities,
+        },
+        capacity: this.#capacity,
+        devices: this.#devices.allocatable,
+        secrets: this.#secrets?.names ?? [],
+        ...(this.#volumes.declared && { volumes: this.#volumes.declared }),
+        limits,
+        // Each start is a new incarnation, so the cluster knows that the attempts of the previous
+        // one are gone.
+        incarnation: `${this.#identity.key}.${start}`,
+        ...(this.#metrics && { metrics: this.#metrics.advertisedAddress }),
+        ...(this.#paused && { paused: true }),
+      }),
+      volumes: this.#volumes,
       get connection() {
         return worker.#connection as ConnectionPort;
       },
@@ -369,18 +359,12 @@ export class Worker {
       this.#connection = this.#openConnections(managers);
     }
     this.#openLogStore();
-    if (
-      this.#options.listenMetrics !== undefined &&
-      !(await this.#listen(this.#options.listenMetrics))
-    )
-      return false;
-    if (!(await this.#findDevicesAndSecrets())) return false;
-    try {
-      await this.handlers;
-    } catch (error) {
-      this.#fatal(new Error(`the handler module ${(error as Error).message}`, { cause: error }));
-      return false;
-    }
+    if (this.#options.listenMetrics !== undefined) await this.#listen(this.#options.listenMetrics);
+    if (connection === undefined) await this.#findDevices();
+    await this.#openSecrets();
+    await this.handlers.catch((cause: Error) => {
+      throw new Error(`the handler module ${cause.message}`, { cause });
+    });
     await this.#openVolumes();
     await this.#containers?.open();
     return true;
@@ -423,59 +407,44 @@ export class Worker {
     return connection;
   }
 
-  /** Returns false if the worker cannot listen there, and has to end. */
-  async #listen(listen: Endpoint): Promise<boolean> {
-    const attempts = this.#attempts;
-    const logs = this.#logs;
-    const session = this.#session;
-    const getSlots = () => this.slots;
-    try {
-      const { serveMetrics } = await import('./metrics.js');
-      const listHandlers = () => this.#handlerCapabilities.handlers;
-      this.#metrics = await serveMetrics({
-        listen,
-        attempts,
-        logs,
-        session,
-        getSlots,
-        listHandlers,
-      });
-      return true;
-    } catch (error) {
-      this.#fatal(error as Error);
-      return false;
-    }
+  /** Rejects if the worker cannot listen there. */
+  async #listen(listen: Endpoint): Promise<void> {
+    const { serveMetrics } = await import('./metrics.js');
+    this.#metrics = await serveMetrics({
+      listen,
+      attempts: this.#attempts,
+      logs: this.#logs,
+      session: this.#session,
+      getSlots: () => this.slots,
+      listHandlers: () => this.#handlerCapabilities.handlers,
+    });
   }
 
-  /** Returns false, after a fatal error, if the secrets cannot be read. */
-  async #findDevicesAndSecrets(): Promise<boolean> {
-    const { devices, secrets, connection } = this.#options;
-    if (devices?.['gpu'] !== undefined && connection === undefined)
-      this.#devices.add('gpu', resolveGpuIds(devices['gpu'], process.env));
-    if (devices?.['gpu'] === undefined && connection === undefined) {
+  async #findDevices(): Promise<void> {
+    const configured = this.#options.devices?.['gpu'];
+    if (configured !== undefined) this.#devices.add('gpu', resolveGpuIds(configured, process.env));
+    else {
       const gpus = await findGpus(this.#clock, this.#logger);
       if (gpus.length > 0) {
         this.#devices.add('gpu', gpus);
         this.#logger.log('info', 'nvidia-smi found GPUs', { gpus });
       }
     }
-    if (connection === undefined) await this.#claims.begin();
-    if (secrets === undefined) return true;
-    try {
-      this.#secrets = await Secrets.open(secrets, {
-        clock: this.#clock,
-        logger: this.#logger,
-        onChange: () => this.#session.reregister(),
-      });
-      return true;
-    } catch (error) {
-      this.#fatal(
-        new Error(`the secrets directory ${secrets} cannot be read: ${(error as Error).message}`, {
-          cause: error,
-        }),
-      );
-      return false;
-    }
+    await this.#claims.begin();
+  }
+
+  /** Rejects if the secrets cannot be read. */
+  async #openSecrets(): Promise<void> {
+    const { secrets } = this.#options;
+    if (secrets === undefined) return;
+    this.#secrets = await Secrets.open(secrets, {
+      clock: this.#clock,
+      logger: this.#logger,
+      onChange: () => this.#session.reregister(),
+    }).catch((cause: Error) => {
+      const message = `the secrets directory ${secrets} cannot be read: ${cause.message}`;
+      throw new Error(message, { cause });
+    });
   }
 
   async #loadIdentity(): Promise<void> {
@@ -569,9 +538,7 @@ export class Worker {
       this.#session.stopAssignments(LAST_ASSIGNMENTS_MS, isRestarting),
       this.#attempts.close('shutdown', graceMs, drainMs, isRestarting, isLastNode),
     ]);
-    const timeout = new AbortController();
-    await Promise.race([this.#outbox.drained(), pause(this.#clock, LAST_ACKS_MS, timeout.signal)]);
-    timeout.abort();
+    await waitAtMost(this.#clock, LAST_ACKS_MS, this.#outbox.drained());
     const unreported = this.#outbox.unacknowledged().length;
     if (unreported > 0)
       this.#logger.log(

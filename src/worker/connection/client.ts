@@ -1,27 +1,22 @@
 import { LineQueue } from '../../client/lines.js';
 import type { Clock } from '../../clock.js';
-import type { Transport, RequestResult } from '../../protocol/transport.js';
+import type { RequestResult, StreamResult } from '../../protocol/transport.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../../protocol/http.js';
-import type { FromManager, FromWorker, WorkerRoute } from '../../protocol/worker-messages.js';
+import type { FromManager, FromWorker } from '../../protocol/worker-messages.js';
 import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { RouteName } from '../../protocol/routes.js';
 import type { HeartbeatConfig, ConnectionPort } from './port.js';
 import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
+import { unreachable } from '../../client/response.js';
 
 type ResponseMessage = Exclude<FromManager, { readonly leader: unknown }>;
 interface ResponseListener {
   onMessage(message: ResponseMessage): void;
   onError(sent: boolean, reason: string): void;
 }
-type Unreachable = {
-  readonly kind: 'unreachable';
-  readonly sent: boolean;
-  readonly reason: string;
-};
-type WatchResult = Awaited<ReturnType<Transport['watch']>>;
 
 /**
  * The main thread's side of the connections. It matches responses to calls by their ids. Timeouts
@@ -163,11 +158,7 @@ export class ConnectionClient implements ConnectionPort {
         onError: (sent, reason) => settle(unreachable(sent, reason)),
       });
       signal?.addEventListener('abort', onAbort);
-      this.#send(
-        address,
-        { id, call: route as WorkerRoute, input: input as RequestInput<WorkerRoute> },
-        options.timeoutMs,
-      );
+      this.#send(address, id, route, input, options.timeoutMs);
     });
   }
 
@@ -190,11 +181,7 @@ export class ConnectionClient implements ConnectionPort {
         if ('response' in message) responses.push(message.response as ResponseOf<Name>);
       };
       this.#pending.set(id, { onMessage, onError: done });
-      this.#send(
-        address,
-        { id, call: route as WorkerRoute, input: input as RequestInput<WorkerRoute> },
-        timeoutMs,
-      );
+      this.#send(address, id, route, input, timeoutMs);
     }
     const deadline = this.#clock.nowMs() + timeoutMs;
     for (
@@ -210,7 +197,7 @@ export class ConnectionClient implements ConnectionPort {
     address: string,
     input: RequestInput<'watchAssignments'>,
     options: { readonly silenceMs: number; readonly signal: AbortSignal },
-  ): Promise<WatchResult> {
+  ): Promise<StreamResult<AssignmentUpdate>> {
     return new Promise((resolve) => {
       const { signal } = options;
       if (this.#closed || signal.aborted) {
@@ -247,7 +234,7 @@ export class ConnectionClient implements ConnectionPort {
         onError: (sent, reason) => finish(reason, sent),
       });
       signal.addEventListener('abort', cancel);
-      this.#send(address, { id, call: 'watchAssignments', input }, options.silenceMs);
+      this.#send(address, id, 'watchAssignments', input, options.silenceMs);
     });
   }
 
@@ -255,33 +242,17 @@ export class ConnectionClient implements ConnectionPort {
     if (this.#closed) return;
     this.#closed = true;
     for (const listener of [...this.#pending.values()]) listener.onError(true, 'closed');
-    for (const done of this.#leaderWaiters.splice(0)) done(null);
+    this.#resolveLeaderWaiters(null);
     this.#post({ type: 'close' });
     this.#onClose();
   }
 
-  #send(
-    address: string,
-    message: Extract<FromWorker, { readonly id: number }>,
-    timeoutMs: number,
-  ): void {
-    this.#post({
-      type: 'send',
-      address,
-      id: message.id,
-      text: JSON.stringify(message),
-      timeoutMs,
-      stream: message.call === 'watchAssignments',
-    });
+  #send(address: string, id: number, call: RouteName, input: unknown, timeoutMs: number): void {
+    const text = JSON.stringify({ id, call, input } as FromWorker);
+    this.#post({ type: 'send', address, id, text, timeoutMs, stream: call === 'watchAssignments' });
   }
 
   #resolveLeaderWaiters(address: string | null): void {
     for (const done of this.#leaderWaiters.splice(0)) done(address);
   }
 }
-
-const unreachable = (sent: boolean, reason: string): Unreachable => ({
-  kind: 'unreachable',
-  sent,
-  reason,
-});

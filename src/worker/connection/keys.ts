@@ -3,14 +3,15 @@ import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
 import { clusterDigest } from '../../client/fetch-ca.js';
-import { createHttpTransport } from '../../client/http-call.js';
+import { createHttpTransport, type HttpTransportOptions } from '../../client/http-call.js';
 import { CLUSTER_NAME, isManager, type TlsOptions, createTrust } from '../../client/trust.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { WallTime } from '../../model/time.js';
-import type { Unreachable } from '../../protocol/transport.js';
+import type { Unreachable, RequestResult } from '../../protocol/transport.js';
 import { type ErrorCode, isPermanent, fromProblem } from '../../protocol/errors.js';
 import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
 import { parseToken } from '../../protocol/token.js';
+import type { RequestInput } from '../../protocol/http.js';
 
 /** The credentials of a worker. */
 export interface WorkerCredentials {
@@ -137,22 +138,12 @@ export class WorkerKeys {
     const current = this.#current;
     const address = this.#address;
     if (current === null) return;
-    const transport = createHttpTransport({ clock: this.#clock, trust: async () => current.tls });
-    try {
-      const result = await transport.call(
-        address,
-        'getCa',
-        { params: {}, query: {}, body: null },
-        { timeoutMs: REQUEST_TIMEOUT_MS },
-      );
-      if (
-        result.kind === 'ok' &&
-        (this.#isRenewalDue(current) || result.response.certificates.join() !== current.cas.join())
-      )
-        await this.#renew(address);
-    } finally {
-      await transport.close();
-    }
+    const result = await this.#call(address, 'getCa', null, { trust: async () => current.tls });
+    if (
+      result.kind === 'ok' &&
+      (this.#isRenewalDue(current) || result.response.certificates.join() !== current.cas.join())
+    )
+      await this.#renew(address);
   }
 
   get #hasJoinToken(): boolean {
@@ -182,39 +173,43 @@ export class WorkerKeys {
     ).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
     const key = this.#privateKey;
     const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
-    const transport = createHttpTransport({
-      clock: this.#clock,
-      ...(current === null
+    const credentials =
+      current === null
         ? { trust: createTrust(token ?? undefined), ...(token === null ? {} : { token }) }
-        : { trust: async () => current.tls }),
-    });
-    try {
-      const result = await transport.call(
-        address,
-        'issueCertificate',
-        { params: {}, query: {}, body: { kind: 'worker', name: nodeId, publicKey } },
-        { timeoutMs: REQUEST_TIMEOUT_MS },
-      );
-      if (result.kind !== 'ok') {
-        const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
-        if (rejection === undefined) throw new Error((result as Unreachable).reason);
-        if (current !== null) this.onRejected(current.tls, rejection.code);
-        // The token was rejected too. It may have expired long ago, so go back to the certificate,
-        // which other managers may still accept.
-        else if (isPermanent(rejection.code) && this.#rejection !== 'certificateRevoked')
-          this.#rejection = null;
-        throw fromProblem(rejection);
-      }
-      const { certificate, chain, cas } = result.response;
-      const issued = { nodeId, key, certificate, chain, cas };
-      this.#current = parse(issued);
-      this.#privateKey = key;
-      this.#rejection = null;
-      this.#renewedAt = this.#clock.nowMs();
-      if (file !== null) write(file, issued);
-    } finally {
-      await transport.close();
+        : { trust: async () => current.tls };
+    const body = { kind: 'worker', name: nodeId, publicKey } as const;
+    const result = await this.#call(address, 'issueCertificate', body, credentials);
+    if (result.kind !== 'ok') {
+      const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
+      if (rejection === undefined) throw new Error((result as Unreachable).reason);
+      if (current !== null) this.onRejected(current.tls, rejection.code);
+      // The token was rejected too. It may have expired long ago, so go back to the certificate,
+      // which other managers may still accept.
+      else if (isPermanent(rejection.code) && this.#rejection !== 'certificateRevoked')
+        this.#rejection = null;
+      throw fromProblem(rejection);
     }
+    const { certificate, chain, cas } = result.response;
+    const issued = { nodeId, key, certificate, chain, cas };
+    this.#current = parse(issued);
+    this.#privateKey = key;
+    this.#rejection = null;
+    this.#renewedAt = this.#clock.nowMs();
+    if (file !== null) write(file, issued);
+  }
+
+  /** Makes one call, on a connection of its own. */
+  #call<Name extends 'getCa' | 'issueCertificate'>(
+    address: string,
+    route: Name,
+    body: RequestInput<Name>['body'],
+    credentials: HttpTransportOptions,
+  ): Promise<RequestResult<Name>> {
+    const transport = createHttpTransport({ clock: this.#clock, ...credentials });
+    const input = { params: {}, query: {}, body } as RequestInput<Name>;
+    return transport
+      .call(address, route, input, { timeoutMs: REQUEST_TIMEOUT_MS })
+      .finally(() => transport.close());
   }
 }
 

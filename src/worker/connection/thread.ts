@@ -4,7 +4,7 @@ import {
   receiveMessageOnPort,
   type Worker as Thread,
 } from 'node:worker_threads';
-import { type Clock, systemClock, type Timer } from '../../clock.js';
+import { systemClock, type Timer } from '../../clock.js';
 import { startThread } from '../shared/assets.js';
 import type { WorkerCredentials } from './keys.js';
 import { ConnectionClient } from './client.js';
@@ -42,7 +42,7 @@ interface SharedThread {
   readonly clients: Map<number, ConnectionClient>;
   /** PERF: all messages of one iteration of the event loop are posted as one. */
   commands: Envelope<ConnectionCommand | OpenCommand>[];
-  readonly ticker: Timer;
+  ticker: Timer | null;
 }
 let shared: SharedThread | null = null;
 let lastWorker = 0;
@@ -132,30 +132,30 @@ function start(): SharedThread {
     execArgv: [],
     name: 'quorate-connections',
   });
-  // A block begins at any time before the next tick. The middle is the best guess.
-  const ticker = startTicker(systemClock, () =>
-    Atomics.store(counts, LAST_TICK, getSharedMs() + TICK_INTERVAL_MS / 2),
-  );
-  const state: SharedThread = { counts, thread, port, clients: new Map(), commands: [], ticker };
+  const state: SharedThread = {
+    counts,
+    thread,
+    port,
+    clients: new Map(),
+    commands: [],
+    ticker: null,
+  };
+  tick(state);
   thread.setMaxListeners(0);
   thread.on('error', () => stop(state));
   port.on('message', (events: readonly Envelope<ConnectionEvent>[]) => dispatch(state, events));
   return state;
 }
 
-function startTicker(clock: Clock, onTick: () => void): Timer {
-  onTick();
-  let timer = clock.after(TICK_INTERVAL_MS, tick);
-  function tick(): void {
-    onTick();
-    timer = clock.after(TICK_INTERVAL_MS, tick);
-  }
-  return { cancel: () => timer.cancel() };
+function tick(state: SharedThread): void {
+  // A block begins at any time before the next tick. The middle is the best guess.
+  Atomics.store(state.counts, LAST_TICK, getSharedMs() + TICK_INTERVAL_MS / 2);
+  state.ticker = systemClock.after(TICK_INTERVAL_MS, () => tick(state));
 }
 
 function stop(state: SharedThread): void {
   if (shared === state) shared = null;
-  state.ticker.cancel();
+  state.ticker?.cancel();
   state.port.close();
   void state.thread.terminate();
 }

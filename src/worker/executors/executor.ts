@@ -194,7 +194,6 @@ export const toReportedResult = (result: AttemptResult): ReportedResult =>
 export function stoppedState(reason: StopReason): ExecutionOutcome['state'] {
   switch (reason) {
     case 'cancelled':
-      return 'cancelled';
     case 'superseded':
       return 'cancelled';
     case 'timeout':
@@ -209,9 +208,8 @@ export function stoppedState(reason: StopReason): ExecutionOutcome['state'] {
 export function formatStopReason(reason: StopReason, timeoutMs: number): string {
   switch (reason) {
     case 'cancelled':
-      return 'cancelled';
     case 'superseded':
-      return 'superseded';
+      return reason;
     case 'timeout':
       return `timed out after ${timeoutMs} ms`;
     case 'deadline':
@@ -220,3 +218,18 @@ export function formatStopReason(reason: StopReason, timeoutMs: number): string 
       return 'worker shutting down';
   }
 }
+
+/** The outcome of an attempt that was told to stop. `suffix` continues the text of its error. */
+export const stoppedOutcome = (
+  reason: StopReason,
+  timeoutMs: number,
+  fields: Partial<AttemptResult> = {},
+  suffix = '',
+): ExecutionOutcome =>
+  createOutcome(stoppedState(reason), {
+    ...fields,
+    error: formatStopReason(reason, timeoutMs) + suffix,
+  });
+
+export const stoppedBeforeStart = (reason: StopReason, timeoutMs: number): ExecutionOutcome =>
+  stoppedOutcome(reason, timeoutMs, {}, ' before it was started');

@@ -1,19 +1,17 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
+import { tryReadFile } from './cgroups.js';
 
 /** Tags this worker's supervisors and cgroups: pid and start time, as pids recur. Needs /proc. */
 export const OWN_PROCESS_KEY = readProcessKey(process.pid);
 
 export function readProcessKey(pid: number | string): string {
-  try {
-    // proc_pid_stat(5): the state is field 3, the start time field 22. Field 2 is in brackets and
-    // can hold any character.
-    const stat = readFileSync(`/proc/${pid}/stat`, 'latin1');
-    const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-    // A zombie has ended, and its parent has not read its status yet.
-    return fields[0] === 'Z' || fields[0] === 'X' ? '' : `${pid}.${fields[19]}`;
-  } catch {
-    return '';
-  }
+  const stat = tryReadFile(`/proc/${pid}/stat`);
+  if (stat === null) return '';
+  // proc_pid_stat(5): the state is field 3, the start time field 22. Field 2 is in brackets and
+  // can hold any character.
+  const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+  // A zombie has ended, and its parent has not read its status yet.
+  return fields[0] === 'Z' || fields[0] === 'X' ? '' : `${pid}.${fields[19]}`;
 }
 
 export const isAlive = (processKey: string): boolean =>
@@ -31,15 +29,11 @@ export function findOrphanedVariables(): string[] {
     return [];
   }
   return pids.flatMap((pid) => {
-    try {
-      const [name, processKey = '', ...devices] = readFileSync(`/proc/${pid}/cmdline`, 'utf8')
-        .replace(/\0.*$/s, '')
-        .trim()
-        .split(' ');
-      return name === SUPERVISOR && devices.length > 0 && !isAlive(processKey) ? devices : [];
-    } catch {
-      return [];
-    }
+    const [name, processKey = '', ...devices] = (tryReadFile(`/proc/${pid}/cmdline`) ?? '')
+      .replace(/\0.*$/s, '')
+      .trim()
+      .split(' ');
+    return name === SUPERVISOR && devices.length > 0 && !isAlive(processKey) ? devices : [];
   });
 }
 
@@ -59,15 +53,9 @@ export function getInitialFileLimit(parent: number = process.ppid): number | nul
 }
 
 function readFileLimits(pid: string): { readonly soft: number; readonly hard: number } | null {
-  try {
-    const found = /^Max open files\s+(\S+)\s+(\S+)/m.exec(
-      readFileSync(`/proc/${pid}/limits`, 'utf8'),
-    );
-    return found === null ? null : { soft: parseLimit(found[1]), hard: parseLimit(found[2]) };
-  } catch {
-    // No /proc, or another user's process.
-    return null;
-  }
+  // It cannot be read without /proc, or for another user's process.
+  const found = /^Max open files\s+(\S+)\s+(\S+)/m.exec(tryReadFile(`/proc/${pid}/limits`) ?? '');
+  return found === null ? null : { soft: parseLimit(found[1]), hard: parseLimit(found[2]) };
 }
 
 const parseLimit = (text: string | undefined): number =>

@@ -5,16 +5,14 @@ import type { InstanceOptions, InstanceStatus } from '../../model/service.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import {
   type CommandRunner,
-  createOutcome,
   type ExecutionOutcome,
   type Executor,
   type ExecutorHooks,
   failure,
-  formatStopReason,
   type RunningAttempt,
   type StartedContainer,
   type StopReason,
-  stoppedState,
+  stoppedBeforeStart,
 } from '../executors/executor.js';
 import { AttemptOutput } from '../executors/output.js';
 import type {
@@ -163,10 +161,7 @@ export class InstanceAttempt implements RunningAttempt {
     const { clock } = this.#host;
     // An adopted container reaches its executor before any stop can, because only that can stop it.
     let resources = this.#keepResources() ?? (await this.#takeResources());
-    if (this.#stopReason !== null)
-      return createOutcome(stoppedState(this.#stopReason), {
-        error: `${formatStopReason(this.#stopReason, 0)} before it was started`,
-      });
+    if (this.#stopReason !== null) return stoppedBeforeStart(this.#stopReason, 0);
     for (let backoffMs = MIN_BACKOFF_MS; ; backoffMs = Math.min(2 * backoffMs, MAX_BACKOFF_MS)) {
       const startedAt = clock.nowMs();
       this.#run = this.#start(resources);

@@ -12,14 +12,11 @@ import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ExecUser } from '../executors/exec/exec-user.js';
 import {
   codedFailure,
-  createOutcome,
   type ExecutionOutcome,
   type Executor,
   type ExecutorHooks,
-  formatStopReason,
   type RunningAttempt,
-  type StopReason,
-  stoppedState,
+  stoppedBeforeStart,
 } from '../executors/executor.js';
 import { type FolderLock, lockFolder } from '../shared/folder-lock.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
@@ -149,11 +146,7 @@ export class Volumes {
         await this.#waitForOrphans(written, signal, onWaiting);
         volumes = await this.#prepare(assignment);
       }
-      const reason = signal.reason as StopReason;
-      if (signal.aborted)
-        return createOutcome(stoppedState(reason), {
-          error: `${formatStopReason(reason, assignment.timeout)} before it was started`,
-        });
+      if (signal.aborted) return stoppedBeforeStart(signal.reason, assignment.timeout);
       if (typeof volumes === 'string') return codedFailure('volumeMissing', volumes);
       run = executor.start(assignment, hooks, { ...resources, volumes });
       const outcome = await run.done;

@@ -1,7 +1,7 @@
 import type { Histogram } from 'prom-client';
 import { pickHints } from '../../model/attempts.js';
-import { pause } from '../../client/retry.js';
-import type { Clock, Timer } from '../../clock.js';
+import { waitAtMost } from '../../client/retry.js';
+import type { Clock } from '../../clock.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Logger } from '../../logger.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
@@ -10,73 +10,24 @@ import {
   type AdoptedAttempt,
   type ExecutionOutcome,
   createOutcome,
-  type Executor,
-  type ExecutorHooks,
-  failure,
-  finishedAttempt,
-  codedFailure,
-  type RunningAttempt,
   type StopReason,
   stoppedState,
-  formatStopReason,
   toReportedResult,
-  safeString,
+  stoppedBeforeStart,
+  stoppedOutcome,
 } from '../executors/executor.js';
 import { NO_DEVICES } from '../../model/model.js';
-import type { InstanceStatus } from '../../model/service.js';
 import { Lease, Leases } from './leases.js';
 import { RateGuard } from './rate-guard.js';
 import type { Devices } from '../resources/devices.js';
 import type { WorkerEmitter } from './events.js';
 import type { TaskLogs } from './logs.js';
-import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
-import { SecretMask } from '../executors/mask.js';
-import type { Secrets } from '../resources/secrets.js';
-import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
+import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
+import { InstanceAttempt } from '../services/instance.js';
 import type { Outbox } from './reports.js';
-import { fetchResults, type ResultSource } from './results.js';
 import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
-import type { Volumes } from '../services/volumes.js';
-
-/** The executor for each type of `run`. */
-export interface Executors {
-  /** Runs programs. */
-  readonly exec?: Executor;
-  /** Runs containers. */
-  readonly container?: Executor;
-  /** Runs handlers. */
-  readonly handler?: Executor;
-}
-
-interface Attempt {
-  readonly assignment: Assignment;
-  /** null while it waits for its lease, for devices, or for an older attempt of the same task. */
-  run: RunningAttempt | null;
-  resources: AttemptResources;
-  /** An earlier process of the worker has started it, and has given it its resources. */
-  readonly isAdopted: boolean;
-  /** Set for an exclusive attempt, once it no longer waits for an older one. */
-  lease: Lease | null;
-  /** It was told to stop only because its lease is running out. */
-  isLeaseLost: boolean;
-  /** Hides the secrets in its output. null if it has none. */
-  mask: SecretMask | null;
-  /** Why it was told to stop, or null. A superseded attempt is not reported. */
-  reason: StopReason | null;
-  /** When the attempt began. Before its launch: minus the time it ran under an earlier process. */
-  startedAt: number;
-  timeout: Timer | null;
-  /** A newer attempt of the same task. It starts when this one has ended. */
-  next: Attempt | null;
-  /**
-   * Set if it is superseded or the worker closes. Its code is not awaited past the stop timeout.
-   */
-  abandoned: boolean;
-  /** Set while its code runs beyond the stop timeout. Ends the wait for it. */
-  stopWaiting: (() => void) | null;
-  /** Ends its requests for the results of dependencies. */
-  readonly reading: AbortController | null;
-}
+import { type Attempt, blameLease, isAdoptable, LEASE_EXPIRED } from './attempt.js';
+import { executorFailure, launch, type LaunchOptions } from './launch.js';
 
 /** Counters since the worker's start. */
 export interface AttemptStats {
@@ -89,32 +40,18 @@ export interface AttemptStats {
   superseded: number;
 }
 
-export interface AttemptsOptions {
-  readonly executors: Executors;
-  readonly outbox: Outbox;
+export interface AttemptsOptions extends LaunchOptions {
   readonly events: WorkerEmitter;
-  readonly logs: TaskLogs;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly devices: Devices;
-  /** Returns null if this worker has no secrets. */
-  readonly secrets: () => Pick<Secrets, 'read' | 'readFile'> | null;
   /** Called when the worker offers other devices than before. */
   readonly onDevicesChanged: () => void;
-  readonly resultSource: () => ResultSource;
-  readonly instanceHost: InstanceHost;
-  readonly volumes: Pick<Volumes, 'wrap'>;
 }
-
-const MAX_HEALTH_CHARS = 500;
-const LEASE_EXPIRED = 'its lease could not be renewed: the worker did not reach a quorum in time';
 
 /** To the task's code, a drain is a shutdown. */
 const toStopReason = (cause: StopReason | 'drain'): StopReason =>
   cause === 'drain' ? 'shutdown' : cause;
-
-const isAdoptable = ({ run, reason }: Attempt): boolean =>
-  reason === null && run?.isAdoptable === true;
 
 /** Starts and stops this node's attempts, and queues their outcomes. No epoch starts twice. */
 export class Attempts {
@@ -137,7 +74,7 @@ export class Attempts {
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
   readonly leases: Leases;
-  readonly #executors: Executors;
+  readonly #options: AttemptsOptions;
   readonly #outbox: Outbox;
   readonly #logs: TaskLogs;
   readonly #clock: Clock;
@@ -148,11 +85,6 @@ export class Attempts {
   readonly #byTask = new TransientMap<string, Attempt>();
   readonly #rateGuard = new RateGuard();
   readonly #devices: Devices;
-  readonly #secrets: () => Pick<Secrets, 'read' | 'readFile'> | null;
-  readonly #onDevicesChanged: () => void;
-  readonly #resultSource: () => ResultSource;
-  readonly #instanceHost: InstanceHost;
-  readonly #volumes: AttemptsOptions['volumes'];
   /** Attempts that wait for devices, oldest first. */
   #deviceQueue: Attempt[] = [];
   readonly #idleWaiters: (() => void)[] = [];
@@ -167,18 +99,13 @@ export class Attempts {
 
   constructor(options: AttemptsOptions) {
     this.leases = new Leases(options.clock);
-    this.#executors = options.executors;
+    this.#options = options;
     this.#outbox = options.outbox;
     this.#logs = options.logs;
     this.#events = options.events;
     this.#clock = options.clock;
     this.#logger = options.logger;
     this.#devices = options.devices;
-    this.#secrets = options.secrets;
-    this.#onDevicesChanged = options.onDevicesChanged;
-    this.#resultSource = options.resultSource;
-    this.#instanceHost = options.instanceHost;
-    this.#volumes = options.volumes;
   }
 
   get size(): number {
@@ -221,10 +148,7 @@ export class Attempts {
   start(assignment: Assignment, adopted: AdoptedAttempt | null = null): void {
     if (this.#byEpoch.has(assignment.epoch)) return;
     if (this.#closed) {
-      this.#report(
-        assignment,
-        createOutcome(stoppedState('shutdown'), { error: formatStopReason('shutdown', 0) }),
-      );
+      this.#report(assignment, stoppedOutcome('shutdown', 0));
       return;
     }
     const { rateLimits } = assignment;
@@ -286,11 +210,9 @@ export class Attempts {
     if (reason !== 'superseded')
       this.#report(
         assignment,
-        createOutcome(stoppedState(reason), {
-          error: attempt.isLeaseLost
-            ? LEASE_EXPIRED
-            : `${formatStopReason(reason, assignment.timeout)} before it was started`,
-        }),
+        attempt.isLeaseLost
+          ? createOutcome(stoppedState(reason), { error: LEASE_EXPIRED })
+          : stoppedBeforeStart(reason, assignment.timeout),
       );
     if (before === attempt) this.#leaveDeviceQueue(attempt);
     this.#wakeIfIdle();
@@ -320,11 +242,7 @@ export class Attempts {
     this.#keepsAdoptable = keepsAdoptable;
     this.#drainsOnlyTasks = isLastNode;
     for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
-    if (drainMs > 0 && !this.#isIdle) {
-      const timeout = new AbortController();
-      await Promise.race([this.#idle(), pause(this.#clock, drainMs, timeout.signal)]);
-      timeout.abort();
-    }
+    if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#idle());
     this.#drainsOnlyTasks = false;
     this.#maxGraceMs = graceMs;
     this.#maxDelayMs = isLastNode ? 0 : graceMs;
@@ -359,14 +277,7 @@ export class Attempts {
           createOutcome(state, { ...output, ...(mask?.error(error) ?? error) }),
         );
       else if (reason !== null)
-        this.#report(
-          assignment,
-          createOutcome(stoppedState(reason), {
-            ...output,
-            error: formatStopReason(reason, timeout),
-          }),
-          lease !== null,
-        );
+        this.#report(assignment, stoppedOutcome(reason, timeout, output), lease !== null);
       else
         this.#report(
           assignment,
@@ -486,11 +397,11 @@ export class Attempts {
       'a part of an attempt could not be ended: its devices are not offered until that part is gone',
       names,
     );
-    this.#onDevicesChanged();
+    this.#options.onDevicesChanged();
     void leftover.then(() => {
       this.#logger.log('info', 'the devices of an attempt are free again', names);
       this.#devices.mark(devices, 'free');
-      this.#onDevicesChanged();
+      this.#options.onDevicesChanged();
       this.#serveDeviceQueue();
     });
   }
@@ -504,99 +415,21 @@ export class Attempts {
   }
 
   #launch(attempt: Attempt): void {
-    const { assignment, reading } = attempt;
-    const { taskId, epoch, run, timeout } = assignment;
+    const { taskId, epoch, timeout } = attempt.assignment;
     this.stats.started++;
     const ranMs = -attempt.startedAt;
     attempt.startedAt += this.#clock.nowMs();
     // Report `running` before the start, or it would overwrite progress that a handler reports at
     // once.
     this.#outbox.running(taskId, epoch, null);
-    const executor = this.#executors[run.type];
-    try {
-      const secretsFailure = this.#readSecrets(attempt);
-      const output = this.#logs.begin(assignment);
-      if (attempt.mask !== null) output.mask(attempt.mask);
-      const hooks: ExecutorHooks = {
-        progress: (fraction, message, data) => {
-          if (attempt.reason === null)
-            this.#outbox.running(taskId, epoch, {
-              fraction,
-              message: message === null ? null : (attempt.mask?.text(message) ?? message),
-              ...(data !== undefined && { data }),
-            });
-        },
-        output,
-        readResults:
-          reading === null
-            ? undefined
-            : (cursor, children) =>
-                fetchResults(this.#resultSource(), assignment, cursor, reading.signal, children),
-        checkpoint: (write) => this.#outbox.checkpoint(taskId, epoch, write),
-      };
-      if (executor === undefined)
-        attempt.run = finishedAttempt(
-          failure(
-            `this worker does not run ${run.type} tasks: constrain the task to nodes that do`,
-          ),
-        );
-      else
-        attempt.run =
-          secretsFailure === null
-            ? this.#execute(attempt, executor, hooks, ranMs)
-            : finishedAttempt(secretsFailure);
-    } catch (error) {
-      // Executors must not throw. If one does, only this attempt fails, not the worker.
-      attempt.run = finishedAttempt(
-        failure(`the ${run.type} executor failed: ${safeString(error)}`),
-      );
-    }
+    attempt.run = launch(attempt, ranMs, this.#options);
     // PERF: most tasks have no timeout, and need no timer.
     if (timeout > 0)
       attempt.timeout = this.#clock.after(timeout - ranMs, () => this.stop(epoch, 'timeout'));
     void attempt.run.done.then(
       (outcome) => this.#onFinished(attempt, outcome),
-      (error) =>
-        this.#onFinished(attempt, failure(`the ${run.type} executor failed: ${safeString(error)}`)),
+      (error) => this.#onFinished(attempt, executorFailure(attempt, error)),
     );
-  }
-
-  #execute(attempt: Attempt, plain: Executor, hooks: ExecutorHooks, ranMs: number): RunningAttempt {
-    const { assignment, resources, mask } = attempt;
-    const { taskId, epoch, instance: options } = assignment;
-    const executor = assignment.volumes ? this.#volumes.wrap(plain, attempt.isAdopted) : plain;
-    if (options === undefined) return executor.start(assignment, hooks, resources);
-    const report = ({ message, ...status }: InstanceStatus, onAccepted?: () => void): void => {
-      const masked = message && (mask?.text(message) ?? message).slice(0, MAX_HEALTH_CHARS);
-      if (attempt.reason !== 'superseded')
-        this.#outbox.health(taskId, epoch, { ...status, message: masked }, onAccepted);
-    };
-    const launch = { assignment, options, executor, hooks, resources, ranMs, report };
-    return new InstanceAttempt(launch, this.#instanceHost);
-  }
-
-  /** Reads the attempt's secrets. Returns a failure if one is missing, otherwise null. */
-  #readSecrets(attempt: Attempt): ExecutionOutcome | null {
-    const { secrets, config } = attempt.assignment;
-    if (secrets === undefined || secrets.length === 0) return null;
-    const source = this.#secrets();
-    if (source === null && !attempt.isAdopted)
-      return codedFailure(
-        'secretMissing',
-        `the task needs ${secrets.join(', ')}, and this worker has no secrets`,
-      );
-    try {
-      if (source !== null && !attempt.isAdopted) {
-        const files = new Map<string, string>();
-        for (const { target, secret } of config?.files ?? [])
-          if (secret !== undefined) files.set(target, source.readFile(secret));
-        attempt.resources = { ...attempt.resources, secrets: source.read(secrets), files };
-      }
-      attempt.mask = new SecretMask(attempt.resources.secrets);
-      return null;
-    } catch (error) {
-      return codedFailure('secretMissing', (error as Error).message);
-    }
   }
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
@@ -689,20 +522,4 @@ export class Attempts {
     if (this.#idleWaiters.length > 0 && this.#isIdle)
       for (const resolve of this.#idleWaiters.splice(0)) resolve();
   }
-}
-
-/**
- * Rewrites the outcome as `lease: 'expired'` if the end of its lease stopped the attempt. That
- * includes an attempt that the watchdog killed while the worker was frozen.
- */
-function blameLease(
-  { lease, isLeaseLost, reason }: Attempt,
-  outcome: ExecutionOutcome,
-): ExecutionOutcome {
-  const wasKilled = isLeaseLost
-    ? outcome.state === 'released' || lease?.isExpired
-    : reason === null && lease?.isExpired;
-  if (!wasKilled || outcome.state === 'succeeded') return outcome;
-  const result = { ...outcome.result, error: LEASE_EXPIRED, errors: [], nonRetryable: false };
-  return { state: 'released', result, bytes: outcome.bytes, lease: 'expired' };
 }

@@ -6,7 +6,6 @@ import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/w
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from './attempts.js';
 import { codedFailure, createOutcome, toReportedResult } from '../executors/executor.js';
-import { MAX_REPORT_BYTES, MAX_REPORT_ITEMS } from './last-report.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
 import type { FinishedEpochs } from './reconcile.js';
 import type { Outbox, PendingReport } from './reports.js';
@@ -33,6 +32,9 @@ export interface ReportStats {
  */
 export type ReportsEnd = 'lost' | 'unregistered' | 'superseded';
 
+/** The limits of one report. */
+export const MAX_REPORT_ITEMS = 1000;
+export const MAX_REPORT_BYTES = 4 << 20;
 /** Progress alone causes a report at most this often. */
 const PROGRESS_MS = 200;
 const RETRY_MS = 100;

@@ -1,5 +1,5 @@
 import { cpus } from 'node:os';
-import { pause } from '../../../client/retry.js';
+import { pause, waitAtMost } from '../../../client/retry.js';
 import type { Clock, Timer } from '../../../clock.js';
 import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
@@ -16,8 +16,7 @@ import {
   codedFailure,
   type RunningAttempt,
   type StopReason,
-  stoppedState,
-  formatStopReason,
+  stoppedOutcome,
 } from '../executor.js';
 import { toTraceVariables } from '../trace-variables.js';
 import { exclusiveUnsupported, LEASE_VARIABLE, type Watchdog } from '../watchdog.js';
@@ -169,11 +168,9 @@ export class ContainerAttempt implements RunningAttempt {
     this.#timer = this.#context.clock.after(graceMs, () => {
       if (this.#id !== null) this.#context.docker.kill(this.#id).catch(() => {});
       this.#timer = this.#context.clock.after(KILL_WAIT_MS, () => {
-        this.#context.logger.log(
-          'error',
-          'a container could not be killed, or its engine does not respond',
-          this.#logFields(),
-        );
+        const { taskId, epoch } = this.#assignment;
+        const message = 'a container could not be killed, or its engine does not respond';
+        this.#context.logger.log('error', message, { taskId, epoch });
         if (!this.#exited) this.#survivorId = this.#id;
         this.#output.markGap('the container did not end in time');
         this.#finish(this.#stoppedOutcome());
@@ -196,10 +193,6 @@ export class ContainerAttempt implements RunningAttempt {
         await waitForEngine();
       }
     }
-  }
-
-  #logFields(): Record<string, unknown> {
-    return { taskId: this.#assignment.taskId, epoch: this.#assignment.epoch };
   }
 
   async #requestStop(): Promise<void> {
@@ -237,21 +230,10 @@ export class ContainerAttempt implements RunningAttempt {
           continue;
         }
         if (this.#stopReason !== null) return this.#stoppedOutcome();
-        if (!(await this.#waitAtMost(ENGINE_WAIT_MS, reconnected)))
+        if (!(await waitAtMost(this.#context.clock, ENGINE_WAIT_MS, reconnected)))
           return createOutcome('released', { error: error.message });
       }
     }
-  }
-
-  /** Returns false if the promise takes longer. */
-  async #waitAtMost(ms: number, promise: Promise<unknown>): Promise<boolean> {
-    const timeout = new AbortController();
-    const inTime = await Promise.race([
-      promise.then(() => true),
-      pause(this.#context.clock, ms, timeout.signal).then(() => false),
-    ]);
-    timeout.abort();
-    return inTime;
   }
 
   /** Drives the container from its current state to its exit. Throws the engine's errors. */
@@ -332,7 +314,7 @@ export class ContainerAttempt implements RunningAttempt {
   async #drain(copied: Promise<void>): Promise<void> {
     for (let frames = -1; frames < this.#output.frames; ) {
       frames = this.#output.frames;
-      if (await this.#waitAtMost(OUTPUT_WAIT_MS, copied)) return;
+      if (await waitAtMost(this.#context.clock, OUTPUT_WAIT_MS, copied)) return;
     }
     this.#output.markGap('the container engine stopped sending it');
   }
@@ -479,20 +461,14 @@ export class ContainerAttempt implements RunningAttempt {
 
   #stoppedOutcome(): ExecutionOutcome {
     const reason = this.#stopReason ?? 'superseded';
-    return createOutcome(stoppedState(reason), {
-      ...this.#hooks.output.result(),
-      error: formatStopReason(reason, this.#assignment.timeout),
-    });
+    return stoppedOutcome(reason, this.#assignment.timeout, this.#hooks.output.result());
   }
 
   async #outcome({ ExitCode: exitCode, OOMKilled }: ContainerState): Promise<ExecutionOutcome> {
     const fields = { ...this.#hooks.output.result(), exitCode };
     const ranToEnd = exitCode !== SIGKILL_EXIT_CODE && (await this.#ignoresStop) === true;
     if (this.#stopReason !== null && !ranToEnd)
-      return createOutcome(stoppedState(this.#stopReason), {
-        ...fields,
-        error: formatStopReason(this.#stopReason, this.#assignment.timeout),
-      });
+      return stoppedOutcome(this.#stopReason, this.#assignment.timeout, fields);
     const { memoryMiB = 0 } = this.#assignment.resources ?? {};
     const events =
       this.#exitedUnobserved || (exitCode === SIGKILL_EXIT_CODE && !OOMKilled)

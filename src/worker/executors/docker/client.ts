@@ -38,8 +38,6 @@ export interface ContainerState {
     | 'stopped';
   readonly ExitCode: number;
   readonly OOMKilled: boolean;
-  /** Why the container could not be started, or ''. */
-  readonly Error: string;
   /** In the format of RFC 3339. */
   readonly FinishedAt: string;
 }

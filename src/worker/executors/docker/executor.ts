@@ -12,6 +12,7 @@ import {
   type ExecutorHooks,
   failure,
   type RunningAttempt,
+  finishedAttempt,
 } from '../executor.js';
 import { Watchdog } from '../watchdog.js';
 import { type AttemptContext, ContainerAttempt } from './attempt.js';
@@ -27,6 +28,7 @@ import { findDigest } from './image.js';
 import { fetchValueFile } from './results-archive.js';
 import { ContainerReaper } from './reaper.js';
 import type { ContainerPolicy } from './policy.js';
+import { waitAtMost } from '../../../client/retry.js';
 
 export interface ContainerExecutorOptions {
   /** The engine's unix socket. */
@@ -115,10 +117,7 @@ export class ContainerExecutor implements Executor {
   ): RunningAttempt {
     const { run, epoch, config } = assignment;
     if (run.type !== 'container')
-      return {
-        stop() {},
-        done: Promise.resolve(failure(`container executor: cannot run a task of type ${run.type}`)),
-      };
+      return finishedAttempt(failure(`container executor: cannot run a task of type ${run.type}`));
     const { socket, policy, limits, worker, clock, logger } = this.#options;
     if (!this.#outlivesWorker(assignment))
       this.#reaper ??= new ContainerReaper(socket, worker.start, logger);
@@ -169,11 +168,8 @@ export class ContainerExecutor implements Executor {
     this.#timer?.cancel();
     await this.#sweeping;
     if (!this.#engineAvailable) return this.#docker.close();
-    const timeout = new Promise<void>((resolve) => {
-      this.#timer = this.#options.clock.after(LAST_SWEEP_MS, resolve);
-    });
-    await Promise.race([this.#sweep(isDetached).then(() => this.#reaper?.close()), timeout]);
-    this.#timer?.cancel();
+    const swept = this.#sweep(isDetached).then(() => this.#reaper?.close());
+    await waitAtMost(this.#options.clock, LAST_SWEEP_MS, swept);
     this.#docker.close();
   }
 

@@ -5,7 +5,7 @@ import type { Clock, Timer } from '../../../clock.js';
 import { PROGRAM_OPTIONS, type ProgramOptions } from '../../../model/model.js';
 import { mapRunTexts } from '../../../model/parameters.js';
 import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.js';
-import type { Logger } from '../../../logger.js';
+import type { Logger, LogLevel } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import {
   type ExecutionOutcome,
@@ -18,8 +18,7 @@ import {
   type RunningAttempt,
   safeString,
   type StopReason,
-  stoppedState,
-  formatStopReason,
+  stoppedOutcome,
 } from '../executor.js';
 import { toTraceVariables } from '../trace-variables.js';
 import { exclusiveUnsupported, LEASE_VARIABLE, Watchdog } from '../watchdog.js';
@@ -119,6 +118,8 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       const { run, config } = assignment;
       if (run.type !== 'exec')
         return finishedAttempt(failure(`exec executor: cannot run a task of type ${run.type}`));
+      const cannotStart = (reason: string): RunningAttempt =>
+        finishedAttempt(failure(`cannot start ${run.argv[0]}: ${reason}`));
       const settings = { ...PROGRAM_OPTIONS, ...run };
       const { lease } = allocated;
       const watchdog = lease === undefined ? null : new Watchdog(assignment, lease, options.clock);
@@ -136,11 +137,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
           (text) => text.includes('\0'),
         )
       )
-        return finishedAttempt(
-          failure(
-            `cannot start ${run.argv[0]}: its arguments, environment and directory must not contain NUL`,
-          ),
-        );
+        return cannotStart('its arguments, environment and directory must not contain NUL');
       // A program run as another user does not start in the worker's directory, so make `cwd`
       // absolute.
       const cwd =
@@ -154,11 +151,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         const key = allocated.isCheck ? -assignment.epoch : assignment.epoch;
         group = options.limits?.create(key, resources) ?? null;
       } catch (error) {
-        return finishedAttempt(
-          failure(
-            `cannot start ${run.argv[0]}: its control group cannot be created (${(error as Error).message})`,
-          ),
-        );
+        return cannotStart(`its control group cannot be created (${(error as Error).message})`);
       }
       try {
         scratch = scratches.create((path) => {
@@ -174,10 +167,8 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       } catch (error) {
         if (resultsFile !== undefined) closeSync(resultsFile);
         group?.remove();
-        return finishedAttempt(
-          failure(
-            `cannot start ${run.argv[0]}: its scratch directory cannot be created (${(error as Error).message}); check the worker's TMPDIR`,
-          ),
+        return cannotStart(
+          `its scratch directory cannot be created (${(error as Error).message}); check the worker's TMPDIR`,
         );
       }
       const login =
@@ -207,24 +198,23 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         prepareResults(assignment, { readResults, output }, resultsFile as number).then(
           (results) => void Object.assign(program.environment, results),
         );
-      const attempt = new ExecAttempt(
+      const attempt: ExecAttempt = new ExecAttempt({
         assignment,
         program,
         settings,
-        {
-          output,
-          onStarted,
-          group,
-          watchdog,
-          prepared,
-        },
-        options,
+        output,
+        onStarted,
+        group,
+        watchdog,
+        prepared,
+        clock: options.clock,
+        logger: options.logger,
         launchers,
-        () => {
+        onFinished: () => {
           running.delete(attempt);
           void scratches.remove(scratch);
         },
-      );
+      });
       running.add(attempt);
       return attempt;
     },
@@ -263,19 +253,26 @@ function ownLoginVariables(): Record<string, string> {
   }
 }
 
+/** What an attempt gets from its executor. */
+interface AttemptContext {
+  readonly assignment: Assignment;
+  readonly program: Program;
+  readonly settings: ProgramOptions;
+  readonly output: AttemptOutput;
+  readonly onStarted: ExecutorHooks['onStarted'];
+  readonly group: AttemptCgroup | null;
+  readonly watchdog: Watchdog | null;
+  /** The program starts after this. */
+  readonly prepared: Promise<void> | undefined;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly launchers: LauncherPool;
+  readonly onFinished: () => void;
+}
+
 class ExecAttempt implements RunningAttempt, ProgramEvents {
   readonly done: Promise<ExecutionOutcome>;
-  readonly #assignment: Assignment;
-  readonly #program: Program;
-  readonly #settings: ProgramOptions;
-  readonly #clock: Clock;
-  readonly #logger: Logger;
-  readonly #launchers: LauncherPool;
-  readonly #onStarted: ExecutorHooks['onStarted'];
-  readonly #onFinished: () => void;
-  readonly #group: AttemptCgroup | null;
-  readonly #output: AttemptOutput;
-  readonly #watchdog: Watchdog | null;
+  readonly #context: AttemptContext;
   #resolve!: (outcome: ExecutionOutcome) => void;
   /** null before the start and after the end. */
   #launcher: ProcessLauncher | null = null;
@@ -295,39 +292,9 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
 
-  constructor(
-    assignment: Assignment,
-    program: Program,
-    settings: ProgramOptions,
-    {
-      output,
-      onStarted,
-      group,
-      watchdog,
-      prepared,
-    }: {
-      readonly output: AttemptOutput;
-      readonly onStarted: ExecutorHooks['onStarted'];
-      readonly group: AttemptCgroup | null;
-      readonly watchdog: Watchdog | null;
-      /** The program starts after this. */
-      readonly prepared: Promise<void> | undefined;
-    },
-    options: ExecOptions,
-    launchers: LauncherPool,
-    onFinished: () => void,
-  ) {
-    this.#assignment = assignment;
-    this.#program = program;
-    this.#settings = settings;
-    this.#output = output;
-    this.#clock = options.clock;
-    this.#logger = options.logger;
-    this.#launchers = launchers;
-    this.#onStarted = onStarted;
-    this.#onFinished = onFinished;
-    this.#group = group;
-    this.#watchdog = watchdog;
+  constructor(context: AttemptContext) {
+    this.#context = context;
+    const { program, prepared, launchers, watchdog } = context;
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
@@ -351,11 +318,11 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   }
 
   output(stream: 'stdout' | 'stderr', chunk: Uint8Array): void {
-    this.#output.write(stream, chunk);
+    this.#context.output.write(stream, chunk);
   }
 
   onStartError(startFailure: StartFailure): void {
-    this.#startError = explainStartError(this.#program, startFailure);
+    this.#startError = explainStartError(this.#context.program, startFailure);
   }
 
   onInterrupted(): void {
@@ -365,13 +332,11 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   onExit(exit: ProgramExit): void {
     this.#exit = exit;
     if (this.#stopReason !== null) return;
-    this.#timer = this.#clock.after(this.#settings.childTimeout, () => {
-      this.#logger.log(
-        'info',
-        'a program has ended, but processes that it started still run: they are stopped now',
-        this.#logFields(),
-      );
-      this.#stopWithin(this.#assignment.stopTimeout);
+    this.#timer = this.#context.clock.after(this.#context.settings.childTimeout, () => {
+      const message =
+        'a program has ended, but processes that it started still run: they are stopped now';
+      this.#log('info', message);
+      this.#stopWithin(this.#context.assignment.stopTimeout);
     });
   }
 
@@ -385,24 +350,25 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   onEmpty(): void {
     this.#onGone?.();
     const launcher = this.#launcher;
-    this.#watchdog?.close();
+    this.#context.watchdog?.close();
     if (launcher !== null) this.#release(launcher);
     this.#finish();
   }
 
   onLost(reason: string): void {
     // Without a namespace, the program can have outlived its supervisor.
-    if (this.#watchdog === null) this.#endWithoutLauncher(reason);
-    else void this.#watchdog.kill().then(() => this.#endWithoutLauncher(reason));
+    const { watchdog } = this.#context;
+    if (watchdog === null) this.#endWithoutLauncher(reason);
+    else void watchdog.kill().then(() => this.#endWithoutLauncher(reason));
   }
 
   #endWithoutLauncher(reason: string): void {
     this.#onGone?.();
     if (!this.#killed)
-      this.#logger.log(
+      this.#log(
         'warn',
         'the supervisor of a program was killed from outside, and the program with it',
-        { ...this.#logFields(), reason },
+        { reason },
       );
     this.#finish();
   }
@@ -418,7 +384,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
 
   /** Returns the launcher to the pool, or closes it if a watchdog may be about to kill it. */
   #release(launcher: ProcessLauncher): void {
-    if (this.#watchdog === null) this.#launchers.release(launcher);
+    if (this.#context.watchdog === null) this.#context.launchers.release(launcher);
     else launcher.close();
   }
 
@@ -428,43 +394,40 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       return;
     }
     this.#launcher = launcher;
-    launcher.run(this.#program, this);
-    this.#onStarted?.();
+    launcher.run(this.#context.program, this);
+    this.#context.onStarted?.();
   }
 
   /** Signals each process once, and kills after `graceMs`. Later calls can only shorten that. */
   #stopWithin(graceMs: number): void {
     if (!this.#signalled) {
       this.#signalled = true;
-      this.#launcher?.stop(signalNumber(this.#settings.stopSignal) ?? 15);
+      this.#launcher?.stop(signalNumber(this.#context.settings.stopSignal) ?? 15);
     }
-    const killAt = this.#clock.nowMs() + graceMs;
+    const killAt = this.#context.clock.nowMs() + graceMs;
     if (this.#killed || killAt >= this.#killAt) return;
     this.#killAt = killAt;
     this.#timer?.cancel();
-    this.#timer = this.#clock.after(graceMs / 2, () => {
+    this.#timer = this.#context.clock.after(graceMs / 2, () => {
       this.#launcher?.signalRemaining();
-      this.#timer = this.#clock.after(graceMs / 2, () => this.#killAll());
+      this.#timer = this.#context.clock.after(graceMs / 2, () => this.#killAll());
     });
   }
 
   #killAll(): void {
     this.#killed = true;
     this.#launcher?.kill();
-    this.#timer = this.#clock.after(KILL_WAIT_MS, () => {
-      this.#logger.log(
-        'error',
-        'a process survived SIGKILL: its attempt counts as ended',
-        this.#logFields(),
-      );
+    this.#timer = this.#context.clock.after(KILL_WAIT_MS, () => {
+      this.#log('error', 'a process survived SIGKILL: its attempt counts as ended');
       this.#survived = true;
       this.#launcher?.close();
       this.#finish();
     });
   }
 
-  #logFields(): Record<string, unknown> {
-    return { taskId: this.#assignment.taskId, epoch: this.#assignment.epoch };
+  #log(level: LogLevel, message: string, fields: object = {}): void {
+    const { taskId, epoch } = this.#context.assignment;
+    this.#context.logger.log(level, message, { taskId, epoch, ...fields });
   }
 
   #finish(): void {
@@ -473,6 +436,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   }
 
   #outcome(): ExecutionOutcome {
+    const { assignment, program, group, output } = this.#context;
     // Without an exit status the program was killed, or was stopped before it began.
     const { code, signal } = this.#exit ?? {
       code: null,
@@ -483,26 +447,23 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       // Real-time signals have no names, so they are reported as shells do.
       exitCode: signal !== null && name === null ? 128 + signal : code,
       signal: name,
-      ...this.#output.result(),
+      ...output.result(),
     };
     const ranToEnd =
       this.#stopReason === 'shutdown' && code !== null && !this.#interrupted && !this.#killed;
     if (this.#stopReason !== null && !ranToEnd)
-      return createOutcome(stoppedState(this.#stopReason), {
-        ...fields,
-        error: formatStopReason(this.#stopReason, this.#assignment.timeout),
-      });
+      return stoppedOutcome(this.#stopReason, assignment.timeout, fields);
     if (this.#startError !== null)
       return { ...createOutcome('failed', this.#startError), rejected: true };
     const cause =
       signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
     // Checked before the exit code, because a pipeline exits with 0 if only its first part was
     // killed.
-    const exhausted = this.#group?.outOfMemory(signal === 9 || code === 137) ?? null;
+    const exhausted = group?.outOfMemory(signal === 9 || code === 137) ?? null;
     if (exhausted === 'task')
       return codedFailure(
         'outOfMemory',
-        `it took more than the ${this.#assignment.resources?.memoryMiB} MiB of memory that it asked for (${cause})`,
+        `it took more than the ${assignment.resources?.memoryMiB} MiB of memory that it asked for (${cause})`,
         fields,
       );
     if (exhausted === 'node')
@@ -512,8 +473,8 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
         fields,
       );
     if (code !== 0) return createOutcome('failed', { ...fields, error: cause });
-    if (this.#assignment.instance !== undefined) return createOutcome('succeeded', fields);
-    return succeedWith(readValueFile(this.#program.scratch, this.#program.user?.uid), fields);
+    if (assignment.instance !== undefined) return createOutcome('succeeded', fields);
+    return succeedWith(readValueFile(program.scratch, program.user?.uid), fields);
   }
 
   #end(outcome: ExecutionOutcome): void {
@@ -521,8 +482,8 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#finished = true;
     this.#launcher = null;
     this.#timer?.cancel();
-    this.#group?.remove();
-    this.#onFinished();
+    this.#context.group?.remove();
+    this.#context.onFinished();
     this.#resolve(outcome);
   }
 }

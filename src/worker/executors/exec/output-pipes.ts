@@ -88,14 +88,6 @@ export class OutputPipes {
     }
   }
 
-  /** Sets whether the pipes keep this process alive. */
-  setRef(referenced: boolean): void {
-    for (const { socket } of this.#streams) {
-      if (referenced) socket.ref();
-      else socket.unref();
-    }
-  }
-
   close(): void {
     for (const { socket } of this.#streams) socket.destroy();
   }

@@ -22,10 +22,10 @@ import {
   MAX_VALUE_BYTES,
   type RunningAttempt,
   type StopReason,
-  stoppedState,
   formatStopReason,
   safeString,
   withOutput,
+  stoppedOutcome,
 } from '../executor.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import { SecretMask } from '../mask.js';
@@ -412,10 +412,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #stoppedOutcome(): ExecutionOutcome {
-    const reason = this.#stopReason as StopReason;
-    return createOutcome(stoppedState(reason), {
-      error: formatStopReason(reason, this.#assignment.timeout),
-    });
+    return stoppedOutcome(this.#stopReason as StopReason, this.#assignment.timeout);
   }
 
   #stoppedError(reason: StopReason): StoppedError {

@@ -12,10 +12,9 @@ import {
   type ExecutorHooks,
   type RunningAttempt,
   type StopReason,
-  stoppedState,
-  formatStopReason,
   safeString,
   withOutput,
+  stoppedOutcome,
 } from '../executor.js';
 import type { OutputStream } from '../exec/launcher.js';
 import type { ErrorReport } from '../../../model/error-text.js';
@@ -254,16 +253,17 @@ class ThreadAttempt implements RunningAttempt {
   stop(reason: StopReason, graceMs: number): void {
     if (this.#finished) return;
     const { thread } = this;
+    const { taskId, epoch, timeout } = this.assignment;
     if (thread === null) {
       this.#dequeue();
       // The attempt has not run, so the task must not lose an attempt.
       if (reason === 'timeout')
         this.end(
           createOutcome('released', {
-            error: `no thread was free within its timeout of ${this.assignment.timeout} ms`,
+            error: `no thread was free within its timeout of ${timeout} ms`,
           }),
         );
-      else this.end(stoppedOutcome(reason, this.assignment, ' before a thread was free'));
+      else this.end(stoppedOutcome(reason, timeout, {}, ' before a thread was free'));
       return;
     }
     if (this.#stopReason === null) {
@@ -272,7 +272,6 @@ class ThreadAttempt implements RunningAttempt {
     }
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
-      const { taskId, epoch } = this.assignment;
       this.#logger.log(
         'warn',
         'a handler did not stop within its stop timeout: terminating its thread',
@@ -289,8 +288,9 @@ class ThreadAttempt implements RunningAttempt {
 
   /** Ends the attempt. It fails if its own code ended the thread, and is released otherwise. */
   onThreadExit(cause: ErrorReport, causedExit: boolean): void {
+    const { timeout } = this.assignment;
     if (this.#stopReason !== null)
-      this.end(stoppedOutcome(this.#stopReason, this.assignment, ', and its thread was ended'));
+      this.end(stoppedOutcome(this.#stopReason, timeout, {}, ', and its thread was ended'));
     else
       this.end(
         causedExit
@@ -307,10 +307,3 @@ class ThreadAttempt implements RunningAttempt {
     this.#resolve(withOutput(outcome, this.hooks.output));
   }
 }
-
-const stoppedOutcome = (
-  reason: StopReason,
-  { timeout }: Assignment,
-  suffix: string,
-): ExecutionOutcome =>
-  createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeout) + suffix });

@@ -1,0 +1,134 @@
+/** Hands an attempt to its executor, with its secrets, its volumes and the hooks for its reports. */
+import {
+  type ExecutionOutcome,
+  type Executor,
+  type ExecutorHooks,
+  failure,
+  finishedAttempt,
+  codedFailure,
+  type RunningAttempt,
+  safeString,
+} from '../executors/executor.js';
+import type { InstanceStatus } from '../../model/service.js';
+import type { TaskLogs } from './logs.js';
+import { SecretMask } from '../executors/mask.js';
+import type { Secrets } from '../resources/secrets.js';
+import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
+import type { Outbox } from './reports.js';
+import { fetchResults, type ResultSource } from './results.js';
+import type { Volumes } from '../services/volumes.js';
+
+import type { Attempt } from './attempt.js';
+
+/** The executor for each type of `run`. */
+export interface Executors {
+  /** Runs programs. */
+  readonly exec?: Executor;
+  /** Runs containers. */
+  readonly container?: Executor;
+  /** Runs handlers. */
+  readonly handler?: Executor;
+}
+
+export interface LaunchOptions {
+  readonly executors: Executors;
+  readonly outbox: Outbox;
+  readonly logs: TaskLogs;
+  /** Returns null if this worker has no secrets. */
+  readonly secrets: () => Pick<Secrets, 'read' | 'readFile'> | null;
+  readonly resultSource: () => ResultSource;
+  readonly instanceHost: InstanceHost;
+  readonly volumes: Pick<Volumes, 'wrap'>;
+}
+
+const MAX_HEALTH_CHARS = 500;
+
+export const executorFailure = ({ assignment }: Attempt, error: unknown): ExecutionOutcome =>
+  failure(`the ${assignment.run.type} executor failed: ${safeString(error)}`);
+
+/** Never throws. `ranMs` is how long the attempt has run under an earlier process. */
+export function launch(attempt: Attempt, ranMs: number, options: LaunchOptions): RunningAttempt {
+  const { type } = attempt.assignment.run;
+  const executor = options.executors[type];
+  try {
+    const secretsFailure = readSecrets(attempt, options);
+    const hooks = createHooks(attempt, options);
+    if (executor === undefined)
+      return finishedAttempt(
+        failure(`this worker does not run ${type} tasks: constrain the task to nodes that do`),
+      );
+    if (secretsFailure !== null) return finishedAttempt(secretsFailure);
+    return execute(attempt, executor, hooks, ranMs, options);
+  } catch (error) {
+    // Executors must not throw. If one does, only this attempt fails, not the worker.
+    return finishedAttempt(executorFailure(attempt, error));
+  }
+}
+
+function createHooks(
+  attempt: Attempt,
+  { outbox, logs, resultSource }: LaunchOptions,
+): ExecutorHooks {
+  const { assignment, reading, mask } = attempt;
+  const { taskId, epoch } = assignment;
+  const output = logs.begin(assignment);
+  if (mask !== null) output.mask(mask);
+  return {
+    progress: (fraction, message, data) => {
+      if (attempt.reason === null)
+        outbox.running(taskId, epoch, {
+          fraction,
+          message: message === null ? null : (mask?.text(message) ?? message),
+          ...(data !== undefined && { data }),
+        });
+    },
+    output,
+    readResults:
+      reading === null
+        ? undefined
+        : (cursor, children) =>
+            fetchResults(resultSource(), assignment, cursor, reading.signal, children),
+    checkpoint: (write) => outbox.checkpoint(taskId, epoch, write),
+  };
+}
+
+function execute(
+  attempt: Attempt,
+  plain: Executor,
+  hooks: ExecutorHooks,
+  ranMs: number,
+  { outbox, volumes, instanceHost }: LaunchOptions,
+): RunningAttempt {
+  const { assignment, resources, mask } = attempt;
+  const { taskId, epoch, instance: options } = assignment;
+  const executor = assignment.volumes ? volumes.wrap(plain, attempt.isAdopted) : plain;
+  if (options === undefined) return executor.start(assignment, hooks, resources);
+  const report = ({ message, ...status }: InstanceStatus, onAccepted?: () => void): void => {
+    const masked = message && (mask?.text(message) ?? message).slice(0, MAX_HEALTH_CHARS);
+    if (attempt.reason !== 'superseded')
+      outbox.health(taskId, epoch, { ...status, message: masked }, onAccepted);
+  };
+  const instance = { assignment, options, executor, hooks, resources, ranMs, report };
+  return new InstanceAttempt(instance, instanceHost);
+}
+
+/** Reads the attempt's secrets. Returns a failure if one is missing, otherwise null. */
+function readSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome | null {
+  const { secrets, config } = attempt.assignment;
+  if (secrets === undefined || secrets.length === 0) return null;
+  try {
+    if (!attempt.isAdopted) {
+      const source = options.secrets();
+      if (source === null)
+        throw new Error(`the task needs ${secrets.join(', ')}, and this worker has no secrets`);
+      const files = new Map<string, string>();
+      for (const { target, secret } of config?.files ?? [])
+        if (secret !== undefined) files.set(target, source.readFile(secret));
+      attempt.resources = { ...attempt.resources, secrets: source.read(secrets), files };
+    }
+    attempt.mask = new SecretMask(attempt.resources.secrets);
+    return null;
+  } catch (error) {
+    return codedFailure('secretMissing', (error as Error).message);
+  }
+}

@@ -7,6 +7,12 @@ import { formatErrorChain, formatStack } from '../model/error-text.js';
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>
   Object.hasOwn(API_ERRORS, code) ? (code as ErrorCode) : 'internal';
 
+/** The result of a task for which no manager has returned one, because it was rejected before. */
+export const toRejectedResult = (
+  id: string,
+  error: NonNullable<SubmitResult['error']>,
+): SubmitResult => ({ id, state: null, existing: false, revision: 0, error });
+
 /** Some tasks of a submitMany() were rejected, the others accepted. `code` is the first error's. */
 export class TasksRejectedError extends QuorateError {
   /** One result for each task, in the same order. `error` is null for an accepted task. */

@@ -64,14 +64,13 @@ export async function* readLog(
     };
     const page = await fetchPage(query, signal);
     const { attempt, epoch, nodeId, missing, next } = page;
+    const source = { attempt, epoch, nodeId };
     let { from } = page;
     if (missing !== null && missing !== reported)
       yield {
         stream: 'stdout',
         bytes: Buffer.alloc(0),
-        attempt,
-        epoch,
-        nodeId,
+        ...source,
         skipped: 0,
         missing,
         next: position ?? { epoch, from: 0 },
@@ -88,9 +87,7 @@ export async function* readLog(
       yield {
         stream,
         bytes,
-        attempt,
-        epoch,
-        nodeId,
+        ...source,
         skipped,
         missing: null,
         next: { epoch, from },

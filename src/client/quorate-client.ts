@@ -28,7 +28,7 @@ import type {
 import { createHttpTransport } from './http-call.js';
 import { checkJsonInput } from './check-input.js';
 import { checkOptions, type OptionNames } from './check-options.js';
-import { TaskFailedError, TasksRejectedError } from './errors.js';
+import { TaskFailedError, TasksRejectedError, toRejectedResult } from './errors.js';
 import type { WaitOptions } from './wait.js';
 import { isSharedTask } from './join.js';
 import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
@@ -396,13 +396,7 @@ function hasJsonInput(task: TaskWithId): boolean {
 function toRejected(task: TaskWithId, error: unknown): SubmitResult {
   if (!(error instanceof QuorateError || error instanceof InvalidInputError)) throw error;
   const code = error instanceof QuorateError ? error.code : 'invalidRequest';
-  return {
-    id: task?.id ?? '',
-    state: null,
-    existing: false,
-    revision: 0,
-    error: { code, detail: error.message },
-  };
+  return toRejectedResult(task?.id ?? '', { code, detail: error.message });
 }
 
 const toHandlerRun = (name: string, input: unknown): AnyRun => ({

@@ -6,6 +6,7 @@ import {
   problem,
   QuorateError,
   errorToProblem,
+  type ErrorCode,
 } from '../protocol/errors.js';
 import type { ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
@@ -15,6 +16,9 @@ export const unreachable = (sent: boolean, reason: string): Unreachable => ({
   sent,
   reason,
 });
+
+export const rejected = (code: ErrorCode, detail: string) =>
+  ({ kind: 'rejected', problem: problem(code, detail) }) as const;
 
 /** The result of a call whose connection to `address` could not be made, or broke. */
 export function toUnreachable(sent: boolean, error: unknown, address: string): Unreachable {
@@ -77,13 +81,8 @@ export function parseResponse<Name extends RouteName>(
     try {
       return { kind: 'ok', response: JSON.parse(text) as ResponseOf<Name> };
     } catch (error) {
-      return {
-        kind: 'rejected',
-        problem: problem(
-          'internal',
-          `${label}: the response is not JSON (${errorMessage(error)}): ${excerpt(text)}`,
-        ),
-      };
+      const detail = `${label}: the response is not JSON (${errorMessage(error)}): ${excerpt(text)}`;
+      return rejected('internal', detail);
     }
   }
   const rejection = parseProblem(label, status, text);

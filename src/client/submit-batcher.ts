@@ -4,6 +4,7 @@ import { encodeValue } from '../payload.js';
 import { QuorateError, fromProblem, formatFieldProblem } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import { type RetryContext, execute } from './retry.js';
+import { toRejectedResult } from './errors.js';
 
 /** A task whose caller waits for the outcome. */
 export interface Submission {
@@ -172,7 +173,7 @@ export class SubmitBatcher {
         const error = field
           ? { code, detail: formatFieldProblem(field, 'task'), ...field }
           : { code, detail };
-        only.settle({ id: only.task.id ?? '', state: null, existing: false, revision: 0, error });
+        only.settle(toRejectedResult(only.task.id ?? '', error));
         return;
       }
       throw fromProblem(result.problem);

@@ -7,7 +7,6 @@ import type {
   StreamResult,
   WatchOptions,
 } from '../protocol/transport.js';
-import { problem } from '../protocol/errors.js';
 import type { EventLine } from '../protocol/events.js';
 import type { RequestInput } from '../protocol/http.js';
 import { LineSplitter } from '../protocol/ndjson.js';
@@ -16,7 +15,7 @@ import type { Route } from '../protocol/routes/route.js';
 import { bearer } from '../protocol/token.js';
 import type { AssignmentUpdate } from '../protocol/schemas/workers.js';
 import { parseDurationOption } from './duration.js';
-import { toUnreachable, parseResponse, unreachable } from './response.js';
+import { toUnreachable, parseResponse, unreachable, rejected } from './response.js';
 import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
 import { type EncodedRequest, encodeRequest } from './request.js';
@@ -206,13 +205,8 @@ export class HttpTransport implements Transport {
           chunks.push(chunk);
           bytes += chunk.length;
           if (bytes <= maxResponseBytes) return;
-          resolve({
-            kind: 'rejected',
-            problem: problem(
-              'internal',
-              `${label}: the response is larger than ${maxResponseBytes} bytes`,
-            ),
-          });
+          const detail = `${label}: the response is larger than ${maxResponseBytes} bytes`;
+          resolve(rejected('internal', detail));
           response.destroy();
         });
         response.on('end', () => {

@@ -24,9 +24,9 @@ export interface ClientOptions {
   readonly random?: Random;
 }
 
-/** The input of a call. The parts that have no required field may be omitted. */
 const ROUTES_WITH_TASKS: readonly RouteName[] = ['submitWorkflow', 'upsertSchedule', 'apply'];
 
+/** The input of a call. The parts that have no required field may be omitted. */
 type CallInput<Name extends RouteName, Input = RequestInput<Name>> = Partial<RequestInput<Name>> & {
   [Part in keyof Input as Input[Part] extends null
     ? never

@@ -12,7 +12,7 @@ import type {
   TaskView,
 } from '../../protocol/schemas/tasks.js';
 import { checkOptions } from '../check-options.js';
-import { TasksRejectedError, toErrorCode } from '../errors.js';
+import { TasksRejectedError, toErrorCode, toRejectedResult } from '../errors.js';
 import type { AnyRun, ByHandler, TaskWithId, WithDates } from '../handler-types.js';
 import { getSuccessor } from '../join.js';
 import { type LogChunk, type LogOptions, readLog } from '../logs.js';
@@ -219,12 +219,9 @@ export abstract class TaskClient<
     filter: TaskFilter<Name> = {},
     onProgress: (scannedAt: number) => void = () => {},
   ): AsyncIterable<TaskView> {
-    let page = await this.scanTasks(filter);
-    for (;;) {
+    for await (const page of this.pages('listTasks', { query: toQuery(filter) })) {
       if (page.lastScannedAt !== null) onProgress(page.lastScannedAt);
       yield* page.tasks;
-      if (page.cursor === null) return;
-      page = await this.scanTasks({ ...filter, cursor: page.cursor });
     }
   }
 
@@ -485,16 +482,8 @@ export abstract class TaskClient<
     awaitsResult = false,
   ): void {
     if (typeof task !== 'object' || task === null || Array.isArray(task)) {
-      settle({
-        id: '',
-        state: null,
-        existing: false,
-        revision: 0,
-        error: {
-          code: 'invalidRequest',
-          detail: `task: expected an object, got ${describeType(task)}`,
-        },
-      });
+      const detail = `task: expected an object, got ${describeType(task)}`;
+      settle(toRejectedResult('', { code: 'invalidRequest', detail }));
       return;
     }
     const prepared = withPayload(task as TaskRequest);

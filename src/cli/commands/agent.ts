@@ -6,8 +6,8 @@ import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { registerAgent } from '../lib/config/agents.js';
 import { configurable } from '../lib/config/configuration.js';
-import { ExitError, formatError, toExitCode, UsageError } from '../lib/exit.js';
-import { announce, runService, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
+import { ExitError, formatError, toExitCode, invalidConfig } from '../lib/exit.js';
+import { announce, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
 import { continueOnOutputError, printStderr } from '../lib/output.js';
 import { serviceManager } from '../lib/sd-notify.js';
 import { readCredentials } from '../lib/token-file.js';
@@ -39,9 +39,10 @@ export function command(): Command {
     option.description = DESCRIPTIONS[flag] ?? option.description;
     agent.addOption(option);
   }
-  return configurable(agent, (flags: Flags) =>
-    runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
-  ).addHelpText('after', '\nExample:\n  quorate agent --data-dir ./data');
+  return configurable(agent, serve).addHelpText(
+    'after',
+    '\nExample:\n  quorate agent --data-dir ./data',
+  );
 }
 
 /** Checks the flags of the worker. Throws UsageError. */
@@ -59,9 +60,8 @@ function parseWorkerFlags({ advertise, dataDir: _dataDir, ...flags }: Flags) {
   if (!parsed.options.exec || process.getuid?.() !== 0) return parsed;
   const user = chooseExecUser(flags.execUser, false);
   if (user === null)
-    throw new UsageError(
+    throw invalidConfig(
       'an agent runs no programs as root, because they could read its keys: give --exec-user with a user that it can switch to, or --allow handlers',
-      'invalidConfig',
     );
   return { ...parsed, options: { ...parsed.options, execUser: user.name } };
 }

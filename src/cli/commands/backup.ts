@@ -12,12 +12,11 @@ import {
   createClusterCommand,
   resolveTarget,
   jsonOption,
-  mergeFlags,
   withClient,
 } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
 import { rethrowReadError } from '../lib/file-error.js';
-import { pluralize, printStderr, print, printJson, formatTime } from '../lib/output.js';
+import { pluralize, printStderr, formatTime, printResult } from '../lib/output.js';
 import { parseDurationFlag } from '../lib/parse.js';
 import { ProgressBar } from '../lib/progress.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';
@@ -46,11 +45,8 @@ export const command = (): Command =>
           : backUpDirectory(flags.dataDir, file, onBytes),
       );
       const { header } = await openBackup(file);
-      if (flags.json === true) printJson(toJson(file, bytes, header));
-      else
-        print(
-          `${file}: ${formatSize(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`,
-        );
+      const summary = `${formatSize(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`;
+      printResult(flags, toJson(file, bytes, header), `${file}: ${summary}`);
       if (header.tls && header.cas === null) printStderr(NO_KEY);
     })
     .addCommand(inspect())
@@ -65,9 +61,7 @@ const inspect = (): Command =>
       const { header, bytes } = await withProgress('checking', (onBytes) =>
         openBackup(file, onBytes),
       ).catch(rethrowReadError(file));
-      if (self.optsWithGlobals<{ readonly json?: boolean }>().json === true)
-        printJson(toJson(file, bytes, header));
-      else print(formatBackup(header, bytes));
+      printResult(self.optsWithGlobals(), toJson(file, bytes, header), formatBackup(header, bytes));
     });
 
 const newKey = (): Command =>
@@ -78,8 +72,8 @@ const newKey = (): Command =>
     .addOption(
       recoveryKeyOption('write it into this file, which only you can read, instead of printing it'),
     )
-    .action(async ({ recoveryKeyFile }: { readonly recoveryKeyFile?: string }, self: Command) => {
-      const flags = mergeFlags(self);
+    .action(async (flags: ClusterFlags & { readonly recoveryKeyFile?: string }) => {
+      const { recoveryKeyFile } = flags;
       const file = recoveryKeyFile === undefined ? null : createTokenFile(recoveryKeyFile);
       const { text, publicKey } = createRecoveryKey();
       // The key must be stored before the cluster uses it, or backups could not be opened.
@@ -88,22 +82,16 @@ const newKey = (): Command =>
         client.setRecoveryKey(publicKey),
       ).catch((error: unknown) => {
         if (file === null && error instanceof QuorateError && error.code === 'outcomeUnknown') {
-          if (flags.json === true) printJson({ revision: null, recoveryKey: text });
-          else print(text);
+          printResult(flags, { revision: null, recoveryKey: text }, text);
           printStderr(
             'the cluster may be using this key already: keep it together with the previous one',
           );
         }
         throw error;
       });
-      if (flags.json === true)
-        printJson({ revision, ...(file === null ? { recoveryKey: text } : {}) });
-      else
-        print(
-          file === null
-            ? text
-            : `the recovery key is in ${recoveryKeyFile}: keep it apart from the backups`,
-        );
+      const stored = `the recovery key is in ${recoveryKeyFile}: keep it apart from the backups`;
+      if (file === null) printResult(flags, { revision, recoveryKey: text }, text);
+      else printResult(flags, { revision }, stored);
     });
 
 const NO_KEY =
@@ -145,11 +133,7 @@ export async function withProgress<T>(
   work: (onBytes: (bytes: number) => void) => Promise<T>,
 ): Promise<T> {
   let bytes = 0;
-  const bar = new ProgressBar(`${label}, MiB`, () => ({
-    done: Math.floor(bytes / MIB),
-    total: null,
-    note: '',
-  }));
+  const bar = new ProgressBar(`${label}, MiB`, () => ({ done: Math.floor(bytes / MIB) }));
   try {
     return await work((sum) => {
       bytes = sum;

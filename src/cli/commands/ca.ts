@@ -8,12 +8,11 @@ import {
   createClusterCommand,
   createListCommand,
   resolveTarget,
-  mergeFlags,
   withClient,
 } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
-import { printStderr, print, printJson } from '../lib/output.js';
-import { formatTable } from '../lib/table.js';
+import { printList } from '../lib/output.js';
+import { column, formatItems } from '../lib/table.js';
 import type { Credentials } from '../lib/token-file.js';
 
 export function command(): Command {
@@ -25,21 +24,18 @@ export function command(): Command {
     createClusterCommand(
       'rotate',
       'Create a new CA, which signs from now on. Certificates of the earlier ones stay valid.',
-    ).action((_flags: ClusterFlags, self: Command) =>
-      show(mergeFlags(self), (client) => client.rotateCa()),
-    ),
+    ).action((flags: ClusterFlags) => show(flags, (client) => client.rotateCa())),
   );
   ca.addCommand(
     createClusterCommand(
       'prune',
       'Remove all CAs but the newest. Tokens that name an older one cannot be used for a first contact any more.',
-    ).action((_flags: ClusterFlags, self: Command) => {
-      const flags = mergeFlags(self);
-      return show(flags, async (client) => {
+    ).action((flags: ClusterFlags) =>
+      show(flags, async (client) => {
         assertNoLockout(resolveTarget(flags).credentials, (await client.getCa()).certificates);
         return client.pruneCa();
-      });
-    }),
+      }),
+    ),
   );
   return ca;
 }
@@ -70,25 +66,13 @@ async function show(
         certificate: text,
       };
     });
-    if (flags.json === true) for (const row of rows) printJson(row);
-    else if (rows.length === 0)
-      printStderr('this cluster has no CA, because its managers do not use TLS');
-    else
-      print(
-        formatTable(
-          [
-            { title: 'SIGNS' },
-            { title: 'SINCE' },
-            { title: 'UNTIL' },
-            { title: 'SHA-256 OF ITS CERTIFICATE' },
-          ],
-          rows.map(({ signs, since, until, fingerprint }) => [
-            signs ? 'yes' : 'no',
-            since,
-            until,
-            fingerprint,
-          ]),
-        ),
-      );
+    const format = (): string =>
+      formatItems(rows, [
+        column('SIGNS', ({ signs }) => (signs ? 'yes' : 'no')),
+        column('SINCE', ({ since }) => since),
+        column('UNTIL', ({ until }) => until),
+        column('SHA-256 OF ITS CERTIFICATE', ({ fingerprint }) => fingerprint),
+      ]);
+    printList(flags, rows, format, 'this cluster has no CA, because its managers do not use TLS');
   });
 }

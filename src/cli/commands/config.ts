@@ -1,8 +1,8 @@
 import { Command, Option } from 'commander';
 import { parseToken } from '../../protocol/token.js';
 import { jsonOption } from '../lib/command.js';
-import { printStderr, print, printJson } from '../lib/output.js';
-import { formatTable } from '../lib/table.js';
+import { printStderr, print, printList } from '../lib/output.js';
+import { column, formatItems } from '../lib/table.js';
 import {
   type ResolvedConfig,
   loadConfiguration,
@@ -112,14 +112,13 @@ function show(
       },
     ];
   });
-  if (json) for (const row of rows) printJson(row);
-  else
-    print(
-      formatTable(
-        [{ title: 'SETTING' }, { title: 'VALUE', shrinks: true }, { title: 'FROM' }],
-        rows.map(({ name, value, from }) => [name, value, from]),
-      ),
-    );
+  printList({ json }, rows, () =>
+    formatItems(rows, [
+      column('SETTING', ({ name }) => name),
+      column('VALUE', ({ value }) => value, { shrinks: true }),
+      column('FROM', ({ from }) => from),
+    ]),
+  );
 }
 
 /** Warns about variables with a misspelt name, which would have no effect. */

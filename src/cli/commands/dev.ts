@@ -18,7 +18,7 @@ import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
 import { findRunningAgents } from '../lib/config/agents.js';
 import { currentContext } from '../lib/contexts.js';
 import { DEFAULT_MANAGERS } from '../lib/command.js';
-import { EXIT, ExitError, formatErrorMessage, UsageError } from '../lib/exit.js';
+import { EXIT, ExitError, formatErrorMessage, UsageError, invalidConfig } from '../lib/exit.js';
 import { untilStopped } from '../lib/lifetime.js';
 import {
   formatCount,
@@ -118,9 +118,8 @@ async function dataDirectory(
     const file = join(path, 'dev.json');
     const before = existsSync(file) ? parseManagerCount(readFileSync(file, 'utf8')) : managers;
     if (before === null)
-      throw new UsageError(
+      throw invalidConfig(
         `--data-dir ${path}: ${file} does not have the number of managers; write {"managers":3} into it (the number of directories manager-N), or use another directory`,
-        'invalidConfig',
       );
     if (before !== managers)
       throw new UsageError(

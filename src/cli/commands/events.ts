@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
 import type { EventType } from '../../model/event-types.js';
 import type { EventView } from '../../protocol/events.js';
-import { clusterNowMs } from '../lib/date.js';
+import { parseSince } from '../lib/date.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { colorizeState, print, printJson, formatTime } from '../lib/output.js';
-import { parseDurationFlag, parseId } from '../lib/parse.js';
+import { colorizeState, formatTime, printResult } from '../lib/output.js';
+import { parseId, omitUndefined, parseOptional } from '../lib/parse.js';
 import { sanitize } from '../lib/text.js';
 
 interface Flags extends ClusterFlags {
@@ -40,29 +40,17 @@ export const command = (): Command =>
       const follow = flags.follow === true;
       const since = flags.since ?? (follow || flags.after !== undefined ? undefined : SINCE);
       await withClient(flags, async (client) => {
-        const events = client.events({
+        const query = omitUndefined({
           follow,
-          ...(since === undefined
-            ? {}
-            : {
-                since: Math.max(
-                  0,
-                  Math.round(clusterNowMs() - parseDurationFlag(since, '--since')),
-                ),
-              }),
-          ...(flags.after === undefined ? {} : { after: flags.after }),
-          ...(flags.type === undefined
-            ? {}
-            : { types: flags.type.split(',').map((type) => type.trim() as EventType) }),
-          ...(flags.task === undefined ? {} : { task: parseId(flags.task, '--task') }),
-          ...(flags.node === undefined ? {} : { node: parseId(flags.node, '--node') }),
-          ...(flags.handler === undefined ? {} : { handler: flags.handler }),
-          ...(flags.queue === undefined ? {} : { queue: flags.queue }),
+          since: parseOptional(parseSince, since),
+          after: flags.after,
+          types: flags.type?.split(',').map((type) => type.trim() as EventType),
+          task: parseOptional(parseId, flags.task, '--task'),
+          node: parseOptional(parseId, flags.node, '--node'),
+          handler: flags.handler,
+          queue: flags.queue,
         });
-        for await (const event of events) {
-          if (flags.json === true) printJson(event);
-          else print(formatEvent(event));
-        }
+        for await (const event of client.events(query)) printResult(flags, event, formatEvent);
       });
     });
 

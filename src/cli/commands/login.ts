@@ -1,14 +1,14 @@
 import { resolve } from 'node:path';
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { isDirectory, requireAccess } from '../lib/config/agents.js';
-import { jsonOption } from '../lib/command.js';
+import { jsonOption, requestTimeoutOption } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
-import { pluralize, printStderr, print, printJson } from '../lib/output.js';
+import { pluralize, print, printList, printResult } from '../lib/output.js';
 import { ListCommand } from '../lib/list-command.js';
 import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
-import { formatTable } from '../lib/table.js';
+import { column, formatItems } from '../lib/table.js';
 import { type Contexts, readContexts, writeContexts } from '../lib/contexts.js';
 import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.js';
 
@@ -33,12 +33,7 @@ export const command = (): Command =>
       '--context <name>',
       'your name for the cluster (default: the address); without an address: switch to this cluster',
     )
-    .addOption(
-      new Option(
-        '--request-timeout <duration>',
-        'give up when the cluster has not responded for this long',
-      ).default('30s'),
-    )
+    .addOption(requestTimeoutOption())
     .addOption(jsonOption())
     .action(login);
 
@@ -59,8 +54,8 @@ function addAgent(before: Contexts, dataDir: string, { context = 'agent', json }
     current: name,
     contexts: { ...before.contexts, [name]: { managers, token: null } },
   });
-  if (json === true) printJson({ context: name, managers });
-  else print(`${name}: commands use the agent in ${managers[0]}`);
+  const text = `${name}: commands use the agent in ${managers[0]}`;
+  printResult({ json }, { context: name, managers }, text);
 }
 
 async function addContext(
@@ -90,14 +85,12 @@ async function addContext(
       current: name,
       contexts: { ...before.contexts, [name]: { managers, token: credentials.token ?? null } },
     });
-    if (json === true) printJson({ context: name, managers, ...caller });
-    else {
-      const who =
-        caller.role === null
-          ? 'its managers require no token'
-          : `you are ${caller.name}, with the role ${caller.role}`;
-      print(`${name}: ${who}; ${pluralize(found.length, 'manager')} stored`);
-    }
+    const who =
+      caller.role === null
+        ? 'its managers require no token'
+        : `you are ${caller.name}, with the role ${caller.role}`;
+    const text = `${name}: ${who}; ${pluralize(found.length, 'manager')} stored`;
+    printResult({ json }, { context: name, managers, ...caller }, text);
   } finally {
     await client.close();
     await transport.close();
@@ -131,14 +124,12 @@ function list({ current, contexts }: Contexts, json: boolean): void {
     managers,
     token: token !== null,
   }));
-  if (json) for (const row of rows) printJson(row);
-  else if (rows.length === 0)
-    printStderr('no cluster is stored; add one with quorate login ADDRESS --token-file FILE');
-  else
-    print(
-      formatTable(
-        [{ title: 'CONTEXT' }, { title: 'CURRENT' }, { title: 'MANAGERS' }],
-        rows.map((row) => [row.context, row.current ? 'yes' : '', row.managers.join(',')]),
-      ),
-    );
+  const format = (): string =>
+    formatItems(rows, [
+      column('CONTEXT', (row) => row.context),
+      column('CURRENT', (row) => (row.current ? 'yes' : '')),
+      column('MANAGERS', (row) => row.managers.join(',')),
+    ]);
+  const ifEmpty = 'no cluster is stored; add one with quorate login ADDRESS --token-file FILE';
+  printList({ json }, rows, format, ifEmpty);
 }

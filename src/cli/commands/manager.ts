@@ -7,19 +7,14 @@ import {
 } from '../../manager/shared/config.js';
 import type { ManagerOptions } from '../../manager/options.js';
 import { collect } from '../lib/command.js';
-import { configurable } from '../lib/config/configuration.js';
+import { configurable, addServiceOptions, type ServiceFlags } from '../lib/config/configuration.js';
 import { ExitError, formatError, toExitCode } from '../lib/exit.js';
-import { announce, runService, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
+import { announce, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
 import { tokenFileOption, readCredentials } from '../lib/token-file.js';
 import { printStderr, continueOnOutputError } from '../lib/output.js';
 import { serviceManager } from '../lib/sd-notify.js';
 
-export type Flags = ManagerOptions & {
-  readonly tokenFile?: string;
-  readonly logLevel: 'debug' | 'info' | 'warn' | 'error';
-  readonly json?: boolean;
-  readonly withParent?: boolean;
-};
+export type Flags = ManagerOptions & ServiceFlags & { readonly tokenFile?: string };
 
 const STOP_MS = 15_000;
 
@@ -50,9 +45,7 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
 };
 
 export function command(): Command {
-  return configurable(createCommand(), (flags: Flags) =>
-    runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
-  ).addHelpText(
+  return configurable(createCommand(), serve).addHelpText(
     'after',
     '\nExample, a cluster of one:\n  quorate init --data-dir ./data && quorate manager --data-dir ./data',
   );
@@ -64,21 +57,16 @@ export function createCommand(): Command {
     .description(
       'Run a manager. It stores a copy of the cluster state, serves the API, and can become the leader. On SIGTERM it hands over leadership and stops.',
     )
-    .addOption(
-      new Option('--name <name>', 'its name in the cluster (default: the name of this machine)'),
+    .option('--name <name>', 'its name in the cluster (default: the name of this machine)')
+    .option('--data-dir <directory>', 'the directory for its log and state')
+    .option(
+      '--initial-cluster <name=host:port>',
+      'the managers that bootstrap a cluster together, each with its name and API address, including this one. Use the same list on all of them',
+      collect,
     )
-    .addOption(new Option('--data-dir <directory>', 'the directory for its log and state'))
-    .addOption(
-      new Option(
-        '--initial-cluster <name=host:port>',
-        'the managers that bootstrap a cluster together, each with its name and API address, including this one. Use the same list on all of them',
-      ).argParser(collect),
-    )
-    .addOption(
-      new Option(
-        '--listen <host:port>',
-        'the address of the API (default: the one in --initial-cluster for this manager, else 127.0.0.1:7101)',
-      ),
+    .option(
+      '--listen <host:port>',
+      'the address of the API (default: the one in --initial-cluster for this manager, else 127.0.0.1:7101)',
     )
     .option(
       '--listen-peer <host:port>',
@@ -128,19 +116,12 @@ export function createCommand(): Command {
       'as the leader, do not run this controller, while you remove what makes it fail; may be repeated',
       collect,
     )
-    .option('--tokens', 'callers of the API need a token: see quorate tokens')
-    .addOption(
-      new Option('--log-level <level>', 'the lowest level that is logged on stderr')
-        .choices(['debug', 'info', 'warn', 'error'])
-        .default('info'),
-    )
-    .addOption(new Option('--json', 'events on stdout as JSON lines'))
-    .addOption(new Option('--with-parent', 'stop when stdin ends').hideHelp())
-    .addOption(
-      new Option('--reach <name=host:port>', 'reach the peer port of this manager here')
-        .argParser(collect)
-        .hideHelp(),
-    );
+    .option('--tokens', 'callers of the API need a token: see quorate tokens');
+  addServiceOptions(manager).addOption(
+    new Option('--reach <name=host:port>', 'reach the peer port of this manager here')
+      .argParser(collect)
+      .hideHelp(),
+  );
   const defaults: Record<string, number> = { ...DEFAULT_TIMING, ...DEFAULT_LIMITS };
   for (const [name, description] of Object.entries(TUNING)) {
     const isDuration = name.endsWith('Ms');

@@ -8,15 +8,21 @@ import {
   createClusterCommand,
   createListCommand,
   resolveTarget,
-  mergeFlags,
   withClient,
 } from '../lib/command.js';
 import { EXIT, formatErrorMessage, ExitError } from '../lib/exit.js';
-import { formatDuration, printStderr, print, printJson } from '../lib/output.js';
+import {
+  formatDuration,
+  printStderr,
+  print,
+  printJson,
+  printList,
+  printResult,
+} from '../lib/output.js';
 import { updateContextManagers } from '../lib/contexts.js';
 import { baseUrlFor } from '../lib/token-file.js';
 import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
-import { formatTable } from '../lib/table.js';
+import { column, formatItems, numberColumn } from '../lib/table.js';
 
 const POLL_MS = 200;
 
@@ -30,8 +36,7 @@ export function command(): Command {
       updateContextManagers(
         response.managers.filter(({ role }) => role !== 'replaced').map(({ api }) => api),
       );
-      if (flags.json === true) for (const manager of response.managers) printJson(manager);
-      else print(formatManagers(response));
+      printList(flags, response.managers, () => formatManagers(response));
     });
   });
   managers.addCommand(add());
@@ -100,13 +105,10 @@ function change(
 ): Command {
   return createClusterCommand(commandName, description)
     .argument('<name>', 'the manager')
-    .action(async (name: string, _flags: ClusterFlags, self: Command) => {
-      const flags = mergeFlags(self);
+    .action(async (name: string, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
         const view = await act(client, parseId(name, 'manager'));
-        const text = await done(client, name);
-        if (flags.json === true) printJson(view);
-        else print(text);
+        printResult(flags, view, await done(client, name));
       });
     });
 }
@@ -132,8 +134,7 @@ async function until(client: Client, done: (response: ManagersResponse) => boole
 const add = (): Command =>
   createClusterCommand('add', 'Print the commands that add a new manager. Run them on its machine.')
     .argument('<name>', 'the name of the new manager')
-    .action(async (provided: string, _flags: unknown, self: Command) => {
-      const flags = mergeFlags(self);
+    .action(async (provided: string, flags: ClusterFlags) => {
       const name = parseId(provided, 'manager');
       await withClient(flags, async (client) => {
         const { managers } = await client.listManagers();
@@ -154,8 +155,7 @@ const add = (): Command =>
           `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data-dir DIRECTORY${token}`,
           `quorate manager --data-dir DIRECTORY --name ${name} --listen HOST:PORT`,
         ];
-        if (flags.json === true) printJson({ commands });
-        else print(commands.join('\n'));
+        printResult(flags, { commands }, commands.join('\n'));
       });
     });
 
@@ -167,23 +167,15 @@ const address = (): Command =>
     .argument('<name>', 'the manager')
     .argument('<api>', 'HOST:PORT of its API')
     .argument('<peer>', 'HOST:PORT for the other managers')
-    .action(
-      async (name: string, api: string, peer: string, _flags: ClusterFlags, self: Command) => {
-        const flags = mergeFlags(self);
-        await withClient(flags, async (client) => {
-          const view = await client.moveManager(parseId(name, 'manager'), {
-            api: parseManagerAddresses(
-              api,
-              'API',
-              baseUrlFor(resolveTarget(flags).credentials),
-            )[0] as string,
-            peer,
-          });
-          if (flags.json === true) printJson(view);
-          else
-            print(`${name} is reached at ${view.api} and, by the other managers, at ${view.peer}`);
-        });
-      },
+    .action((name: string, api: string, peer: string, flags: ClusterFlags) =>
+      withClient(flags, async (client) => {
+        const id = parseId(name, 'manager');
+        const baseUrl = baseUrlFor(resolveTarget(flags).credentials);
+        const [url = ''] = parseManagerAddresses(api, 'API', baseUrl);
+        const view = await client.moveManager(id, { api: url, peer });
+        const text = `${name} is reached at ${view.api} and, by the other managers, at ${view.peer}`;
+        printResult(flags, view, text);
+      }),
     );
 
 const okToStop = (): Command =>
@@ -193,9 +185,8 @@ const okToStop = (): Command =>
   )
     .argument('<name>', 'the manager')
     .option('--wait <duration>', 'wait up to this long until it is safe to stop', '0s')
-    .action(async (name: string, { wait }: { readonly wait: string }, self: Command) => {
-      const flags = mergeFlags(self);
-      const until = systemClock.nowMs() + parseDurationFlag(wait, '--wait');
+    .action(async (name: string, flags: ClusterFlags & { readonly wait: string }) => {
+      const until = systemClock.nowMs() + parseDurationFlag(flags.wait, '--wait');
       await withClient(flags, async (client) => {
         for (;;) {
           const response = await client.okToStop(parseId(name, 'manager'));
@@ -218,32 +209,25 @@ const okToStop = (): Command =>
       });
     });
 
+function formatLog({ lag, silentMs }: ManagerView): string {
+  if (silentMs > 0) return `silent for ${formatDuration(silentMs)}`;
+  if (lag === null) return '';
+  return lag === 0 ? 'up to date' : `${lag} behind`;
+}
+
 function formatManagers({ managers, open }: ManagersResponse): string {
-  const rows = managers.map(({ name, serverId, role, api, lag, silentMs, labels }) => [
-    name,
-    role,
-    api,
-    silentMs > 0
-      ? `silent for ${formatDuration(silentMs)}`
-      : lag === null
-        ? ''
-        : lag === 0
-          ? 'up to date'
-          : `${lag} behind`,
-    String(serverId),
-    Object.entries(labels)
-      .map(([label, value]) => `${label}=${value}`)
-      .join(','),
+  const text = formatItems(managers, [
+    column('NAME', ({ name }) => name),
+    column('ROLE', ({ role }) => role),
+    column('ADDRESS', ({ api }) => api),
+    column('LOG', formatLog),
+    numberColumn('SERVER', ({ serverId }) => String(serverId)),
+    column('LABELS', ({ labels }) =>
+      Object.entries(labels)
+        .map(([label, value]) => `${label}=${value}`)
+        .join(','),
+    ),
   ]);
-  const columns = [
-    { title: 'NAME' },
-    { title: 'ROLE' },
-    { title: 'ADDRESS' },
-    { title: 'LOG' },
-    { title: 'SERVER', align: 'right' as const },
-    { title: 'LABELS' },
-  ];
-  const text = formatTable(columns, rows);
   return open
     ? text
     : `${text}\nThe cluster is being bootstrapped: no work is accepted before three managers vote.`;

@@ -1,7 +1,6 @@
 import { type Command, Option } from 'commander';
 import { findWriter, waitUntilDrained } from '../../client/drain.js';
 import { systemClock } from '../../clock.js';
-import type { Client } from '../../client/client.js';
 import { NODE_ORDERS, type NodeOrder } from '../../model/node-order.js';
 import { clusterNowMs } from '../lib/date.js';
 import {
@@ -9,12 +8,22 @@ import {
   createClusterCommand,
   createListCommand,
   forEachId,
-  mergeFlags,
   withClient,
+  CHANGES_STAY,
+  createChangeCommand,
 } from '../lib/command.js';
 import { formatNodeFailures, formatNodeTable } from '../lib/describe.js';
-import { printStderr, continueOnOutputError, pluralize, print, printJson } from '../lib/output.js';
-import { parseDurationFlag, parseId } from '../lib/parse.js';
+import {
+  printStderr,
+  continueOnOutputError,
+  pluralize,
+  print,
+  printJson,
+  printList,
+  printResult,
+} from '../lib/output.js';
+import { parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
+import type { NodeView } from '../../protocol/schemas/nodes.js';
 
 interface ListFlags extends ClusterFlags {
   readonly text?: string;
@@ -35,19 +44,14 @@ export function command(): Command {
           nodeId === undefined
             ? await client.listNodes({ ...(text && { text }), ...(order && { order }) })
             : [await client.getNode(parseId(nodeId, 'node'))];
-        if (flags.json === true) for (const node of found) printJson(node);
-        else if (found.length === 0)
-          printStderr(text ? 'no node matches' : "no nodes yet; start one with 'quorate worker'");
-        else {
-          print(formatNodeTable(found, clusterNowMs()));
-          const failures = found[0]?.lastFailures ?? [];
-          if (failures.length > 0) print(`\n${formatNodeFailures(failures, clusterNowMs())}`);
-        }
+        const ifEmpty = text ? 'no node matches' : "no nodes yet; start one with 'quorate worker'";
+        printList(flags, found, formatNodes, ifEmpty);
       });
     });
   nodes.addCommand(drain());
   nodes.addCommand(
-    change(
+    createChangeCommand(
+      'node',
       'undrain',
       'Assign tasks to the node again.',
       (client, nodeId) => client.undrain(nodeId),
@@ -55,7 +59,8 @@ export function command(): Command {
     ),
   );
   nodes.addCommand(
-    change(
+    createChangeCommand(
+      'node',
       'remove',
       'Remove the node, revoke its certificate and free its name. Its attempts are lost at once, and their tasks run elsewhere.',
       (client, nodeId) => client.removeNode(nodeId),
@@ -74,11 +79,9 @@ function drain(): Command {
     )
     .option('--wait', 'return when the nodes are empty; fail if a task would stay for ever')
     .action(
-      async (nodeIds: string[], own: { deadline?: string; wait?: boolean }, self: Command) => {
-        const flags = mergeFlags(self);
-        continueOnOutputError('changes that were made stay, and the rest continues');
-        const deadline =
-          own.deadline === undefined ? undefined : parseDurationFlag(own.deadline, '--deadline');
+      async (nodeIds: string[], flags: ClusterFlags & { deadline?: string; wait?: boolean }) => {
+        continueOnOutputError(CHANGES_STAY);
+        const deadline = parseOptional(parseDurationFlag, flags.deadline, '--deadline');
         const requested = nodeIds.map((each) => parseId(each, 'node'));
         await withClient(flags, async (client) => {
           // Drain all nodes before waiting for any, or tasks would move from one of them to the
@@ -86,44 +89,28 @@ function drain(): Command {
           await forEachId(requested, async (nodeId) => {
             const node = await client.drain(nodeId, { deadline });
             if (flags.json !== true) print(`${nodeId} gets no new tasks`);
-            else if (own.wait !== true) printJson(node);
+            else if (flags.wait !== true) printJson(node);
             for (const { name, nodeId: home } of await client.listVolumes())
               if (home === nodeId)
                 printStderr(`volume ${name} stays on ${nodeId}: what needs it waits for the node`);
-            const obstacle = own.wait === true ? null : await findWriter(client, node);
+            const obstacle = flags.wait === true ? null : await findWriter(client, node);
             if (obstacle !== null) printStderr(obstacle);
           });
-          if (own.wait !== true) return;
+          if (flags.wait !== true) return;
           await forEachId(requested, async (nodeId) => {
             const node = await waitUntilDrained(client, systemClock, await client.getNode(nodeId), {
               onProgress: ({ tasks }) => printStderr(`${nodeId}: ${pluralize(tasks, 'task')} left`),
             });
-            if (flags.json === true) printJson(node);
-            else print(`${nodeId} is empty`);
+            printResult(flags, node, `${nodeId} is empty`);
           });
         });
       },
     );
 }
 
-function change(
-  name: string,
-  description: string,
-  act: (client: Client, nodeId: string) => Promise<unknown>,
-  done: string,
-): Command {
-  return createClusterCommand(name, description)
-    .argument('<id...>', 'the nodes')
-    .action(async (nodeIds: string[], _flags: ClusterFlags, self: Command) => {
-      const flags = mergeFlags(self);
-      continueOnOutputError('changes that were made stay, and the rest continues');
-      const requested = nodeIds.map((each) => parseId(each, 'node'));
-      await withClient(flags, (client) =>
-        forEachId(requested, async (nodeId) => {
-          const response = await act(client, nodeId);
-          if (flags.json === true) printJson(response ?? { id: nodeId });
-          else print(`${nodeId} ${done}`);
-        }),
-      );
-    });
+function formatNodes(nodes: readonly NodeView[]): string {
+  const table = formatNodeTable(nodes, clusterNowMs());
+  const failures = nodes[0]?.lastFailures ?? [];
+  if (failures.length === 0) return table;
+  return `${table}\n\n${formatNodeFailures(failures, clusterNowMs())}`;
 }

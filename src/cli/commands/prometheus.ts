@@ -7,7 +7,7 @@ import { UsageError } from '../lib/exit.js';
 import { updateContextManagers } from '../lib/contexts.js';
 import { createTokenFile } from '../lib/token-file.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { print, printJson } from '../lib/output.js';
+import { printResult } from '../lib/output.js';
 import { packageRoot } from '../../package.js';
 import { shellQuote } from '../lib/text.js';
 
@@ -28,11 +28,8 @@ export const command = () =>
     .action(async (directory: string, flags: ClusterFlags) => {
       const folder = resolve(directory);
       const written = await withClient(flags, (client) => write(client, folder));
-      if (flags.json === true) printJson({ directory: folder, files: written });
-      else
-        print(
-          `${written.join(', ')} written. Start it: prometheus --config.file=${shellQuote(join(folder, CONFIGURATION))}`,
-        );
+      const text = `${written.join(', ')} written. Start it: prometheus --config.file=${shellQuote(join(folder, CONFIGURATION))}`;
+      printResult(flags, { directory: folder, files: written }, text);
     });
 
 async function write(client: Client, folder: string): Promise<string[]> {

@@ -6,7 +6,6 @@ import {
   type ClusterFlags,
   createClusterCommand,
   createListCommand,
-  mergeFlags,
   withClient,
 } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
@@ -18,6 +17,8 @@ import {
   print,
   printJson,
   printStderr,
+  printList,
+  printResult,
 } from '../lib/output.js';
 import { formatOldest, formatQueues, formatState, formatPercent } from '../lib/queue-table.js';
 import { parseId } from '../lib/parse.js';
@@ -60,11 +61,10 @@ export function command(): Command {
     .action((name: string | undefined, flags: Flags) =>
       withClient(flags, async (client) => {
         if (flags.history !== undefined) return showHistory(client, name, flags.history, flags);
-        if (name !== undefined) return show(await client.getQueue(parseId(name, 'queue')), flags);
-        const queues = await client.listQueues();
-        if (flags.json === true) for (const queue of queues) printJson(queue);
-        else if (queues.length === 0) printStderr('no queues yet; a submit creates its queue');
-        else print(formatQueues(queues));
+        if (name !== undefined)
+          return printResult(flags, await client.getQueue(parseId(name, 'queue')), formatQueue);
+        const ifEmpty = 'no queues yet; a submit creates its queue';
+        printList(flags, await client.listQueues(), formatQueues, ifEmpty);
       }),
     )
     .addCommand(set)
@@ -87,16 +87,15 @@ export function command(): Command {
 const subcommand = (
   verb: string,
   description: string,
-  act: (client: Client, name: string, flags: Record<string, unknown>) => Promise<QueueView>,
+  act: (client: Client, name: string, flags: FlagValues) => Promise<QueueView>,
 ): Command =>
   createClusterCommand(verb, description)
     .argument('<name>', 'the queue')
-    .action((name: string, own: Record<string, unknown>, self: Command) => {
-      const flags = mergeFlags(self);
-      return withClient(flags, async (client) =>
-        show(await act(client, parseId(name, 'queue'), own), flags),
-      );
-    });
+    .action((name: string, flags: ClusterFlags & FlagValues) =>
+      withClient(flags, async (client) =>
+        printResult(flags, await act(client, parseId(name, 'queue'), flags), formatQueue),
+      ),
+    );
 
 /** `a 1, b 2`, without the fields that have the value `omitted`. */
 const formatEach = (
@@ -159,7 +158,7 @@ async function showHistory(
   if (completeSince > startAt) printStderr(`not counted before ${formatTime(completeSince)}`);
 }
 
-function show(queue: QueueView, { json }: ClusterFlags): void {
+function formatQueue(queue: QueueView): string {
   const {
     concurrency,
     rateLimit,
@@ -171,26 +170,22 @@ function show(queue: QueueView, { json }: ClusterFlags): void {
     defaults,
     ...others
   } = queue.settings;
-  if (json === true) printJson(queue);
-  else
-    print(
-      formatFields([
-        ['queue', queue.name],
-        ['state', formatState(queue)],
-        ['tasks', formatEach(queue.counts)],
-        ['pending', formatEach(queue.pendingReasons)],
-        ['oldest due', formatOldest(queue)],
-        ['held back by', queue.bottleneck?.detail ?? '-'],
-        ...formatRecent(queue),
-        ['groups', formatCount(queue.groups)],
-        ['limits', formatLimits({ concurrency, rateLimit })],
-        ['per group', formatLimits(perGroup)],
-        ['ordered', ordered ? 'yes' : 'no'],
-        ['max pending', String(maxPending ?? '-')],
-        ['weight', String(weight)],
-        ['retention', formatEach(retention, formatExactDuration, null)],
-        ['defaults', JSON.stringify(defaults)],
-        ...formatOptions(QUEUE_ROWS, others, formatTime),
-      ]),
-    );
+  return formatFields([
+    ['queue', queue.name],
+    ['state', formatState(queue)],
+    ['tasks', formatEach(queue.counts)],
+    ['pending', formatEach(queue.pendingReasons)],
+    ['oldest due', formatOldest(queue)],
+    ['held back by', queue.bottleneck?.detail ?? '-'],
+    ...formatRecent(queue),
+    ['groups', formatCount(queue.groups)],
+    ['limits', formatLimits({ concurrency, rateLimit })],
+    ['per group', formatLimits(perGroup)],
+    ['ordered', ordered ? 'yes' : 'no'],
+    ['max pending', String(maxPending ?? '-')],
+    ['weight', String(weight)],
+    ['retention', formatEach(retention, formatExactDuration, null)],
+    ['defaults', JSON.stringify(defaults)],
+    ...formatOptions(QUEUE_ROWS, others, formatTime),
+  ]);
 }

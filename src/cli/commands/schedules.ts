@@ -1,28 +1,24 @@
 import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
 import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import {
   type ClusterFlags,
   createClusterCommand,
   createListCommand,
-  forEachId,
-  mergeFlags,
   withClient,
+  createChangeCommand,
 } from '../lib/command.js';
 import { formatRun } from '../lib/describe.js';
 import { UsageError } from '../lib/exit.js';
 import {
   formatCount,
   formatDuration,
-  printStderr,
-  continueOnOutputError,
-  print,
-  printJson,
   formatTime,
   pluralize,
+  printList,
+  printResult,
 } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
-import { formatFields, formatTable } from '../lib/table.js';
+import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
 import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../lib/task-flags.js';
 import { clusterNowMs } from '../lib/date.js';
 import { readWorkflowFile } from '../lib/workflow-file.js';
@@ -37,37 +33,21 @@ export function command(): Command {
     .option('--failing', 'list only those that no longer succeed')
     .action(async (scheduleId: string | undefined, flags: ClusterFlags & { failing?: boolean }) => {
       await withClient(flags, async (client) => {
-        const found =
-          scheduleId === undefined
-            ? await client.listSchedules({ failing: flags.failing })
-            : [await client.getSchedule(parseId(scheduleId, 'schedule'))];
-        if (flags.json === true) for (const schedule of found) printJson(schedule);
-        else if (scheduleId !== undefined)
-          for (const schedule of found) print(formatSchedule(schedule));
-        else if (found.length === 0)
-          printStderr(
-            flags.failing === true
-              ? 'no schedule is failing'
-              : "no schedules yet; make one with quorate schedules add ID --cron '30 2 * * *' -- COMMAND",
-          );
-        else
-          print(
-            formatTable(
-              [
-                { title: 'ID' },
-                { title: 'WHEN' },
-                { title: 'NEXT' },
-                { title: 'LAST' },
-                { title: 'TASKS', align: 'right' },
-              ],
-              found.map(toRow),
-            ),
-          );
+        if (scheduleId !== undefined) {
+          const schedule = await client.getSchedule(parseId(scheduleId, 'schedule'));
+          return printResult(flags, schedule, formatSchedule);
+        }
+        const { failing } = flags;
+        const ifEmpty = failing
+          ? 'no schedule is failing'
+          : "no schedules yet; make one with quorate schedules add ID --cron '30 2 * * *' -- COMMAND";
+        printList(flags, await client.listSchedules({ failing }), formatSchedules, ifEmpty);
       });
     });
   schedules.addCommand(add());
   schedules.addCommand(
-    change(
+    createChangeCommand(
+      'schedule',
       'remove',
       'Remove schedules. Their tasks continue.',
       (client, scheduleId) => client.removeSchedule(scheduleId),
@@ -75,7 +55,8 @@ export function command(): Command {
     ),
   );
   schedules.addCommand(
-    change(
+    createChangeCommand(
+      'schedule',
       'pause',
       'Pause schedules. They submit no tasks until they are resumed.',
       (client, scheduleId) => client.pauseSchedule(scheduleId),
@@ -83,7 +64,8 @@ export function command(): Command {
     ),
   );
   schedules.addCommand(
-    change(
+    createChangeCommand(
+      'schedule',
       'resume',
       'Resume schedules. Due times during the pause are skipped.',
       (client, scheduleId) => client.resumeSchedule(scheduleId),
@@ -91,7 +73,8 @@ export function command(): Command {
     ),
   );
   schedules.addCommand(
-    change(
+    createChangeCommand(
+      'schedule',
       'run',
       'Submit a task of each schedule now, even if it is paused. Its due times stay.',
       (client, scheduleId) => client.runSchedule(scheduleId),
@@ -101,7 +84,7 @@ export function command(): Command {
   return schedules;
 }
 
-interface AddFlags extends TaskFlags {
+interface AddFlags extends ClusterFlags, TaskFlags {
   readonly file?: string;
 }
 
@@ -139,8 +122,7 @@ function add(): Command {
       const read =
         flags.file === undefined ? null : await readWorkflowFile(flags.file, flags, argv);
       const { id: _id, ...what } = read?.workflow ?? buildTaskRequest(flags, argv, () => '');
-      const common = mergeFlags(self);
-      await withClient(common, async (client) => {
+      await withClient(flags, async (client) => {
         const schedule = await client
           .upsertSchedule({
             id: parseId(scheduleId, 'schedule'),
@@ -150,8 +132,7 @@ function add(): Command {
           .catch((error: unknown) => {
             throw read?.file.locate(error, 'workflow') ?? error;
           });
-        if (common.json === true) printJson(schedule);
-        else print(formatSchedule(schedule));
+        printResult(flags, schedule, formatSchedule);
       });
     },
   );
@@ -169,41 +150,22 @@ function countTrailingArgs(subcommand: Command): () => number {
   return () => trailing;
 }
 
-const change = <Response>(
-  name: string,
-  description: string,
-  act: (client: Client, scheduleId: string) => Promise<Response>,
-  done: string | ((response: Response) => string),
-): Command =>
-  createClusterCommand(name, description)
-    .argument('<id...>', 'the schedules')
-    .action(async (ids: string[], _flags: ClusterFlags, self: Command) => {
-      const flags = mergeFlags(self);
-      continueOnOutputError('changes that were made stay, and the rest continues');
-      const requested = ids.map((each) => parseId(each, 'schedule'));
-      await withClient(flags, (client) =>
-        forEachId(requested, async (scheduleId) => {
-          const response = await act(client, scheduleId);
-          if (flags.json === true) printJson(response ?? { id: scheduleId });
-          else print(`${scheduleId} ${typeof done === 'string' ? done : done(response)}`);
-        }),
-      );
-    });
-
-function toRow(schedule: ScheduleView): string[] {
-  const { next, lastDueAt } = schedule;
+function formatSchedules(schedules: readonly ScheduleView[]): string {
   const nowMs = clusterNowMs();
-  const upcoming =
-    next[0] === undefined ? formatIdleState(schedule) : `in ${formatDuration(next[0] - nowMs)}`;
-  return [
-    schedule.id,
-    formatTrigger(schedule),
-    upcoming,
-    lastDueAt === null
-      ? '-'
-      : `${formatDuration(nowMs - lastDueAt)} ago${schedule.failing ? ', failing' : ''}`,
-    formatCount(schedule.submitted),
-  ];
+  return formatItems(schedules, [
+    column('ID', ({ id }) => id),
+    column('WHEN', formatTrigger),
+    column('NEXT', (schedule) => {
+      const [next] = schedule.next;
+      return next === undefined ? formatIdleState(schedule) : `in ${formatDuration(next - nowMs)}`;
+    }),
+    column('LAST', ({ lastDueAt, failing }) =>
+      lastDueAt === null
+        ? '-'
+        : `${formatDuration(nowMs - lastDueAt)} ago${failing ? ', failing' : ''}`,
+    ),
+    numberColumn('TASKS', ({ submitted }) => formatCount(submitted)),
+  ]);
 }
 
 const formatIdleState = ({ paused }: ScheduleView): string => (paused ? 'paused' : 'over');

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { formatMemory, print, printJson } from '../lib/output.js';
-import { parseMemoryMiB } from '../lib/parse.js';
+import { omitUndefined, parseOptional, parseSizeBytes } from '../lib/parse.js';
 
 const MIB = 1 << 20;
 const size = (bytes: number): string => formatMemory(Math.round(bytes / MIB));
@@ -32,16 +32,16 @@ export const command = (): Command =>
     )
     .action(async (flags: Flags) => {
       const { name, maxStateSize, maxPayloadStorage, autoCreateVolumes } = flags;
-      const changes = {
-        ...(name !== undefined && { name }),
-        ...(autoCreateVolumes && { autoCreateVolumes: autoCreateVolumes === 'true' }),
-        ...(maxStateSize !== undefined && {
-          maxStateBytes: parseMemoryMiB(maxStateSize, '--max-state-size') * MIB,
-        }),
-        ...(maxPayloadStorage !== undefined && {
-          maxPayloadStorageBytes: parseMemoryMiB(maxPayloadStorage, '--max-payload-storage') * MIB,
-        }),
-      };
+      const changes = omitUndefined({
+        name,
+        autoCreateVolumes: parseOptional((text) => text === 'true', autoCreateVolumes),
+        maxStateBytes: parseOptional(parseSizeBytes, maxStateSize, '--max-state-size'),
+        maxPayloadStorageBytes: parseOptional(
+          parseSizeBytes,
+          maxPayloadStorage,
+          '--max-payload-storage',
+        ),
+      });
       await withClient(flags, async (client) => {
         const view = await (Object.keys(changes).length === 0
           ? client.getSettings()

@@ -21,7 +21,7 @@ import {
   print,
   printJson,
 } from '../lib/output.js';
-import { formatFields, formatTable } from '../lib/table.js';
+import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
 import { formatClusterVersion } from './upgrade.js';
 
 interface ManagerStatus {
@@ -117,25 +117,10 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
   const leader =
     best.managers.find(({ serverId }) => serverId === best.leader)?.name ??
     colorize(process.stdout, 'red', 'none');
-  const reached = new Map(statuses.map((each) => [each.view?.serverId ?? null, each]));
-  const rows = best.managers.map((member): string[] => {
-    const view = reached.get(member.serverId)?.view ?? null;
-    if (view === null)
-      return [member.name, member.address, colorizeState('unreachable'), '-', '-', '-', '-', '-'];
-    const lag = best.revision - view.revision;
-    const free =
-      view.disk === null ? '-' : formatMemory(Math.floor(view.disk.freeBytes / 1_048_576));
-    return [
-      member.name,
-      member.address,
-      colorizeState(view.role),
-      formatCount(view.term),
-      formatCount(view.commit),
-      formatCount(view.revision),
-      formatCount(Math.max(0, lag)),
-      free,
-    ];
-  });
+  const reached = new Map(statuses.map(({ view }) => [view?.serverId, view]));
+  const rows = best.managers.map((each) => ({ ...each, view: reached.get(each.serverId) }));
+  const viewColumn = (title: string, format: (view: ClusterView) => string) =>
+    numberColumn<(typeof rows)[number]>(title, ({ view }) => (view ? format(view) : '-'));
   const parts = [
     formatFields([
       ['cluster', best.clusterName ? `${best.clusterName} (${best.clusterId})` : best.clusterId],
@@ -145,19 +130,18 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
       ['version', formatReleases(best, statuses)],
       ['upgrade', formatClusterVersion(best.clusterVersion)],
     ]),
-    formatTable(
-      [
-        { title: 'MANAGER' },
-        { title: 'ADDRESS', shrinks: true },
-        { title: 'ROLE' },
-        { title: 'TERM', align: 'right' },
-        { title: 'COMMIT', align: 'right' },
-        { title: 'REVISION', align: 'right' },
-        { title: 'LAG', align: 'right' },
-        { title: 'DISK FREE', align: 'right' },
-      ],
-      rows,
-    ),
+    formatItems(rows, [
+      column('MANAGER', ({ name }) => name),
+      column('ADDRESS', ({ address }) => address, { shrinks: true }),
+      column('ROLE', ({ view }) => colorizeState(view?.role ?? 'unreachable')),
+      viewColumn('TERM', ({ term }) => formatCount(term)),
+      viewColumn('COMMIT', ({ commit }) => formatCount(commit)),
+      viewColumn('REVISION', ({ revision }) => formatCount(revision)),
+      viewColumn('LAG', ({ revision }) => formatCount(Math.max(0, best.revision - revision))),
+      viewColumn('DISK FREE', ({ disk }) =>
+        disk === null ? '-' : formatMemory(Math.floor(disk.freeBytes / 1_048_576)),
+      ),
+    ]),
   ];
   // The leader may not know that a manager is repairing its disk, or has diverged.
   const warnings = new Set([

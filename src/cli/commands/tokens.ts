@@ -12,16 +12,15 @@ import {
   createClusterCommand,
   createListCommand,
   collect,
-  mergeFlags,
   withClient,
 } from '../lib/command.js';
 import { formatLabels } from '../lib/describe.js';
 import { UsageError } from '../lib/exit.js';
-import { formatDuration, printStderr, print, printJson } from '../lib/output.js';
+import { formatDuration, print, printJson, printList, printResult } from '../lib/output.js';
 import { parseDurationFlag, parseId, parsePairs } from '../lib/parse.js';
-import { formatTable } from '../lib/table.js';
+import { column, formatItems } from '../lib/table.js';
 
-interface CreateFlags {
+interface CreateFlags extends ClusterFlags {
   readonly role: Role;
   readonly label?: string[];
   readonly queue?: string[];
@@ -35,28 +34,9 @@ export function command(): Command {
     'tokens',
     'List the tokens of the cluster, create one, or revoke one.',
   ).action(async (flags: ClusterFlags) => {
-    await withClient(flags, async (client) => {
-      const { tokens: found } = await client.listTokens();
-      if (flags.json === true) for (const token of found) printJson(token);
-      else if (found.length === 0)
-        printStderr('no tokens yet; create one with quorate tokens create NAME --role ROLE');
-      else
-        print(
-          formatTable(
-            [
-              { title: 'ID' },
-              { title: 'NAME' },
-              { title: 'ROLE' },
-              { title: 'CREATED' },
-              { title: 'EXPIRES' },
-              { title: 'LABELS' },
-              { title: 'QUEUES' },
-              { title: 'HOSTS' },
-            ],
-            found.map(toRow),
-          ),
-        );
-    });
+    const { tokens: found } = await withClient(flags, (client) => client.listTokens());
+    const ifEmpty = 'no tokens yet; create one with quorate tokens create NAME --role ROLE';
+    printList(flags, found, formatTokens, ifEmpty);
   });
   tokens.addCommand(create());
   tokens.addCommand(revoke());
@@ -64,25 +44,22 @@ export function command(): Command {
   return tokens;
 }
 
-function toRow(token: TokenView): string[] {
-  const { id, name, role, createdAt, expiresAt, labels = {}, queues, hosts = [] } = token;
+function formatTokens(tokens: readonly TokenView[]): string {
   const nowMs = clusterNowMs();
-  const expires =
-    expiresAt === null
-      ? 'never'
-      : expiresAt <= nowMs
-        ? 'expired'
-        : `in ${formatDuration(expiresAt - nowMs)}`;
-  return [
-    id,
-    name,
-    role,
-    `${formatDuration(nowMs - createdAt)} ago`,
-    expires,
-    formatLabels(labels),
-    queues?.join(',') ?? 'all',
-    queues === undefined ? 'all' : hosts.join(',') || 'none',
-  ];
+  const formatExpiry = ({ expiresAt }: TokenView): string => {
+    if (expiresAt === null) return 'never';
+    return expiresAt <= nowMs ? 'expired' : `in ${formatDuration(expiresAt - nowMs)}`;
+  };
+  return formatItems(tokens, [
+    column('ID', ({ id }) => id),
+    column('NAME', ({ name }) => name),
+    column('ROLE', ({ role }) => role),
+    column('CREATED', ({ createdAt }) => `${formatDuration(nowMs - createdAt)} ago`),
+    column('EXPIRES', formatExpiry),
+    column('LABELS', ({ labels = {} }) => formatLabels(labels)),
+    column('QUEUES', ({ queues }) => queues?.join(',') ?? 'all'),
+    column('HOSTS', ({ queues, hosts = [] }) => (queues ? hosts.join(',') || 'none' : 'all')),
+  ]);
 }
 
 const create = (): Command =>
@@ -110,9 +87,8 @@ const create = (): Command =>
       collect,
     )
     .addOption(outOption())
-    .action(async (name: string, options: CreateFlags, self: Command) => {
-      const { role, ttl, label, queue, host, out } = options;
-      const flags = mergeFlags(self);
+    .action(async (name: string, flags: CreateFlags) => {
+      const { role, ttl, label, queue, host, out } = flags;
       const expiresAt =
         ttl === undefined ? null : Math.round(clusterNowMs() + parseDurationFlag(ttl, '--ttl'));
       const fixed = label === undefined ? {} : { labels: parsePairs(label, '--label') };
@@ -139,8 +115,7 @@ const revoke = (): Command =>
     'Revoke a token. It stops working at once. Its schedules keep running, and are listed.',
   )
     .argument('<token>', 'its name or id')
-    .action(async (which: string, _flags: ClusterFlags, self: Command) => {
-      const flags = mergeFlags(self);
+    .action(async (which: string, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
         const { tokens } = await client.listTokens();
         const [found, ...others] = tokens.filter(
@@ -177,45 +152,41 @@ const reset = (): Command =>
       'the data directory of that manager. You must be able to read its files',
     )
     .addOption(outOption())
-    .action(
-      async (
-        { dataDir, out }: { readonly dataDir: string; readonly out?: string },
-        self: Command,
-      ) => {
-        const { readConsoleKey } = await import('../../manager/keys/console.js');
-        const key = readConsoleKey(dataDir);
-        if (key === null)
+    .action(async (flags: ClusterFlags & { readonly dataDir: string; readonly out?: string }) => {
+      const { dataDir, out } = flags;
+      const { readConsoleKey } = await import('../../manager/keys/console.js');
+      const key = readConsoleKey(dataDir);
+      if (key === null)
+        throw new UsageError(
+          `--data-dir ${dataDir}: the key of a running manager with --tokens is not there, or you may not read it: run this as the user of the manager`,
+        );
+      const transport = createHttpTransport({ token: key.token });
+      const client = new Client({
+        managers: [key.address],
+        requestTimeout: parseDurationFlag(flags.requestTimeout, '--request-timeout'),
+        transport,
+      });
+      try {
+        const own = await transport.call(
+          key.address,
+          'getManager',
+          { params: {}, query: {}, body: null },
+          { timeoutMs: client.timeoutMs },
+        );
+        const { leader } = await client.leader();
+        if (own.kind === 'ok' && leader !== null && own.response.serverId !== leader.serverId)
           throw new UsageError(
-            `--data-dir ${dataDir}: the key of a running manager with --tokens is not there, or you may not read it: run this as the user of the manager`,
+            `the manager of ${dataDir} does not lead: run this on the machine of ${leader.address}`,
           );
-        const transport = createHttpTransport({ token: key.token });
-        const client = new Client({
-          managers: [key.address],
-          requestTimeout: parseDurationFlag(mergeFlags(self).requestTimeout, '--request-timeout'),
-          transport,
-        });
-        try {
-          const own = await transport.call(
-            key.address,
-            'getManager',
-            { params: {}, query: {}, body: null },
-            { timeoutMs: client.timeoutMs },
-          );
-          const { leader } = await client.leader();
-          if (own.kind === 'ok' && leader !== null && own.response.serverId !== leader.serverId)
-            throw new UsageError(
-              `the manager of ${dataDir} does not lead: run this on the machine of ${leader.address}`,
-            );
-          const name = `admin-${randomString(systemRandom, 4)}`;
-          await show(mergeFlags(self).json === true, out, () =>
-            client.createToken({ name, role: 'admin', expiresAt: null }),
-          );
-        } finally {
-          await client.close();
-          await transport.close();
-        }
-      },
-    );
+        const name = `admin-${randomString(systemRandom, 4)}`;
+        await show(flags.json === true, out, () =>
+          client.createToken({ name, role: 'admin', expiresAt: null }),
+        );
+      } finally {
+        await client.close();
+        await transport.close();
+      }
+    });
 
 async function show(
   json: boolean,
@@ -229,6 +200,6 @@ async function show(
   });
   const { token, ...rest } = created;
   file?.write(token);
-  if (json) printJson(file === null ? created : rest);
-  else print(file === null ? token : `token ${created.name} (${created.role}) is in ${out}`);
+  if (file === null) printResult({ json }, created, token);
+  else printResult({ json }, rest, `token ${created.name} (${created.role}) is in ${out}`);
 }

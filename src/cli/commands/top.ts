@@ -14,7 +14,7 @@ import {
   printJson,
 } from '../lib/output.js';
 import { formatQueuesBriefly } from '../lib/queue-table.js';
-import { formatTable } from '../lib/table.js';
+import { formatTable, column, formatItems, type ItemColumn, numberColumn } from '../lib/table.js';
 
 interface Flags extends ClusterFlags {
   readonly once?: boolean;
@@ -167,25 +167,14 @@ export function formatTop(
   );
   const maxRows = Math.max(1, rows - lines.length - 2);
   const shown = fullest.slice(0, maxRows);
-  lines.push(
-    ...formatTable(
-      [
-        { title: 'NODE', shrinks: true },
-        { title: 'STATE' },
-        { title: 'TASKS', align: 'right' },
-        { title: 'FULL', align: 'right' },
-        { title: '' },
-      ],
-      shown.map(({ id, state, tasks: held, utilization }) => [
-        id,
-        colorizeState(STATES[state as keyof typeof STATES]),
-        formatCount(held),
-        `${utilization}%`,
-        bar(utilization),
-      ]),
-      columns,
-    ).split('\n'),
-  );
+  const nodeColumns: ItemColumn<(typeof shown)[number]>[] = [
+    column('NODE', (node) => node.id, { shrinks: true }),
+    column('STATE', (node) => colorizeState(STATES[node.state as keyof typeof STATES])),
+    numberColumn('TASKS', (node) => formatCount(node.tasks)),
+    numberColumn('FULL', (node) => `${node.utilization}%`),
+    column('', (node) => bar(node.utilization)),
+  ];
+  lines.push(...formatItems(shown, nodeColumns, columns).split('\n'));
   if (fullest.length > shown.length)
     lines.push(`and ${formatCount(fullest.length - shown.length)} more`);
   return lines;

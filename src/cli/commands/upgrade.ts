@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { ClusterVersionView } from '../../protocol/schemas/cluster.js';
-import { type ClusterFlags, createClusterCommand, mergeFlags, withClient } from '../lib/command.js';
-import { print, printJson, formatTime } from '../lib/output.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { formatTime, printResult } from '../lib/output.js';
 
 export const command = (): Command =>
   createClusterCommand(
@@ -11,13 +11,9 @@ export const command = (): Command =>
     createClusterCommand(
       'finish',
       'Let the newest version that all managers know take effect now. The previous release cannot come back afterwards.',
-    ).action(async (_flags: ClusterFlags, self: Command) => {
-      const flags = mergeFlags(self);
-      await withClient(flags, async (client) => {
-        const version = await client.finishUpgrade();
-        if (flags.json === true) printJson(version);
-        else print(formatClusterVersion(version));
-      });
+    ).action(async (flags: ClusterFlags) => {
+      const version = await withClient(flags, (client) => client.finishUpgrade());
+      printResult(flags, version, formatClusterVersion);
     }),
   );
 

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import type { Verification } from '../../protocol/schemas/managers.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { EXIT, ExitError } from '../lib/exit.js';
-import { print, printJson } from '../lib/output.js';
+import { printResult } from '../lib/output.js';
 import { parseDurationFlag } from '../lib/parse.js';
 import { formatTable } from '../lib/table.js';
 
@@ -14,13 +14,10 @@ export const command = (): Command =>
     .option('--wait <duration>', 'how long to wait for the digests', '10m')
     .action(async (flags: ClusterFlags & { readonly wait: string }) => {
       const wait = parseDurationFlag(flags.wait, '--wait');
-      await withClient(flags, async (client) => {
-        const result = await client.verify({ wait });
-        if (flags.json === true) printJson(result);
-        else print(`${formatManagers(result)}\n\n${formatOutcome(result)}`);
-        if (result.outcome === 'mismatch') throw new ExitError(EXIT.failed);
-        if (result.outcome === 'incomplete') throw new ExitError(EXIT.unreachable);
-      });
+      const result = await withClient(flags, (client) => client.verify({ wait }));
+      printResult(flags, result, () => `${formatManagers(result)}\n\n${formatOutcome(result)}`);
+      if (result.outcome === 'mismatch') throw new ExitError(EXIT.failed);
+      if (result.outcome === 'incomplete') throw new ExitError(EXIT.unreachable);
     });
 
 const formatManagers = ({ managers }: Verification): string =>

@@ -13,9 +13,9 @@ import type { ContainerPolicy } from '../../worker/executors/docker/policy.js';
 import { chooseExecUser, warnIfReadable } from '../../worker/executors/exec/exec-user.js';
 import { type Isolation, ISOLATION_MODES } from '../../worker/executors/exec/launcher.js';
 import { collect, managersOption } from '../lib/command.js';
-import { configurable } from '../lib/config/configuration.js';
-import { EXIT, ExitError, formatError, UsageError } from '../lib/exit.js';
-import { announce, runService, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
+import { configurable, addServiceOptions, type ServiceFlags } from '../lib/config/configuration.js';
+import { EXIT, ExitError, formatError, UsageError, invalidConfig } from '../lib/exit.js';
+import { announce, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
 import { pluralize, printStderr, continueOnOutputError } from '../lib/output.js';
 import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.js';
 import { serviceManager } from '../lib/sd-notify.js';
@@ -29,9 +29,12 @@ import {
   parseManagerAddresses,
   parseMemoryMiB,
   parsePairs,
+  omitUndefined,
+  parseOptional,
+  parseSizeBytes,
 } from '../lib/parse.js';
 
-export interface Flags {
+export interface Flags extends ServiceFlags {
   managers: string;
   node?: string;
   label?: string[];
@@ -62,28 +65,22 @@ export interface Flags {
   advertise?: string;
   bindAddress?: string;
   portRange?: string;
-  logLevel: 'debug' | 'info' | 'warn' | 'error';
-  json?: boolean;
-  withParent?: boolean;
 }
 
 /** How long a stop may take beyond the stop timeouts of the tasks. */
 export const STOP_EXTRA_MS = 15_000;
 
-export const command = (): Command =>
-  configurable(createCommand(), (flags: Flags) =>
-    runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
-  );
+export const command = (): Command => configurable(createCommand(), serve);
 
 /** The command without its action, so that `quorate agent` can take its options. */
-export const createCommand = (): Command =>
-  new Command('worker')
+export function createCommand(): Command {
+  const worker = new Command('worker')
     .description(
       'Run a worker. It serves one node of the cluster and runs its tasks. On SIGTERM it waits for them, returns the unfinished ones to the cluster, and stops. The containers of services keep running for the next worker, unless the signal is SIGINT.',
     )
     .addOption(managersOption())
     .addOption(tokenFileOption())
-    .addOption(new Option('--node <id>', 'the node it serves (default: the host name)'))
+    .option('--node <id>', 'the node it serves (default: the host name)')
     .option(
       '--label <name=value>',
       'a label of the node, for constraints; may be repeated',
@@ -99,11 +96,9 @@ export const createCommand = (): Command =>
       '--exec-user <user>',
       'the name or id of the user that programs run as; needs root (default: quorate-task, else nobody; see docs/guides/worker.md)',
     )
-    .addOption(
-      new Option(
-        '--data-dir <directory>',
-        'the directory for its identity and logs (default: /var/lib/quorate for root, else ~/.local/state/quorate)',
-      ),
+    .option(
+      '--data-dir <directory>',
+      'the directory for its identity and logs (default: /var/lib/quorate for root, else ~/.local/state/quorate)',
     )
     .option(
       '--max-log-size <size>',
@@ -183,23 +178,17 @@ export const createCommand = (): Command =>
       '--drain-timeout <duration>',
       'how long its tasks may continue after SIGTERM; unfinished ones then return to the cluster',
       `${(findOwnInstance()?.timeout ?? 10_000) / 1000}s`,
-    )
-    .addOption(
-      new Option('--log-level <level>', 'the lowest level that is logged on stderr')
-        .choices(['debug', 'info', 'warn', 'error'])
-        .default('info'),
-    )
-    .addOption(new Option('--json', 'events on stdout as JSON lines'))
-    .addOption(new Option('--with-parent', 'stop when stdin ends').hideHelp());
+    );
+  return addServiceOptions(worker);
+}
 
 function checkReadable(directory: string, flag: string): string {
   try {
     readdirSync(directory);
     return directory;
   } catch (error) {
-    throw new UsageError(
+    throw invalidConfig(
       `${flag} ${directory}: not a directory that this worker can read (${(error as NodeJS.ErrnoException).code})`,
-      'invalidConfig',
     );
   }
 }
@@ -209,7 +198,7 @@ function checkExecUser(user: string): string {
     chooseExecUser(user, false);
     return user;
   } catch (error) {
-    throw new UsageError(`--exec-user ${user}: ${(error as Error).message}`, 'invalidConfig');
+    throw invalidConfig(`--exec-user ${user}: ${(error as Error).message}`);
   }
 }
 
@@ -225,9 +214,8 @@ function parseWorkerFlags(flags: Flags) {
   // A worker runs what its manager sends, and over plain HTTP an attacker could send anything.
   const plain = managers.find((address) => !isLoopback(address) && address.startsWith('http:'));
   if (plain !== undefined && flags.insecure !== true)
-    throw new UsageError(
+    throw invalidConfig(
       `--managers ${plain}: this address is not on loopback, and has no TLS; write https://, or add --insecure in a network that you trust`,
-      'invalidConfig',
     );
   const { options, ...rest } = parseNodeFlags(flags, remoteAddress === undefined);
   return { ...rest, options: { ...options, nodeId: nodeId(node), managers, ...credentials } };
@@ -235,53 +223,42 @@ function parseWorkerFlags(flags: Flags) {
 
 /** The flags that an agent has too. For `local`, see `parseAllowFlags`. Throws UsageError. */
 export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
-  const threads =
-    flags.threads === undefined ? null : parseInteger(flags.threads, '--threads', 1, 1000);
-  if (threads !== null && flags.handlers === undefined)
-    throw new UsageError(
-      '--threads: only handlers run in threads, so this needs --handlers',
-      'invalidConfig',
-    );
-  const file = flags.handlers === undefined ? null : pathToFileURL(resolve(flags.handlers));
-  return {
-    options: {
-      labels: parsePairs(flags.label ?? [], '--label'),
-      capacity: {
-        ...(flags.cpu === undefined ? {} : { cpuMillis: parseCpuMillis(flags.cpu, '--cpu') }),
-        ...(flags.memory === undefined
-          ? {}
-          : { memoryMiB: parseMemoryMiB(flags.memory, '--memory') }),
-        slots:
-          flags.slots === undefined
-            ? (threads ?? 10)
-            : parseInteger(flags.slots, '--slots', 0, 100_000),
-      },
-      devices: parseDeviceIds(flags.device ?? []),
-      ...(flags.secrets === undefined
-        ? {}
-        : { secrets: checkReadable(flags.secrets, '--secrets') }),
-      ...(flags.volumes === undefined ? {} : { volumes: flags.volumes }),
-      ...(threads === null ? {} : { threads }),
-      ...parseAllowFlags(flags, local),
-      ...(flags.execUser === undefined ? {} : { execUser: checkExecUser(flags.execUser) }),
-      ...(flags.maxProcesses === undefined
-        ? {}
-        : { maxProcesses: parseInteger(flags.maxProcesses, '--max-processes', 1, 4_000_000) }),
-      ...(flags.dockerHost === undefined ? {} : { dockerHost: flags.dockerHost }),
-      maxBlock: parseDurationFlag(flags.maxBlock, '--max-block'),
-      ...(flags.listenMetrics === undefined
-        ? {}
-        : { listenMetrics: parseEndpointFlag(flags.listenMetrics, '--listen-metrics') }),
-      ...(flags.advertise === undefined ? {} : { advertise: parseHost(flags.advertise) }),
-      ...(flags.bindAddress === undefined ? {} : { bindAddress: parseIp(flags.bindAddress) }),
-      ...(flags.portRange === undefined ? {} : { portRange: parsePortRange(flags.portRange) }),
-      ...(flags.dataDir === undefined ? {} : { dataDir: flags.dataDir }),
-      ...(flags.maxLogSize === undefined
-        ? {}
-        : { maxLogSize: parseMemoryMiB(flags.maxLogSize, '--max-log-size') * 2 ** 20 }),
-      ...(flags.isolation === undefined ? {} : { isolation: flags.isolation }),
+  const threads = parseOptional(parseInteger, flags.threads, '--threads', 1, 1000);
+  if (threads !== undefined && flags.handlers === undefined)
+    throw invalidConfig('--threads: only handlers run in threads, so this needs --handlers');
+  const options = {
+    labels: parsePairs(flags.label ?? [], '--label'),
+    capacity: {
+      ...omitUndefined({
+        cpuMillis: parseOptional(parseCpuMillis, flags.cpu, '--cpu'),
+        memoryMiB: parseOptional(parseMemoryMiB, flags.memory, '--memory'),
+      }),
+      slots: parseOptional(parseInteger, flags.slots, '--slots', 0, 100_000) ?? threads ?? 10,
     },
-    file,
+    devices: parseDeviceIds(flags.device ?? []),
+    ...omitUndefined({
+      secrets: parseOptional(checkReadable, flags.secrets, '--secrets'),
+      volumes: flags.volumes,
+      threads,
+    }),
+    ...parseAllowFlags(flags, local),
+    ...omitUndefined({
+      execUser: parseOptional(checkExecUser, flags.execUser),
+      maxProcesses: parseOptional(parseInteger, flags.maxProcesses, '--max-processes', 1, 4e6),
+      dockerHost: flags.dockerHost,
+      maxBlock: parseDurationFlag(flags.maxBlock, '--max-block'),
+      listenMetrics: parseOptional(parseEndpointFlag, flags.listenMetrics, '--listen-metrics'),
+      advertise: parseOptional(parseHost, flags.advertise),
+      bindAddress: parseOptional(parseIp, flags.bindAddress),
+      portRange: parseOptional(parsePortRange, flags.portRange),
+      dataDir: flags.dataDir,
+      maxLogSize: parseOptional(parseSizeBytes, flags.maxLogSize, '--max-log-size'),
+      isolation: flags.isolation,
+    }),
+  };
+  return {
+    options,
+    file: flags.handlers === undefined ? null : pathToFileURL(resolve(flags.handlers)),
     drainTimeoutMs: parseDurationFlag(flags.drainTimeout, '--drain-timeout'),
   };
 }
@@ -304,15 +281,9 @@ function parseAllowFlags(
   const { allowMount, allowUser, allowNetwork } = flags;
   const unknown = allow?.find((what) => !KINDS.includes(what));
   if (unknown !== undefined)
-    throw new UsageError(
-      `--allow ${unknown}: expected one of ${KINDS.join(', ')}`,
-      'invalidConfig',
-    );
+    throw invalidConfig(`--allow ${unknown}: expected one of ${KINDS.join(', ')}`);
   if (allow?.includes('handlers') === true && allow.length > 1)
-    throw new UsageError(
-      '--allow handlers excludes everything else: give it alone',
-      'invalidConfig',
-    );
+    throw invalidConfig('--allow handlers excludes everything else: give it alone');
   const containers = allow?.includes('container') ?? local;
   for (const [flag, provided] of Object.entries({
     '--allow-mount': allowMount,
@@ -320,21 +291,16 @@ function parseAllowFlags(
     '--allow-network': allowNetwork,
   }))
     if (provided !== undefined && !containers)
-      throw new UsageError(
-        `${flag} is for containers: it goes with --allow container`,
-        'invalidConfig',
-      );
+      throw invalidConfig(`${flag} is for containers: it goes with --allow container`);
   const relative = allowMount?.find((folder) => !isAbsolute(folder));
   if (relative !== undefined)
-    throw new UsageError(`--allow-mount ${relative}: expected an absolute path`, 'invalidConfig');
+    throw invalidConfig(`--allow-mount ${relative}: expected an absolute path`);
   const missing = allowMount?.find((folder) => !existsSync(folder));
-  if (missing !== undefined)
-    throw new UsageError(`--allow-mount ${missing}: not on this machine`, 'invalidConfig');
+  if (missing !== undefined) throw invalidConfig(`--allow-mount ${missing}: not on this machine`);
   const invalidUser = allowUser?.find((user) => !USER.test(user));
   if (invalidUser !== undefined)
-    throw new UsageError(
+    throw invalidConfig(
       `--allow-user ${invalidUser}: expected a user such as 1000, 1000:1000 or www-data`,
-      'invalidConfig',
     );
   const otherwise = local ? null : [];
   const rules = {
@@ -402,7 +368,7 @@ async function serve(
     warnIfReadable(worker.execUser, flags.tokenFile, logger);
   const isolation = await worker.isolation.catch(async (error: Error) => {
     await worker.close();
-    throw new UsageError(`--isolation ${flags.isolation ?? ''}: ${error.message}`, 'invalidConfig');
+    throw invalidConfig(`--isolation ${flags.isolation ?? ''}: ${error.message}`);
   });
   const names = await worker.handlers.catch(async (error: Error) => {
     await worker.close();

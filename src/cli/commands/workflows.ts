@@ -11,15 +11,16 @@ import {
   formatCount,
   formatDuration,
   formatTime,
-  print,
-  printJson,
   printStderr,
+  printList,
+  printResult,
 } from '../lib/output.js';
-import { parseId, parseInteger } from '../lib/parse.js';
-import { formatFields, formatTable } from '../lib/table.js';
+import { parseId, parseLimit } from '../lib/parse.js';
+import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
 import { sanitize } from '../lib/text.js';
 import { formatMemberId } from '../lib/workflow-logs.js';
 import { countEnded, formatCounts, formatMemberState } from '../lib/workflow-progress.js';
+import { printFirst } from '../lib/list-command.js';
 
 interface Flags extends ClusterFlags {
   limit: string;
@@ -50,113 +51,74 @@ export const command = (): Command =>
     )
     .option('--step <id>', 'only the tasks of this step of its graph')
     .action(async (id: string | undefined, flags: Flags) => {
-      const max = parseInteger(flags.limit, '--limit', 0, 1_000_000_000);
-      await withClient(flags, (client) =>
+      const max = parseLimit(flags.limit);
+      const hasMore = await withClient(flags, (client) =>
         id === undefined
           ? list(client, max, flags)
           : show(client, parseId(id, 'workflow'), max, flags),
       );
+      if (hasMore) printStderr(`the first ${max}; --limit 0 for all`);
     });
 
-/** Prints the first `max` items as JSON or, with `format`, as text. */
-async function printFirst<Item>(
-  items: AsyncIterable<Item>,
-  max: number,
-  { json }: Flags,
-  format: (items: Item[]) => string,
-): Promise<number> {
-  const found: Item[] = [];
-  let hasMore = false;
-  for await (const item of items) {
-    hasMore = max !== 0 && found.length === max;
-    if (hasMore) break;
-    found.push(item);
-  }
-  if (json === true) for (const item of found) printJson(item);
-  else if (found.length > 0) print(format(found));
-  if (hasMore) printStderr(`the first ${max}; --limit 0 for all`);
-  return found.length;
-}
-
-async function list(client: Client, max: number, flags: Flags): Promise<void> {
+/** Returns whether there are more than `max`. */
+async function list(client: Client, max: number, flags: Flags): Promise<boolean> {
   const { state, text, step, graph } = flags;
   if (state === 'skipped' || state === 'purged' || step !== undefined || graph === true)
     throw new UsageError('this option is for the tasks of one workflow: give its id');
   const filter = { ...(state && { state }), ...(text && { text }) };
-  const count = await printFirst(client.workflows(filter), max, flags, (views) =>
-    formatTable(
-      [
-        { title: 'ID' },
-        { title: 'STATE' },
-        { title: 'ENDED', align: 'right' },
-        { title: 'AGE', align: 'right' },
-        { title: 'TASKS', shrinks: true },
-      ],
-      views.map((view) => [
-        view.id,
-        colorizeState(view.state),
-        `${formatCount(countEnded(view))}/${formatCount(view.size)}`,
-        formatDuration(clusterNowMs() - view.submittedAt),
-        formatCounts(view),
-      ]),
-    ),
-  );
-  if (count === 0 && flags.json !== true)
-    printStderr((state ?? text) === undefined ? 'no workflows or arrays yet' : 'no such workflows');
+  const ifEmpty =
+    (state ?? text) === undefined ? 'no workflows or arrays yet' : 'no such workflows';
+  return printFirst(flags, client.workflows(filter), max, formatWorkflows, ifEmpty);
 }
 
-async function show(client: Client, id: string, max: number, flags: Flags): Promise<void> {
+const formatWorkflows = (views: readonly WorkflowView[]): string =>
+  formatItems(views, [
+    column('ID', (view) => view.id),
+    column('STATE', (view) => colorizeState(view.state)),
+    numberColumn('ENDED', (view) => `${formatCount(countEnded(view))}/${formatCount(view.size)}`),
+    numberColumn('AGE', (view) => formatDuration(clusterNowMs() - view.submittedAt)),
+    column('TASKS', formatCounts, { shrinks: true }),
+  ]);
+
+/** Returns whether it has more than `max` tasks. */
+async function show(client: Client, id: string, max: number, flags: Flags): Promise<boolean> {
   const { state, step, text } = flags;
   if (text !== undefined) throw new UsageError('--text is for the list of workflows: give no id');
   const view = await client.getWorkflow(id);
-  if (flags.json === true) printJson(view);
-  else print(`${formatWorkflow(view)}\n`);
+  printResult(flags, view, () => `${formatWorkflow(view)}\n`);
   if (flags.graph === true) {
     const { steps } = await client.getWorkflowGraph(id);
-    if (flags.json === true) for (const each of steps) printJson(each);
-    else print(formatSteps(steps));
-    return;
+    printList(flags, steps, formatSteps);
+    return false;
   }
   const filter = { ...(state && { state }), ...(step && { step }) };
-  await printFirst(client.workflowTasks(id, filter), max, flags, (tasks) =>
-    formatTable(
-      [
-        { title: 'ID' },
-        { title: 'STATE' },
-        { title: 'NODE' },
-        { title: 'TOOK', align: 'right' },
-        { title: 'CAUSE' },
-        { title: 'DEPENDS ON', shrinks: true, maxWidth: 200 },
-      ],
-      tasks.map((task) => [
-        formatMemberId(task),
-        formatMemberState(task),
-        task.nodeId ?? '-',
-        task.startedAt === null
-          ? '-'
-          : formatDuration((task.finishedAt ?? clusterNowMs()) - task.startedAt),
-        task.causedBy ?? '-',
-        formatDependencies(task.dependsOn) || '-',
-      ]),
-    ),
+  return printFirst(flags, client.workflowTasks(id, filter), max, (tasks) =>
+    formatItems(tasks, [
+      column('ID', formatMemberId),
+      column('STATE', formatMemberState),
+      column('NODE', (task) => task.nodeId ?? '-'),
+      numberColumn('TOOK', ({ startedAt, finishedAt }) =>
+        startedAt === null ? '-' : formatDuration((finishedAt ?? clusterNowMs()) - startedAt),
+      ),
+      column('CAUSE', (task) => task.causedBy ?? '-'),
+      DEPENDS_ON,
+    ]),
   );
 }
 
+const DEPENDS_ON = column<Pick<WorkflowStep, 'dependsOn'>>(
+  'DEPENDS ON',
+  ({ dependsOn }) => formatDependencies(dependsOn) || '-',
+  { shrinks: true, maxWidth: 200 },
+);
+
 const formatSteps = (steps: readonly WorkflowStep[]): string =>
-  formatTable(
-    [
-      { title: 'STEP' },
-      { title: 'TYPE' },
-      { title: 'TASKS' },
-      { title: 'DEPENDS ON', shrinks: true, maxWidth: 200 },
-    ],
-    steps.map((step) => [
-      step.id,
-      step.type,
-      formatCounts(step),
-      formatDependencies(step.dependsOn) || '-',
-    ]),
-  );
+  formatItems(steps, [
+    column('STEP', (step) => step.id),
+    column('TYPE', (step) => step.type),
+    column('TASKS', formatCounts),
+    DEPENDS_ON,
+  ]);
 
 function formatWorkflow(view: WorkflowView): string {
   const { array, finishedAt, submittedAt, error, notRetried } = view;

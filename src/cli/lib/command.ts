@@ -13,9 +13,9 @@ import {
 import { QuorateError } from '../../protocol/errors.js';
 import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
 import { ListCommand } from './list-command.js';
-import { printStderr } from './output.js';
+import { printStderr, continueOnOutputError, printResult } from './output.js';
 import { readDate } from './date.js';
-import { parseDurationFlag, parseManagerAddresses } from './parse.js';
+import { parseDurationFlag, parseManagerAddresses, parseId } from './parse.js';
 import { currentContext } from './contexts.js';
 import { baseUrlFor, type Credentials, tokenFileOption, readCredentials } from './token-file.js';
 import { decodeToJson } from '../../payload.js';
@@ -37,6 +37,12 @@ export const managersOption = (defaultValue = DEFAULT_MANAGERS): Option =>
 
 export const jsonOption = (): Option => new Option('--json', 'print one JSON value per line');
 
+export const requestTimeoutOption = (): Option =>
+  new Option(
+    '--request-timeout <duration>',
+    'give up when the cluster has not responded for this long',
+  ).default('30s');
+
 /** Creates a command that talks to a cluster, with the common flags. */
 export const createClusterCommand = (name: string, description: string): Command =>
   addClusterOptions(new Command(name).description(description));
@@ -56,24 +62,16 @@ function addClusterOptions(command: Command): Command {
     .addOption(clusterOption())
     .addOption(tokenFileOption())
     .addOption(jsonOption())
-    .addOption(
-      new Option(
-        '--request-timeout <duration>',
-        'give up when the cluster has not responded for this long',
-      ).default('30s'),
-    );
+    .addOption(requestTimeoutOption())
+    .hook('preAction', inheritClusterFlags);
 }
 
-/** The flags of a subcommand. Common flags can come before or after the subcommand. */
-export function mergeFlags(self: Command): ClusterFlags {
-  const flags = { ...self.opts<ClusterFlags>() };
-  const parent = self.parent;
-  if (parent === null) return flags;
-  for (const name of ['managers', 'tokenFile', 'requestTimeout', 'json'] as const) {
-    if (self.getOptionValueSource(name) !== 'cli' && parent.getOptionValueSource(name) === 'cli')
-      Object.assign(flags, { [name]: parent.opts()[name] });
-  }
-  return flags;
+/** The common flags of a subcommand can come before or after its name. */
+function inheritClusterFlags(self: Command): void {
+  const { parent } = self;
+  for (const name of ['managers', 'tokenFile', 'requestTimeout', 'json'])
+    if (self.getOptionValueSource(name) !== 'cli' && parent?.getOptionValueSource(name) === 'cli')
+      self.setOptionValue(name, parent.getOptionValue(name));
 }
 
 /** The parser of a flag that can be repeated. */
@@ -103,6 +101,44 @@ export async function forEachId(
   }
   if (first !== null) throw new ExitError(first);
 }
+
+const MAX_CONCURRENT_REQUESTS = 64;
+
+/** Calls `act` for each item in order, with a limited number of calls in flight. */
+export async function forEachConcurrently<Item>(
+  items: readonly Item[],
+  act: (item: Item) => Promise<void>,
+): Promise<void> {
+  const queue = items.values();
+  const processQueue = async (): Promise<void> => {
+    for (const item of queue) await act(item);
+  };
+  await Promise.all(Array.from({ length: MAX_CONCURRENT_REQUESTS }, processQueue));
+}
+
+export const CHANGES_STAY = 'changes that were made stay, and the rest continues';
+
+/** Creates a subcommand that changes each given node or schedule. `done` follows its id. */
+export const createChangeCommand = <Response>(
+  noun: 'node' | 'schedule',
+  name: string,
+  description: string,
+  act: (client: Client, id: string) => Promise<Response>,
+  done: string | ((response: Response) => string),
+): Command =>
+  createClusterCommand(name, description)
+    .argument('<id...>', `the ${noun}s`)
+    .action(async (ids: string[], flags: ClusterFlags) => {
+      continueOnOutputError(CHANGES_STAY);
+      const requested = ids.map((each) => parseId(each, noun));
+      await withClient(flags, (client) =>
+        forEachId(requested, async (id) => {
+          const response = await act(client, id);
+          const text = typeof done === 'string' ? done : done(response);
+          printResult(flags, response ?? { id }, `${id} ${text}`);
+        }),
+      );
+    });
 
 export const START_HINT =
   'Start a cluster with quorate agent --data-dir ./data, or name the managers of yours with --managers';

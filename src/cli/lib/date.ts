@@ -1,5 +1,6 @@
 import { systemClock } from '../../clock.js';
 import type { WallTime } from '../../model/time.js';
+import { parseDurationFlag } from './parse.js';
 
 /** Smaller differences are ignored: the header has whole seconds, and arrives late. */
 const TOLERANCE_MS = 3000;
@@ -16,3 +17,7 @@ export function readDate(header: string | undefined): void {
 
 /** The cluster's time in milliseconds since 1970, for ages: the local clock can be wrong. */
 export const clusterNowMs = (): WallTime => systemClock.wallMs() + aheadMs;
+
+/** The time that lies the duration of --since back, by the cluster's clock. */
+export const parseSince = (text: string): WallTime =>
+  Math.max(0, Math.round(clusterNowMs() - parseDurationFlag(text, '--since')));

@@ -11,7 +11,7 @@ import {
   formatTime,
 } from './output.js';
 import type { WallTime } from '../../model/time.js';
-import { type Column, formatFields, formatTable } from './table.js';
+import { formatFields, column, formatItems, type ItemColumn, numberColumn } from './table.js';
 import { formatErrorLine, sanitize, shellQuote } from './text.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { formatErrorChain } from '../../model/error-text.js';
@@ -47,30 +47,16 @@ export function formatRun(run: unknown): string {
   return sanitize(`${view.name ?? '?'}${input === null ? '' : ` ${input}`}`);
 }
 
-const TASK_COLUMNS: readonly Column[] = [
-  { title: 'ID' },
-  { title: 'STATE' },
-  { title: 'NODE' },
-  { title: 'ATTEMPT', align: 'right' },
-  { title: 'EPOCH', align: 'right' },
-  { title: 'AGE', align: 'right' },
-  { title: 'RUN', shrinks: true, maxWidth: 200 },
-];
-
-export function formatTaskTable(tasks: readonly TaskView[], wallMs: WallTime): string {
-  return formatTable(
-    TASK_COLUMNS,
-    tasks.map((task) => [
-      task.id,
-      colorizeState(task.state) + formatStopNote(task),
-      task.nodeId ?? '-',
-      `${task.attempt}/${attemptLimit(task)}`,
-      task.epoch === 0 ? '-' : String(task.epoch),
-      formatDuration(wallMs - task.submittedAt),
-      formatRun(task.run),
-    ]),
-  );
-}
+export const formatTaskTable = (tasks: readonly TaskView[], wallMs: WallTime): string =>
+  formatItems(tasks, [
+    column('ID', (task) => task.id),
+    column('STATE', (task) => colorizeState(task.state) + formatStopNote(task)),
+    column('NODE', (task) => task.nodeId ?? '-'),
+    numberColumn('ATTEMPT', (task) => `${task.attempt}/${attemptLimit(task)}`),
+    numberColumn('EPOCH', (task) => (task.epoch === 0 ? '-' : String(task.epoch))),
+    numberColumn('AGE', (task) => formatDuration(wallMs - task.submittedAt)),
+    column('RUN', (task) => formatRun(task.run), { shrinks: true, maxWidth: 200 }),
+  ]);
 
 function formatStopNote(task: TaskView): string {
   if (task.revocation) return ' (lease revoked)';
@@ -173,26 +159,17 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   return parts.join('\n\n');
 }
 
-function formatAttemptTable(task: TaskView): string {
-  return formatTable(
-    [
-      { title: 'ATTEMPT', align: 'right' },
-      { title: 'EPOCH', align: 'right' },
-      { title: 'NODE' },
-      { title: 'OUTCOME' },
-      { title: 'TOOK', align: 'right' },
-      { title: 'REASON', shrinks: true },
-    ],
-    task.attempts.map((each) => [
-      String(each.attempt),
-      String(each.epoch),
-      each.nodeId,
-      each.outcome ?? (each.startedAt === null ? 'assigned' : 'running'),
-      each.finishedAt === null ? '-' : formatDuration(each.finishedAt - each.assignedAt),
-      formatErrorLine(each.reason ?? ''),
-    ]),
-  );
-}
+const formatAttemptTable = ({ attempts }: TaskView): string =>
+  formatItems(attempts, [
+    numberColumn('ATTEMPT', (each) => String(each.attempt)),
+    numberColumn('EPOCH', (each) => String(each.epoch)),
+    column('NODE', (each) => each.nodeId),
+    column('OUTCOME', (each) => each.outcome ?? (each.startedAt === null ? 'assigned' : 'running')),
+    numberColumn('TOOK', ({ assignedAt, finishedAt }) =>
+      finishedAt === null ? '-' : formatDuration(finishedAt - assignedAt),
+    ),
+    column('REASON', (each) => formatErrorLine(each.reason ?? ''), { shrinks: true }),
+  ]);
 
 export function formatProgress(progress: NonNullable<TaskView['progress']>): string {
   return [
@@ -210,37 +187,35 @@ const formatDevices = ({ devices, usedDevices }: NodeView): string =>
     .map(([kind, ids]) => `${kind} ${usedDevices[kind] ?? 0}/${ids.length}`)
     .join(' ') || '-';
 
+const formatNodeState = ({ state, paused, degraded, busyMs }: NodeView): string =>
+  `${colorizeState(state)}${paused ? ', paused' : ''}${degraded.length > 0 ? ', degraded' : ''}${busyMs ? `, busy for ${formatDuration(busyMs)}` : ''}`;
+
+const formatNodeMemory = ({ used, capacity }: NodeView): string =>
+  `${formatMemory(used.memoryMiB)}/${formatMemory(capacity.memoryMiB)}`;
+
 export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): string {
   const anyDevices = nodes.some(({ devices }) => Object.keys(devices).length > 0);
   const anyFailures = nodes.some(({ recentFailures = 0 }) => recentFailures > 0);
   const anyTokens = nodes.some(({ joinToken }) => joinToken !== null);
-  return formatTable(
-    [
-      { title: 'NODE' },
-      { title: 'STATE' },
-      { title: 'TASKS', align: 'right' },
-      ...(anyFailures ? [{ title: 'FAILURES', align: 'right' } as const] : []),
-      { title: 'SLOTS', align: 'right' },
-      { title: 'CORES', align: 'right' },
-      { title: 'MEMORY', align: 'right' },
-      ...(anyDevices ? [{ title: 'DEVICES' }] : []),
-      { title: 'SINCE', align: 'right' },
-      ...(anyTokens ? [{ title: 'TOKEN' }] : []),
-      { title: 'LABELS', shrinks: true },
-    ],
-    nodes.map((node) => [
-      node.id,
-      `${colorizeState(node.state)}${node.paused ? ', paused' : ''}${node.degraded.length > 0 ? ', degraded' : ''}${(node.busyMs ?? 0) > 0 ? `, busy for ${formatDuration(node.busyMs ?? 0)}` : ''}`,
-      String(node.tasks),
-      ...(anyFailures ? [formatCount(node.recentFailures ?? 0)] : []),
-      `${node.used.slots}/${node.capacity.slots}`,
-      `${node.used.cpuMillis / 1000}/${node.capacity.cpuMillis / 1000}`,
-      `${formatMemory(node.used.memoryMiB)}/${formatMemory(node.capacity.memoryMiB)}`,
-      ...(anyDevices ? [formatDevices(node)] : []),
-      formatDuration(wallMs - node.updatedAt),
-      ...(anyTokens ? [node.joinToken?.name ?? '-'] : []),
-      formatLabels(node.labels),
-    ]),
+  const columns: (ItemColumn<NodeView> | false)[] = [
+    column('NODE', (node) => node.id),
+    column('STATE', formatNodeState),
+    numberColumn('TASKS', (node) => String(node.tasks)),
+    anyFailures && numberColumn('FAILURES', (node) => formatCount(node.recentFailures ?? 0)),
+    numberColumn('SLOTS', (node) => `${node.used.slots}/${node.capacity.slots}`),
+    numberColumn(
+      'CORES',
+      ({ used, capacity }) => `${used.cpuMillis / 1000}/${capacity.cpuMillis / 1000}`,
+    ),
+    numberColumn('MEMORY', formatNodeMemory),
+    anyDevices && column('DEVICES', formatDevices),
+    numberColumn('SINCE', (node) => formatDuration(wallMs - node.updatedAt)),
+    anyTokens && column('TOKEN', (node) => node.joinToken?.name ?? '-'),
+    column('LABELS', (node) => formatLabels(node.labels), { shrinks: true }),
+  ];
+  return formatItems(
+    nodes,
+    columns.filter((each) => each !== false),
   );
 }
 
@@ -248,20 +223,12 @@ export const formatNodeFailures = (
   failures: NonNullable<NodeView['lastFailures']>,
   wallMs: WallTime,
 ): string =>
-  formatTable(
-    [
-      { title: 'AGO', align: 'right' },
-      { title: 'TASK' },
-      { title: 'OUTCOME' },
-      { title: 'ERROR', shrinks: true },
-    ],
-    failures.map(({ at, taskId, outcome, error }) => [
-      formatDuration(wallMs - at),
-      taskId,
-      outcome,
-      sanitize(error ?? '-'),
-    ]),
-  );
+  formatItems(failures, [
+    numberColumn('AGO', ({ at }) => formatDuration(wallMs - at)),
+    column('TASK', ({ taskId }) => taskId),
+    column('OUTCOME', ({ outcome }) => outcome),
+    column('ERROR', ({ error }) => sanitize(error ?? '-'), { shrinks: true }),
+  ]);
 
 export const formatLabels = (labels: NodeView['labels']): string =>
   Object.entries(labels)

@@ -37,6 +37,9 @@ export class UsageError extends Error {
   }
 }
 
+/** A setting of a manager, worker or agent is wrong. */
+export const invalidConfig = (what: string): UsageError => new UsageError(what, 'invalidConfig');
+
 /** Ends the command with this code, without another message. */
 export class ExitError extends Error {
   readonly exitCode: number;
@@ -58,24 +61,16 @@ export function toExitCode(error: unknown): number {
         ? EXIT.usage
         : EXIT.failed;
   }
+  // A newer manager may send a code that this release does not know.
+  const status = API_ERRORS[error.code]?.status;
+  if (status === 404) return EXIT.notFound;
+  if (status === 503) return EXIT.unreachable;
   switch (error.code) {
     case 'invalidRequest':
     case 'bodyTooLarge':
     case 'unsupportedMediaType':
     case 'wrongScheme':
       return EXIT.usage;
-    case 'taskNotFound':
-    case 'scheduleNotFound':
-    case 'workflowNotFound':
-    case 'dependencyNotFound':
-    case 'nodeNotFound':
-    case 'tokenNotFound':
-    case 'managerNotFound':
-    case 'serviceNotFound':
-    case 'volumeNotFound':
-    case 'verificationNotFound':
-    case 'routeNotFound':
-      return EXIT.notFound;
     case 'taskConflict':
     case 'taskFinished':
     case 'taskNotFinished':
@@ -96,11 +91,6 @@ export function toExitCode(error: unknown): number {
     case 'quorumAtRisk':
     case 'lastAdmin':
       return EXIT.conflict;
-    case 'noLeader':
-    case 'notReady':
-    case 'shuttingDown':
-    case 'notBootstrapped':
-    case 'outcomeUnknown':
     case 'overloaded':
       return EXIT.unreachable;
     default:

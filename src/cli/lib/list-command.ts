@@ -1,4 +1,5 @@
 import { Command } from 'commander';
+import { type JsonFlag, printJson, printStderr, print } from './output.js';
 
 type Action = Parameters<Command['action']>[0];
 
@@ -37,4 +38,30 @@ export class ListCommand extends Command {
     for (const option of this.options) subcommand.addOption(option);
     return subcommand;
   }
+}
+
+/** The page size with which `printFirst` can tell from one page whether there are more items. */
+export const toPageSize = (max: number): number => Math.min(max + 1, 1000);
+
+/**
+ * Prints the first `max` items: as JSON while they arrive, or else as text at the end. Returns
+ * whether there are more.
+ */
+export async function printFirst<Item>(
+  { json }: JsonFlag,
+  items: AsyncIterable<Item>,
+  max: number,
+  format: (items: readonly Item[]) => string,
+  ifEmpty?: string,
+): Promise<boolean> {
+  const found: Item[] = [];
+  let count = 0;
+  for await (const item of items) {
+    if (++count > max) break;
+    if (json === true) printJson(item);
+    else found.push(item);
+  }
+  if (found.length > 0) print(format(found));
+  else if (json !== true && ifEmpty !== undefined) printStderr(ifEmpty);
+  return count > max;
 }

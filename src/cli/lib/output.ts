@@ -33,6 +33,33 @@ export function printStderr(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
+/** The flag that makes a command print JSON instead of text for people. */
+export interface JsonFlag {
+  readonly json?: boolean | undefined;
+}
+
+/** Prints the result of a command: as JSON, or as text for people. */
+export function printResult<Value>(
+  { json }: JsonFlag,
+  value: Value,
+  text: string | ((value: Value) => string),
+): void {
+  if (json === true) printJson(value);
+  else print(typeof text === 'string' ? text : text(value));
+}
+
+/** Prints a line of JSON for each item, or their text. Without items, `ifEmpty` goes to stderr. */
+export function printList<Item>(
+  { json }: JsonFlag,
+  items: readonly Item[],
+  format: (items: readonly Item[]) => string,
+  ifEmpty?: string,
+): void {
+  if (json === true) for (const item of items) printJson(item);
+  else if (items.length === 0 && ifEmpty !== undefined) printStderr(ifEmpty);
+  else print(format(items));
+}
+
 interface OutputErrorPolicy {
   /** The part of the error message that says what continues although stdout has failed. */
   readonly anyway: string;

@@ -13,6 +13,19 @@ import { parsePayload } from '../../model/json-numbers.js';
 
 /** Parses the values of flags. Everything here is pure, and throws a UsageError with an example. */
 
+/** Parses a flag if it was given. */
+export const parseOptional = <Rest extends unknown[], Value>(
+  parse: (text: string, ...rest: Rest) => Value,
+  text: string | undefined,
+  ...rest: Rest
+): Value | undefined => (text === undefined ? undefined : parse(text, ...rest));
+
+/** Leaves out the fields whose flags were not given. */
+export const omitUndefined = <Fields extends object>(fields: Fields) =>
+  Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as {
+    [Name in keyof Fields]?: Exclude<Fields[Name], undefined>;
+  };
+
 /** Parses 250ms, 30s, 5m, 2h, 1d, 1m30s or 0 into milliseconds. */
 export function parseDurationFlag(text: string, flag: string): number {
   const ms = parseDurationMs(text);
@@ -33,6 +46,10 @@ export function parseMemoryMiB(text: string, flag: string): number {
   return Math.ceil(bytes / 2 ** 20);
 }
 
+/** The same in bytes. */
+export const parseSizeBytes = (text: string, flag: string): number =>
+  parseMemoryMiB(text, flag) * 2 ** 20;
+
 /** Parses cores as in Docker and Kubernetes (2, 0.5 or 500m), and also 2cores, into millicores. */
 export function parseCpuMillis(text: string, flag: string): number {
   const [, cores, millis] = /^(?:(\d+(?:\.\d{1,3})?)(?:cores?)?|(\d+)m)$/.exec(text) ?? [];
@@ -49,6 +66,10 @@ export function parseInteger(text: string, flag: string, min: number, max: numbe
     throw new UsageError(`${flag} ${text}: not a whole number from ${min} to ${max}`);
   return value;
 }
+
+/** Parses the maximum number of things to show or read. 0 means all. */
+export const parseLimit = (text: string, flag = '--limit'): number =>
+  parseInteger(text, flag, 0, 1_000_000_000) || Number.POSITIVE_INFINITY;
 
 export function parseNumber(text: string, flag: string, min: number, max: number): number {
   const value = /^-?\d*\.?\d+(e[+-]?\d+)?$/i.test(text) ? Number(text) : Number.NaN;

@@ -1,4 +1,4 @@
-import { type Clock, systemClock, type Timer } from '../../clock.js';
+import { systemClock, type Timer } from '../../clock.js';
 import { terminalWidth, formatCount, formatDuration, isTerminal, colorize } from './output.js';
 
 /** When the progress first appears, and how often it is updated with and without a terminal. */
@@ -8,8 +8,8 @@ const LINE_MS = 3000;
 
 export interface ProgressSnapshot {
   readonly done: number;
-  readonly total: number | null;
-  readonly note: string;
+  readonly total?: number | null;
+  readonly note?: string;
 }
 
 /**
@@ -19,33 +19,25 @@ export interface ProgressSnapshot {
 export class ProgressBar {
   readonly #label: string;
   readonly #snapshot: () => ProgressSnapshot;
-  readonly #stream: NodeJS.WriteStream;
-  readonly #clock: Clock;
-  readonly #startedAt: number;
+  readonly #stream = process.stderr;
+  readonly #startedAt = systemClock.nowMs();
   #timer: Timer | null = null;
   #drawn = false;
 
-  constructor(
-    label: string,
-    snapshot: () => ProgressSnapshot,
-    options: { readonly stream?: NodeJS.WriteStream; readonly clock?: Clock } = {},
-  ) {
+  constructor(label: string, snapshot: () => ProgressSnapshot) {
     this.#label = label;
     this.#snapshot = snapshot;
-    this.#stream = options.stream ?? process.stderr;
-    this.#clock = options.clock ?? systemClock;
-    this.#startedAt = this.#clock.nowMs();
     this.#scheduleDraw(SILENT_MS);
   }
 
   /** Prints a line above the bar. */
-  log(line: string, stream = this.#stream): void {
+  log(line: string, stream: NodeJS.WriteStream = this.#stream): void {
     this.#clear();
     stream.write(`${line}\n`);
     if (
       isTerminal(this.#stream) &&
       this.#timer !== null &&
-      this.#clock.nowMs() - this.#startedAt >= SILENT_MS
+      systemClock.nowMs() - this.#startedAt >= SILENT_MS
     )
       this.#draw();
   }
@@ -58,14 +50,14 @@ export class ProgressBar {
   }
 
   #scheduleDraw(ms: number): void {
-    this.#timer = this.#clock.after(ms, () => {
+    this.#timer = systemClock.after(ms, () => {
       this.#draw();
       this.#scheduleDraw(isTerminal(this.#stream) ? DRAW_MS : LINE_MS);
     });
   }
 
   #draw(): void {
-    const elapsedMs = this.#clock.nowMs() - this.#startedAt;
+    const elapsedMs = systemClock.nowMs() - this.#startedAt;
     const line = formatProgressLine(
       this.#label,
       this.#snapshot(),
@@ -90,7 +82,7 @@ export class ProgressBar {
 /** With `width` null the line has no bar. */
 export function formatProgressLine(
   label: string,
-  { done, total, note }: ProgressSnapshot,
+  { done, total = null, note = '' }: ProgressSnapshot,
   elapsedMs: number,
   width: number | null,
 ): string {

@@ -10,6 +10,31 @@ export interface Column {
   readonly maxWidth?: number;
 }
 
+/** A column that knows the text of its cell for each item. */
+export interface ItemColumn<Item> extends Column {
+  readonly format: (item: Item) => string;
+}
+
+export const column = <Item>(
+  title: string,
+  format: (item: Item) => string,
+  layout: Omit<Column, 'title'> = {},
+): ItemColumn<Item> => ({ title, format, ...layout });
+
+/** A column that is aligned to the right. */
+export const numberColumn = <Item>(title: string, format: (item: Item) => string) =>
+  column(title, format, { align: 'right' });
+
+/** Formats a table with a row for each item. */
+export function formatItems<Item>(
+  items: readonly Item[],
+  columns: readonly ItemColumn<NoInfer<Item>>[],
+  width?: number,
+): string {
+  const rows = items.map((item) => columns.map(({ format }) => format(item)));
+  return formatTable(columns, rows, width);
+}
+
 /**
  * Formats a table with a title row, and two spaces between columns. Rows are at most `width` wide.
  * Cells can have colours. The last column is not padded, because one long cell would lengthen every

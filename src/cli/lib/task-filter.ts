@@ -7,7 +7,7 @@ import { UsageError } from './exit.js';
 import { PENDING_FILTERS, type PendingFilter } from '../../model/queue.js';
 import type { WallTime } from '../../model/time.js';
 import { formatTime } from './output.js';
-import { parseDurationFlag, parseId } from './parse.js';
+import { parseDurationFlag, parseId, omitUndefined, parseOptional, parsePair } from './parse.js';
 import { ProgressBar } from './progress.js';
 import { KIND_FILTERS, type KindFilter } from '../../model/kind.js';
 
@@ -75,24 +75,23 @@ export function parseFilter(
     throw new UsageError(
       `${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`,
     );
-  if (label !== undefined && label.indexOf('=') < 1)
-    throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
-  return {
-    ...(kind === undefined ? {} : { kind }),
-    ...(service === undefined ? {} : { serviceId: parseId(service, '--service') }),
-    ...(state === undefined ? {} : { state }),
-    ...(pendingReason === undefined ? {} : { pendingReason }),
-    ...(node === undefined ? {} : { nodeId: parseId(node, '--node') }),
-    ...(handler === undefined ? {} : { handler: parseId(handler, '--handler') }),
-    ...(queue === undefined ? {} : { queue: parseId(queue, '--queue') }),
-    ...(group === undefined ? {} : { group }),
-    ...(key === undefined ? {} : { key }),
-    ...(label === undefined ? {} : { label }),
-    ...(since === undefined ? {} : { since: parseTime(since, '--since', wallMs) }),
-    ...(until === undefined ? {} : { until: parseTime(until, '--until', wallMs) }),
-    ...(text === undefined ? {} : { text }),
-    ...(fingerprint === undefined ? {} : { fingerprint }),
-  };
+  if (label !== undefined) parsePair(label, '--label');
+  return omitUndefined({
+    kind,
+    serviceId: parseOptional(parseId, service, '--service'),
+    state,
+    pendingReason,
+    nodeId: parseOptional(parseId, node, '--node'),
+    handler: parseOptional(parseId, handler, '--handler'),
+    queue: parseOptional(parseId, queue, '--queue'),
+    group,
+    key,
+    label,
+    since: parseOptional(parseTime, since, '--since', wallMs),
+    until: parseOptional(parseTime, until, '--until', wallMs),
+    text,
+    fingerprint,
+  });
 }
 
 /** `2h` means two hours ago. The manager parses a date. */
@@ -112,7 +111,6 @@ export async function* search(
     lastScannedAt = scannedAt;
     bar ??= new ProgressBar('found', () => ({
       done: found,
-      total: null,
       note: `searched up to ${formatTime(lastScannedAt)}`,
     }));
   };

@@ -1,7 +1,14 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { type ClusterFlags, createClusterCommand, forEachId, withClient } from './command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  forEachId,
+  withClient,
+  CHANGES_STAY,
+  forEachConcurrently,
+} from './command.js';
 import { clusterNowMs } from './date.js';
 import { formatTaskTable } from './describe.js';
 import { EXIT, ExitError, formatError, UsageError } from './exit.js';
@@ -12,6 +19,7 @@ import {
   continueOnOutputError,
   print,
   printJson,
+  printResult,
 } from './output.js';
 import { parseId } from './parse.js';
 import { ProgressBar } from './progress.js';
@@ -38,11 +46,8 @@ export interface TaskAction<Flags extends SelectionFlags> {
   readonly line: (task: TaskView) => string;
 }
 
-/** How many calls are in flight at once. */
-const MAX_CONCURRENT_REQUESTS = 64;
 /** How many errors are printed. Further ones are only counted. */
 const MAX_ERRORS_SHOWN = 20;
-const CHANGES_STAY = 'changes that were made stay, and the rest continues';
 
 /** Creates a command for the given tasks, or for all that match its flags. */
 export const createBulkCommand = <Flags extends SelectionFlags>(
@@ -76,8 +81,7 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
         continueOnOutputError(CHANGES_STAY);
         return forEachId(requested, async (taskId) => {
           const task = await action.act(client, taskId, flags);
-          if (flags.json === true) printJson(task);
-          else print(action.line(task));
+          printResult(flags, task, action.line);
         });
       });
     });
@@ -139,32 +143,23 @@ async function applyToAll<Flags extends SelectionFlags>(
   const lists = action.keepsOrder ? await splitByOrder(client, tasks) : tasks.map((task) => [task]);
   let done = 0;
   let rejected = 0;
-  let next = 0;
   const bar = new ProgressBar(action.done, () => ({
     done,
     total: tasks.length,
     note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
   }));
-  const processQueue = async (): Promise<void> => {
-    for (let list = lists[next++]; list !== undefined; list = lists[next++])
-      for (const task of list) {
-        try {
-          const changed = await action.act(client, task.id, flags);
-          done += 1;
-          if (flags.json === true) printJson(changed);
-        } catch (error) {
-          rejected += 1;
-          if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
-        }
+  await forEachConcurrently(lists, async (list) => {
+    for (const task of list) {
+      try {
+        const changed = await action.act(client, task.id, flags);
+        done += 1;
+        if (flags.json === true) printJson(changed);
+      } catch (error) {
+        rejected += 1;
+        if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
       }
-  };
-  try {
-    await Promise.all(
-      Array.from({ length: Math.min(MAX_CONCURRENT_REQUESTS, tasks.length) }, processQueue),
-    );
-  } finally {
-    bar.stop();
-  }
+    }
+  }).finally(() => bar.stop());
   printStderr(`${pluralize(done, 'task')} ${action.done}, ${formatCount(rejected)} rejected`);
   if (rejected > 0) throw new ExitError(EXIT.failed);
 }

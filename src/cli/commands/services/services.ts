@@ -3,20 +3,29 @@ import type { Client } from '../../../client/client.js';
 import { sleep, systemClock } from '../../../clock.js';
 import { formatDifference, formatRelease } from '../../../model/differences.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
+import type {
+  InstanceView,
+  ServiceView,
+  ServiceSummary,
+} from '../../../protocol/schemas/services.js';
 import {
   type ClusterFlags,
   createClusterCommand,
   createListCommand,
   forEachId,
-  mergeFlags,
   withClient,
 } from '../../lib/command.js';
 import { clusterNowMs } from '../../lib/date.js';
 import { LogLines } from '../../lib/log-lines.js';
-import { formatDuration, formatTime, print, printJson, printStderr } from '../../lib/output.js';
-import { parseId, parseInteger } from '../../lib/parse.js';
-import { formatFields, formatTable } from '../../lib/table.js';
+import {
+  formatDuration,
+  formatTime,
+  printStderr,
+  printList,
+  printResult,
+} from '../../lib/output.js';
+import { parseId, parseInteger, omitUndefined, parseOptional } from '../../lib/parse.js';
+import { formatFields, column, formatItems, numberColumn } from '../../lib/table.js';
 import { sanitize } from '../../lib/text.js';
 import { MAX_LINES, tail } from '../tasks/logs.js';
 import {
@@ -27,6 +36,8 @@ import {
 } from './rollout.js';
 import { MAX_REPLICAS } from '../../../model/options/service.js';
 
+type ChangeFlags = ClusterFlags & RolloutFlags;
+
 export const command = (): Command =>
   createListCommand(
     'services',
@@ -36,43 +47,47 @@ export const command = (): Command =>
     .option('--max-instances <n>', 'show only this many, those that are not healthy first')
     .action((id: string | undefined, flags: ClusterFlags & { maxInstances?: string }) =>
       withClient(flags, async (client) => {
-        if (id === undefined) return list(client, flags);
-        const { maxInstances: max } = flags;
-        const query =
-          max === undefined
-            ? {}
-            : { maxInstances: parseInteger(max, '--max-instances', 1, 2 ** 31) };
-        const service = await client.getService(parseId(id, 'service'), query);
-        if (flags.json === true) printJson(service);
-        else print(formatService(service));
+        const ifEmpty = 'no services yet: quorate apply FILE creates them';
+        if (id === undefined)
+          return printList(flags, await client.listServices(), formatServices, ifEmpty);
+        const query = omitUndefined({
+          maxInstances: parseOptional(
+            parseInteger,
+            flags.maxInstances,
+            '--max-instances',
+            1,
+            2 ** 31,
+          ),
+        });
+        printResult(flags, await client.getService(parseId(id, 'service'), query), formatService);
       }),
     )
     .addCommand(
       createChange('scale', 'Set the number of instances.')
         .argument('<replicas>', 'how many')
-        .action((id: string, text: string, _: unknown, self: Command) => {
+        .action((id: string, text: string, flags: ChangeFlags) => {
           const replicas = parseInteger(text, 'replicas', 0, MAX_REPLICAS);
-          return change(self, (client) => client.scaleService(parseId(id, 'service'), replicas));
+          return change(flags, (client) => client.scaleService(parseId(id, 'service'), replicas));
         }),
     )
     .addCommand(
       createChange('restart', 'Replace all instances, as an update does.').action(
-        (id: string, _: unknown, self: Command) =>
-          change(self, (client) => client.restartService(parseId(id, 'service'))),
+        (id: string, flags: ChangeFlags) =>
+          change(flags, (client) => client.restartService(parseId(id, 'service'))),
       ),
     )
     .addCommand(
       createChange('rollback', 'Roll out an earlier version.')
         .option('--to <version>', 'default: the last other one that has served')
-        .action((id: string, { to }: { to?: string }, self: Command) => {
-          const version = to === undefined ? to : parseInteger(to, '--to', 1, 2 ** 31);
-          return change(self, (client) => client.rollbackService(parseId(id, 'service'), version));
+        .action((id: string, flags: ChangeFlags & { to?: string }) => {
+          const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
+          return change(flags, (client) => client.rollbackService(parseId(id, 'service'), version));
         }),
     )
     .addCommand(
       createClusterCommand('remove', 'Stop the instances of services, and delete them.')
         .argument('<name...>', 'the services')
-        .action((ids: string[], _: unknown, self: Command) => remove(ids, mergeFlags(self))),
+        .action(remove),
     )
     .addCommand(
       createClusterCommand(
@@ -82,10 +97,9 @@ export const command = (): Command =>
         .argument('<name>', 'the service')
         .option('-f, --follow', 'follow the output, also of new instances, until Ctrl-C')
         .option('-n, --tail <lines>', 'the last lines of each instance', '20')
-        .action((id: string, own: { follow?: boolean; tail: string }, self: Command) => {
-          const lines = parseInteger(own.tail, '--tail', 0, MAX_LINES);
-          const flags = mergeFlags(self);
-          const options = { lines, follow: own.follow === true, json: flags.json === true };
+        .action((id: string, flags: ClusterFlags & { follow?: boolean; tail: string }) => {
+          const lines = parseInteger(flags.tail, '--tail', 0, MAX_LINES);
+          const options = { lines, follow: flags.follow === true, json: flags.json === true };
           return withClient(flags, (client) => printLogs(client, parseId(id, 'service'), options));
         }),
     );
@@ -93,15 +107,14 @@ export const command = (): Command =>
 const createChange = (name: string, description: string): Command =>
   addRolloutOptions(createClusterCommand(name, description).argument('<name>', 'the service'));
 
-function change(self: Command, act: (client: Client) => Promise<ServiceView>): Promise<void> {
-  const flags = mergeFlags(self);
-  const timeoutMs = parseRolloutFlags(self.opts<RolloutFlags>());
+function change(flags: ChangeFlags, act: (client: Client) => Promise<ServiceView>): Promise<void> {
+  const timeoutMs = parseRolloutFlags(flags);
   return withClient(flags, async (client) => {
     const begun = await act(client);
     const service =
       timeoutMs === null ? begun : await followRollout(client, begun.id, begun.version, timeoutMs);
-    if (flags.json === true) printJson(service);
-    else print(`service ${service.id} is ${service.state}, at version ${service.version}`);
+    const { id, state, version } = service;
+    printResult(flags, service, `service ${id} is ${state}, at version ${version}`);
   });
 }
 
@@ -109,42 +122,23 @@ const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
   withClient(flags, (client) =>
     forEachId(ids, async (id) => {
       await client.removeService(parseId(id, 'service'));
-      if (flags.json === true) printJson({ id, state: 'removing' });
-      else print(`service ${id} is deleted when its instances have ended`);
+      const text = `service ${id} is deleted when its instances have ended`;
+      printResult(flags, { id, state: 'removing' }, text);
     }),
   );
 
-async function list(client: Client, { json }: ClusterFlags): Promise<void> {
-  const services = await client.listServices();
-  if (json === true) for (const service of services) printJson(service);
-  else if (services.length === 0) printStderr('no services yet: quorate apply FILE creates them');
-  else
-    print(
-      formatTable(
-        [
-          { title: 'NAME' },
-          { title: 'STATE' },
-          { title: 'HEALTHY', align: 'right' },
-          { title: 'VERSION', align: 'right' },
-          { title: 'ROLLOUT' },
-          { title: 'DETAIL', shrinks: true },
-        ],
-        services.map(({ id, state, counts, version, rollout, blocked }) => [
-          id,
-          state,
-          `${counts.healthy}/${counts.desired}`,
-          String(version),
-          rollout.state,
-          sanitize(
-            blocked ??
-              (rollout.failure
-                ? `version ${rollout.failure.version} failed: ${rollout.failure.reason}`
-                : '-'),
-          ),
-        ]),
-      ),
-    );
-}
+const formatProblem = ({ blocked, rollout: { failure } }: ServiceSummary): string =>
+  sanitize(blocked ?? (failure ? `version ${failure.version} failed: ${failure.reason}` : '-'));
+
+const formatServices = (services: readonly ServiceSummary[]): string =>
+  formatItems(services, [
+    column('NAME', ({ id }) => id),
+    column('STATE', ({ state }) => state),
+    numberColumn('HEALTHY', ({ counts }) => `${counts.healthy}/${counts.desired}`),
+    numberColumn('VERSION', ({ version }) => String(version)),
+    column('ROLLOUT', ({ rollout }) => rollout.state),
+    column('DETAIL', formatProblem, { shrinks: true }),
+  ]);
 
 function formatAddresses({ host, ports }: InstanceView): string {
   const prefix = host?.includes(':') ? `[${host}]` : host;
@@ -176,24 +170,16 @@ function formatService(service: ServiceView): string {
   ];
   const fields = formatFields(rows.map(([name, text]) => [name, sanitize(text)]));
   if (service.instances.length === 0) return fields;
-  const table = formatTable(
-    [
-      { title: 'INSTANCE' },
-      { title: 'VERSION', align: 'right' },
-      { title: 'STATE' },
-      { title: 'NODE' },
-      { title: 'AGE', align: 'right' },
-      { title: 'DETAIL', shrinks: true },
-    ],
-    service.instances.map((each) => [
-      each.id,
-      String(each.version),
-      each.state,
-      each.nodeId ?? '-',
-      formatDuration(clusterNowMs() - each.createdAt),
-      sanitize(each.message ?? (formatAddresses(each) || '-')),
-    ]),
-  );
+  const formatDetail = (each: InstanceView): string =>
+    sanitize(each.message ?? (formatAddresses(each) || '-'));
+  const table = formatItems(service.instances, [
+    column('INSTANCE', (each) => each.id),
+    numberColumn('VERSION', (each) => String(each.version)),
+    column('STATE', (each) => each.state),
+    column('NODE', (each) => each.nodeId ?? '-'),
+    numberColumn('AGE', (each) => formatDuration(clusterNowMs() - each.createdAt)),
+    column('DETAIL', formatDetail, { shrinks: true }),
+  ]);
   return `${fields}\n\n${table}`;
 }
 
@@ -232,8 +218,7 @@ async function printInstanceLog(
 ): Promise<void> {
   const output = new LogLines((stream, texts) => {
     for (const text of texts)
-      if (json) printJson({ instance, stream, text });
-      else print(`${instance} | ${sanitize(text)}`);
+      printResult({ json }, { instance, stream, text }, `${instance} | ${sanitize(text)}`);
   });
   try {
     for await (const chunk of tail(client, instance, lines, follow)) output.push(chunk);

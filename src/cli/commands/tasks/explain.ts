@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { Explanation } from '../../../protocol/schemas/tasks.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
-import { colorize, colorizeState, print, printJson } from '../../lib/output.js';
+import { colorize, colorizeState, printResult } from '../../lib/output.js';
 import { parseId } from '../../lib/parse.js';
 import { formatTable } from '../../lib/table.js';
 import { sanitize } from '../../lib/text.js';
@@ -15,8 +15,7 @@ export const command = (): Command =>
     .action(async (taskId: string, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
         const explanation = await client.explain(parseId(taskId, 'task'));
-        if (flags.json === true) printJson(explanation);
-        else print(formatExplanation(explanation));
+        printResult(flags, explanation, formatExplanation);
       });
     });
 

@@ -13,8 +13,8 @@ import {
   printJson,
   printStderr,
 } from '../../lib/output.js';
-import { parseInteger } from '../../lib/parse.js';
-import { formatFields, formatTable } from '../../lib/table.js';
+import { parseLimit } from '../../lib/parse.js';
+import { formatFields, column, formatItems, numberColumn } from '../../lib/table.js';
 import { type FilterFlags, parseFilter, createKindOption } from '../../lib/task-filter.js';
 import { applyToMatches } from '../../lib/task-selection.js';
 import { sanitize } from '../../lib/text.js';
@@ -83,8 +83,8 @@ async function list(
   filter: ReturnType<typeof parseFilter>,
   flags: Flags,
 ): Promise<void> {
-  const max = parseInteger(flags.limit, '--limit', 0, 1_000_000_000) || Number.POSITIVE_INFINITY;
-  const maxTasks = parseInteger(flags.scan, '--scan', 0, 1_000_000_000) || Number.POSITIVE_INFINITY;
+  const max = parseLimit(flags.limit);
+  const maxTasks = parseLimit(flags.scan, '--scan');
   const { groups, count, isComplete } = await client.listErrorGroups(filter, { maxTasks });
   const { fingerprint } = filter;
   if (fingerprint !== undefined && count === 0) throw noSuchGroup(fingerprint);
@@ -102,26 +102,15 @@ const formatPlace = (counts: readonly FailureCount[], noun: string): string =>
   counts.length > 1 ? pluralize(counts.length, noun) : (counts[0]?.name ?? '-');
 
 const formatGroups = (groups: readonly ErrorGroup[]): string =>
-  formatTable(
-    [
-      { title: 'FINGERPRINT' },
-      { title: 'TASKS', align: 'right' },
-      { title: 'LAST', align: 'right' },
-      { title: 'RUNS', maxWidth: 24 },
-      { title: 'QUEUE', maxWidth: 24 },
-      { title: 'NODE' },
-      { title: 'ERROR', shrinks: true, maxWidth: 200 },
-    ],
-    groups.map((group) => [
-      group.fingerprint || '-',
-      formatCount(group.count),
-      formatDuration(clusterNowMs() - group.lastSeenAt),
-      sanitize(group.what),
-      formatPlace(group.queues, 'queue'),
-      formatPlace(group.nodes, 'node'),
-      sanitize(group.sample),
-    ]),
-  );
+  formatItems(groups, [
+    column('FINGERPRINT', (group) => group.fingerprint || '-'),
+    numberColumn('TASKS', (group) => formatCount(group.count)),
+    numberColumn('LAST', (group) => formatDuration(clusterNowMs() - group.lastSeenAt)),
+    column('RUNS', (group) => sanitize(group.what), { maxWidth: 24 }),
+    column('QUEUE', (group) => formatPlace(group.queues, 'queue'), { maxWidth: 24 }),
+    column('NODE', (group) => formatPlace(group.nodes, 'node')),
+    column('ERROR', (group) => sanitize(group.sample), { shrinks: true, maxWidth: 200 }),
+  ]);
 
 const MAX_NAMED = 10;
 

@@ -1,11 +1,12 @@
 import { type Command, Option } from 'commander';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { clusterNowMs } from '../../lib/date.js';
 import { type ClusterFlags, createListCommand, withClient } from '../../lib/command.js';
 import { formatTaskDetail, formatTaskTable } from '../../lib/describe.js';
-import { parseId, parseInteger } from '../../lib/parse.js';
-import { printStderr, print, printJson } from '../../lib/output.js';
+import { parseId, parseLimit } from '../../lib/parse.js';
+import { printResult, printStderr } from '../../lib/output.js';
 import { addFilterOptions, type FilterFlags, parseFilter, search } from '../../lib/task-filter.js';
+import { printFirst, toPageSize } from '../../lib/list-command.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 
 interface Flags extends ClusterFlags, FilterFlags {
   order?: 'newest' | 'oldest';
@@ -32,33 +33,15 @@ export const command = (): Command =>
       await withClient(flags, async (client) => {
         if (taskId !== undefined) {
           const task = await client.getTask(parseId(taskId, 'task'));
-          if (flags.json === true) printJson(task);
-          else print(formatTaskDetail(task, clusterNowMs()));
-          return;
+          return printResult(flags, task, () => formatTaskDetail(task, clusterNowMs()));
         }
-        const max = parseInteger(flags.limit, '--limit', 0, 1_000_000_000);
+        const max = parseLimit(flags.limit);
         const filter = parseFilter(flags, clusterNowMs());
         const order = flags.order === undefined ? {} : { order: flags.order };
-        const found: TaskView[] = [];
-        let shown = 0;
-        let more = false;
-        for await (const task of search(client, {
-          ...filter,
-          ...order,
-          limit: max === 0 ? 1000 : Math.min(max + 1, 1000),
-        })) {
-          if (max !== 0 && shown === max) {
-            more = true;
-            break;
-          }
-          shown += 1;
-          if (flags.json === true) printJson(task);
-          else found.push(task);
-        }
-        if (flags.json === true) return;
-        if (found.length === 0)
-          printStderr(Object.keys(filter).length === 0 ? 'no tasks yet' : 'no such tasks');
-        else print(formatTaskTable(found, clusterNowMs()));
-        if (more) printStderr(`the first ${max}; --limit 0 for all`);
+        const tasks = search(client, { ...filter, ...order, limit: toPageSize(max) });
+        const format = (found: readonly TaskView[]) => formatTaskTable(found, clusterNowMs());
+        const ifEmpty = Object.keys(filter).length === 0 ? 'no tasks yet' : 'no such tasks';
+        const hasMore = await printFirst(flags, tasks, max, format, ifEmpty);
+        if (hasMore && flags.json !== true) printStderr(`the first ${max}; --limit 0 for all`);
       });
     });

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import type { PausesResponse } from '../../../protocol/schemas/cluster.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
-import { print, printJson, formatTime } from '../../lib/output.js';
-import { parseId } from '../../lib/parse.js';
+import { formatTime, printResult } from '../../lib/output.js';
+import { parseId, parseOptional } from '../../lib/parse.js';
 
 interface Flags extends ClusterFlags {
   queue?: string;
@@ -13,12 +13,8 @@ export const createPauseCommand = (name: 'pause' | 'resume', description: string
   createClusterCommand(name, description)
     .option('--queue <name>', 'only tasks of this queue')
     .action(async (flags: Flags) => {
-      const queue = flags.queue === undefined ? undefined : parseId(flags.queue, '--queue');
-      await withClient(flags, async (client) => {
-        const response = await client[name](queue);
-        if (flags.json === true) printJson(response);
-        else print(formatPauses(response));
-      });
+      const queue = parseOptional(parseId, flags.queue, '--queue');
+      printResult(flags, await withClient(flags, (client) => client[name](queue)), formatPauses);
     });
 
 export const command = (): Command =>

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
-import { formatCount, print, printJson } from '../../lib/output.js';
-import { parseDurationFlag, parseId } from '../../lib/parse.js';
+import { pluralize, printResult } from '../../lib/output.js';
+import { parseDurationFlag, parseId, omitUndefined, parseOptional } from '../../lib/parse.js';
 import { ProgressBar } from '../../lib/progress.js';
 import type { PurgeFilter } from '../../../protocol/schemas/tasks.js';
 import { createKindOption } from '../../lib/task-filter.js';
@@ -30,18 +30,14 @@ export const command = (): Command =>
     )
     .action(async (flags: Flags) => {
       const olderThan = parseDurationFlag(flags.olderThan, '--older-than');
-      const filter = {
-        ...(flags.kind === undefined ? {} : { kind: flags.kind }),
-        ...(flags.queue === undefined ? {} : { queue: parseId(flags.queue, '--queue') }),
-        ...(flags.state === undefined ? {} : { state: flags.state }),
-      };
+      const filter = omitUndefined({
+        kind: flags.kind,
+        queue: parseOptional(parseId, flags.queue, '--queue'),
+        state: flags.state,
+      });
       await withClient(flags, async (client) => {
         let purged = 0;
-        const bar = new ProgressBar('deleting', () => ({
-          done: purged,
-          total: null,
-          note: 'tasks',
-        }));
+        const bar = new ProgressBar('deleting', () => ({ done: purged, note: 'tasks' }));
         try {
           for (let more = true; more; ) {
             const response = await client.purgeTasks(olderThan, filter);
@@ -51,12 +47,7 @@ export const command = (): Command =>
         } finally {
           bar.stop();
         }
-        if (flags.json === true) printJson({ purged });
-        else
-          print(
-            purged === 0
-              ? 'no task finished that long ago'
-              : `${formatCount(purged)} finished ${purged === 1 ? 'task' : 'tasks'} deleted`,
-          );
+        const deleted = `${pluralize(purged, 'finished task')} deleted`;
+        printResult(flags, { purged }, purged === 0 ? 'no task finished that long ago' : deleted);
       });
     });

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { parsePayload } from '../../../model/json-numbers.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { UsageError } from '../../lib/exit.js';
-import { print, printJson } from '../../lib/output.js';
+import { printResult } from '../../lib/output.js';
 import { parseId } from '../../lib/parse.js';
 
 export const command = (): Command =>
@@ -15,11 +15,8 @@ export const command = (): Command =>
     .argument('[value]', 'its value, as JSON', 'null')
     .action(async (id: string, name: string, text: string, flags: ClusterFlags) => {
       const [taskId, value] = [parseId(id, 'task'), parseValue(text)];
-      await withClient(flags, async (client) => {
-        await client.signal(taskId, name, value);
-        if (flags.json === true) printJson({ id: taskId, name });
-        else print(`${taskId}  signalled`);
-      });
+      await withClient(flags, (client) => client.signal(taskId, name, value));
+      printResult(flags, { id: taskId, name }, `${taskId}  signalled`);
     });
 
 function parseValue(text: string): unknown {

@@ -5,7 +5,12 @@ import { TasksRejectedError } from '../../../client/errors.js';
 import { HIDDEN } from '../../../model/access.js';
 import type { ExecRun } from '../../../model/model.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  withClient,
+  forEachConcurrently,
+} from '../../lib/command.js';
 import {
   EXIT,
   ExitError,
@@ -22,8 +27,7 @@ import {
   printStderr,
   continueOnOutputError,
   colorizeState,
-  print,
-  printJson,
+  printResult,
 } from '../../lib/output.js';
 import { parseId } from '../../lib/parse.js';
 import {
@@ -54,8 +58,6 @@ type IdentifiedRequest = TaskRequest & { id: string };
 const BATCH_TASKS = 500;
 const BATCH_BYTES = 4 << 20;
 const MAX_CONCURRENT_BATCHES = 4;
-/** How many tasks of --file --wait are polled at once. */
-const MAX_CONCURRENT_WAITS = 64;
 /** How many errors are printed. Further ones are only counted. */
 const MAX_ERRORS_SHOWN = 20;
 
@@ -92,21 +94,16 @@ export const command = (): Command =>
       return submitFile(flags.file, flags);
     });
 
+const formatEnd = ({ id, state }: { id: string; state: string }): string =>
+  `${id}  ${colorizeState(state)}`;
+
 async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void> {
   await withClient(flags, async (client) => {
     const result = await client.submit(request);
     continueOnOutputError(`task ${result.id} was submitted`);
-    if (flags.wait !== true) {
-      if (flags.json === true) printJson(result);
-      else print(result.id);
-      return;
-    }
+    if (flags.wait !== true) return printResult(flags, result, result.id);
     if (request.array !== undefined) return waitForWorkflow(client, result.id, flags);
-    const bar = new ProgressBar(`waiting for ${result.id}`, () => ({
-      done: 0,
-      total: null,
-      note: '',
-    }));
+    const bar = new ProgressBar(`waiting for ${result.id}`, () => ({ done: 0 }));
     const removeListeners = onInterrupt(
       bar,
       () =>
@@ -116,8 +113,7 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
       removeListeners();
       bar.stop();
     });
-    if (flags.json === true) printJson(task);
-    else print(`${task.id}  ${colorizeState(task.state)}`);
+    printResult(flags, task, formatEnd);
     if (task.state !== 'succeeded') throw new ExitError(EXIT.failed);
   });
 }
@@ -127,8 +123,7 @@ async function submitWorkflow(workflow: WorkflowRequest, flags: Flags): Promise<
     const view = await client.submitWorkflow({ id: uuidv7(), ...workflow });
     continueOnOutputError(`workflow ${view.id} was submitted`);
     if (flags.wait === true) await waitForWorkflow(client, view.id, flags);
-    else if (flags.json === true) printJson(view);
-    else print(view.id);
+    else printResult(flags, view, view.id);
   });
 }
 
@@ -138,8 +133,7 @@ async function waitForWorkflow(client: Client, id: string, { json = false }: Fla
     () => `${id} continues: 'quorate workflows ${id}' shows it, 'quorate cancel ${id}' stops it`,
   );
   const view = await followWorkflow(client, id, { isQuiet: json }).finally(removeListeners);
-  if (json) printJson(view);
-  else print(`${id}  ${colorizeState(view.state)}`);
+  printResult({ json }, view, formatEnd);
   if (view.state !== 'succeeded') throw new ExitError(EXIT.failed);
 }
 
@@ -184,7 +178,6 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
   };
   const bar = new ProgressBar('submitted', () => ({
     done: tally.accepted + tally.existing,
-    total: null,
     note: tally.rejected === 0 ? '' : `${formatCount(tally.rejected)} rejected`,
   }));
   let failure: unknown = null;
@@ -367,8 +360,7 @@ async function send(
     if (result.existing) tally.existing += 1;
     else tally.accepted += 1;
     if (flags.wait === true) ids.push(result.id);
-    else if (flags.json === true) printJson(result);
-    else print(result.id);
+    else printResult(flags, result, result.id);
   }
 }
 
@@ -388,22 +380,13 @@ async function waitForAll(
     () =>
       `${pluralize(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
   );
-  let next = 0;
-  const processQueue = async (): Promise<void> => {
-    for (let taskId = ids[next++]; taskId !== undefined; taskId = ids[next++]) {
-      const task: TaskView = await client.waitForLatest(taskId);
-      tally.finished += 1;
-      if (task.state !== 'succeeded') tally.unsuccessful += 1;
-      if (flags.json === true) printJson(task);
-      else print(`${task.id}  ${colorizeState(task.state)}`);
-    }
-  };
-  try {
-    await Promise.all(
-      Array.from({ length: Math.min(MAX_CONCURRENT_WAITS, ids.length) }, processQueue),
-    );
-  } finally {
+  await forEachConcurrently(ids, async (taskId) => {
+    const task = await client.waitForLatest(taskId);
+    tally.finished += 1;
+    if (task.state !== 'succeeded') tally.unsuccessful += 1;
+    printResult(flags, task, formatEnd);
+  }).finally(() => {
     removeListeners();
     bar.stop();
-  }
+  });
 }

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import type { TaskUpdate } from '../../../protocol/schemas/tasks.js';
 import { UsageError } from '../../lib/exit.js';
-import { parseInteger } from '../../lib/parse.js';
+import { parseInteger, omitUndefined, parseOptional } from '../../lib/parse.js';
 import { createBulkCommand, type SelectionFlags } from '../../lib/task-selection.js';
 
 interface Flags extends SelectionFlags {
@@ -29,10 +29,8 @@ export const command = (): Command =>
 function parseUpdate({ priority, now, runAt = now ? 'now' : undefined }: Flags): TaskUpdate {
   if (priority === undefined && runAt === undefined)
     throw new UsageError('nothing to change: give --now, --run-at or --priority');
-  return {
-    ...(priority === undefined
-      ? {}
-      : { priority: parseInteger(priority, '--priority', -1000, 1000) }),
-    ...(runAt === undefined ? {} : { runAt }),
-  };
+  return omitUndefined({
+    priority: parseOptional(parseInteger, priority, '--priority', -1000, 1000),
+    runAt,
+  });
 }

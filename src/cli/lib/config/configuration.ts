@@ -1,8 +1,10 @@
 import { devNull } from 'node:os';
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { collect } from '../command.js';
-import { UsageError } from '../exit.js';
+import { invalidConfig } from '../exit.js';
 import { type FileSetting, readSettings } from './file.js';
+import { runService, type ShutdownReason } from '../lifetime.js';
+import type { LogLevel } from '../../../logger.js';
 
 /** The settings of managers and workers. Their variables and file keys derive from the flags. */
 
@@ -43,6 +45,23 @@ export interface ResolvedConfig<Flags> {
   readonly file: string | null;
 }
 
+/** The flags that managers, workers and agents all have. */
+export interface ServiceFlags {
+  readonly logLevel: LogLevel;
+  readonly json?: boolean;
+  readonly withParent?: boolean;
+}
+
+export const addServiceOptions = (command: Command): Command =>
+  command
+    .addOption(
+      new Option('--log-level <level>', 'the lowest level that is logged on stderr')
+        .choices(['debug', 'info', 'warn', 'error'])
+        .default('info'),
+    )
+    .option('--json', 'events on stdout as JSON lines')
+    .addOption(new Option('--with-parent', 'stop when stdin ends').hideHelp());
+
 /** The file that is read if it exists and --config is not given. */
 const defaultFile = (command: Command): string => `/etc/quorate/${command.name()}.yaml`;
 
@@ -50,9 +69,9 @@ const defaultFile = (command: Command): string => `/etc/quorate/${command.name()
  * Makes `serve` the action of a command. Flags take precedence over the environment, and the
  * environment over the file. Call it after the last option was added.
  */
-export function configurable<Flags>(
+export function configurable<Flags extends ServiceFlags>(
   command: Command,
-  serve: (flags: Flags) => Promise<void>,
+  serve: (flags: Flags, stopped: Promise<ShutdownReason>, onStarted: () => void) => Promise<void>,
 ): Command {
   for (const { option, flag } of listSettings(command))
     if (option.isBoolean())
@@ -80,7 +99,7 @@ export function configurable<Flags>(
           file: command.opts<{ readonly config?: string }>().config,
           origins,
         });
-        await serve(flags);
+        await runService(flags.withParent === true, (...rest) => serve(flags, ...rest));
       } catch (error) {
         if (error instanceof Error) error.message = rewriteFlagNames(error.message, origins);
         throw error;
@@ -109,7 +128,7 @@ export async function loadConfiguration<Flags>(
     settings.map(({ key }) => key),
   );
   if (entries === null && named !== undefined)
-    throw new UsageError(`--config ${path}: there is no such file`, 'invalidConfig');
+    throw invalidConfig(`--config ${path}: there is no such file`);
   const flags: Record<string, unknown> = { ...command.opts() };
   for (const setting of settings) {
     const { flag, key } = setting;
@@ -165,10 +184,7 @@ function parseValue({ option, flag }: Setting, texts: readonly string[]): unknow
   if (option.isBoolean()) {
     const [text = ''] = texts;
     if (texts.length !== 1 || !/^(true|false)$/i.test(text))
-      throw new UsageError(
-        `${flag}: expected true or false, got ${JSON.stringify(text)}`,
-        'invalidConfig',
-      );
+      throw invalidConfig(`${flag}: expected true or false, got ${JSON.stringify(text)}`);
     return text.toLowerCase() === 'true';
   }
   const { parseArg } = option;
@@ -177,7 +193,7 @@ function parseValue({ option, flag }: Setting, texts: readonly string[]): unknow
     return texts.reduce<unknown>((before, text) => parseArg(text, before), undefined);
   } catch (error) {
     if (!(error instanceof InvalidArgumentError)) throw error;
-    throw new UsageError(`${flag} ${texts.join(',')}: ${error.message}`, 'invalidConfig');
+    throw invalidConfig(`${flag} ${texts.join(',')}: ${error.message}`);
   }
 }
 

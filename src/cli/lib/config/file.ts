@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import type { Node } from './yaml.js';
-import { UsageError } from '../exit.js';
+import { invalidConfig } from '../exit.js';
 import { didYouMean } from '../../../protocol/nearest.js';
 
 /** The value of a setting in a file. */
@@ -23,10 +23,7 @@ export async function readSettings(
   if (text === null || text.trim() === '') return text === null ? null : new Map();
   // The parser is loaded only if there is a file.
   const { isAlias, isMap, isScalar, isSeq, YamlFile } = await import('./yaml.js');
-  const file = new YamlFile(
-    text,
-    (line, reason) => new UsageError(`${path}:${line}: ${reason}`, 'invalidConfig'),
-  );
+  const file = new YamlFile(text, (line, reason) => invalidConfig(`${path}:${line}: ${reason}`));
   const { document } = file;
   const fail = (offset: number | undefined, reason: string): never => {
     throw file.errorAt(offset, reason);
@@ -71,9 +68,8 @@ function read(path: string): string | null {
     return readFileSync(path, 'utf8');
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null;
-    throw new UsageError(
+    throw invalidConfig(
       `${path}: cannot be read (${(error as Error).message}); --config FILE names another one`,
-      'invalidConfig',
     );
   }
 }

@@ -115,7 +115,8 @@ function openClusterDirectory(dataDir: string, managers: readonly string[]): str
       join(dataDir, 'workers', new URL(address).host.replace(/[^A-Za-z0-9.-]/g, '_')),
     );
   const directory = paths.find((path) => existsSync(path)) ?? (paths[0] as string);
-  mkdirSync(directory, { recursive: true });
+  // Programs run as another user, who must pass the data directory to reach a volume.
+  mkdirSync(directory, { recursive: true, mode: 0o711 });
   for (const path of paths)
     try {
       symlinkSync(basename(realpathSync(directory)), path);

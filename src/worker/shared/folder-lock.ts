@@ -18,7 +18,8 @@ export interface FolderLock {
  * Resolves to null if the folder is locked, also by this process. Rejects if it cannot be used.
  */
 export async function lockFolder(path: string): Promise<FolderLock | null> {
-  mkdirSync(path, { recursive: true });
+  // Other users may pass the parents, as programs do to reach a volume, but not list them.
+  mkdirSync(path, { recursive: true, mode: 0o711 });
   const name = randomString(systemRandom, 12);
   const parent = openShortPath(dirname(path));
   const lock = join(parent.path, basename(path));
@@ -33,7 +34,7 @@ export async function lockFolder(path: string): Promise<FolderLock | null> {
       if (await isListening(join(lock, entry))) return null;
       rmSync(join(lock, entry), { force: true });
     }
-    mkdirSync(own);
+    mkdirSync(own, { mode: 0o700 });
     // Without `exclusive`, the primary process of node:cluster would own the socket.
     await once(server.listen({ path: join(own, name), exclusive: true }), 'listening');
     renameSync(own, lock);

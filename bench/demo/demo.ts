@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
-import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import { LocalCluster } from '../../test/local-cluster.js';
 import { formatCount, formatDuration, colorize } from '../../src/cli/lib/output.js';
 import { packageRoot } from '../../src/package.js';
 import { ProgressBar } from '../../src/cli/lib/progress.js';

@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import type { LocalCluster } from '../../test/local-cluster.js';
 import { createHttpTransport } from '../../src/client/index.js';
 import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 import type { Evidence, JournalLine, TaskRecord } from './verdict.js';

@@ -1,7 +1,7 @@
 /** The managers of a benchmark: a `LocalCluster` with the settings of production. */
 import { request } from 'undici';
 import type { Child } from '../../src/cli/lib/local/children.js';
-import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import { LocalCluster } from '../../test/local-cluster.js';
 import { createHttpTransport } from '../../src/client/http-call.js';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
 import type { Transport } from '../../src/protocol/transport.js';

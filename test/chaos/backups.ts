@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { freePort } from '../../src/cli/lib/local/children.js';
-import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import { LocalCluster } from '../local-cluster.js';
 import { download } from '../../src/client/http-call.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';

@@ -1,4 +1,4 @@
-import type { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import type { LocalCluster } from '../local-cluster.js';
 import type { Observed } from './request.js';
 import type { Links } from './links.js';
 import { Pipeline } from './pipeline.js';

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { createHttpTransport } from '../../src/client/http-call.js';
-import { LocalCluster, type LocalClusterOptions } from '../../src/cli/lib/local/local-cluster.js';
+import { LocalCluster, type LocalClusterOptions } from '../local-cluster.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import type { Transport } from '../../src/protocol/transport.js';
 import { fraction, type Random } from '../../src/random.js';

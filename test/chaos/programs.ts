@@ -1,7 +1,7 @@
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import { LocalCluster } from '../local-cluster.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { SimRandom } from '../sim/random.js';

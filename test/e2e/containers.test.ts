@@ -4,7 +4,7 @@ import { existsSync, mkdtempSync, mkdirSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import { LocalCluster } from '../local-cluster.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { systemClock } from '../../src/clock.js';
 import { DockerClient, findDockerSocket } from '../../src/worker/executors/docker/client.js';

@@ -19,7 +19,7 @@ import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { promisify } from 'node:util';
-import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import { LocalCluster } from '../local-cluster.js';
 import { Worker } from '../../src/index.js';
 import { silentLogger } from '../../src/logger.js';
 import type { ResponseOf } from '../../src/protocol/http.js';

@@ -2,9 +2,9 @@ import { execFile } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { QuorateClient } from '../../../client/index.js';
-import { sleep, systemClock } from '../../../clock.js';
-import type { ClusterView } from '../../../protocol/schemas/cluster.js';
+import { QuorateClient } from '../src/client/index.js';
+import { sleep, systemClock } from '../src/clock.js';
+import type { ClusterView } from '../src/protocol/schemas/cluster.js';
 import {
   asChild,
   Child,
@@ -14,7 +14,7 @@ import {
   type LocalManager,
   managerArgs,
   allocateManagers,
-} from './children.js';
+} from '../src/cli/lib/local/children.js';
 
 export interface LocalClusterOptions {
   readonly managers: number;

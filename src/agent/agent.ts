@@ -1,5 +1,4 @@
 /** A manager in a thread and a worker beside it, for both `quorate agent` and `quorate/agent`. */
-import { join } from 'node:path';
 import type { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient } from '../client/quorate-client.js';
 import { getSocketPath } from '../client/unix-socket.js';
@@ -11,7 +10,7 @@ import { systemRandom } from '../random.js';
 import { StoredIdentity } from '../worker/identity.js';
 import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
 import { Worker } from '../worker/worker.js';
-import { getAgentFolder } from './files.js';
+import { getAgentFolder, getVolumesDir } from './files.js';
 import type { ManagerInfo, ManagerMessage, ManagerSetup } from './messages.js';
 import { startManagerThread } from './start-thread.js';
 
@@ -84,7 +83,7 @@ export class RunningAgent {
           null,
           nodeId,
           systemRandom,
-          join(directory, 'volumes'),
+          getVolumesDir(directory, options.exec === true),
         ),
         logger,
       });

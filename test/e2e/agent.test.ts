@@ -2,6 +2,7 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
+  chmodSync,
   existsSync,
   readdirSync,
   readFileSync,
@@ -346,6 +347,27 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
     (await client.getService('web')).instances.some(({ state }) => state === 'healthy'),
   );
 });
+
+t.test(
+  'the programs of an agent that is root can use volumes, but not its data',
+  { skip: process.getuid?.() !== 0 && 'needs root' },
+  async (t) => {
+    const terminal = new Terminal(t, { QUORATE_EXEC_USER: '' });
+    chmodSync(terminal.home, 0o755);
+    const flags = `--listen 127.0.0.1:${await freePort(new Set(), null)}`;
+    const run = (script: string) => terminal.run(`quorate run --volume files -- sh -c '${script}'`);
+    let stop = await startCommand(terminal, flags);
+    await run('echo kept > $QUORATE_VOLUME_FILES/note');
+    t.equal(await run(`cd ${terminal.home} && ! cd data && echo closed`), 'closed\n');
+    await stop('SIGTERM');
+
+    stop = await startCommand(terminal, `${flags} --allow handlers`);
+    t.equal(existsSync(join(terminal.home, 'data/volumes')), false, 'other flags do not move them');
+    await stop('SIGTERM');
+    await startCommand(terminal, flags);
+    t.equal(await run('cat $QUORATE_VOLUME_FILES/note'), 'kept\n');
+  },
+);
 
 t.test(
   'containers outlive the restart of its unit, but not the stop',

@@ -48,6 +48,17 @@ t.test('in a healthy cluster every manager is ready and may stop', async (t) => 
     t.same([await problemOf(manager), (await mayStop(manager)).ok], [null, true]);
 });
 
+t.test('a change of membership returns the manager as it is afterwards', async (t) => {
+  const { sim, healthy } = await open();
+  const params = { id: healthy.config.name };
+  const roles = [];
+  for (const route of ['demoteManager', 'promoteManager', 'removeManager'] as const) {
+    roles.push((await sim.wait(sim.call(sim.leader, route, { params }))).role);
+    await sim.elapse(5000);
+  }
+  t.strictSame(roles, ['learner', 'voter', 'voter'], 'and a removed one as it was');
+});
+
 t.test(
   'a follower whose sync hangs is not ready, and no other manager may stop or leave',
   async (t) => {

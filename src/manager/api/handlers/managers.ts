@@ -53,12 +53,11 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
       clock,
       (probed) => request(replica.status().configuration, probed).code !== 'rejected',
     );
-    return toView(
-      replica,
-      replica.status(),
-      book(),
-      await membership.request((configuration) => request(configuration, facts)),
-    );
+    const before = replica.status();
+    const entry = await membership.request((configuration) => request(configuration, facts));
+    // A removed manager has no role any more, so it is shown as it was.
+    const status = action === 'removeManager' ? before : replica.status();
+    return toView(replica, status, parseAddressBook(status.configuration), entry);
   };
   const requireManager = (name: string): ManagerEntry => {
     const entry = findManagerByName(book(), name);

@@ -47,7 +47,7 @@ spec:
           securityContext: &restricted { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           resources: &resources
             requests: { cpu: 250m, memory: 512Mi }
-            limits: { cpu: 2, memory: 2Gi }
+            limits: { cpu: 2, memory: 4Gi }
           volumeMounts: &mounts
             - { name: data, mountPath: /data }
             - { name: token, mountPath: /etc/quorate/token, readOnly: true }
@@ -63,6 +63,8 @@ spec:
               valueFrom:
                 fieldRef: { fieldPath: metadata.namespace }
             - { name: CLUSTER_DOMAIN, value: cluster.local }
+            # The heap for the default --max-state-size. Change it with the memory limit: docs/operations/sizing.md.
+            - { name: NODE_OPTIONS, value: --max-old-space-size=2656 }
             # Clients learn these addresses, so they must resolve in other namespaces too.
             - name: QUORATE_INITIAL_CLUSTER
               value: quorate-0=quorate-0.quorate.$(NAMESPACE).svc:7101,quorate-1=quorate-1.quorate.$(NAMESPACE).svc:7101,quorate-2=quorate-2.quorate.$(NAMESPACE).svc:7101

@@ -39,7 +39,7 @@ const QUOTA = {
   'requests.cpu': '1.25',
   'requests.memory': '3.5Gi',
   'limits.cpu': '8',
-  'limits.memory': '8Gi',
+  'limits.memory': '14Gi',
 };
 const TIMEOUT_MS = 180_000;
 

@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
 import { parseAllDocuments } from 'yaml';
+import { computeHeapCapacity } from '../../src/manager/shared/heap-capacity.js';
 import { packageRoot } from '../package-root.js';
 import { resolveEnv } from './pod-env.js';
 
@@ -22,6 +23,18 @@ t.test('workers in Kubernetes run programs only after an opt-in', async (t) => {
     );
   t.match(check(shipped), /runs nothing/);
   t.match(check({ ...shipped, QUORATE_ALLOW: 'exec' }), /runs programs/);
+});
+
+t.test('managers in Kubernetes have the memory for the default limit of the state', async (t) => {
+  const [{ env, resources }] = parseAllDocuments(read('deploy/kubernetes/quorate.yaml'))
+    .map((document) => document.toJS())
+    .find(({ kind, metadata }) => kind === 'StatefulSet' && metadata.name === 'quorate').spec
+    .template.spec.containers;
+  const options = env.find(({ name }: { name: string }) => name === 'NODE_OPTIONS')?.value;
+  const heapMiB = Number(/^--max-old-space-size=(\d+)$/.exec(options)?.[1]);
+  t.equal(computeHeapCapacity(heapMiB * 2 ** 20), 2 ** 30);
+  const limitMiB = Number(/^(\d+)Gi$/.exec(resources.limits.memory)?.[1]) * 1024;
+  t.ok(limitMiB >= heapMiB + 1024, 'with room for buffers and LevelDB');
 });
 
 t.test('the compose file is marked for development, and published only on loopback', async (t) => {

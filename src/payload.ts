@@ -123,13 +123,27 @@ export function decodeValue(payload: SerializedValue, parseNumber = toBigInt): u
   const plain = typeof payload === 'string' ? payload : expand(payload);
   // Copied, because a Buffer may share its memory with others.
   if (isBytes(payload)) return new Uint8Array(plain as Buffer);
+  let value: unknown;
   try {
     if (typeof plain === 'string' || isUtf8(plain))
-      return parsePayload(plain.toString(), parseNumber);
+      value = parsePayload(plain.toString(), parseNumber);
   } catch {
     // Thrown below, without the parser's message, which quotes the data.
   }
-  throw new InvalidPayloadError('its data is not JSON in UTF-8');
+  if (value === undefined) throw new InvalidPayloadError('its data is not JSON in UTF-8');
+  if (hasInfinity(value)) throw new InvalidPayloadError('it has too large a number, like 1e999');
+  return value;
+}
+
+/** Not recursive, because the depth of the value has not been checked. */
+function hasInfinity(value: unknown): boolean {
+  const pending: object[] = [[value]];
+  for (let next = pending.pop(); next !== undefined; next = pending.pop())
+    for (const part of Array.isArray(next) ? next : Object.values(next)) {
+      if (part === Infinity || part === -Infinity) return true;
+      if (typeof part === 'object' && part !== null) pending.push(part);
+    }
+  return false;
 }
 
 /** Returns null for an invalid payload. */

@@ -44,6 +44,8 @@ const LIES: readonly [SerializedValue, RegExp][] = [
   ['#1,5000,0,json,br,10,a reference to the record of another task', /not JSON/],
   ['1\t2\n3\0', /not JSON/],
   ['', /not JSON/],
+  ['1e999', /too large/],
+  [describe('{"a":[-1e999]}'), /too large/],
 ];
 
 const handlers = defineHandlers({

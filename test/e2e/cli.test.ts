@@ -793,7 +793,12 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
 
 t.test('dev: a whole cluster with one command, and nothing left after Ctrl-C', async (t) => {
   const data = temporary(t);
-  const dev = startCli(t, ['dev', '--json', '--port', '31000', '--data-dir', join(data, 'dev')]);
+  const secrets = temporary(t);
+  writeFileSync(join(secrets, 'PASSWORD'), 'a-password');
+  const dev = startCli(t, [
+    ...['dev', '--json', '--port', '31000'],
+    ...['--data-dir', join(data, 'dev'), '--secrets', secrets],
+  ]);
   const events = (): Record<string, unknown>[] =>
     dev
       .stdout()
@@ -809,6 +814,8 @@ t.test('dev: a whole cluster with one command, and nothing left after Ctrl-C', a
   t.equal(managers.length, 3);
   const pids = events().flatMap(({ pid }) => (typeof pid === 'number' ? [pid] : []));
   t.equal(pids.length, 5, 'three managers and two workers');
+  const check = ['sh', '-c', 'test "$PASSWORD" = a-password'];
+  t.match(await cli(t, ['run', '--secret', 'PASSWORD', '--', ...check], { managers }), { code: 0 });
   t.match(await cli(t, ['run', '--quiet', '--', 'echo', 'hello'], { managers }), {
     code: 0,
     stdout: 'hello\n',

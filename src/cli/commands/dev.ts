@@ -40,6 +40,7 @@ interface Flags {
   dataDir?: string;
   port: string;
   handlers: string;
+  secrets?: string;
   demo?: boolean;
   json?: boolean;
   logs?: boolean;
@@ -72,6 +73,7 @@ export const command = (): Command =>
       'the module with the handlers of the workers',
       join(packageRoot(), 'dist/src/cli/lib/local/sample-handlers.js'),
     )
+    .option('--secrets <directory>', 'a directory with a file for each secret that tasks may use')
     .addOption(
       new Option(
         '--demo',
@@ -206,6 +208,7 @@ class DevCluster {
           '--data-dir',
           this.#directory,
           ...args,
+          ...(this.#flags.secrets === undefined ? [] : ['--secrets', this.#flags.secrets]),
           // Short, because a person waits at the terminal.
           '--drain-timeout',
           '2s',

@@ -5,6 +5,7 @@ import type { Configuration } from '../raft/entry.js';
 import type { ServerId } from '../raft/ids.js';
 import type { Device, DeviceBatch, DeviceRecord, ScanRange, ReadView } from './device.js';
 import {
+  DATABASE,
   type DataDirectory,
   dropLock,
   dropQuarantine,
@@ -60,6 +61,21 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
   } catch (error) {
     await device.close().catch(() => undefined);
     throw error instanceof StorageError ? error : openFailed(directory.path, error);
+  }
+}
+
+/** Rejects with `storageLocked` while another process uses the directory, even a damaged one. */
+export async function requireUnlocked(path: string): Promise<void> {
+  const directory = { path, databasePath: join(path, DATABASE), isNew: false, damage: null };
+  try {
+    const databasePath = await prepareLockDirectory(directory);
+    if (databasePath === null) return;
+    const lock = await openDatabase({ ...directory, databasePath }, 1 as ServerId, true);
+    await lock.close();
+  } catch (error) {
+    throw error instanceof StorageError ? error : openFailed(path, error);
+  } finally {
+    await dropLock(directory);
   }
 }
 

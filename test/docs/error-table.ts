@@ -360,7 +360,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   storageDamaged: [
     'startup',
     'The data is too corrupted for an automatic repair',
-    'Let the manager join with an empty directory: [runbook.md](../operations/runbook.md#quoratemanagerdown)',
+    '`quorate join HOST:PORT --rejoin`: [runbook.md](../operations/runbook.md#quoratemanagerdown)',
   ],
   snapshotDamaged: [
     'startup',

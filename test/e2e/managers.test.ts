@@ -3,12 +3,20 @@
  * remove, rejoin.
  */
 import type { ChildProcess } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { freePort } from '../unit/manager/process-helpers.js';
-import { type CliCall, type CliResult, cli, startCli, temporary, waitFor } from './cluster.js';
+import {
+  type CliCall,
+  type CliResult,
+  cli,
+  startCli,
+  temporary,
+  TestCluster,
+  waitFor,
+} from './cluster.js';
 
 t.setTimeout(0);
 
@@ -196,4 +204,47 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   t.match(await operator.run('managers', 'transfer', 'm2'), { code: 0 });
   operator.start('m1');
   await operator.roles({ m1: 'voter', m2: 'leader', m3: 'voter' });
+});
+
+t.test('--rejoin moves damaged data aside, unless it is in use or not of a manager', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+  const rejoin = (directory: string) =>
+    cli(t, ['join', cluster.local.addresses[0] as string, '--rejoin', '--data-dir', directory], {
+      managers: cluster.local.addresses,
+    });
+  const list = (directory: string) => readdirSync(directory).sort();
+
+  const foreign = temporary(t);
+  mkdirSync(join(foreign, 'db'));
+  t.match(await rejoin(foreign), { stderr: /storageDamaged/ });
+  t.strictSame(list(foreign), ['db']);
+
+  for (const damage of [(path: string) => writeFileSync(path, 'damaged'), rmSync]) {
+    const directory = temporary(t);
+    await cli(t, ['init', '--data-dir', directory]);
+    const [api, peer] = [await freePort(), await freePort()];
+    const manager = startCli(t, [
+      ...['manager', '--data-dir', directory, '--name', 'old'],
+      ...['--listen', `127.0.0.1:${api}`, '--listen-peer', `127.0.0.1:${peer}`],
+    ]);
+    await waitFor('it to serve', () => /serves/.test(manager.stdout()), manager.stderr);
+    // The manager keeps the old file open, and so cannot overwrite the damage.
+    const position = join(directory, 'position');
+    rmSync(position);
+    writeFileSync(position, '');
+    damage(position);
+    t.match(await rejoin(directory), { stderr: /storageLocked/ });
+    manager.process.kill('SIGKILL');
+    await manager.done;
+
+    const files = list(join(directory, 'db'));
+    const { code, stdout, stderr } = await rejoin(directory);
+    t.equal(code, 0, stderr);
+    const aside = /old data is in (.+)\)/.exec(stdout)?.[1] ?? '';
+    t.strictSame(list(join(aside, 'db')), files);
+    t.strictSame(
+      list(directory).filter((name) => ['db', 'position', 'start', 'joining'].includes(name)),
+      ['joining'],
+    );
+  }
 });

@@ -23,7 +23,7 @@ export const command = (): Command =>
     .requiredOption('--data-dir <directory>', 'the data directory of the new manager')
     .option(
       '--rejoin',
-      'for the directory of a manager that was removed from its cluster: move its data aside, and join as a new server',
+      'for the directory of a manager that was removed, or whose data is damaged: move its data aside, and join as a new server',
     )
     .addOption(tokenFileOption())
     .addOption(jsonOption())

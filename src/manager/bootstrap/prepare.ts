@@ -10,11 +10,10 @@ import {
   RETIRED,
   START,
 } from '../../../storage/directory.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
+import { requireUnlocked } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { StorageError } from '../../../storage/storage.js';
-import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { type Random, randomString } from '../../random.js';
+import { type Random, randomString, systemRandom } from '../../random.js';
 import { ConfigError } from '../shared/config.js';
 import { readIntent, writeIntent } from './enter.js';
 import type { BootstrapIntent } from './bootstrapper.js';
@@ -54,12 +53,17 @@ export async function ensureEmptyDirectory(path: string): Promise<string> {
   return directory;
 }
 
-/** Moves a removed server's data and keys to a subfolder. Returns it, or null without data. */
+/** Moves a server's data and keys to a subfolder. Returns it, or null without data. */
 export async function retireDirectory(path: string): Promise<string | null> {
   const directory = resolve(path);
-  const identity = await readIdentity(directory);
+  const identity = await readIdentity(directory).catch((error: unknown) => {
+    // Without a readable position file, the history of starts shows that this is a manager's data.
+    const isDamaged = error instanceof StorageError && error.code === 'storageDamaged';
+    if (!isDamaged || !existsSync(join(directory, START))) throw error;
+    return { serverId: `damaged-${randomString(systemRandom, 6)}` };
+  });
   if (identity === null) return null;
-  await requireUnlocked(directory, identity);
+  await requireUnlocked(directory);
   const retiredPath = join(directory, `${RETIRED}${identity.serverId}`);
   await fsp.mkdir(retiredPath);
   const names = (await fsp.readdir(directory)).filter(
@@ -69,25 +73,4 @@ export async function retireDirectory(path: string): Promise<string | null> {
   for (const name of names.sort((a, b) => Number(a === 'position') - Number(b === 'position')))
     await fsp.rename(join(directory, name), join(retiredPath, name));
   return retiredPath;
-}
-
-/** Rejects with storageLocked while a manager runs on this directory. */
-async function requireUnlocked(
-  directory: string,
-  identity: { readonly clusterId: string; readonly serverId: number },
-): Promise<void> {
-  try {
-    const storage = await openLevelStorage({
-      directory,
-      clusterId: identity.clusterId,
-      serverId: identity.serverId as never,
-      bootstrap: UNKNOWN_CLUSTER,
-      maxTailBytes: 0,
-      randomIncarnation: () => 'none',
-    });
-    await storage.close();
-  } catch (error) {
-    // Damaged data is moved aside as it is.
-    if (error instanceof StorageError && error.code === 'storageLocked') throw error;
-  }
 }

@@ -1,4 +1,4 @@
-import { type Problem, formatFieldProblem } from '../protocol/errors.js';
+import { type FieldProblem, type Problem, formatFieldProblem } from '../protocol/errors.js';
 import type { ResponseOf, BodyOf, ParamsOf, QueryOf } from '../protocol/http.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';
 import { parseDocument, stringifyJson } from '../model/json-numbers.js';
@@ -7,9 +7,12 @@ import { forgetLogin, getLoginHeaders, storeLogin } from './stored-login.js';
 /** `code` is `unreachable` without a response, otherwise one from protocol/errors.ts. */
 export class ApiError extends Error {
   readonly code: string;
-  constructor(code: string, detail: string) {
+  /** Set if the error is about one field of the request. */
+  readonly problem: FieldProblem | null;
+  constructor(code: string, detail: string, problem: FieldProblem | null = null) {
     super(detail);
     this.code = code;
+    this.problem = problem;
   }
 }
 
@@ -40,6 +43,39 @@ export async function callApi<Name extends JsonRoute>(
     path.replace(':id', encodeURIComponent(id)) + formatQuery(query ?? {}),
     body ?? undefined,
   ) as Promise<ResponseOf<Name>>;
+}
+
+export const sleep = (ms: number): Promise<void> =>
+  new Promise((resolve) => setTimeout(resolve, ms));
+
+/** Errors after which a call is repeated, as the SDK does. */
+const TRANSIENT = [
+  'unreachable',
+  'noLeader',
+  'notReady',
+  'outcomeUnknown',
+  'shuttingDown',
+  'overloaded',
+];
+export const isTransient = (error: ApiError | null): boolean =>
+  TRANSIENT.includes(error?.code ?? '');
+const MAX_CALLS = 15;
+const RETRY_MS = 1000;
+
+/** Repeats an idempotent call through a failover, until `signal` aborts. Rejects with ApiError. */
+export async function callWithRetries<Data>(
+  call: () => Promise<Data>,
+  signal: AbortSignal,
+): Promise<Data> {
+  for (let calls = 1; ; calls++) {
+    try {
+      return await call();
+    } catch (error) {
+      if (!isTransient(error as ApiError) || calls === MAX_CALLS) throw error;
+      await sleep(RETRY_MS);
+      if (signal.aborted) throw error;
+    }
+  }
 }
 
 /** Exchanges a token or a key for a login, which all tabs of this origin then use. */
@@ -80,12 +116,14 @@ async function request(
     .text()
     .then(parseDocument)
     .catch(() => null);
-  if (response.ok) return data as never;
+  // A response that breaks off is like none at all.
+  if (response.ok && data !== null) return data;
   const {
     code = 'unreachable',
     detail = `status ${response.status}`,
     path = [],
     reason,
   } = (data ?? {}) as Partial<Problem>;
-  throw new ApiError(code, reason === undefined ? detail : formatFieldProblem({ path, reason }));
+  if (reason === undefined) throw new ApiError(code, detail);
+  throw new ApiError(code, formatFieldProblem({ path, reason }), { path, reason });
 }

@@ -5,8 +5,8 @@ import { formatQuery } from './api.js';
 import { untilVisible } from './hooks.js';
 import { getLoginHeaders } from './stored-login.js';
 
-/** A response without data for this long is broken. */
-const SILENCE_MS = 12_000;
+/** A response that takes longer is given up, and the next request continues after its last event. */
+const TIMEOUT_MS = 12_000;
 const POLL_MS = 1000;
 
 export interface StreamListener {
@@ -26,51 +26,33 @@ export async function follow(
   signal: AbortSignal,
 ): Promise<void> {
   let after: string | undefined;
+  /** Makes one request, and returns whether it has succeeded. */
+  const read = async (): Promise<boolean> => {
+    const response = await fetch(
+      `${routes.watchEvents.path}${formatQuery({ ...filter, after, follow: 'no' })}`,
+      {
+        headers: getLoginHeaders(),
+        signal: AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]),
+      },
+    );
+    if (response.status === 410)
+      after = ((await response.json()) as { readonly cursor?: string }).cursor;
+    if (!response.ok || response.body === null) return false;
+    const splitter = new LineSplitter();
+    const reader = response.body.getReader();
+    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+      const lines = splitter
+        .push(chunk.value)
+        .map(({ text }) => JSON.parse(text as string) as EventLine);
+      after = lines.at(-1)?.cursor ?? after;
+      const events = lines.filter(isEvent);
+      if (events.length > 0) listener.onEvents(events);
+    }
+    return true;
+  };
   while (!signal.aborted) {
     await untilVisible();
-    const broken = new AbortController();
-    const stop = (): void => broken.abort();
-    const hidden = (): void => {
-      if (document.hidden) stop();
-    };
-    signal.addEventListener('abort', stop);
-    document.addEventListener('visibilitychange', hidden);
-    let silence = setTimeout(stop, SILENCE_MS);
-    let isLive = false;
-    try {
-      const response = await fetch(
-        `${routes.watchEvents.path}${formatQuery({ ...filter, after, follow: 'no' })}`,
-        { headers: getLoginHeaders(), signal: broken.signal },
-      );
-      if (response.status === 410)
-        after = ((await response.json()) as { readonly cursor?: string }).cursor;
-      else if (response.ok && response.body !== null) {
-        const splitter = new LineSplitter();
-        const reader = response.body.getReader();
-        for (
-          let { value, done } = await reader.read();
-          !done;
-          { value, done } = await reader.read()
-        ) {
-          clearTimeout(silence);
-          silence = setTimeout(stop, SILENCE_MS);
-          const lines = splitter
-            .push(value as Uint8Array)
-            .map(({ text }) => JSON.parse(text as string) as EventLine);
-          if (lines.length === 0) continue;
-          after = lines.at(-1)?.cursor ?? after;
-          const events = lines.filter(isEvent);
-          if (events.length > 0) listener.onEvents(events);
-        }
-        isLive = true;
-      }
-    } catch {
-      // Every error is followed by another try.
-    } finally {
-      clearTimeout(silence);
-      signal.removeEventListener('abort', stop);
-      document.removeEventListener('visibilitychange', hidden);
-    }
+    const isLive = await read().catch(() => false);
     if (signal.aborted) return;
     if (document.hidden) continue;
     listener.live(isLive);

@@ -1,11 +1,11 @@
-import type { ComponentChildren } from 'preact';
-import { useEffect, useRef } from 'preact/hooks';
+import { type ComponentChildren, createContext } from 'preact';
+import { useContext, useEffect, useRef, useState } from 'preact/hooks';
 import { PAGES } from '../protocol/pages.js';
 import type { ClusterView } from '../protocol/schemas/cluster.js';
 import { type ApiError, logOut } from './api.js';
 import { State } from './components/common.js';
 import { linkTo } from './router.js';
-import { duration } from './text.js';
+import { duration, LOCAL_ZONE } from './text.js';
 
 interface Connection {
   /** Why the last poll failed, or null. */
@@ -14,6 +14,17 @@ interface Connection {
   readonly since: number;
   /** Whether the stream of events is open. */
   readonly live: boolean;
+}
+
+const SetSubject = createContext((_subject: string | null) => {});
+
+/** Names the subject of a page in the browser's tab, in place of its id. */
+export function useSubject(subject: string): void {
+  const setSubject = useContext(SetSubject);
+  useEffect(() => {
+    setSubject(subject);
+    return () => setSubject(null);
+  }, [subject]);
 }
 
 /** What surrounds every view: the title, the cluster's name, the navigation and the connection. */
@@ -34,7 +45,8 @@ export function Frame({
   const [view = '', id] = path;
   const clusterName = cluster.clusterName ?? cluster.clusterId;
   const pageTitle = PAGES.find((page) => page.path === view)?.title ?? 'Not found';
-  const title = [id, pageTitle, clusterName, 'Quorate'].filter(Boolean).join(' · ');
+  const [subject, setSubject] = useState<string | null>(null);
+  const title = [subject ?? id, pageTitle, clusterName, 'Quorate'].filter(Boolean).join(' · ');
   useEffect(() => {
     document.title = title;
   }, [title]);
@@ -62,8 +74,9 @@ export function Frame({
       </header>
       <StaleBanner {...connection} managers={cluster.managers} />
       <main ref={main} tabIndex={-1} aria-label={id ?? pageTitle}>
-        {children}
+        <SetSubject.Provider value={setSubject}>{children}</SetSubject.Provider>
       </main>
+      <footer class="quiet">Times are in {LOCAL_ZONE}, the time zone of this browser.</footer>
     </>
   );
 }

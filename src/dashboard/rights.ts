@@ -1,4 +1,4 @@
-import type { Rights } from '../model/permissions.js';
+import { allows, type Rights } from '../model/permissions.js';
 import { mayCall, type RouteName } from '../protocol/routes.js';
 import type { ViewProps } from './view-props.js';
 
@@ -9,3 +9,6 @@ export const toRights = ({ role, scope }: Caller): Rights | null =>
 
 /** Whether to show a button that calls this route. */
 export const can = (caller: Caller, route: RouteName): boolean => mayCall(toRights(caller), route);
+
+export const canRunPrograms = ({ role }: Caller): boolean =>
+  role === null || allows(role, 'execute');

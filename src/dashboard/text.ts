@@ -1,6 +1,4 @@
 import type { EventView } from '../protocol/events.js';
-import { stringifyJson } from '../model/json-numbers.js';
-import { describePayload } from '../model/payload.js';
 
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
@@ -34,43 +32,39 @@ export const formatTime = (at: number, seconds = false): string =>
     minute: '2-digit',
     ...(seconds ? { second: '2-digit' } : {}),
   });
-export const formatDayTime = (at: number): string =>
-  new Date(at).toLocaleString('en-GB', { weekday: 'short', hour: '2-digit', minute: '2-digit' });
-export const formatDateTime = (at: number): string =>
-  new Date(at).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
+
+/** Without `timeZone`, or if the browser does not know it, this is in the browser's zone. */
+function formatIn(
+  at: number,
+  options: Intl.DateTimeFormatOptions,
+  timeZone?: string | null,
+): string {
+  try {
+    return new Date(at).toLocaleString('en-GB', { ...options, timeZone: timeZone ?? undefined });
+  } catch {
+    return new Date(at).toLocaleString('en-GB', options);
+  }
+}
+/** With `timeZone`, the text names its zone. */
+export const formatDayTime = (at: number, timeZone?: string | null): string =>
+  formatIn(
+    at,
+    {
+      weekday: 'short',
+      hour: '2-digit',
+      minute: '2-digit',
+      timeZoneName: timeZone ? 'short' : undefined,
+    },
+    timeZone,
+  );
+/** For example `24 Dec 2026, 18:00:00 CET`. */
+export const formatDateTime = (at: number, timeZone?: string | null): string =>
+  formatIn(at, { dateStyle: 'medium', timeStyle: 'long' }, timeZone);
+export const LOCAL_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colours begin with one
 const COLOURS = /\u001b\[[0-9;?]*[ -/]*[@-~]/g;
 export const stripColours = (output: string): string => output.replace(COLOURS, '');
-
-/** Describes in one line what a task runs. */
-export function formatRun(run: unknown): string {
-  const {
-    type,
-    argv = [],
-    image,
-    entrypoint = [],
-    command = [],
-    name = '?',
-    input,
-  } = run as {
-    readonly type: string;
-    readonly argv?: readonly string[];
-    readonly image?: string;
-    readonly entrypoint?: readonly string[];
-    readonly command?: readonly string[];
-    readonly name?: string;
-    readonly input?: unknown;
-  };
-  if (type !== 'handler')
-    return (image === undefined ? argv : [`[${image}]`, ...entrypoint, ...command])
-      .map((word) =>
-        /^[\w@%+=:,./[\]-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`,
-      )
-      .join(' ');
-  const text = input == null ? describePayload(run as object) : stringifyJson(input);
-  return text === null ? name : `${name} ${text}`;
-}
 
 const EVENT_TEXT: { readonly [type: string]: string } = {
   'task.failed': 'failed',

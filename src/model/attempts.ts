@@ -1,4 +1,4 @@
-import type { AttemptOutcome, Task } from './model.js';
+import type { Attempt, AttemptOutcome, Task } from './model.js';
 
 /** Why the cluster asks a worker to stop an attempt. The attempt counts until it is reported. */
 export type StopCause = 'cancelled' | 'deadline' | 'drain' | 'timeout';
@@ -20,6 +20,11 @@ export const attemptLimit = (
   'status' in task
     ? task.options.maxAttempts + task.status.lostAttempts
     : task.maxAttempts + task.lostAttempts;
+
+/** An attempt without startedAt may have begun: for a short one only the outcome is reported. */
+export const hasBegun = ({ startedAt, outcome }: Pick<Attempt, 'startedAt' | 'outcome'>): boolean =>
+  outcome !== 'rejected' &&
+  (startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released'));
 
 /** Whether an attempt with this outcome is not counted at all. */
 export const isFree = (outcome: AttemptOutcome | null): boolean =>

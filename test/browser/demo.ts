@@ -13,7 +13,7 @@ import { openPage } from './browser.js';
 import { waitUntilFilled } from './filled.js';
 
 /** `scoped` has the role operate, and is limited to the queue `mail`. */
-export type User = 'admin' | 'read' | 'scoped';
+export type User = 'admin' | 'read' | 'submit' | 'scoped';
 
 /** The cluster of `quorate dev --demo`, with TLS and tokens, and a browser. */
 export interface Demo {
@@ -25,7 +25,7 @@ export interface Demo {
    * Opens a path such as `/queues/mail`, logged in. The page is closed after the view's test, which
    * fails if there was a script error or a violation of the content security policy.
    */
-  open(as: User, path: string): Promise<Page>;
+  open(as: User, path: string, timezoneId?: string): Promise<Page>;
   /**
    * Checks the page as it is now with axe-core, in light and dark, and that it fits 320 px. Writes
    * NAME.png, NAME-dark.png and NAME-320.png to .out/screenshots.
@@ -56,6 +56,7 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
   const tokens: Record<User, string> = {
     admin: local.credentials.token as string,
     read: (await client.createToken({ name: 'reader', role: 'read' })).token,
+    submit: (await client.createToken({ name: 'submitter', role: 'submit' })).token,
     scoped: (await client.createToken({ name: 'mail-team', role: 'operate', queues: ['mail'] }))
       .token,
   };
@@ -63,8 +64,11 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
     client,
     address,
     inspect,
-    async open(as, path) {
-      const { page, wrong } = await openPage(browser, 'about:blank', { ignoreHTTPSErrors: true });
+    async open(as, path, timezoneId = 'UTC') {
+      const { page, wrong } = await openPage(browser, 'about:blank', {
+        ignoreHTTPSErrors: true,
+        timezoneId,
+      });
       t.teardown(async () => {
         // Shows where a failed test stood.
         if (!t.passing() && !page.isClosed())

@@ -78,7 +78,18 @@ t.test(
     const { page: stranger } = await openPage(browser, passed.url());
     await stranger.getByText('open the address that').waitFor();
     await stranger.close();
+    const form = await passed.context().newPage();
+    await form.goto(new URL('/tasks?handler=during', address).href);
+    await form.getByRole('button', { name: 'Submit a task' }).click();
     await cluster.killLeader();
+    await form.getByRole('button', { name: 'Submit', exact: true }).click();
+    await form.getByRole('heading', { level: 1, name: 'during' }).waitFor();
+    t.equal(
+      (await client.listTasks({ handler: 'during' })).tasks.length,
+      1,
+      'a submit gets through',
+    );
+    await form.close();
     await direct.getByText('This manager does not respond.').waitFor();
     t.equal(await direct.getByRole('status').getByRole('link').count(), 2, 'it names the others');
     await client.submit({

@@ -32,7 +32,7 @@ import {
 } from '../lib/output.js';
 import { packageRoot } from '../../package.js';
 import { parseInteger } from '../lib/parse.js';
-import { shellQuote } from '../lib/text.js';
+import { shellQuote } from '../../protocol/run-text.js';
 
 interface Flags {
   managers: string;

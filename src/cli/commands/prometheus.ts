@@ -9,7 +9,7 @@ import { createTokenFile } from '../lib/token-file.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { printResult } from '../lib/output.js';
 import { packageRoot } from '../../package.js';
-import { shellQuote } from '../lib/text.js';
+import { shellQuote } from '../../protocol/run-text.js';
 
 const CONFIGURATION = 'prometheus.yml';
 const TOKEN = 'quorate-token';

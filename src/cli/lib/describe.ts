@@ -12,40 +12,17 @@ import {
 } from './output.js';
 import type { WallTime } from '../../model/time.js';
 import { formatFields, column, formatItems, type ItemColumn, numberColumn } from './table.js';
-import { formatErrorLine, sanitize, shellQuote } from './text.js';
+import { formatErrorLine, sanitize } from './text.js';
+import { formatRun as formatRawRun } from '../../protocol/run-text.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { formatErrorChain } from '../../model/error-text.js';
 import { formatOtherOptions, TASK_ROWS } from '../../model/options/task.js';
-import { describePayload, type PayloadHeader } from '../../model/payload.js';
+import { describePayload } from '../../model/payload.js';
 
 /** Formats tasks and nodes for people. */
 
-interface RunView {
-  readonly type: string;
-  readonly argv?: readonly string[];
-  readonly image?: string;
-  readonly entrypoint?: readonly string[];
-  readonly command?: readonly string[];
-  readonly name?: string;
-  readonly input?: unknown;
-  readonly payload?: string | PayloadHeader;
-}
-
-/** What a task runs, on one line: `sha256sum 'a file'`, `resize {"width":10}`. */
-export function formatRun(run: unknown): string {
-  const view = run as RunView;
-  if (view.type === 'workflow') return '(workflow)';
-  if (view.type === 'exec') return sanitize((view.argv ?? []).map(shellQuote).join(' '));
-  if (view.type === 'container')
-    return sanitize(
-      [
-        `[${view.image ?? '?'}]`,
-        ...[...(view.entrypoint ?? []), ...(view.command ?? [])].map(shellQuote),
-      ].join(' '),
-    );
-  const input = view.input == null ? describePayload(view) : stringifyJson(view.input);
-  return sanitize(`${view.name ?? '?'}${input === null ? '' : ` ${input}`}`);
-}
+/** What a task runs, on one line. */
+export const formatRun = (run: unknown): string => sanitize(formatRawRun(run));
 
 export const formatTaskTable = (tasks: readonly TaskView[], wallMs: WallTime): string =>
   formatItems(tasks, [

@@ -9,7 +9,3 @@ export const sanitize = (text: string): string => text.replace(ESCAPES, ' ');
 
 /** The error of a task on one line, without its stack. */
 export const formatErrorLine = (text: string): string => sanitize(summarizeError(text));
-
-/** Quotes a word for the shell if necessary. */
-export const shellQuote = (word: string): string =>
-  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;

@@ -2,7 +2,8 @@ import type { Deadline } from '../../model/command.js';
 import { Heap } from './heap.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
-import type { Attempt, Task } from '../../model/model.js';
+import { hasBegun } from '../../model/attempts.js';
+import type { Task } from '../../model/model.js';
 
 interface DeadlineEntry {
   readonly at: ClusterTime;
@@ -64,11 +65,6 @@ export function nextDeadline(
     ? null
     : { at: deadline, deadline: 'deadline' };
 }
-
-/** An attempt without startedAt may have begun: for a short one only the outcome is reported. */
-const hasBegun = ({ startedAt, outcome }: Attempt): boolean =>
-  outcome !== 'rejected' &&
-  (startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released'));
 
 export const isOverdue = (task: Task, nowMs: ClusterTime): boolean =>
   (nextDeadline(task)?.at ?? Number.POSITIVE_INFINITY) <= nowMs;

@@ -29,6 +29,16 @@ export const TaskLink = ({ id }: { readonly id: string }) => (
   </a>
 );
 
+/** A token that is limited to queues cannot open the page of a node, so it gets no link. */
+export const NodeLink = ({
+  id,
+  isLinked,
+}: {
+  readonly id: string | null;
+  readonly isLinked: boolean;
+}) =>
+  id !== null && isLinked ? <a href={linkTo(['nodes', id])}>{id}</a> : <span>{id ?? '–'}</span>;
+
 /** A button for what cannot be undone: it must be clicked twice. */
 export function ConfirmButton({
   text,

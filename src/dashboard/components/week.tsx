@@ -1,6 +1,6 @@
 import type { Calendar } from '../../protocol/schemas/schedules.js';
 import { useQuery } from '../hooks.js';
-import { pluralize, clusterNow, formatDayTime } from '../text.js';
+import { pluralize, clusterNow, formatDayTime, LOCAL_ZONE } from '../text.js';
 import { ErrorMessage, Section } from './common.js';
 
 const LEVELS = 5;
@@ -23,7 +23,11 @@ export function Week() {
   return (
     <Section
       title="The next seven days"
-      aside={counted < schedules ? `${counted} of ${schedules} schedules` : 'runs in each hour'}
+      aside={
+        counted < schedules
+          ? `${counted} of ${schedules} schedules`
+          : `runs in each hour of ${LOCAL_ZONE}`
+      }
     >
       <p>{formatLongestGap(response)}</p>
       <table class="week">

@@ -2,6 +2,7 @@ import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { Ago, ErrorMessage, Section } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
 import { Meter } from '../components/meter.js';
+import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import type { DetailProps } from '../view-props.js';
@@ -19,7 +20,7 @@ export function Node({ id, role, scope }: DetailProps) {
   const node = isGone ? null : response;
   return (
     <>
-      <div class="node-heading">
+      <div class="title">
         <h1>{id}</h1>
         {node !== null && <NodeState node={node} />}
         {node !== null && can({ role, scope }, 'drainNode') && (
@@ -42,6 +43,7 @@ export function Node({ id, role, scope }: DetailProps) {
             <Worker node={node} />
           </div>
           <RunningWork node={node} />
+          <Volumes filter={({ nodeId }) => nodeId === id} showsNodes={false} />
           <LastFailures node={node} />
         </>
       )}

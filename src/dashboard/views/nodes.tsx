@@ -38,7 +38,7 @@ export function Nodes({ query }: ViewProps) {
   }, [response, error]);
   return (
     <>
-      <div class="node-heading">
+      <div class="title node-heading">
         <h1>Nodes {shown?.total !== undefined && <small>{count(shown.total)}</small>}</h1>
         <Search text={text} order={query['order']} />
       </div>

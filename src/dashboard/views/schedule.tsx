@@ -3,12 +3,14 @@ import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { Ago, ErrorMessage, Section, State } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
 import { FactList } from '../components/fact-list.js';
+import { TaskName } from '../components/task-name.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { count, formatDateTime, formatRun, pluralize } from '../text.js';
+import { count, formatDateTime, formatDayTime, LOCAL_ZONE, pluralize } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
+import { formatRun } from '../../protocol/run-text.js';
 import { labelOf, MAX_RUNS, useRuns, runsWorkflows } from './schedules/runs.js';
 
 const OVERLAPS = {
@@ -26,7 +28,7 @@ export function Schedule(props: DetailProps) {
   const schedule = isGone ? null : response;
   return (
     <>
-      <div class="schedule-heading">
+      <div class="title">
         <h1>{id}</h1>
         {schedule !== null && (
           <>
@@ -78,9 +80,7 @@ function Details({ schedule }: Props) {
               {runs.map((run) => (
                 <tr key={run.id}>
                   <th scope="row">
-                    <a class="id" href={run.link}>
-                      {run.id}
-                    </a>
+                    <TaskName task={run} />
                   </th>
                   <td>
                     <State of={run.state} />
@@ -113,7 +113,8 @@ function Details({ schedule }: Props) {
 }
 
 function Definition({ schedule }: Props) {
-  const { task, workflow, next, lastSucceededAt, submitted, skipped, missedRuns } = schedule;
+  const { task, workflow, next, timeZone, lastSucceededAt, submitted, skipped, missedRuns } =
+    schedule;
   const facts = {
     When: formatTrigger(schedule),
     Runs:
@@ -126,7 +127,16 @@ function Definition({ schedule }: Props) {
     Overlap: OVERLAPS[schedule.overlap],
     'Last success': lastSucceededAt === null ? 'never' : <Ago at={lastSucceededAt} />,
     'In all': `${count(submitted)} submitted, ${count(skipped)} skipped, ${count(missedRuns)} missed`,
-    Next: next.length > 0 && next.map((at) => <p key={at}>{formatDateTime(at)}</p>),
+    Next:
+      next.length > 0 &&
+      next.map((at) => (
+        <p key={at}>
+          {formatDateTime(at, timeZone)}{' '}
+          {timeZone !== null && timeZone !== LOCAL_ZONE && (
+            <small>{formatDayTime(at, LOCAL_ZONE)} here</small>
+          )}
+        </p>
+      )),
   };
   return (
     <Section title="Details">

@@ -8,7 +8,7 @@ import { linkTo } from '../router.js';
 import type { ViewProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { Due, formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
-import { useRuns } from './schedules/runs.js';
+import { runsWorkflows, useRuns } from './schedules/runs.js';
 
 const PAGE_SIZE = 50;
 /** Errors are shown for at most this many schedules, because each one needs a search. */
@@ -33,9 +33,9 @@ export function Schedules(props: ViewProps) {
   const withError = schedules.filter(({ failing }) => failing).slice(0, MAX_ERRORS);
   return (
     <>
-      <div class="schedule-heading">
+      <div class="title">
         <h1>Schedules</h1>
-        <nav aria-label="Filter">
+        <nav class="tabs" aria-label="Filter">
           <a href={linkTo(['schedules'])} aria-current={onlyFailing ? undefined : 'true'}>
             All
           </a>
@@ -86,7 +86,9 @@ export function Schedules(props: ViewProps) {
                   {withError.includes(schedule) && <LastError schedule={schedule} />}
                 </td>
                 <td class="next">
-                  {schedule.next[0] !== undefined && <Due at={schedule.next[0]} />}
+                  {schedule.next[0] !== undefined && (
+                    <Due at={schedule.next[0]} timeZone={schedule.timeZone} />
+                  )}
                 </td>
                 <td>
                   <ScheduleActions schedule={schedule} done={refresh} />
@@ -106,7 +108,7 @@ function LastError({ schedule }: { readonly schedule: ScheduleView }) {
   const run = useRuns(schedule, 'failed').runs.find(({ state }) => state === 'failed');
   if (run === undefined) return null;
   return (
-    <a class="last-error" href={run.link}>
+    <a class="last-error" href={linkTo([runsWorkflows(schedule) ? 'workflows' : 'tasks', run.id])}>
       {summarizeError(run.error ?? 'The last failed run')}
     </a>
   );

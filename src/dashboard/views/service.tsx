@@ -1,13 +1,15 @@
 import { useState } from 'preact/hooks';
-import { formatDifference, formatRelease } from '../../model/differences.js';
+import { formatRelease } from '../../model/differences.js';
 import { toRule } from '../../model/service.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { callApi } from '../api.js';
 import { Ago, ConfirmButton, ErrorMessage, Section, State } from '../components/common.js';
 import { FactList } from '../components/fact-list.js';
+import { Changes } from '../components/service/changes.js';
 import { History } from '../components/service/history.js';
 import { Instances } from '../components/service/instances.js';
 import { Rollout } from '../components/service/rollout.js';
+import { Volumes } from '../components/volumes.js';
 import { useAction, useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count, formatDateTime } from '../text.js';
@@ -42,7 +44,7 @@ export function Service({ id, role, scope }: DetailProps) {
         <h1>{id}</h1>
         <State of={service.state} />
         {act !== null && (
-          <div class="service-actions">
+          <div class="buttons service-actions">
             {service.mode === 'replicated' && <Scale service={service} act={act} />}
             <ConfirmButton
               text="Restart"
@@ -55,6 +57,10 @@ export function Service({ id, role, scope }: DetailProps) {
       <ErrorMessage error={action.error} />
       <Rollout service={service} />
       <Instances service={service} showsNodes={scope === undefined} />
+      <Volumes
+        filter={({ name }) => service.definition.volumes?.some((use) => use.name === name) === true}
+        showsNodes={scope === undefined}
+      />
       <div class="beside service-beside">
         <History service={service} />
         <div>
@@ -108,32 +114,32 @@ function Versions({ service: { id, versions, version: current, rollout }, act }:
   return (
     <Section title="Versions">
       <ol class="service-versions">
-        {versions.toReversed().map(({ number, createdAt, changes, ...release }) => (
-          <li key={number}>
-            <div>
-              <b>Version {number}</b> {number === current && <span class="tag">current</span>}
-              {number === rollout.failure?.version && <span class="tag error">failed</span>}{' '}
-              <small>
-                <Ago at={createdAt} />
-              </small>
-              <code>{formatRelease(release)}</code>
-              {changes.map((change) => (
-                <code key={change.field}>{formatDifference(change)}</code>
-              ))}
-            </div>
-            {act !== null && number !== current && (
-              <ConfirmButton
-                text={number < current ? `Roll back to ${number}` : `Roll out ${number} again`}
-                disabled={act.busy}
-                act={() =>
-                  act.run(() =>
-                    callApi('rollbackService', { params: { id }, body: { version: number } }),
-                  )
-                }
-              />
-            )}
-          </li>
-        ))}
+        {versions
+          .toReversed()
+          .map(({ number, createdAt, changes, ...release }, index, newestFirst) => (
+            <li key={number}>
+              <div>
+                <b>Version {number}</b> {number === current && <span class="tag">current</span>}
+                {number === rollout.failure?.version && <span class="tag error">failed</span>}{' '}
+                <small>
+                  <Ago at={createdAt} />
+                </small>
+                <code>{formatRelease(release)}</code>
+              </div>
+              {act !== null && number !== current && (
+                <ConfirmButton
+                  text={number < current ? `Roll back to ${number}` : `Roll out ${number} again`}
+                  disabled={act.busy}
+                  act={() =>
+                    act.run(() =>
+                      callApi('rollbackService', { params: { id }, body: { version: number } }),
+                    )
+                  }
+                />
+              )}
+              <Changes changes={changes} previous={newestFirst[index + 1]?.number} />
+            </li>
+          ))}
       </ol>
     </Section>
   );

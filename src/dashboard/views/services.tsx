@@ -3,6 +3,8 @@ import { summarizeError } from '../../model/error-text.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { Ago, ErrorMessage, State } from '../components/common.js';
 import { describeRollout } from '../components/service/status.js';
+import { Field } from '../components/form.js';
+import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count } from '../text.js';
@@ -10,8 +12,6 @@ import type { ViewProps } from '../view-props.js';
 
 const POLL_MS = 3000;
 const MAX_ROWS = 100;
-/** A shorter list needs no filter. */
-const MIN_FILTERED = 10;
 
 /** Lower for a service that needs attention sooner. */
 const rank = ({ state, blocked, rollout }: ServiceSummary): number =>
@@ -27,23 +27,15 @@ export function Services({ scope }: ViewProps) {
   const { response, error } = useQuery('listServices', {}, POLL_MS);
   const [name, setName] = useState('');
   const all = response?.services ?? [];
-  const services = all
-    .filter(({ id }) => id.toLowerCase().includes(name.trim().toLowerCase()))
-    .sort((a, b) => rank(a) - rank(b));
+  const matches = (text: string): boolean => text.toLowerCase().includes(name.trim().toLowerCase());
+  const services = all.filter(({ id }) => matches(id)).sort((a, b) => rank(a) - rank(b));
   return (
     <>
       <h1>Services</h1>
       <ErrorMessage error={error} />
-      {(all.length >= MIN_FILTERED || name !== '') && (
-        <label class="service-filter">
-          Name
-          <input
-            type="search"
-            value={name}
-            onInput={(event) => setName(event.currentTarget.value)}
-          />
-        </label>
-      )}
+      <div class="filter">
+        <Field label="Name" placeholder="of a service or volume" value={name} onChange={setName} />
+      </div>
       {response !== null && services.length === 0 && (
         <p class="quiet">
           {all.length > 0
@@ -75,6 +67,10 @@ export function Services({ scope }: ViewProps) {
           by their name.
         </p>
       )}
+      <Volumes
+        filter={(volume) => matches(volume.name) || matches(volume.nodeId)}
+        showsNodes={scope === undefined}
+      />
     </>
   );
 }

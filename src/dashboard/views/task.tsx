@@ -5,10 +5,12 @@ import { ErrorMessage, Section, State, TaskLink } from '../components/common.js'
 import { ErrorView } from '../components/error-view.js';
 import { Log } from '../components/log.js';
 import { TextBlock } from '../components/text-block.js';
+import { TaskIdentity, useDescription } from '../components/task-name.js';
+import { useSubject } from '../frame.js';
 import { follow } from '../follow.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { formatRun } from '../text.js';
+import { formatRun } from '../../protocol/run-text.js';
 import type { DetailProps } from '../view-props.js';
 import { Scheduling } from './scheduling.js';
 import { Attempts } from './tasks/attempts.js';
@@ -36,8 +38,8 @@ export function Task({ id, role, scope }: DetailProps) {
   if (task === null && error === null) return <p role="status">Loading…</p>;
   return (
     <>
-      <div class="task-heading">
-        <h1 class="id">{id}</h1>
+      <div class="title">
+        {task === null ? <h1 class="id">{id}</h1> : <Heading task={task} />}
         {task !== null && <State of={exists ? task.state : 'deleted'} />}
         {exists && <TaskButtons task={task} caller={{ role, scope }} refresh={refresh} />}
       </div>
@@ -84,6 +86,19 @@ interface PartProps {
   readonly task: TaskView;
 }
 
+function Heading({ task }: PartProps) {
+  const [name, detail] = useDescription(task);
+  useSubject(`${name} ${detail}`.trim());
+  return (
+    <div class="task-name">
+      <h1>
+        {name} <span>{detail}</span>
+      </h1>
+      <TaskIdentity task={task} />
+    </div>
+  );
+}
+
 function Notices({ task }: PartProps) {
   const { serviceId: service } = task;
   const stopping =
@@ -107,10 +122,13 @@ function Notices({ task }: PartProps) {
           )}
         </p>
       )}
-      {service !== undefined && task.kind === 'instance' && (
+      {service !== undefined && (
         <p class="task-notice">
-          This is an instance of the service <a href={linkTo(['services', service])}>{service}</a>,
-          which replaces instances that end.
+          This is {task.kind === 'instance' ? 'an instance' : 'the beforeRollout task'} of the
+          service <a href={linkTo(['services', service])}>{service}</a>
+          {task.kind === 'instance'
+            ? ', which replaces instances that end.'
+            : '. To run it again, apply the service again.'}
         </p>
       )}
     </>

@@ -1,26 +1,38 @@
 import { useMemo, useState } from 'preact/hooks';
 import { inScope } from '../../model/scope.js';
 import { ErrorMessage } from '../components/common.js';
+import { Pager } from '../components/pager.js';
 import { linkTo } from '../router.js';
-import { formatDateTime, pluralize } from '../text.js';
+import { count, formatDateTime, pluralize } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { FilterForm, StateTabs } from './tasks/filter-form.js';
 import { type Filter, findFilterError, readFilter } from './tasks/filter.js';
 import { type TaskList, useTaskList } from './tasks/search.js';
 import { isEmpty, NO_SELECTION, SelectionBar } from './tasks/selection.js';
 import { TaskTable } from './tasks/table.js';
-import type { Caller } from '../rights.js';
+import { SubmitButton } from './tasks/submit-dialog.js';
+import { useTotal } from './tasks/total.js';
+import { type Caller, can } from '../rights.js';
 
-export function Tasks({ query, role, scope }: ViewProps) {
+export function Tasks({ query, role, scope, overview }: ViewProps) {
   const address = linkTo(['tasks'], query);
   const filter = useMemo(() => readFilter(query), [address]);
   const error = findFilterError(filter);
   const { queue } = filter;
+  const caller = { role, scope };
   return (
     <>
-      <div class="task-heading">
+      <div class="title">
         <h1>Tasks</h1>
         <StateTabs filter={filter} />
+        {can(caller, 'submitTasks') && (
+          <div class="buttons">
+            <SubmitButton
+              caller={caller}
+              preset={{ queue: queue ?? '', name: filter.handler ?? '' }}
+            />
+          </div>
+        )}
       </div>
       <FilterForm filter={filter} invalid={error?.name} />
       {error !== null ? (
@@ -33,7 +45,7 @@ export function Tasks({ query, role, scope }: ViewProps) {
           Your token is limited to {scope?.join(', ')}, so it cannot see the tasks of {queue}.
         </p>
       ) : (
-        <Results key={address} filter={filter} cursor={query['cursor']} caller={{ role, scope }} />
+        <Results key={address} {...{ filter, caller, overview }} cursor={query['cursor']} />
       )}
     </>
   );
@@ -44,7 +56,8 @@ function Results({
   filter,
   cursor,
   caller,
-}: {
+  overview,
+}: Pick<ViewProps, 'overview'> & {
   readonly filter: Filter;
   readonly cursor: string | undefined;
   readonly caller: Caller;
@@ -56,12 +69,16 @@ function Results({
   const isHeld = hasPointer || focused?.matches(':focus-visible') === true || !isEmpty(selection);
   const list = useTaskList(filter, cursor, isHeld);
   const { tasks = [], cursor: next = null } = list.page ?? {};
+  const total = useTotal(filter, overview);
   const shared = { tasks, selection, select, caller };
   return (
     <div class="task-results">
       <ErrorMessage error={list.error} />
       <div class="task-status quiet">
-        <p>{describeList(list, isHeld, filter, cursor === undefined)}</p>
+        <p>
+          {describeList(list, filter, total, cursor === undefined)}
+          {isHeld && list.phase === 'live' && ' · updates paused'}
+        </p>
         {list.phase === 'searching' && next !== null && (
           <button type="button" class="plain" onClick={list.stop}>
             Stop searching
@@ -88,13 +105,8 @@ function Results({
           <TaskTable {...shared} onChanged={list.replace} />
         </div>
       )}
-      {(cursor !== undefined || next !== null) && list.phase !== 'searching' && (
-        <nav class="task-pages" aria-label="Pages" onClickCapture={() => scrollTo(0, 0)}>
-          {cursor !== undefined && <a href={linkTo(['tasks'], filter)}>Newest tasks</a>}
-          {next !== null && (
-            <a href={linkTo(['tasks'], { ...filter, cursor: next })}>Older tasks</a>
-          )}
-        </nav>
+      {list.phase !== 'searching' && (
+        <Pager page="tasks" query={{ ...filter, ...(cursor && { cursor }) }} next={next} />
       )}
     </div>
   );
@@ -102,8 +114,8 @@ function Results({
 
 function describeList(
   { page, phase, error }: TaskList,
-  isHeld: boolean,
   filter: Filter,
+  total: number | null,
   isFirstPage: boolean,
 ): string {
   if (page === null) return error === null ? 'Loading…' : '';
@@ -115,5 +127,9 @@ function describeList(
   const isWhole = isFirstPage && cursor === null;
   if (tasks.length === 0 && isWhole)
     return Object.keys(filter).length > 0 ? 'No tasks match.' : 'There are no tasks yet.';
-  return `${found}${isWhole ? '' : ' on this page'}${isHeld ? ' · updates paused' : ''}`;
+  if (isWhole) return found;
+  // The counter and the page are read at different moments.
+  if (total !== null)
+    return `${count(tasks.length)} of ${pluralize(Math.max(total, tasks.length), 'task')}`;
+  return isFirstPage ? `At least ${found}` : `${found} on this page`;
 }

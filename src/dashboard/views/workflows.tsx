@@ -1,7 +1,9 @@
+import { useState } from 'preact/hooks';
 import type { QueryOf, ResponseOf } from '../../protocol/http.js';
 import type { WorkflowView } from '../../protocol/schemas/workflows.js';
 import { callApi } from '../api.js';
 import { Ago, ErrorMessage, State } from '../components/common.js';
+import { Choice, Field } from '../components/form.js';
 import { Pager } from '../components/pager.js';
 import { Progress } from '../components/workflow/progress.js';
 import { formatCounts, shortName } from '../components/workflow/steps.js';
@@ -13,7 +15,8 @@ import type { ViewProps } from '../view-props.js';
 const PAGE = 50;
 const MAX_REQUESTS = 10;
 const POLL_MS = 3000;
-const STATES = ['pending', 'running', 'succeeded', 'failed', 'cancelled'] as const;
+const STATES = ['pending', 'running', 'succeeded', 'failed', 'cancelled'];
+const STATE_TITLES = { '': 'all', ...Object.fromEntries(STATES.map((state) => [state, state])) };
 
 type Query = QueryOf<'listWorkflows'>;
 type Found = ResponseOf<'listWorkflows'>;
@@ -60,57 +63,49 @@ export function Workflows({ query, scope }: ViewProps) {
   );
 }
 
-const Filter = ({
-  state = '',
-  text = '',
-  queue = '',
-  label = '',
-}: {
-  readonly [name: string]: string | undefined;
-}) => (
-  <form
-    class="filter"
-    onSubmit={(event) => {
-      event.preventDefault();
-      const fields = [...new FormData(event.currentTarget)];
-      navigate(
-        linkTo(
-          ['workflows'],
-          Object.fromEntries(fields.map(([name, value]) => [name, String(value).trim()])),
-        ),
-      );
-    }}
-  >
-    <label>
-      State
-      <select
-        name="state"
-        value={state}
-        onChange={({ currentTarget }) => currentTarget.form?.requestSubmit()}
-      >
-        <option value="">all</option>
-        {STATES.map((each) => (
-          <option key={each} value={each}>
-            {each}
-          </option>
-        ))}
-      </select>
-    </label>
-    <label>
-      Text
-      <input name="text" type="search" defaultValue={text} placeholder="id or error" />
-    </label>
-    <label>
-      Queue
-      <input name="queue" defaultValue={queue} />
-    </label>
-    <label>
-      Label
-      <input name="label" defaultValue={label} placeholder="name=value" />
-    </label>
-    <button type="submit">Show</button>
-  </form>
-);
+const FIELDS = [
+  ['text', 'Text', 'id or error'],
+  ['queue', 'Queue', ''],
+  ['label', 'Label', 'name=value'],
+] as const;
+
+function Filter(filter: { readonly [name: string]: string | undefined }) {
+  const [draft, setDraft] = useState(filter);
+  const show = (change: typeof filter = {}): void => {
+    const fields = Object.entries({ ...draft, ...change });
+    navigate(
+      linkTo(
+        ['workflows'],
+        Object.fromEntries(fields.map(([name, value]) => [name, value?.trim()])),
+      ),
+    );
+  };
+  return (
+    <form
+      class="filter"
+      onSubmit={(event) => {
+        event.preventDefault();
+        show();
+      }}
+    >
+      <Choice
+        label="State"
+        value={draft['state'] ?? ''}
+        titles={STATE_TITLES}
+        onChange={(state) => show({ state })}
+      />
+      {FIELDS.map(([name, label, placeholder]) => (
+        <Field
+          key={name}
+          {...{ label, placeholder }}
+          value={draft[name] ?? ''}
+          onChange={(value) => setDraft((before) => ({ ...before, [name]: value }))}
+        />
+      ))}
+      <button type="submit">Show</button>
+    </form>
+  );
+}
 
 const Table = ({ workflows }: { readonly workflows: readonly WorkflowView[] }) => (
   <table class="flow-list stacked">

@@ -68,7 +68,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await groups.first().locator('pre').getByText('no invoice').waitFor();
   await groups.first().getByRole('link', { name: 'All tasks' }).click();
   await page.getByRole('link', { name: `${queue}-a` }).waitFor();
-  t.equal(await page.getByRole('link', { name: `${queue}-other` }).count(), 0, 'only its tasks');
+  t.equal(await page.getByText(`${queue}-other`).count(), 0, 'only its tasks');
   await page.goBack();
   await page.getByRole('button', { name: 'Retry 3 tasks of sh' }).press('Enter');
   const dialog = page.getByRole('dialog');

@@ -55,7 +55,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   );
   await page
     .getByRole('region', { name: 'Running tasks' })
-    .getByRole('link', { name: id })
+    .getByRole('link', { name: 'resizeImage path: poster.tif' })
     .waitFor();
   await page.getByRole('region', { name: 'Resources' }).getByText('1 of 2').waitFor();
   await demo.inspect(t, page, 'node');

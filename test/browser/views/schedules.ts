@@ -18,7 +18,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     .getByText('ECONNREFUSED')
     .first()
     .waitFor();
-  const run = page.getByRole('link', { name: /^sync-crm:/ }).first();
+  const run = page.getByRole('link', { name: /^syncCrm/ }).first();
   t.match(await run.getAttribute('href'), /^\/tasks\/sync-crm%3A/);
   await demo.inspect(t, page, 'schedule');
 
@@ -52,8 +52,17 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.match(await runs.first().getAttribute('href'), /^\/workflows\//);
   t.equal(await runs.count(), 1);
 
-  const reader = await demo.open('read', '/schedules');
-  await row(reader, 'sync-crm').waitFor();
+  const reader = await demo.open('read', '/schedules/nightly-report', 'Asia/Tokyo');
+  await reader.getByText('Times are in Asia/Tokyo').waitFor();
+  await reader
+    .getByText(/02:30:00 CES?T \w+,? (09|10):30 GMT\+9 here/)
+    .first()
+    .waitFor();
+  await demo.inspect(t, reader, 'schedule-zones');
+  await reader.getByRole('link', { name: 'Schedules', exact: true }).click();
+  await row(reader, 'nightly-report')
+    .getByText(/0[23]:[03]0 CES?T/)
+    .waitFor();
   t.equal(await reader.getByRole('main').getByRole('button').count(), 0, 'a reader has no button');
 
   const scoped = await demo.open('scoped', '/schedules');

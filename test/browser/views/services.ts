@@ -1,5 +1,6 @@
 import type { Page } from 'playwright-core';
 import type { Test } from '../../exact-tap.js';
+import { BROKEN_NODE } from '../../../src/cli/lib/demo/machines.js';
 import { service } from '../../../src/cli/lib/demo/workload.js';
 import type { Demo } from '../demo.js';
 
@@ -13,6 +14,7 @@ const actions = (page: Page) =>
 export default async (t: Test, demo: Demo): Promise<void> => {
   await whyDidTheDeployStop(t, demo);
   await change(t, demo);
+  await volumesAndVersions(t, demo);
 };
 
 async function whyDidTheDeployStop(t: Test, demo: Demo): Promise<void> {
@@ -37,6 +39,38 @@ async function whyDidTheDeployStop(t: Test, demo: Demo): Promise<void> {
   await page.getByRole('row', { name: /^api ready.*2 of 2/ }).waitFor();
   t.same(await page.getByRole('rowheader').allInnerTexts(), ['checkout', 'api'], 'trouble first');
   await demo.inspect(t, page, 'services');
+}
+
+async function volumesAndVersions(t: Test, demo: Demo): Promise<void> {
+  const { client } = demo;
+  const id = 'browser-store';
+  const definition = { ...service('1.0.0'), replicas: 0, volumes: [{ name: 'store-data' }] };
+  await client.createVolume('store-data', BROKEN_NODE);
+  await client.upsertService(id, definition);
+  await client.upsertService(id, {
+    ...definition,
+    env: { RELEASE: 'hush-1', PASSWORD: 'hush-2' },
+    resources: { cpu: 0.5, memory: '256MiB' },
+  });
+  const page = await demo.open('admin', '/services');
+  for (const path of ['/services', `/nodes/${BROKEN_NODE}`, `/services/${id}`]) {
+    await page.goto(demo.address + path);
+    const name = new RegExp(`store-data ready.* ${BROKEN_NODE}.* service ${id}`);
+    await region(page, 'Volumes').getByRole('row', { name }).waitFor();
+  }
+  const changes = await page.locator('.service-changes li').allInnerTexts();
+  t.strictSame(changes.map((text) => text.replace(/\s+/g, ' ')).sort(), [
+    'env.PASSWORD + (hidden)',
+    'env.RELEASE changed; its value is hidden',
+    'resources.cpu − 0.25 + 0.5',
+  ]);
+  t.notMatch(await page.content(), /hush/, 'not even an admin is shown the values');
+  await demo.inspect(t, page, 'service-volume');
+  await page.goto(`${demo.address}/services/api`);
+  await page.waitForResponse(/v1\/volumes$/);
+  t.equal(await region(page, 'Volumes').count(), 0, 'a service has only its own volumes');
+  await client.removeService(id);
+  await client.deleteVolume('store-data');
 }
 
 async function change(t: Test, demo: Demo): Promise<void> {
@@ -84,6 +118,9 @@ async function change(t: Test, demo: Demo): Promise<void> {
   await page.goto(new URL('/services/browser-migrator', demo.address).href);
   const failure = region(page, 'Rollout').getByText(/of version 1 failed/);
   t.match(await failure.innerText(), /^Task browser-migrator:before-rollout/, 'it is no instance');
+  await failure.getByRole('link').click();
+  await page.getByText('This is the beforeRollout task').waitFor();
+  t.equal(await page.getByRole('button', { name: /Retry|run again/ }).count(), 0);
   await client.removeService('browser-migrator');
 
   await client.upsertService('browser-mailer', { ...definition, queue: 'mail', replicas: 0 });

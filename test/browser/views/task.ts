@@ -12,7 +12,7 @@ const own = { queue: 'page-test', labels: { test: 'page' } };
 const section = (page: Page, name: string): Locator =>
   page.getByRole('region', { name, exact: true });
 const untilState = (page: Page, state: string): Promise<void> =>
-  page.locator('.task-heading .state', { hasText: state }).waitFor();
+  page.locator('.title .state', { hasText: state }).waitFor();
 const links = (page: Page): Promise<(string | null)[]> =>
   section(page, 'Details')
     .getByRole('link')
@@ -30,6 +30,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     await t.test('input, result, run now and deletion', (t) => checkData(t, demo, show, page));
     await t.test('errors, cancel and retry', (t) => checkErrors(t, demo, show));
     await t.test('programs, containers, workflows, services', (t) => checkKinds(t, demo, show));
+    await t.test('no retry that would be refused', (t) => checkRefusedRetries(t, demo, show));
     await t.test('signals', (t) => checkSignals(t, demo, show));
     await t.test('tokens', (t) => checkTokens(t, demo));
   } finally {
@@ -38,6 +39,30 @@ export default async (t: Test, demo: Demo): Promise<void> => {
 };
 
 type Show = (id: string) => Promise<Page>;
+
+async function checkRefusedRetries(t: Test, { client }: Demo, show: Show): Promise<void> {
+  const step = { ...own, run: handler('heartbeat') };
+  await client.submitWorkflow({
+    id: 'fine',
+    tasks: [
+      { ...step, id: 'work' },
+      { ...step, id: 'alarm', dependsOn: [{ id: 'work', on: 'failed' }] },
+    ],
+  });
+  // A submit that takes longer than the deadline is rejected.
+  await waitFor('a task with a deadline', () =>
+    client.submit({ ...own, id: 'late', run: handler('nobody'), deadline: Date.now() + 1000 }).catch(() => null),
+  );
+  await Promise.all([client.waitFor('fine'), client.waitFor('late')]);
+  for (const id of ['fine:alarm', 'late']) {
+    const page = await show(id);
+    await page.waitForResponse(/v1\/overview/);
+    t.ok(await button(page, 'Edit and run again').isVisible());
+    t.ok(await isAbsent(button(page, 'Retry')), id);
+    await t.rejects(client.retry(id));
+  }
+  await client.deleteTask('fine');
+}
 
 async function checkSignals(t: Test, { client }: Demo, show: Show): Promise<void> {
   await client.submit({ ...own, id: 'order', run: handler('chargeInvoice', null), delay: '3d' });
@@ -63,6 +88,9 @@ async function checkData(t: Test, demo: Demo, show: Show, page: Page): Promise<v
   t.ok(await page.evaluate(`fetch('/v1/tasks', ${request}).then(({ ok }) => ok)`), 'submitted');
   await show('invoice');
   await section(page, 'Scheduling').getByText('Due in 3 d').waitFor();
+  await waitFor('a title', async () =>
+    (await page.title()).startsWith(`chargeInvoice cents: ${BIG}, invoice: `),
+  );
   const text = section(page, 'Input').locator('pre');
   const lines = async (): Promise<number> => (await text.innerText()).split('\n').length;
   t.match(await text.innerText(), containing(`{\n  "cents": ${BIG},\n  "invoice": "<b>7</b>"`));
@@ -149,6 +177,10 @@ async function checkKinds(t: Test, demo: Demo, show: Show): Promise<void> {
 
   await client.waitFor('release-1');
   await show('release-1:deploy');
+  t.match(
+    await page.locator('.title').innerText(),
+    /^runStep step: deploy, ms: 2000\s+step deploy of release-1/,
+  );
   const memberLinks = await links(page);
   for (const link of ['/workflows/release-1', '/tasks/release-1%3Amigrate'])
     t.ok(memberLinks.includes(link), link);

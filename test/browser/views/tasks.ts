@@ -12,8 +12,8 @@ const LIST = `/tasks?queue=${QUEUE}`;
 
 const rows = (page: Page): Locator => page.locator('.task-list tbody tr');
 const row = (page: Page, id: string): Locator =>
-  rows(page).filter({ has: page.getByRole('link', { name: id, exact: true }) });
-const listedIds = (page: Page): Promise<string[]> => rows(page).locator('a.id').allInnerTexts();
+  rows(page).filter({ has: page.getByTitle(id, { exact: true }) });
+const listedIds = (page: Page): Promise<string[]> => rows(page).locator('.task-id').allInnerTexts();
 
 async function expectIds(t: Test, page: Page, ids: string[], what: string): Promise<void> {
   let seen = '';
@@ -61,7 +61,15 @@ async function checkRows(t: Test, page: Page): Promise<void> {
   await expectIds(t, page, ['due', 'later', 'refused', 'retrying', 'done'], 'all of the queue');
   t.match(await row(page, 'due').innerText(), containing('No node can run it'));
   t.match(await row(page, 'later').innerText(), containing('Due in 3 d'));
-  t.match(await row(page, 'retrying').innerText(), /1\/5\s+Next attempt in \d+ min.*503/s);
+  t.match(
+    await row(page, 'retrying').innerText(),
+    /Next attempt in \d+ min.*503.*1 of 5\s+[\d.]+ m?s/s,
+  );
+  t.equal(
+    await row(page, 'refused').getByRole('link').first().innerText(),
+    'deliverWebhook event: x, respondWith: 401',
+    'a row leads with what the task is',
+  );
   t.equal(
     await row(page, 'refused').locator('.summary').textContent(),
     'HttpError: Request failed with status 401 Unauthorized',
@@ -81,6 +89,11 @@ async function checkRows(t: Test, page: Page): Promise<void> {
 }
 
 async function checkFilters(t: Test, demo: Demo, page: Page): Promise<void> {
+  t.ok(await isAbsent(page.getByRole('textbox')), 'the filters are folded');
+  await page.getByRole('link', { name: 'Remove the filter State failed' }).click();
+  await row(page, 'done').waitFor();
+  t.equal(new URL(page.url()).search, `?queue=${QUEUE}`, 'and those in effect can be removed');
+  await button(page, 'Filters').click();
   const show = async (fields: Record<string, string>): Promise<void> => {
     await page.getByRole('link', { name: 'Clear filters' }).click();
     for (const [name, value] of Object.entries({ Queue: QUEUE, ...fields }))
@@ -100,7 +113,7 @@ async function checkFilters(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.getByText('No tasks match.').waitFor();
   t.equal(new URL(page.url()).searchParams.get('until'), '2020-01-02T03:04:00Z');
   await show({});
-  await page.getByRole('combobox', { name: 'State' }).selectOption('no node can run it');
+  await page.getByRole('combobox', { name: 'State' }).selectOption('pending: no node can run it');
   await expectIds(t, page, ['due'], 'by pending reason');
 
   await page.getByRole('textbox', { name: 'Text' }).fill('half typed');
@@ -142,7 +155,7 @@ async function checkEmptyPages(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.reload();
   await button(page, 'Stop searching').click();
   await page.getByText(/Searched back to 9 Sept? 2001/).waitFor();
-  t.ok(await page.getByRole('link', { name: 'Older tasks' }).isVisible(), 'it can go on');
+  t.ok(await page.getByRole('link', { name: 'Next page' }).isVisible(), 'it can go on');
   await page.unrouteAll({ behavior: 'ignoreErrors' });
 }
 
@@ -230,7 +243,17 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
     (await client.listTasks({ handler: 'absent', state })).tasks.map(({ id }) => id);
   await page.goto(`${demo.address}${LIST}&handler=absent`);
   await expectIds(t, page, ids.slice(10), 'the first page');
-  await page.getByRole('link', { name: 'Older tasks' }).click();
+  await page.getByText(/^At least \d+ tasks/).waitFor();
+  for (const [query, total] of [
+    ['', MANY + 5],
+    ['&state=pending', MANY + 2],
+    ['&pendingReason=noSuchNode', MANY + 2],
+  ] as const) {
+    await page.goto(demo.address + LIST + query);
+    await page.getByText(new RegExp(`(^|of )${total} tasks`)).waitFor();
+  }
+  await page.goto(`${demo.address}${LIST}&handler=absent`);
+  await page.getByRole('link', { name: 'Next page' }).click();
   await expectIds(t, page, ids.slice(0, 10), 'the second page');
   await page.getByLabel('Select many-7').click();
   await page.getByLabel('Select many-4').click({ modifiers: ['Shift'] });
@@ -257,7 +280,7 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   t.same(await list('pending'), ids.slice(6), 'stopping leaves the rest');
   await button(page, 'Close').click();
 
-  await page.getByRole('link', { name: 'Newest tasks' }).click();
+  await page.getByRole('link', { name: 'First page' }).click();
   await row(page, 'many-59').waitFor();
   await begin('Retry', 6);
   await button(page, 'Retry 6 tasks').click();
@@ -296,7 +319,8 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   );
   await (await warning).dismiss();
 
-  await page.goto(`${demo.address}/tasks?queue=images`);
+  await page.goto(`${demo.address}/tasks?state=failed`);
   await rows(page).first().waitFor();
+  await page.getByText(/^\d+ (of [\d,]+ )?tasks/).waitFor();
   await demo.inspect(t, page, 'tasks');
 }

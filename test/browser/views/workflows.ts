@@ -74,7 +74,7 @@ async function fanOut(t: Test, demo: Demo): Promise<void> {
   await stepOf(page, /^part-0 … part-11: failed, 12 tasks, 1 failed, 11 succeeded/).click();
   const tasks = region(page, 'Tasks of part-0 … part-11');
   await tasks.getByRole('table').waitFor();
-  t.same(await tasks.getByRole('rowheader').allInnerTexts(), [`${id}:part-9`]);
+  t.same(await tasks.getByRole('rowheader').allInnerTexts(), [`${id}:part-9 runStep`]);
   await region(page, 'What it waits for').getByRole('link', { name: 'alarm' }).waitFor();
   await demo.inspect(t, page, 'workflow-fan-out');
 

@@ -1,10 +1,11 @@
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import type { StartLimits } from '../../../model/queue.js';
 import { formatExactDuration } from '../../../model/durations.js';
 import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.js';
 import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
 import { ErrorMessage } from '../common.js';
+import { Dialog, Field, toNumberOrText } from '../form.js';
 
 /** The text of each input, by the path of its setting. Empty means the default. */
 type Fields = { readonly [path: string]: string };
@@ -26,20 +27,12 @@ export function LimitsDialog({
     dialog.current?.close();
     onChange();
   });
-  useEffect(() => dialog.current?.showModal(), []);
   const input = (path: string, label: string, placeholder: string, disabled = false) => (
-    <label>
-      {label}
-      <input
-        value={fields[path]}
-        placeholder={placeholder}
-        disabled={disabled}
-        autocomplete="off"
-        onInput={({ currentTarget: { value } }) =>
-          setFields((before) => ({ ...before, [path]: value }))
-        }
-      />
-    </label>
+    <Field
+      {...{ label, placeholder, disabled }}
+      value={fields[path] ?? ''}
+      onChange={(value) => setFields((before) => ({ ...before, [path]: value }))}
+    />
   );
   const limits = (legend: string, prefix: string) => (
     <fieldset>
@@ -51,7 +44,7 @@ export function LimitsDialog({
     </fieldset>
   );
   return (
-    <dialog ref={dialog} class="limits" aria-labelledby="limits-title" onClose={onClose}>
+    <Dialog element={dialog} title={`Limits of ${queue.name}`} onClose={onClose}>
       <form
         onSubmit={(event) => {
           event.preventDefault();
@@ -60,7 +53,6 @@ export function LimitsDialog({
           else save.run(() => callApi('updateQueue', { params: { id: queue.name }, body }));
         }}
       >
-        <h2 id="limits-title">Limits of {queue.name}</h2>
         {limits('The whole queue', '')}
         {limits('Each group', 'perGroup.')}
         <fieldset>
@@ -73,7 +65,7 @@ export function LimitsDialog({
           or 1h.
         </p>
         <ErrorMessage error={save.error} />
-        <div class="queue-actions">
+        <div class="buttons">
           <button type="button" onClick={() => dialog.current?.close()}>
             Cancel
           </button>
@@ -82,7 +74,7 @@ export function LimitsDialog({
           </button>
         </div>
       </form>
-    </dialog>
+    </Dialog>
   );
 }
 
@@ -101,13 +93,8 @@ function toFields(settings: QueueView['settings']): Fields {
   };
 }
 
-/** Text that is no number is sent as it is, so that the API alone judges the input. */
 function toOptions(fields: Fields): Record<string, unknown> {
-  const text = (path: string): string => fields[path]?.trim() ?? '';
-  const number = (path: string): unknown => {
-    if (text(path) === '') return null;
-    return Number.isFinite(Number(text(path))) ? Number(text(path)) : text(path);
-  };
+  const number = (path: string) => (fields[path]?.trim() ? toNumberOrText(fields[path]) : null);
   const limits = (prefix: string) => {
     const max = number(`${prefix}max`);
     const burst = number(`${prefix}burst`) ?? undefined;

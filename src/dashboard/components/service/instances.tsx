@@ -1,7 +1,7 @@
 import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
-import { Section, State } from '../common.js';
+import { NodeLink, Section, State } from '../common.js';
 
 const listAddresses = ({ host, ports }: InstanceView): string[] =>
   Object.entries(ports).map(
@@ -73,11 +73,7 @@ function Row({
       <td data-label="Version">{version}</td>
       <td data-label="Restarts">{restarts}</td>
       <td class="full" data-label="Node">
-        {nodeId !== null && showsNodes ? (
-          <a href={linkTo(['nodes', nodeId])}>{nodeId}</a>
-        ) : (
-          (nodeId ?? '–')
-        )}
+        <NodeLink id={nodeId} isLinked={showsNodes} />
       </td>
       <td class="full" data-label="Address">
         <code>{listAddresses(instance).join(', ') || '–'}</code>

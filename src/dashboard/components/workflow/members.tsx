@@ -4,7 +4,7 @@ import type { WorkflowTask } from '../../../protocol/schemas/workflows.js';
 import { callApi } from '../../api.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
-import { ErrorMessage, State, TaskLink } from '../common.js';
+import { ErrorMessage, NodeLink, State, TaskLink } from '../common.js';
 import { type Counts, listCounts } from './steps.js';
 
 const PAGE = 25;
@@ -137,12 +137,24 @@ const MemberTable = ({
     </thead>
     <tbody>
       {tasks.map(
-        ({ id, isArray, nodeId, causedBy, joined, attempt, startedAt, finishedAt, state }) => (
+        ({
+          id,
+          handler,
+          isArray,
+          nodeId,
+          causedBy,
+          joined,
+          attempt,
+          startedAt,
+          finishedAt,
+          state,
+        }) => (
           <tr key={id}>
             <th scope="row">
               <a class="id" href={linkTo([isArray ? 'workflows' : 'tasks', id])}>
                 {id}
-              </a>
+              </a>{' '}
+              <small>{handler}</small>
             </th>
             <td>
               {causedBy !== null ? (
@@ -153,10 +165,8 @@ const MemberTable = ({
                 <>
                   ends as <TaskLink id={joined} />
                 </>
-              ) : nodeId !== null && showsNodes ? (
-                <a href={linkTo(['nodes', nodeId])}>{nodeId}</a>
               ) : (
-                (nodeId ?? '–')
+                <NodeLink id={nodeId} isLinked={showsNodes} />
               )}
             </td>
             <td class="number wide">{attempt}</td>

@@ -1,11 +1,10 @@
 import { useEffect, useState } from 'preact/hooks';
 import { type ErrorGroup, ErrorGroupTotals } from '../../../model/error-groups.js';
 import type { QueryOf } from '../../../protocol/http.js';
-import { type ApiError, callApi } from '../../api.js';
+import { type ApiError, callApi, sleep } from '../../api.js';
 import { untilVisible } from '../../hooks.js';
 import { clusterNow } from '../../text.js';
 import { type Filter, toApiQuery } from '../tasks/filter.js';
-import { sleep } from '../tasks/search.js';
 import { type Axis, toAxis } from './trend.js';
 
 /** One step of a search ends after this many failures or requests. */

@@ -1,6 +1,7 @@
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, ErrorMessage, Section, State, TaskLink } from '../../components/common.js';
+import { TaskName } from '../../components/task-name.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration, pluralize } from '../../text.js';
@@ -66,13 +67,13 @@ const Table = ({
 );
 
 function Row({ task }: { readonly task: TaskView }) {
-  const { id, queue, state, stuckAt, progress, attempts } = task;
+  const { queue, state, stuckAt, progress, attempts } = task;
   const service = task.serviceId ?? null;
   const owner = service ?? queue ?? '';
   return (
     <tr>
       <th scope="row">
-        <TaskLink id={id} />
+        <TaskName task={task} />
       </th>
       <td>
         <a href={linkTo([service === null ? 'queues' : 'services', owner])}>{owner}</a>

@@ -1,7 +1,7 @@
 import type { RunOutcome } from '../../../model/schedule.js';
 import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import { State } from '../../components/common.js';
-import { clusterNow, count, duration, formatDateTime } from '../../text.js';
+import { clusterNow, count, duration, formatDateTime, formatDayTime } from '../../text.js';
 
 type Props = { readonly schedule: ScheduleView };
 
@@ -45,9 +45,11 @@ export function Outcomes({ schedule: { recentOutcomes } }: Props) {
   );
 }
 
-export const Due = ({ at }: { readonly at: number }) => (
+/** A due time from now, and by the clock of the schedule's own zone if it has one. */
+export const Due = ({ at, timeZone }: Pick<ScheduleView, 'timeZone'> & { readonly at: number }) => (
   <time dateTime={new Date(at).toISOString()} title={formatDateTime(at)}>
-    {at > clusterNow() ? `in ${duration(at - clusterNow())}` : 'now'}
+    {at > clusterNow() ? `in ${duration(at - clusterNow())}` : 'now'}{' '}
+    {timeZone !== null && <small>{formatDayTime(at, timeZone)}</small>}
   </time>
 );
 

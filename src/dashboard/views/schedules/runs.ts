@@ -3,8 +3,8 @@ import type { FinishedState, SerializedError } from '../../../model/model.js';
 import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
+import type { NamedTask } from '../../components/task-name.js';
 import { usePolling } from '../../hooks.js';
-import { linkTo } from '../../router.js';
 import { errorOf } from '../tasks/facts.js';
 
 export const MAX_RUNS = 10;
@@ -13,10 +13,9 @@ const MAX_PAGES = 5;
 const POLL_MS = 10_000;
 
 /** A task or a workflow that a schedule has submitted. */
-export interface Run extends Pick<TaskView, 'id' | 'state' | 'submittedAt' | 'finishedAt'> {
+export interface Run extends NamedTask, Pick<TaskView, 'state' | 'finishedAt'> {
   readonly error: string | null;
   readonly errors?: readonly SerializedError[];
-  readonly link: string;
 }
 
 export const labelOf = ({ id }: ScheduleView): string => `schedule=${id}`;
@@ -31,7 +30,6 @@ const toRun = (task: TaskView): Run => ({
   ...task,
   error: errorOf(task),
   errors: task.result?.errors ?? [],
-  link: linkTo(['tasks', task.id]),
 });
 
 /** Follows the cursors of a list until it has `limit` runs. */
@@ -60,7 +58,7 @@ const listWorkflows = (schedule: ScheduleView): Promise<Run[]> =>
     const query = { ...page, label: labelOf(schedule) };
     const { workflows, cursor } = await callApi('listWorkflows', { query });
     const runs = keepRuns(schedule, workflows);
-    return [runs.map((each) => ({ ...each, link: linkTo(['workflows', each.id]) })), cursor];
+    return [runs.map((each) => ({ ...each, run: { type: 'workflow' } })), cursor];
   });
 
 /** Whether each run is a workflow or an array, and not a job. */

@@ -2,6 +2,8 @@ import type { RetriedTask, TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { isDelayed, runOf, isWorkflow } from './facts.js';
 import type { Filter } from './filter.js';
+import { hasBegun } from '../../../model/attempts.js';
+import { clusterNow } from '../../text.js';
 import { isJob } from '../../../model/kind.js';
 import { findDenial } from '../../../model/permissions.js';
 import { toRights, type Caller } from '../../rights.js';
@@ -19,13 +21,22 @@ export interface TaskAction {
   call(id: string): Promise<RetriedTask>;
 }
 
+/** Whether a deadline has passed that would still apply to the task after a retry. */
+function isOverdue({ deadline, startDeadline, attempts }: TaskView): boolean {
+  const hasPassed = (at: number): boolean => at > 0 && at <= clusterNow();
+  return hasPassed(deadline) || (hasPassed(startDeadline) && !attempts.some(hasBegun));
+}
+
 export const RETRY: TaskAction = {
   name: 'Retry',
   done: 'retried',
   effect: 'They run again, with all their attempts.',
   lists: [{ state: 'failed' }, { state: 'cancelled' }],
+  // A service runs its instances and its beforeRollout again by itself.
   appliesTo: (task) =>
-    (task.state === 'failed' || task.state === 'cancelled') && task.kind !== 'instance',
+    (task.state === 'failed' || task.state === 'cancelled') &&
+    task.serviceId === undefined &&
+    !isOverdue(task),
   call: (id) => callApi('retryTask', { params: { id } }),
 };
 
@@ -63,7 +74,7 @@ export const CANCEL: TaskAction = {
 
 /** Why the manager would not let the token change the task, or null. */
 export function describeDenial(caller: Caller, task: TaskView): string | null {
-  if (!isWorkflow(task)) return describeRunDenial(caller, task.queue, runOf(task));
+  if (!isWorkflow(task)) return describeRunDenial(caller, task.queue, runOf(task), task.volumes);
   return task.canChange === true ? null : 'Your token cannot change the tasks of this workflow.';
 }
 
@@ -72,8 +83,9 @@ export function describeRunDenial(
   caller: Caller,
   queue: string,
   run: { readonly type: string; readonly name?: string },
+  volumes: TaskView['volumes'] = [],
 ): string | null {
-  const denial = findDenial(toRights(caller), { run, options: { queue } });
+  const denial = findDenial(toRights(caller), { run, options: { queue, volumes } });
   if (denial === null) return null;
   if (denial.code === 'scope')
     return `Your token cannot change this task: it is not for ${denial.subject}.`;

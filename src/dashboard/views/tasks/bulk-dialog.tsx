@@ -1,6 +1,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { ErrorMessage, TaskLink } from '../../components/common.js';
+import { Dialog } from '../../components/form.js';
 import { count, pluralize } from '../../text.js';
 import { CANCEL, canApply, RUN_NOW, type TaskAction } from './actions.js';
 import {
@@ -46,10 +47,7 @@ export function BulkDialog(props: BulkProps) {
   const [controller] = useState(() => new AbortController());
   const dialog = useRef<HTMLDialogElement>(null);
   const { signal } = controller;
-  useLayoutEffect(() => {
-    dialog.current?.showModal();
-    return () => controller.abort();
-  }, []);
+  useLayoutEffect(() => () => controller.abort(), []);
   useEffect(() => {
     if (rows === null)
       findTargets(props, (found) => setStep({ name: 'search', found, error: null }), signal).then(
@@ -76,17 +74,15 @@ export function BulkDialog(props: BulkProps) {
   const title = formatTitle(action, total === null ? 'tasks' : pluralize(total, 'task'));
   const leave = (): void => (step.name === 'run' ? controller.abort() : dialog.current?.close());
   return (
-    <dialog
-      ref={dialog}
-      class="task-bulk"
-      aria-labelledby="bulk-title"
+    <Dialog
+      element={dialog}
+      title={title}
       onCancel={(event) => {
         event.preventDefault();
         leave();
       }}
       onClose={() => onClose('progress' in step)}
     >
-      <h2 id="bulk-title">{title}</h2>
       {step.name === 'search' && <Search {...step} />}
       {step.name === 'confirm' && (
         <Confirmation action={action} plan={step.plan} filter={rows === null ? filter : null} />
@@ -107,7 +103,7 @@ export function BulkDialog(props: BulkProps) {
           {step.name === 'run' ? 'Stop' : step.name === 'report' ? 'Close' : 'Back'}
         </button>
       </div>
-    </dialog>
+    </Dialog>
   );
 }
 

@@ -1,8 +1,8 @@
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import type { ApiError } from '../../api.js';
+import { type ApiError, callWithRetries, isTransient } from '../../api.js';
 import { canApply, narrow, type TaskAction } from './actions.js';
 import type { Filter } from './filter.js';
-import { scanTasks, sleep } from './search.js';
+import { scanTasks } from './search.js';
 import type { Caller } from '../../rights.js';
 
 /** The most tasks of one bulk action. */
@@ -68,36 +68,9 @@ export interface Progress {
   fatal: string | null;
 }
 
-/** Errors after which the call is repeated, as the SDK does. */
-const TRANSIENT = [
-  'unreachable',
-  'noLeader',
-  'notReady',
-  'outcomeUnknown',
-  'shuttingDown',
-  'overloaded',
-];
-/** Errors that every further call would get too. */
-const FATAL = [...TRANSIENT, 'tokenMissing', 'tokenInvalid'];
-const MAX_CALLS = 15;
-const RETRY_MS = 1000;
-
-/** Returns null if the task was changed. */
-async function change(
-  action: TaskAction,
-  id: string,
-  signal: AbortSignal,
-): Promise<ApiError | null> {
-  for (let calls = 1; ; calls++) {
-    const error = await action.call(id).then(
-      () => null,
-      (error: ApiError) => error,
-    );
-    if (error === null || !TRANSIENT.includes(error.code) || calls === MAX_CALLS) return error;
-    await sleep(RETRY_MS);
-    if (signal.aborted) return error;
-  }
-}
+/** Whether every further call would get this error too. */
+const isFatal = (error: ApiError): boolean =>
+  isTransient(error) || error.code === 'tokenMissing' || error.code === 'tokenInvalid';
 
 function toSequences(targets: readonly Target[]): string[][] {
   const sequences = new Map<string, string[]>();
@@ -120,11 +93,14 @@ export async function applyToAll(
     for (const ids of sequences)
       for (const id of ids) {
         if (signal.aborted || progress.fatal !== null) return;
-        const error = await change(action, id, signal);
+        const error = await callWithRetries(() => action.call(id), signal).then(
+          () => null,
+          (error: ApiError) => error,
+        );
         if (error === null) progress.done++;
         else if (++progress.failed <= MAX_ERRORS_KEPT)
           progress.errors.push({ id, message: error.message });
-        if (error !== null && FATAL.includes(error.code)) progress.fatal = error.message;
+        if (error !== null && isFatal(error)) progress.fatal = error.message;
         onProgress(progress);
       }
   };

@@ -2,10 +2,17 @@ import { useState } from 'preact/hooks';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
-import { useAction } from '../../hooks.js';
+import { useAction, useLoader } from '../../hooks.js';
 import { pluralize } from '../../text.js';
 import { CANCEL, cancelTask, RETRY, RUN_NOW, describeDenial } from './actions.js';
+import { SubmitButton } from './submit-dialog.js';
 import type { Caller } from '../../rights.js';
+
+const POLL_MS = 10_000;
+
+/** The manager retries no cancelled task of a workflow that has succeeded, such as a skipped one. */
+const hasSucceeded = async ({ id }: { readonly id: string | undefined }): Promise<boolean> =>
+  id !== undefined && (await callApi('getWorkflow', { params: { id } })).state === 'succeeded';
 
 /** The actions on the page of a task, or why the token has none. */
 export function TaskButtons({
@@ -26,13 +33,15 @@ export function TaskButtons({
     await callApi('retryTask', { params: { id }, query: { dependents: 'retry' } });
     setDependents(0);
   };
+  const workflowId = task.state === 'cancelled' ? task.workflowId : undefined;
+  const { response: isSettled } = useLoader(hasSucceeded, { id: workflowId }, POLL_MS);
   const denial = describeDenial(caller, task);
   if (denial !== null)
     return task.state === 'succeeded' ? null : <small class="buttons">{denial}</small>;
   return (
     <>
       <div class="buttons">
-        {[RUN_NOW, RETRY]
+        {(workflowId === undefined || isSettled === false ? [RUN_NOW, RETRY] : [])
           .filter((action) => action.appliesTo(task))
           .map(({ name, call }) => (
             <button
@@ -47,6 +56,9 @@ export function TaskButtons({
               {name}
             </button>
           ))}
+        {task.kind === 'job' && task.serviceId === undefined && (
+          <SubmitButton caller={caller} task={task} />
+        )}
         {(force || CANCEL.appliesTo(task)) && (
           <ConfirmButton
             text={force ? 'Cancel by force' : 'Cancel'}

@@ -10,9 +10,6 @@ import { formatOtherOptions } from '../../../model/options/task.js';
 
 const MAX_DEPENDENCIES_SHOWN = 20;
 
-/** A row whose value is false, null, undefined or empty is left out. */
-type Row = readonly [name: string, value: ComponentChildren];
-
 const link = (page: string, id: string | null | undefined) =>
   id && <a href={linkTo([page, id])}>{id}</a>;
 const filterLink = (filter: Filter, text: string | null | undefined) =>
@@ -25,72 +22,63 @@ const stack = (items: readonly ComponentChildren[]) =>
   items.length > 0 && <div class="values">{items}</div>;
 const formatOptionalTime = (at: number) => at > 0 && formatDateTime(at);
 
-function getLinks(task: TaskView): Row[] {
+function getLinks(task: TaskView) {
   const { queue, group, unique, labels, dependsOn = [] } = task;
   const handler = handlerOf(task) ?? '';
   const ofKind = task.kind === 'job' ? {} : { kind: task.kind };
   const hidden = dependsOn.length - MAX_DEPENDENCIES_SHOWN;
-  return [
-    ['Queue', task.kind === 'job' ? link('queues', queue) : queue],
-    ['Handler', filterLink({ handler }, handler)],
-    ['Node', link('nodes', task.nodeId)],
-    ['Workflow', link('workflows', task.workflowId)],
-    ['Schedule', link('schedules', task.scheduleId)],
-    ['Service', link('services', task.serviceId)],
-    ['Group', filterLink({ queue, group }, group)],
-    ['Unique key', unique && filterLink({ ...ofKind, queue, key: unique.key }, unique.key)],
-    [
-      'Labels',
-      stack(
-        Object.entries(labels)
-          .map(([name, value]) => `${name}=${value}`)
-          .map((label) => filterLink({ ...ofKind, label }, label)),
-      ),
-    ],
-    [
-      'Depends on',
-      stack([
-        ...dependsOn.slice(0, MAX_DEPENDENCIES_SHOWN).map(({ id, on }) => (
-          <span key={id}>
-            <TaskLink id={id} /> {on !== 'succeeded' && <small>once it has {on}</small>}
-          </span>
-        )),
-        ...(hidden > 0 ? [`and ${count(hidden)} more`] : []),
-      ]),
-    ],
-    ['Caused by', link('tasks', task.causedBy)],
-    ['Ends as', link('tasks', task.joined)],
-    ['Replaced by', link('tasks', task.replacedBy)],
-  ];
+  return {
+    Id: <code>{task.id}</code>,
+    Queue: task.kind === 'job' ? link('queues', queue) : queue,
+    Handler: filterLink({ handler }, handler),
+    Node: link('nodes', task.nodeId),
+    Workflow: link('workflows', task.workflowId),
+    Schedule: link('schedules', task.scheduleId),
+    Service: link('services', task.serviceId),
+    Group: filterLink({ queue, group }, group),
+    'Unique key': unique && filterLink({ ...ofKind, queue, key: unique.key }, unique.key),
+    Labels: stack(
+      Object.entries(labels)
+        .map(([name, value]) => `${name}=${value}`)
+        .map((label) => filterLink({ ...ofKind, label }, label)),
+    ),
+    'Depends on': stack([
+      ...dependsOn.slice(0, MAX_DEPENDENCIES_SHOWN).map(({ id, on }) => (
+        <span key={id}>
+          <TaskLink id={id} /> {on !== 'succeeded' && <small>once it has {on}</small>}
+        </span>
+      )),
+      ...(hidden > 0 ? [`and ${count(hidden)} more`] : []),
+    ]),
+    'Caused by': link('tasks', task.causedBy),
+    'Ends as': link('tasks', task.joined),
+    'Replaced by': link('tasks', task.replacedBy),
+  };
 }
 
-function getTimes(task: TaskView): Row[] {
+function getTimes(task: TaskView) {
   const { submittedAt, submittedBy, finishedAt, result } = task;
   const exitCode = result?.exitCode ?? null;
-  return [
-    [
-      'Submitted',
+  return {
+    Submitted: (
       <>
         {formatDateTime(submittedAt)}
         <small>
           <Ago at={submittedAt} />
           {submittedBy !== '' && `, by ${submittedBy}`}
         </small>
-      </>,
-    ],
-    ['Retried', formatOptionalTime(task.retriedAt)],
-    ['Due', isDelayed(task) && formatDateTime(dueAt(task))],
-    [
-      'Ended',
-      finishedAt && (
-        <>
-          {formatDateTime(finishedAt)}
-          <small>after {duration(finishedAt - submittedAt)}</small>
-        </>
-      ),
-    ],
-    ['Ended with', result?.signal ?? (exitCode !== null && `exit code ${exitCode}`)],
-  ];
+      </>
+    ),
+    Retried: formatOptionalTime(task.retriedAt),
+    Due: isDelayed(task) && formatDateTime(dueAt(task)),
+    Ended: finishedAt && (
+      <>
+        {formatDateTime(finishedAt)}
+        <small>after {duration(finishedAt - submittedAt)}</small>
+      </>
+    ),
+    'Ended with': result?.signal ?? (exitCode !== null && `exit code ${exitCode}`),
+  };
 }
 
 /** The options that have rows of their own on the page. */
@@ -108,38 +96,33 @@ const SHOWN_OPTIONS = [
   'maxAttempts',
 ];
 
-function getOptions(task: TaskView): Row[] {
+function getOptions(task: TaskView) {
   const { resources, devices, priority, timeout } = task;
   const { cpuMillis, memoryMiB, slots } = resources;
   const run = runOf(task);
+  const others = formatOtherOptions(task, formatDateTime, SHOWN_OPTIONS);
   const needs = [
     cpuMillis > 0 && pluralize(cpuMillis / 1000, 'core'),
     memoryMiB > 0 && memory(memoryMiB),
     slots > 0 && pluralize(slots, 'slot'),
     ...Object.entries(devices).map(([kind, number]) => `${number} ${kind}`),
   ];
-  return [
-    ['Image', run.type === 'container' && run.image],
-    ['Directory', 'cwd' in run && run.cwd],
+  return {
+    Image: run.type === 'container' && run.image,
+    Directory: 'cwd' in run && run.cwd,
     // Show only the names, because values may be secrets and others often see the screen.
-    ['Environment', 'env' in run && Object.keys(run.env ?? {}).join(', ')],
-    ['Resources', needs.filter(Boolean).join(', ')],
-    ['Priority', priority],
-    ['Time limit', timeout > 0 && duration(timeout)],
-    ...formatOtherOptions(task, formatDateTime, SHOWN_OPTIONS).map(
-      ([label, text]): Row => [capitalize(label), text],
-    ),
-  ];
+    Environment: 'env' in run && Object.keys(run.env ?? {}).join(', '),
+    Resources: needs.filter(Boolean).join(', '),
+    Priority: priority,
+    'Time limit': timeout > 0 && duration(timeout),
+    ...Object.fromEntries(others.map(([label, text]) => [capitalize(label), text])),
+  };
 }
 
 export const Details = ({ task }: { readonly task: TaskView }) => (
   <Section title="Details">
     <FactList
-      facts={Object.fromEntries([
-        ...getLinks(task),
-        ...getTimes(task),
-        ...(isWorkflow(task) ? [] : getOptions(task)),
-      ])}
+      facts={{ ...getLinks(task), ...getTimes(task), ...(!isWorkflow(task) && getOptions(task)) }}
     />
   </Section>
 );

@@ -3,7 +3,7 @@ import type { Run, WorkflowRun } from '../../../model/model.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { clusterNow, duration } from '../../text.js';
 
-export const runOf = ({ run }: TaskView) => run as Run | WorkflowRun;
+export const runOf = ({ run }: { readonly run: unknown }) => run as Run | WorkflowRun;
 
 export function handlerOf(task: TaskView): string | null {
   const run = runOf(task);

@@ -1,8 +1,9 @@
 import { useLayoutEffect, useState } from 'preact/hooks';
-import { PENDING_FILTERS, type PendingFilter } from '../../../model/queue.js';
+import type { PendingFilter } from '../../../model/queue.js';
+import { Choice, Field } from '../../components/form.js';
 import { linkTo, navigate } from '../../router.js';
 import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from './filter.js';
-import { getSelectedKind, KIND_FILTERS, type KindFilter } from '../../../model/kind.js';
+import { getSelectedKind, type KindFilter } from '../../../model/kind.js';
 
 const PENDING_TITLES: { readonly [Name in PendingFilter]: string } = {
   backlog: 'backlog',
@@ -27,7 +28,7 @@ const TABS: readonly (readonly [title: string, state?: string, pendingReason?: P
 
 /** Links to the most used states, which keep the other filters. */
 export const StateTabs = ({ filter }: { readonly filter: Filter }) => (
-  <nav class="task-tabs" aria-label="Common lists">
+  <nav class="tabs" aria-label="Common lists">
     {TABS.map(([title, state, pendingReason]) => (
       <a
         key={title}
@@ -78,6 +79,21 @@ function show(draft: Filter): void {
   navigate(linkTo(['tasks'], convertDates(Object.fromEntries(trimmed), toUtc)));
 }
 
+const KIND_TITLES: { readonly [Name in KindFilter]: string } = {
+  job: 'jobs',
+  workflow: 'workflows and arrays',
+  instance: 'instances of services',
+  all: 'all',
+};
+const STATE_TITLES = {
+  '': 'all',
+  ...Object.fromEntries(STATES.map((state) => [state, state])),
+  ...Object.fromEntries(
+    Object.entries(PENDING_TITLES).map(([reason, title]) => [reason, `pending: ${title}`]),
+  ),
+};
+
+/** The filters in effect, each a link that removes it, and the folded form with all of them. */
 export function FilterForm({
   filter,
   invalid,
@@ -86,113 +102,78 @@ export function FilterForm({
   /** The name of the filter that has an error. */
   readonly invalid: string | undefined;
 }) {
-  const [draft, setDraft] = useState(filter);
+  const local = convertDates(filter, toLocal);
+  const [draft, setDraft] = useState(local);
   const [isOpen, setOpen] = useState(false);
-  useLayoutEffect(() => setDraft(convertDates(filter, toLocal)), [filter]);
-  const used = Object.keys(filter).filter((name) => name !== 'pendingReason').length;
+  useLayoutEffect(() => setDraft(local), [filter]);
+  const { state = '', pendingReason = state } = filter;
+  const stateTitle = STATE_TITLES[pendingReason as keyof typeof STATE_TITLES] ?? pendingReason;
+  const used = Object.entries({ ...local, state: state && stateTitle, pendingReason: '' }).filter(
+    ([name, value]) => value !== '' && Object.hasOwn(FILTER_TITLES, name),
+  );
   return (
     <div class="task-filters">
-      <button type="button" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
-        Filters{used > 0 && ` (${used})`}
-      </button>
+      <div class="buttons">
+        <button type="button" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+          Filters
+        </button>
+        {used.map(([name, value]) => (
+          <a
+            key={name}
+            class="chip"
+            title="Remove"
+            href={linkTo(['tasks'], {
+              ...filter,
+              [name]: '',
+              ...(name === 'state' && { pendingReason: '' }),
+            })}
+          >
+            <span class="hidden">Remove the filter </span>
+            <span class="quiet">{FILTER_TITLES[name as FilterName]}</span> {value}
+          </a>
+        ))}
+        {used.length > 0 && <a href={linkTo(['tasks'])}>Clear filters</a>}
+      </div>
       <form
+        class="filter"
         aria-label="Filters"
         onSubmit={(event) => {
           event.preventDefault();
           show(draft);
         }}
       >
-        <StateSelect filter={filter} choose={(state) => show({ ...draft, ...state })} />
-        <KindSelect filter={filter} choose={(kind) => show({ ...draft, kind, serviceId: '' })} />
+        <Choice
+          label="State"
+          value={pendingReason}
+          titles={STATE_TITLES}
+          onChange={(value) =>
+            show(
+              value in PENDING_TITLES
+                ? { ...draft, state: 'pending', pendingReason: value }
+                : { ...draft, state: value, pendingReason: '' },
+            )
+          }
+        />
+        <Choice
+          label="Kind"
+          value={getSelectedKind(filter as Parameters<typeof getSelectedKind>[0])}
+          titles={KIND_TITLES}
+          // Jobs are the default, so the address does not name them.
+          onChange={(kind) => show({ ...draft, kind: kind === 'job' ? '' : kind, serviceId: '' })}
+        />
         {[...FIELDS, ...RARE_FIELDS.filter((name) => name in filter)].map((name) => (
-          <label key={name}>
-            {FILTER_TITLES[name]}
-            <input
-              name={name}
-              value={draft[name] ?? ''}
-              placeholder={PLACEHOLDERS[name]}
-              autocapitalize="off"
-              spellcheck={false}
-              aria-invalid={name === invalid}
-              onInput={({ currentTarget: { value } }) =>
-                setDraft((before) => ({ ...before, [name]: value }))
-              }
-            />
-          </label>
+          <Field
+            key={name}
+            label={FILTER_TITLES[name]}
+            value={draft[name] ?? ''}
+            placeholder={PLACEHOLDERS[name]}
+            // The message is below the form, which may be folded.
+            error={name === invalid ? '' : undefined}
+            onChange={(value) => setDraft((before) => ({ ...before, [name]: value }))}
+          />
         ))}
-        <div>
-          <button type="submit">Show</button>
-          {used > 0 && <a href={linkTo(['tasks'])}>Clear filters</a>}
-        </div>
+        <button type="submit">Show</button>
       </form>
     </div>
   );
 }
-
-const KIND_TITLES: { readonly [Name in KindFilter]: string } = {
-  job: 'jobs',
-  workflow: 'workflows and arrays',
-  instance: 'instances of services',
-  all: 'all',
-};
-
-/** Jobs are the default, so the address does not name them. */
-const KindSelect = ({
-  filter,
-  choose,
-}: {
-  readonly filter: Filter;
-  readonly choose: (kind: string) => void;
-}) => (
-  <label>
-    Kind
-    <select
-      name="kind"
-      value={getSelectedKind(filter as Parameters<typeof getSelectedKind>[0])}
-      onChange={({ currentTarget: { value } }) => choose(value === 'job' ? '' : value)}
-    >
-      {KIND_FILTERS.map((kind) => (
-        <option key={kind} value={kind}>
-          {KIND_TITLES[kind]}
-        </option>
-      ))}
-    </select>
-  </label>
-);
-
-const StateSelect = ({
-  filter,
-  choose,
-}: {
-  readonly filter: Filter;
-  readonly choose: (state: Filter) => void;
-}) => (
-  <label>
-    State
-    <select
-      name="state"
-      value={filter.pendingReason ?? filter.state ?? ''}
-      onChange={({ currentTarget: { value } }) =>
-        choose(
-          value in PENDING_TITLES
-            ? { state: 'pending', pendingReason: value }
-            : { state: value, pendingReason: '' },
-        )
-      }
-    >
-      <option value="">all</option>
-      {STATES.map((state) => (
-        <option key={state} value={state}>
-          {state}
-        </option>
-      ))}
-      <optgroup label="Pending, by reason">
-        {PENDING_FILTERS.map((reason) => (
-          <option key={reason} value={reason}>
-            {PENDING_TITLES[reason]}
-          </option>
-        ))}
-      </optgroup>
-    </select>
-  </label>
-);

@@ -1,14 +1,11 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { QueryOf, ResponseOf } from '../../../protocol/http.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { type ApiError, callApi } from '../../api.js';
+import { type ApiError, callApi, sleep } from '../../api.js';
 import { untilVisible } from '../../hooks.js';
 import { type Filter, toApiQuery } from './filter.js';
 
 export type TaskPage = Omit<ResponseOf<'listTasks'>, 'revision'>;
-
-export const sleep = (ms: number): Promise<void> =>
-  new Promise((resolve) => setTimeout(resolve, ms));
 
 /**
  * Yields the pages of a search until the last one, or until `signal` aborts. A manager searches

@@ -2,16 +2,15 @@ import { useMemo, useRef } from 'preact/hooks';
 import { attemptLimit } from '../../../model/attempts.js';
 import { summarizeError } from '../../../model/error-text.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { Ago, ErrorMessage, State, TaskLink } from '../../components/common.js';
+import { Ago, ErrorMessage, State } from '../../components/common.js';
+import { TaskName } from '../../components/task-name.js';
 import { useAction } from '../../hooks.js';
 import { linkTo } from '../../router.js';
-import { duration, formatDateTime, formatRun } from '../../text.js';
+import { clusterNow, duration, formatDateTime } from '../../text.js';
 import { canApply, RUN_NOW } from './actions.js';
 import { describeWait, dueAt, errorOf, isDelayed, isWorkflow } from './facts.js';
 import type { Selection } from './selection.js';
 import { can, type Caller } from '../../rights.js';
-
-const MAX_RUN_CHARS = 200;
 
 export function TaskTable({
   tasks,
@@ -60,6 +59,8 @@ export function TaskTable({
           <th class="what">Task</th>
           <th class="status">State</th>
           <th class="where">Queue and node</th>
+          <th class="effort">Attempts</th>
+          <th class="effort">Duration</th>
           <th class="when">Time</th>
         </tr>
       </thead>
@@ -76,9 +77,12 @@ export function TaskTable({
                 />
               </td>
             )}
-            <What task={task} />
+            <th scope="row" class="what">
+              <TaskName task={task} />
+            </th>
             <Status task={task} caller={caller} onChanged={onChanged} />
             <Where task={task} />
+            <Effort task={task} />
             <When task={task} />
           </tr>
         ))}
@@ -91,21 +95,6 @@ interface CellProps {
   readonly task: TaskView;
 }
 
-function What({ task }: CellProps) {
-  const run = useMemo(
-    () => (isWorkflow(task) ? 'workflow' : formatRun(task.run).slice(0, MAX_RUN_CHARS)),
-    [task.submittedRevision],
-  );
-  return (
-    <th scope="row" class="what">
-      <div title={task.id}>
-        <TaskLink id={task.id} />
-      </div>
-      <code class="quiet">{run}</code>
-    </th>
-  );
-}
-
 function Status({
   task,
   caller,
@@ -114,17 +103,12 @@ function Status({
   const act = useAction(() => {});
   const error = errorOf(task);
   const summary = useMemo(() => error && summarizeError(error), [error]);
-  const { state, attempt, finishedAt, cancelRequested } = task;
+  const { state, finishedAt, cancelRequested } = task;
   const note = finishedAt === null && cancelRequested ? 'Being cancelled' : describeWait(task);
   return (
     <td class="status">
       <div>
         <State of={state} />
-        {(attempt > 1 || (attempt > 0 && state === 'pending')) && (
-          <small title="Attempts">
-            {attempt}/{attemptLimit(task)}
-          </small>
-        )}
         {note !== null && (
           <span class="quiet" title={isDelayed(task) ? formatDateTime(dueAt(task)) : undefined}>
             {note}
@@ -165,19 +149,30 @@ const Where = ({ task: { queue, nodeId } }: CellProps) => (
   </td>
 );
 
-/** The time by which the list is sorted. */
-function When({ task: { submittedAt, retriedAt, finishedAt, attempts } }: CellProps) {
-  const last = finishedAt === null ? undefined : attempts.at(-1);
-  const event = finishedAt !== null ? 'ended' : retriedAt > 0 ? 'retried' : 'submitted';
+/** The attempts since the submit or retry, and how long the last one ran or has been running. */
+function Effort({ task }: CellProps) {
+  const { attempt, attempts, submittedAt, retriedAt, finishedAt } = task;
+  const last = isWorkflow(task)
+    ? { assignedAt: Math.max(submittedAt, retriedAt), finishedAt }
+    : attempts.at(-1);
+  const hasRun = last !== undefined && last.assignedAt >= retriedAt;
+  const ms = hasRun ? Math.max(0, (last.finishedAt ?? clusterNow()) - last.assignedAt) : null;
   return (
-    <td class="when">
-      <div>
-        <span class="quiet">{event}</span>{' '}
-        <Ago at={finishedAt ?? Math.max(submittedAt, retriedAt)} />
-      </div>
-      {last?.finishedAt != null && (
-        <small>took {duration(last.finishedAt - last.assignedAt)}</small>
-      )}
-    </td>
+    <>
+      <td class="effort" data-label="attempt">
+        {attempt > 0 && `${attempt} of ${attemptLimit(task)}`}
+      </td>
+      <td class="effort" data-label="ran">
+        {ms !== null && (ms < 1000 ? `${Math.round(ms)} ms` : duration(ms))}
+      </td>
+    </>
   );
 }
+
+/** The time by which the list is sorted. */
+const When = ({ task: { submittedAt, retriedAt, finishedAt } }: CellProps) => (
+  <td class="when">
+    <Ago at={finishedAt ?? Math.max(submittedAt, retriedAt)} />{' '}
+    <small>{finishedAt !== null ? 'ended' : retriedAt > 0 ? 'retried' : 'submitted'}</small>
+  </td>
+);

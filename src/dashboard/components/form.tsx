@@ -1,0 +1,91 @@
+import type { ComponentChildren, RefObject } from 'preact';
+import { useId, useLayoutEffect } from 'preact/hooks';
+
+/** A modal dialog, which is open from its first render on. */
+export function Dialog({
+  element,
+  title,
+  children,
+  ...events
+}: {
+  readonly element: RefObject<HTMLDialogElement | null>;
+  readonly title: string;
+  readonly children: ComponentChildren;
+  readonly onClose: () => void;
+  readonly onCancel?: (event: Event) => void;
+}) {
+  useLayoutEffect(() => element.current?.showModal(), []);
+  return (
+    <dialog ref={element} aria-label={title} {...events}>
+      <h2>{title}</h2>
+      {children}
+    </dialog>
+  );
+}
+
+/** A labelled input. With `rows` it takes several lines. */
+export function Field({
+  label,
+  onChange,
+  error,
+  ...attributes
+}: {
+  readonly label: string;
+  readonly value: string;
+  readonly onChange: (value: string) => void;
+  readonly error?: string | undefined;
+  readonly placeholder?: string | undefined;
+  readonly disabled?: boolean;
+  readonly rows?: number | undefined;
+}) {
+  const id = useId();
+  const Control = (attributes.rows === undefined ? 'input' : 'textarea') as 'input';
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <Control
+        id={id}
+        {...attributes}
+        autocomplete="off"
+        autocapitalize="off"
+        spellcheck={false}
+        aria-invalid={error !== undefined}
+        aria-describedby={error && `${id}-error`}
+        onInput={({ currentTarget }) => onChange(currentTarget.value)}
+      />
+      {error && (
+        <p id={`${id}-error`} role="alert" class="error">
+          {error}
+        </p>
+      )}
+    </div>
+  );
+}
+
+/** A labelled choice. `titles` has the text of each value. */
+export const Choice = ({
+  label,
+  value,
+  titles,
+  onChange,
+}: {
+  readonly label: string;
+  readonly value: string;
+  readonly titles: { readonly [value: string]: string };
+  readonly onChange: (value: string) => void;
+}) => (
+  <label>
+    {label}
+    <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value)}>
+      {Object.entries(titles).map(([each, title]) => (
+        <option key={each} value={each}>
+          {title}
+        </option>
+      ))}
+    </select>
+  </label>
+);
+
+/** Text that is no number is sent as it is, so that the API alone judges it. */
+export const toNumberOrText = (text: string): number | string =>
+  Number.isFinite(Number(text)) ? Number(text) : text.trim();

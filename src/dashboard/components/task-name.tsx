@@ -1,0 +1,68 @@
+import { useMemo } from 'preact/hooks';
+import { formatValue } from '../../model/differences.js';
+import { RawNumber, stringifyJson } from '../../model/json-numbers.js';
+import { describePayload } from '../../model/payload.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
+import { linkTo } from '../router.js';
+import { formatWords } from '../../protocol/run-text.js';
+import { runOf } from '../views/tasks/facts.js';
+import { shortName } from './workflow/steps.js';
+
+export type NamedTask = Pick<TaskView, 'id' | 'run' | 'submittedAt' | 'workflowId'>;
+
+const MAX_DETAIL_CHARS = 100;
+
+/** For example `to: ann@example.com, retries: 2`. */
+function formatInput(input: unknown): string {
+  if (typeof input !== 'object' || Array.isArray(input) || input instanceof RawNumber)
+    return stringifyJson(input);
+  return Object.entries(input ?? {})
+    .map(([name, value]) => `${name}: ${value === null ? 'null' : formatValue(value)}`)
+    .join(', ');
+}
+
+function describe(task: NamedTask): [name: string, detail: string] {
+  const run = runOf(task);
+  if (run.type === 'workflow') return [task.id, ''];
+  if (run.type === 'handler') return [run.name, describePayload(run) ?? formatInput(run.input)];
+  if (run.type === 'container')
+    return [run.image, formatWords([...(run.entrypoint ?? []), ...(run.command ?? [])])];
+  const [program = '', ...words] = run.argv;
+  return [program.slice(program.lastIndexOf('/') + 1), formatWords(words)];
+}
+
+/** A task's handler, program or image, and the beginning of its input or arguments. */
+export const useDescription = (task: NamedTask): readonly [name: string, detail: string] =>
+  // Computed only once, because the input never changes and can be large.
+  useMemo(() => {
+    const [name, detail] = describe(task);
+    const isLong = detail.length > MAX_DETAIL_CHARS;
+    return [name, isLong ? `${detail.slice(0, MAX_DETAIL_CHARS)}…` : detail];
+  }, [task.id, task.submittedAt]);
+
+/** The workflow step that a task is, or else its id. */
+export function TaskIdentity({ task }: { readonly task: NamedTask }) {
+  const { id, workflowId } = task;
+  if (workflowId === undefined)
+    return <small class="task-id">{runOf(task).type === 'workflow' ? 'workflow' : id}</small>;
+  return (
+    <small class="task-id">
+      step {shortName(workflowId, id)} of{' '}
+      <a href={linkTo(['workflows', workflowId])}>{workflowId}</a>
+    </small>
+  );
+}
+
+/** How a task appears in a list: what it runs, as a link, and below that which one it is. */
+export function TaskName({ task }: { readonly task: NamedTask }) {
+  const [name, detail] = useDescription(task);
+  const page = runOf(task).type === 'workflow' ? 'workflows' : 'tasks';
+  return (
+    <div class="task-name">
+      <a href={linkTo([page, task.id])} title={task.id}>
+        <b>{name}</b> <span>{detail}</span>
+      </a>
+      <TaskIdentity task={task} />
+    </div>
+  );
+}

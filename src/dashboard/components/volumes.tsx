@@ -1,0 +1,68 @@
+import type { VolumeView } from '../../protocol/schemas/volumes.js';
+import { useQuery } from '../hooks.js';
+import { linkTo } from '../router.js';
+import { count } from '../text.js';
+import { ErrorMessage, NodeLink, Section, State } from './common.js';
+
+const POLL_MS = 5000;
+/** The users of each volume take a request, so few rows are shown, and these are read seldom. */
+const MAX_ROWS = 25;
+const USERS_POLL_MS = 30_000;
+
+/** The volumes that `filter` accepts, those with a problem first. Nothing if there are none. */
+export function Volumes({
+  filter,
+  showsNodes,
+}: {
+  readonly filter: (volume: VolumeView) => boolean;
+  readonly showsNodes: boolean;
+}) {
+  const { response, error } = useQuery('listVolumes', {}, POLL_MS);
+  const volumes = (response?.volumes ?? [])
+    .filter(filter)
+    .sort((a, b) => Number(a.problem === null) - Number(b.problem === null));
+  if (volumes.length === 0) return null;
+  return (
+    <Section title="Volumes" aside="each is on one node, and is not replicated">
+      <ErrorMessage error={error} />
+      <table class="stacked">
+        <thead>
+          <tr>
+            <th>Volume</th>
+            <th>State</th>
+            <th>Node</th>
+            <th>Used by</th>
+          </tr>
+        </thead>
+        <tbody>
+          {volumes.slice(0, MAX_ROWS).map(({ name, state, problem, nodeId }) => (
+            <tr key={name}>
+              <th scope="row">{name}</th>
+              <td>
+                <State of={state} />
+                {problem !== null && <p class="volume-problem quiet">{problem}</p>}
+              </td>
+              <td class="full" data-label="Node">
+                <NodeLink id={nodeId} isLinked={showsNodes} />
+              </td>
+              <td class="full" data-label="Used by">
+                <Users name={name} />
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {volumes.length > MAX_ROWS && (
+        <p class="quiet">
+          These are {MAX_ROWS} of {count(volumes.length)}. Find others by their name or node under{' '}
+          <a href={linkTo(['services'])}>Services</a>.
+        </p>
+      )}
+    </Section>
+  );
+}
+
+function Users({ name }: { readonly name: string }) {
+  const { response } = useQuery('getVolume', { params: { id: name } }, USERS_POLL_MS);
+  return <>{response === null ? '…' : response.usedBy?.join(', ') || 'nothing'}</>;
+}

@@ -1,0 +1,184 @@
+import { useEffect, useRef, useState } from 'preact/hooks';
+import { v7 } from 'uuid';
+import { describePayload } from '../../../model/payload.js';
+import { defaultQueue } from '../../../model/queue.js';
+import { inScope } from '../../../model/scope.js';
+import { formatFieldProblem } from '../../../protocol/errors.js';
+import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
+import { type ApiError, callApi, callWithRetries, isTransient } from '../../api.js';
+import { TaskLink } from '../../components/common.js';
+import { Choice, Dialog, Field } from '../../components/form.js';
+import { type Caller, canRunPrograms } from '../../rights.js';
+import { linkTo, navigate } from '../../router.js';
+import { type Draft, EMPTY_DRAFT, invalid, toDraft, toRequest } from './draft.js';
+
+interface Props {
+  readonly caller: Caller;
+  /** The task to run again. Without one, the form begins with `preset`. */
+  readonly task?: TaskView;
+  readonly preset?: Partial<Draft>;
+}
+
+/** Opens the form for a new task. */
+export function SubmitButton(props: Props) {
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <>
+      <button type="button" onClick={() => setOpen(true)}>
+        {props.task === undefined ? 'Submit a task' : 'Edit and run again'}
+      </button>
+      {isOpen && <SubmitDialog {...props} onClose={() => setOpen(false)} />}
+    </>
+  );
+}
+
+const TYPES = { handler: 'a handler', exec: 'a program', container: 'a container' };
+const FIELD_BY_CODE: { readonly [code: string]: keyof Draft } = {
+  uniqueConflict: 'unique',
+  queueFull: 'queue',
+  taskConflict: 'id',
+  taskFinished: 'id',
+};
+
+/** The field at which an error is shown, or null for the end of the form, and its text there. */
+function locate({ code, message, problem }: ApiError): [field: string | null, text: string] {
+  if (problem === null || problem.path.length === 0) return [FIELD_BY_CODE[code] ?? null, message];
+  const [first, second] = problem.path;
+  const name = String(first === 'run' ? second : first).replace('argv', 'command');
+  const hasField = Object.hasOwn(EMPTY_DRAFT, name) && name !== 'type';
+  return hasField ? [name, problem.reason] : ['more', formatFieldProblem(problem)];
+}
+
+function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onClose: () => void }) {
+  const [{ draft: initial, kept }] = useState(() =>
+    task === undefined ? { draft: { ...EMPTY_DRAFT, ...preset }, kept: null } : toDraft(task),
+  );
+  const [draft, setDraft] = useState(initial);
+  // Every try from this form has the same id, so that it never creates two tasks.
+  const [ownId] = useState(() => v7());
+  const [controller] = useState(() => new AbortController());
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState<ApiError | null>(null);
+  /** The task that was there before, and stands in for the new one. */
+  const [otherId, setOtherId] = useState<string | null>(null);
+  const dialog = useRef<HTMLDialogElement>(null);
+  useEffect(() => () => controller.abort(), []);
+  useEffect(() => {
+    const control = dialog.current?.querySelector<HTMLElement>('[aria-invalid=true]');
+    control?.closest('details')?.setAttribute('open', '');
+    control?.focus();
+  }, [error]);
+
+  const send = async (): Promise<void> => {
+    const body = { id: ownId, ...toRequest(draft, kept) };
+    const { run, queue = defaultQueue(run) } = body;
+    const limit = `your token is limited to ${caller.scope?.join(', ')}`;
+    if (run.type === 'handler' && !inScope(caller.scope, run.name))
+      throw invalid(['run', 'name'], limit);
+    if (!inScope(caller.scope, queue)) throw invalid(['queue'], limit);
+    const call = () => callApi('submitTasks', { body }) as Promise<SubmitResult>;
+    const showTask = (id: string): void => {
+      if (!controller.signal.aborted) navigate(linkTo(['tasks', id]));
+    };
+    try {
+      const { id, existing } = await callWithRetries(call, controller.signal);
+      if (existing && id !== ownId) setOtherId(id);
+      else showTask(id);
+    } catch (error) {
+      // An earlier try may have arrived. Since then the task has failed, or the form was changed.
+      const { code } = error as ApiError;
+      if (body.id === ownId && code === 'taskFinished') showTask(ownId);
+      else if (body.id === ownId && code === 'taskConflict') setOtherId(ownId);
+      else throw error;
+    }
+  };
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    if (isBusy) return;
+    setBusy(true);
+    setError(null);
+    setOtherId(null);
+    send()
+      .catch(setError)
+      .finally(() => setBusy(false));
+  };
+
+  const [errorField, errorText] = error === null ? [] : locate(error);
+  const set = (name: keyof Draft) => (value: string) =>
+    setDraft((before) => ({ ...before, [name]: value }));
+  const field = (name: keyof Draft, label: string, placeholder = '', rows?: number) => (
+    <Field
+      key={name}
+      {...{ label, placeholder, rows }}
+      value={draft[name]}
+      onChange={set(name)}
+      error={errorField === name ? errorText : undefined}
+    />
+  );
+  const keptInput =
+    kept?.type === 'handler' &&
+    `The input ${describePayload(kept) ?? '(too large to edit)'} is kept, unless you enter another.`;
+  return (
+    <Dialog element={dialog} title={task ? 'Run again' : 'Submit a task'} onClose={onClose}>
+      <form onSubmit={submit}>
+        {task !== undefined && <p class="quiet">{describeCopy(task)}</p>}
+        {task === undefined && canRunPrograms(caller) && (
+          <Choice label="It runs" value={draft.type} titles={TYPES} onChange={set('type')} />
+        )}
+        {draft.type === 'handler' && field('name', 'Handler')}
+        {draft.type === 'handler' && field('input', 'Input (JSON)', keptInput || 'null', 7)}
+        {draft.type === 'container' && field('image', 'Image', 'alpine:3')}
+        {draft.type !== 'handler' && field('command', 'Command', "sh -c 'echo hello'", 3)}
+        <fieldset>
+          {field('queue', 'Queue', draft.type === 'handler' ? draft.name : 'default')}
+          {field('priority', 'Priority', 'default')}
+          {field('maxAttempts', 'Max attempts', 'default')}
+          {field('timeout', 'Time limit', 'such as 10m')}
+          {field('delay', 'Delay', 'such as 30s')}
+          {field('unique', 'Unique key', 'none')}
+        </fieldset>
+        <details>
+          <summary>More options</summary>
+          {field('id', 'Id', ownId)}
+          {field('more', 'Other options (JSON)', '{"labels": {"team": "web"}}', 8)}
+        </details>
+<div class="outcome">
+        {errorField === null && (
+          <p role="alert" class="error">
+            {errorText}
+            {isTransient(error) &&
+              '. It may have arrived. Submit again: this creates no second task.'}
+          </p>
+        )}
+        {otherId !== null && (
+          <p role="alert">
+            Nothing new was submitted, because <TaskLink id={otherId} />{' '}
+            {otherId === ownId
+              ? 'has arrived before you changed the form.'
+              : 'has this id or unique key already.'}
+          </p>
+        )}
+        <div class="buttons">
+          <button type="button" onClick={() => dialog.current?.close()}>
+            Close
+          </button>
+          <button type="submit" class="first" aria-disabled={isBusy}>
+            {isBusy ? 'Submitting…' : 'Submit'}
+          </button>
+        </div>
+</div>
+      </form>
+    </Dialog>
+  );
+}
+
+const describeCopy = ({ workflowId, dependsOn, unique }: TaskView): string =>
+  [
+    'This submits a new task with the same options, but without their start time and deadlines.',
+    (workflowId ?? dependsOn) &&
+      'It runs alone: it gets no results, index or parameters from a workflow, and no task waits for it.',
+    (unique?.onConflict === 'replace' || unique?.onConflict === 'coalesce') &&
+      'It can cancel an unfinished task with the same unique key.',
+  ]
+    .filter(Boolean)
+    .join(' ');

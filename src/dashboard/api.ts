@@ -78,6 +78,25 @@ export async function callWithRetries<Data>(
   }
 }
 
+/** Items of a list, and where it continues, or null at its end. */
+type Found<Item> = [items: Item[], cursor: string | null];
+const MAX_PAGES = 10;
+
+/** Reads pages until it has `limit` items, because a manager ends a long search with a short page. */
+export async function collect<Item extends { readonly id: string }>(
+  limit: number,
+  read: (paging: { readonly limit: number; readonly cursor?: string }) => Promise<Found<Item>>,
+): Promise<Found<Item>> {
+  let [items, cursor] = await read({ limit });
+  for (let pages = 1; pages < MAX_PAGES && cursor !== null && items.length < limit; pages++) {
+    const [more, next]: Found<Item> = await read({ limit: limit - items.length, cursor });
+    // An item that finishes between two requests is found twice.
+    items = [...new Map([...items, ...more].map((item) => [item.id, item])).values()];
+    cursor = next;
+  }
+  return [items, cursor];
+}
+
 /** Exchanges a token or a key for a login, which all tabs of this origin then use. */
 export async function logIn(authorization: string): Promise<void> {
   const { method, path } = routes.createLogin;

@@ -26,7 +26,7 @@ export function Week() {
       aside={
         counted < schedules
           ? `${counted} of ${schedules} schedules`
-          : `runs in each hour of ${LOCAL_ZONE}`
+          : `runs in each hour (${LOCAL_ZONE})`
       }
     >
       <p>{formatLongestGap(response)}</p>

@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks';
-import type { QueryOf, ResponseOf } from '../../protocol/http.js';
+import type { QueryOf } from '../../protocol/http.js';
 import type { WorkflowView } from '../../protocol/schemas/workflows.js';
-import { callApi } from '../api.js';
+import { callApi, collect } from '../api.js';
 import { Ago, ErrorMessage, State } from '../components/common.js';
 import { Choice, Field } from '../components/form.js';
 import { Pager } from '../components/pager.js';
@@ -13,52 +13,42 @@ import { clusterNow, count, duration } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 
 const PAGE = 50;
-const MAX_REQUESTS = 10;
 const POLL_MS = 3000;
 const STATES = ['pending', 'running', 'succeeded', 'failed', 'cancelled'];
 const STATE_TITLES = { '': 'all', ...Object.fromEntries(STATES.map((state) => [state, state])) };
 
 type Query = QueryOf<'listWorkflows'>;
-type Found = ResponseOf<'listWorkflows'>;
 
-/** A manager ends a page when it has searched for a while, so several are read to fill the list. */
-async function readWorkflows(query: Query): Promise<Found> {
-  const workflows = new Map<string, WorkflowView>();
-  let cursor = query.cursor ?? null;
-  for (let requests = 0; requests < MAX_REQUESTS; requests++) {
-    const page = await callApi('listWorkflows', {
-      query: { ...query, ...(cursor && { cursor }), limit: PAGE - workflows.size },
-    });
-    for (const workflow of page.workflows) workflows.set(workflow.id, workflow);
-    cursor = page.cursor;
-    if (cursor === null || workflows.size === PAGE) break;
-  }
-  return { workflows: [...workflows.values()], cursor };
-}
+const readWorkflows = (query: Query) =>
+  collect(PAGE, async (paging) => {
+    const { workflows, cursor } = await callApi('listWorkflows', { query: { ...query, ...paging } });
+    return [workflows, cursor];
+  });
 
 export function Workflows({ query, scope }: ViewProps) {
   const { state, text, queue, label, cursor } = query;
   const filter = { state, text, queue, label };
   const { response, error } = useLoader(readWorkflows, { ...filter, cursor } as Query, POLL_MS);
+  const [workflows, next = null] = response ?? [];
   const isFiltered = Object.values({ ...filter, cursor }).some(Boolean);
   return (
     <>
       <h1>Workflows</h1>
       <Filter key={JSON.stringify(filter)} {...filter} />
       <ErrorMessage error={error} />
-      {response !== null && response.workflows.length > 0 && (
-        <Table workflows={response.workflows} />
+      {workflows !== undefined && workflows.length > 0 && (
+        <Table workflows={workflows} />
       )}
-      {response?.workflows.length === 0 && (
+      {workflows?.length === 0 && (
         <p class="quiet">
-          {response.cursor !== null
+          {next !== null
             ? 'None so far. Older ones have not been searched yet.'
             : isFiltered
               ? 'No such workflows.'
               : `No workflows or arrays${scope === undefined ? '' : ' in your queues'} yet. Submit one with quorate submit --file FILE.`}
         </p>
       )}
-      <Pager page="workflows" query={query} next={response?.cursor ?? null} />
+      <Pager page="workflows" query={query} next={next} />
     </>
   );
 }

@@ -321,6 +321,7 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
 
   await page.goto(`${demo.address}/tasks?state=failed`);
   await rows(page).first().waitFor();
+  await button(page, 'Filters').click();
   await page.getByText(/^\d+ (of [\d,]+ )?tasks/).waitFor();
   await demo.inspect(t, page, 'tasks');
 }

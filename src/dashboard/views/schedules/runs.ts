@@ -2,14 +2,12 @@ import { useCallback, useState } from 'preact/hooks';
 import type { FinishedState, SerializedError } from '../../../model/model.js';
 import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi } from '../../api.js';
+import { callApi, collect } from '../../api.js';
 import type { NamedTask } from '../../components/task-name.js';
 import { usePolling } from '../../hooks.js';
 import { errorOf } from '../tasks/facts.js';
 
 export const MAX_RUNS = 10;
-/** A page of a search can be empty. Older runs are left to the list of tasks. */
-const MAX_PAGES = 5;
 const POLL_MS = 10_000;
 
 /** A task or a workflow that a schedule has submitted. */
@@ -32,26 +30,13 @@ const toRun = (task: TaskView): Run => ({
   errors: task.result?.errors ?? [],
 });
 
-/** Follows the cursors of a list until it has `limit` runs. */
-async function collect(
-  limit: number,
-  read: (query: { limit: number; cursor?: string }) => Promise<[Run[], string | null]>,
-): Promise<Run[]> {
-  let [runs, cursor] = await read({ limit });
-  for (let pages = 1; pages < MAX_PAGES && cursor !== null && runs.length < limit; pages++) {
-    const [more, next]: [Run[], string | null] = await read({ limit, cursor });
-    [runs, cursor] = [[...runs, ...more], next];
-  }
-  return runs;
-}
-
 /** With a state, the manager does not have to search the backlog. */
 const listTasks = (schedule: ScheduleView, state: FinishedState, limit: number): Promise<Run[]> =>
   collect(limit, async (page) => {
     const query = { ...page, label: labelOf(schedule), state };
     const { tasks, cursor } = await callApi('listTasks', { query });
     return [keepRuns(schedule, tasks).map(toRun), cursor];
-  });
+  }).then(([runs]) => runs);
 
 const listWorkflows = (schedule: ScheduleView): Promise<Run[]> =>
   collect(MAX_RUNS, async (page) => {
@@ -59,7 +44,7 @@ const listWorkflows = (schedule: ScheduleView): Promise<Run[]> =>
     const { workflows, cursor } = await callApi('listWorkflows', { query });
     const runs = keepRuns(schedule, workflows);
     return [runs.map((each) => ({ ...each, run: { type: 'workflow' } })), cursor];
-  });
+  }).then(([runs]) => runs);
 
 /** Whether each run is a workflow or an array, and not a job. */
 export const runsWorkflows = ({ workflow, task }: ScheduleView): boolean =>

@@ -9,7 +9,8 @@ export type TaskPage = Omit<ResponseOf<'listTasks'>, 'revision'>;
 
 /**
  * Yields the pages of a search until the last one, or until `signal` aborts. A manager searches
- * only briefly for each, so a page can be empty although more follow. Rejects with ApiError.
+ * only briefly for each, so a page can be empty although more follow. `paging` is read for
+ * each request. Rejects with ApiError.
  */
 export async function* scanTasks(
   filter: Filter,
@@ -17,9 +18,9 @@ export async function* scanTasks(
   signal: AbortSignal,
 ): AsyncGenerator<TaskPage> {
   const { schedule } = filter;
-  const query = { ...toApiQuery(filter), ...paging };
+  const query = toApiQuery(filter);
   while (!signal.aborted) {
-    const page = await callApi('listTasks', { query });
+    const page = await callApi('listTasks', { query: { ...paging, ...query } });
     if (signal.aborted) return;
     const tasks = page.tasks.filter(
       ({ labels }) => schedule === undefined || labels['schedule'] === schedule,
@@ -30,7 +31,7 @@ export async function* scanTasks(
   }
 }
 
-/** The search for a page of the list ends when it has found at least this many tasks. */
+/** The search for a page of the list ends when it has found this many tasks. */
 const PAGE_SIZE = 50;
 const POLL_MS = 3000;
 /** A search of many requests is repeated less often, so that an open page adds little load. */
@@ -44,11 +45,12 @@ async function* fillPage(
 ): AsyncGenerator<TaskPage> {
   // By id, because a task that finishes between two requests is found twice.
   const found = new Map<string, TaskView>();
-  const paging = { order: 'newest', limit: PAGE_SIZE, ...(cursor && { cursor }) } as const;
+  const paging = { order: 'newest' as const, limit: PAGE_SIZE, ...(cursor && { cursor }) };
   for await (const page of scanTasks(filter, paging, signal)) {
     for (const task of page.tasks) found.set(task.id, task);
     yield { ...page, tasks: [...found.values()] };
-    if (found.size >= PAGE_SIZE) return;
+    paging.limit = PAGE_SIZE - found.size;
+    if (paging.limit === 0) return;
   }
 }
 

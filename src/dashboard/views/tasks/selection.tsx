@@ -12,6 +12,13 @@ export const NO_SELECTION: Selection = new Set();
 export const isEmpty = (selection: Selection): boolean =>
   selection !== 'all' && selection.size === 0;
 
+export interface SelectionProps {
+  readonly tasks: readonly TaskView[];
+  readonly selection: Selection;
+  readonly select: (selection: Selection) => void;
+  readonly caller: Caller;
+}
+
 /** The actions for a selection. It floats above the page, so that no row moves when it appears. */
 export function SelectionBar({
   tasks,
@@ -20,12 +27,8 @@ export function SelectionBar({
   filter,
   caller,
   onChanged,
-}: {
-  readonly tasks: readonly TaskView[];
-  readonly selection: Selection;
-  readonly select: (selection: Selection) => void;
+}: SelectionProps & {
   readonly filter: Filter;
-  readonly caller: Caller;
   readonly onChanged: () => void;
 }) {
   const [action, setAction] = useState<TaskAction | null>(null);

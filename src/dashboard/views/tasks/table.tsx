@@ -9,7 +9,7 @@ import { linkTo } from '../../router.js';
 import { clusterNow, duration, formatDateTime } from '../../text.js';
 import { canApply, RUN_NOW } from './actions.js';
 import { describeWait, dueAt, errorOf, isDelayed, isWorkflow } from './facts.js';
-import type { Selection } from './selection.js';
+import type { SelectionProps } from './selection.js';
 import { can, type Caller } from '../../rights.js';
 
 export function TaskTable({
@@ -18,12 +18,7 @@ export function TaskTable({
   select,
   caller,
   onChanged,
-}: {
-  readonly tasks: readonly TaskView[];
-  readonly selection: Selection;
-  readonly select: (selection: Selection) => void;
-  readonly caller: Caller;
-  readonly onChanged: (task: TaskView) => void;
+}: SelectionProps & {   readonly onChanged: (task: TaskView) => void;
 }) {
   const ids = tasks.map(({ id }) => id);
   const selected = selection === 'all' ? new Set(ids) : selection;

@@ -21,7 +21,9 @@ type Query = QueryOf<'listWorkflows'>;
 
 const readWorkflows = (query: Query) =>
   collect(PAGE, async (paging) => {
-    const { workflows, cursor } = await callApi('listWorkflows', { query: { ...query, ...paging } });
+    const { workflows, cursor } = await callApi('listWorkflows', {
+      query: { ...query, ...paging },
+    });
     return [workflows, cursor];
   });
 
@@ -36,9 +38,7 @@ export function Workflows({ query, scope }: ViewProps) {
       <h1>Workflows</h1>
       <Filter key={JSON.stringify(filter)} {...filter} />
       <ErrorMessage error={error} />
-      {workflows !== undefined && workflows.length > 0 && (
-        <Table workflows={workflows} />
-      )}
+      {workflows !== undefined && workflows.length > 0 && <Table workflows={workflows} />}
       {workflows?.length === 0 && (
         <p class="quiet">
           {next !== null

@@ -51,7 +51,9 @@ async function checkRefusedRetries(t: Test, { client }: Demo, show: Show): Promi
   });
   // A submit that takes longer than the deadline is rejected.
   await waitFor('a task with a deadline', () =>
-    client.submit({ ...own, id: 'late', run: handler('nobody'), deadline: Date.now() + 1000 }).catch(() => null),
+    client
+      .submit({ ...own, id: 'late', run: handler('nobody'), deadline: Date.now() + 1000 })
+      .catch(() => null),
   );
   await Promise.all([client.waitFor('fine'), client.waitFor('late')]);
   for (const id of ['fine:alarm', 'late']) {

@@ -142,31 +142,31 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
           {field('id', 'Id', ownId)}
           {field('more', 'Other options (JSON)', '{"labels": {"team": "web"}}', 8)}
         </details>
-<div class="outcome">
-        {errorField === null && (
-          <p role="alert" class="error">
-            {errorText}
-            {isTransient(error) &&
-              '. It may have arrived. Submit again: this creates no second task.'}
-          </p>
-        )}
-        {otherId !== null && (
-          <p role="alert">
-            Nothing new was submitted, because <TaskLink id={otherId} />{' '}
-            {otherId === ownId
-              ? 'has arrived before you changed the form.'
-              : 'has this id or unique key already.'}
-          </p>
-        )}
-        <div class="buttons">
-          <button type="button" onClick={() => dialog.current?.close()}>
-            Close
-          </button>
-          <button type="submit" class="first" aria-disabled={isBusy}>
-            {isBusy ? 'Submitting…' : 'Submit'}
-          </button>
+        <div class="outcome">
+          {errorField === null && (
+            <p role="alert" class="error">
+              {errorText}
+              {isTransient(error) &&
+                '. It may have arrived. Submit again: this creates no second task.'}
+            </p>
+          )}
+          {otherId !== null && (
+            <p role="alert">
+              Nothing new was submitted, because <TaskLink id={otherId} />{' '}
+              {otherId === ownId
+                ? 'has arrived before you changed the form.'
+                : 'has this id or unique key already.'}
+            </p>
+          )}
+          <div class="buttons">
+            <button type="button" onClick={() => dialog.current?.close()}>
+              Close
+            </button>
+            <button type="submit" class="first" aria-disabled={isBusy}>
+              {isBusy ? 'Submitting…' : 'Submit'}
+            </button>
+          </div>
         </div>
-</div>
       </form>
     </Dialog>
   );

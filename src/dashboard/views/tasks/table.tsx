@@ -18,8 +18,7 @@ export function TaskTable({
   select,
   caller,
   onChanged,
-}: SelectionProps & {   readonly onChanged: (task: TaskView) => void;
-}) {
+}: SelectionProps & { readonly onChanged: (task: TaskView) => void }) {
   const ids = tasks.map(({ id }) => id);
   const selected = selection === 'all' ? new Set(ids) : selection;
   const isFull = selected.size === ids.length;

@@ -67,7 +67,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await groups.first().getByText('Last output').click();
   await groups.first().locator('pre').getByText('no invoice').waitFor();
   await groups.first().getByRole('link', { name: 'All tasks' }).click();
-  await page.getByRole('link', { name: `${queue}-a` }).waitFor();
+  await page.getByTitle(`${queue}-a`).waitFor();
   t.equal(await page.getByText(`${queue}-other`).count(), 0, 'only its tasks');
   await page.goBack();
   await page.getByRole('button', { name: 'Retry 3 tasks of sh' }).press('Enter');

@@ -76,7 +76,9 @@ export function Frame({
       <main ref={main} tabIndex={-1} aria-label={id ?? pageTitle}>
         <SetSubject.Provider value={setSubject}>{children}</SetSubject.Provider>
       </main>
-      <footer class="quiet">Times are in {LOCAL_ZONE}, the time zone of this browser.</footer>
+      <footer class="quiet">
+        Times are in {LOCAL_ZONE}, the time zone of this browser, unless they name another.
+      </footer>
     </>
   );
 }

@@ -45,7 +45,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'begun-only-if-it-said-so',
     'a task counts as not started if its first attempt ended before it was reported as running',
-    'src/cluster/state/deadlines.ts',
+    'src/model/attempts.ts',
     "startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released')",
     'startedAt !== null',
     unit('a task that started in time is retried'),

@@ -108,7 +108,8 @@ async function checkCommands(t: Test, demo: Demo, page: Page): Promise<void> {
   t.match(await findError(page, MORE), /^run\.pull: /);
   await fill(page, { [MORE]: more.replace('sometimes', 'never') });
   const container = await submit(page, demo);
-  t.has(container.run, { image: 'alpine:3', command: ['true'], user: 'app', pull: 'never' });
+  const { image, command, user, pull } = container.run as Record<string, unknown>;
+  t.strictSame([image, command, user, pull], ['alpine:3', ['true'], 'app', 'never']);
   await openCopy(page, demo.address, container.id);
   t.strictSame((await submit(page, demo)).run, container.run);
 }

@@ -56,12 +56,15 @@ async function checkRefusedRetries(t: Test, { client }: Demo, show: Show): Promi
       .catch(() => null),
   );
   await Promise.all([client.waitFor('fine'), client.waitFor('late')]);
-  for (const id of ['fine:alarm', 'late']) {
+  for (const [id, reason] of [
+    ['fine:alarm', /has succeeded/],
+    ['late', /deadline/],
+  ] as const) {
     const page = await show(id);
     await page.waitForResponse(/v1\/overview/);
     t.ok(await button(page, 'Edit and run again').isVisible());
     t.ok(await isAbsent(button(page, 'Retry')), id);
-    await t.rejects(client.retry(id));
+    await t.rejects(client.retry(id), reason);
   }
   await client.deleteTask('fine');
 }

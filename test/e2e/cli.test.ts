@@ -139,6 +139,10 @@ t.test('the CLI commands', async (t) => {
       stdout: '',
       stderr: /failed: cannot start no-such-program: not found/,
     });
+    t.match(await cluster.cli('run', '--quiet', 'ci.yaml'), {
+      code: 127,
+      stderr: /\nif ci\.yaml is a workflow, write: quorate run --file ci\.yaml\n$/,
+    });
     const value = await cluster.cli(
       'run',
       '--quiet',

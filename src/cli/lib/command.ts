@@ -185,6 +185,9 @@ export async function withClient<T>(
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   await waitForAgent(flags.managers, DEFAULT_MANAGERS, timeoutMs);
   const { managers, credentials } = resolveTarget(flags);
+  const hint = isDirectory(flags.managers)
+    ? `Start the agent of ${flags.managers}, or the program that contains it`
+    : START_HINT;
   let hasResponded = false;
   const transport = createHttpTransport({
     ...credentials,
@@ -199,7 +202,7 @@ export async function withClient<T>(
     const status = client.withoutLeader;
     if (status !== null)
       printStderr(
-        `no manager leads yet (${status}); trying for ${flags.requestTimeout}${hasResponded ? '' : `. ${START_HINT}`}`,
+        `no manager leads yet (${status}); trying for ${flags.requestTimeout}${hasResponded ? '' : `. ${hint}`}`,
       );
   });
   try {
@@ -207,7 +210,7 @@ export async function withClient<T>(
   } catch (error) {
     // A cluster that responds, but lacks a leader, needs no second one.
     if (error instanceof QuorateError && error.code === 'noLeader' && !hasResponded)
-      error.message += ` ${START_HINT}.`;
+      error.message += ` ${hint}.`;
     throw error;
   } finally {
     notice.cancel();

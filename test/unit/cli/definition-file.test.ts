@@ -42,6 +42,13 @@ t.test('a command is written alike in a workflow, a schedule and a service', asy
   t.notOk(schema.Check({ services: { a: { runs: 'a b' } } }));
 });
 
+t.test('a workflow that is given to apply gets the command that runs it', async (t) => {
+  writeFileSync(path, 'parameters: { TAG: a }\ntasks: [{ run: [echo, "${TAG}"] }]');
+  t.throws(() => new DefinitionFile(path, { variables: {}, schema: ManifestSchema }), {
+    message: `${path}:2: tasks: this is a workflow: start it with quorate run --file ${path}`,
+  });
+});
+
 t.test('texts stay as they are written, also through a merge, and inputs stay data', async (t) => {
   const { content } = read(
     'tasks:',

@@ -23,7 +23,7 @@ import { printLog } from './logs.js';
 import { formatErrorLine } from '../../lib/text.js';
 import { getSuccessor, isSharedTask } from '../../../client/join.js';
 import type { WorkflowRequest } from '../../../protocol/schemas/workflows.js';
-import { readWorkflowFile } from '../../lib/workflow-file.js';
+import { isWorkflowFile, readWorkflowFile } from '../../lib/workflow-file.js';
 import { followWorkflow, formatCounts } from '../../lib/workflow-progress.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
@@ -33,6 +33,8 @@ interface Flags extends ClusterFlags, TaskFlags {
 
 /** One attempt by default: a user who watches a command fail does not expect it to run again. */
 const ATTEMPTS = 1;
+/** The exit codes for a program that is not executable, and for one that was not found. */
+const CANNOT_START_CODES = [126, 127];
 const MIN_POLL_MS = 100;
 const MAX_POLL_MS = 1000;
 /** After Ctrl-C: how long to wait for the end of the task, beyond its own stop timeout. */
@@ -86,6 +88,9 @@ export const command = (): Command =>
         else printStderr(`task ${request.id} was not submitted`);
         throw new ExitError(EXIT.lost);
       });
+      const [program = ''] = argv;
+      if (CANNOT_START_CODES.includes(code) && isWorkflowFile(program))
+        printStderr(`if ${program} is a workflow, write: quorate run --file ${program}`);
       if (code !== 0) throw new ExitError(code);
     });
 

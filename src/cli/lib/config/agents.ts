@@ -33,7 +33,7 @@ export function requireAccess(dataDir: string): AgentAccess {
   const access = readAccess(dataDir);
   if (access === null)
     throw new UsageError(
-      `${dataDir}: no agent has run in this directory, or you may not read it: run this as the user of the agent`,
+      `${resolve(dataDir)}: no agent has run in this directory, or you may not read it: check the path, and run this as the user of the agent`,
     );
   // Without TLS, the token would go to whoever listens on the port of a stopped agent.
   if (access.address.startsWith('http://') && !isServing(dataDir))

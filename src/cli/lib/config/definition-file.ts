@@ -57,6 +57,8 @@ export class DefinitionFile {
     const content = this.#yaml.toJson();
     if (!isFields(content))
       throw this.errorAt([], 'expected the tasks of a workflow, or services, queues or schedules');
+    if (manifest && 'tasks' in content)
+      throw this.errorAt(['tasks'], `this is a workflow: start it with quorate run --file ${path}`);
     const converted = mapFields(content, (section, name) =>
       SECTIONS.includes(name)
         ? mapFields(section, (each, id) => this.#convertDefinition(each, [name, id]))

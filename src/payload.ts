@@ -123,27 +123,19 @@ export function decodeValue(payload: SerializedValue, parseNumber = toBigInt): u
   const plain = typeof payload === 'string' ? payload : expand(payload);
   // Copied, because a Buffer may share its memory with others.
   if (isBytes(payload)) return new Uint8Array(plain as Buffer);
-  let value: unknown;
   try {
     if (typeof plain === 'string' || isUtf8(plain))
-      value = parsePayload(plain.toString(), parseNumber);
-  } catch {
+      return parsePayload(plain.toString(), parseNumber, requireFinite);
+  } catch (error) {
+    if (error instanceof InvalidPayloadError) throw error;
     // Thrown below, without the parser's message, which quotes the data.
   }
-  if (value === undefined) throw new InvalidPayloadError('its data is not JSON in UTF-8');
-  if (hasInfinity(value)) throw new InvalidPayloadError('it has too large a number, like 1e999');
-  return value;
+  throw new InvalidPayloadError('its data is not JSON in UTF-8');
 }
 
-/** Not recursive, because the depth of the value has not been checked. */
-function hasInfinity(value: unknown): boolean {
-  const pending: object[] = [[value]];
-  for (let next = pending.pop(); next !== undefined; next = pending.pop())
-    for (const part of Array.isArray(next) ? next : Object.values(next)) {
-      if (part === Infinity || part === -Infinity) return true;
-      if (typeof part === 'object' && part !== null) pending.push(part);
-    }
-  return false;
+function requireFinite(number: string): void {
+  if (!Number.isFinite(Number(number)))
+    throw new InvalidPayloadError('it has too large a number, like 1e999');
 }
 
 /** Returns null for an invalid payload. */

@@ -33,23 +33,37 @@ export const toBigInt: NumberParser = (text) => (INTEGER.test(text) ? BigInt(tex
 const INTEGER = /^-?\d+$/;
 /** PERF: V8 skips through a text much faster if the first eight characters are spelled out. */
 const MANY_DIGITS = /\d[\d.][\d.][\d.][\d.][\d.][\d.][\d.][\d.]{8}/;
-const TINY_EXPONENT = /[eE]-\d\d\d+(?![\w"-])/;
-/** Up to 15 digits always survive, unless the number is close to 0. May match within a string. */
-const hasLongNumber = (text: string): boolean => MANY_DIGITS.test(text) || TINY_EXPONENT.test(text);
+const LONG_EXPONENT = /[eE][+-]?\d\d\d+(?![\w"-])/;
+/** Up to 15 digits always survive, unless the exponent is extreme. May match within a string. */
+const hasLongNumber = (text: string): boolean => MANY_DIGITS.test(text) || LONG_EXPONENT.test(text);
 /** Deeper values are rejected by every caller. */
 const MAX_DEPTH = 256;
 
+/** May throw to reject the text of a number. It gets at least those that a double cannot hold. */
+type NumberCheck = (text: string) => void;
+
 /** Like JSON.parse, for an input or a result. */
-export const parsePayload = (text: string, parseNumber = toRawNumber): unknown =>
-  parse(text, parseNumber, true);
+export const parsePayload = (
+  text: string,
+  parseNumber = toRawNumber,
+  check?: NumberCheck,
+): unknown => parse(text, parseNumber, true, check);
 
 /** Like JSON.parse, for plain JSON at the edge. Exact within `input`, `inputs` and `value`. */
 export const parseDocument = (text: string): unknown => parse(text, toRawNumber, false);
 
-function parse(text: string, parseNumber: NumberParser, isPayload: boolean): unknown {
+function parse(
+  text: string,
+  parseNumber: NumberParser,
+  isPayload: boolean,
+  check?: NumberCheck,
+): unknown {
   const rounded: unknown = JSON.parse(text);
   if (!hasLongNumber(text)) return rounded;
-  const quoted = replaceNumbers(text, (number) => (wouldChange(number) ? `"${number}"` : null));
+  const quoted = replaceNumbers(text, (number) => {
+    check?.(number);
+    return wouldChange(number) ? `"${number}"` : null;
+  });
   if (quoted === text) return rounded;
   const merge = (value: unknown, twin: unknown, isExact: boolean, depth: number): unknown => {
     if (typeof value === 'number')

@@ -27,7 +27,7 @@ t.test('a user finds a failed task and retries it', async (t) => {
   await page.getByRole('link', { name: 'See why' }).click();
   await page.getByText('exited with code 3: no disk 7').waitFor();
   await page.getByRole('link', { name: 'Task', exact: true }).click();
-  await page.getByRole('heading', { name: 'broken' }).waitFor();
+  await page.getByRole('heading', { name: 'echo no disk 7; exit 3' }).waitFor();
   await page.getByRole('button', { name: 'Retry', exact: true }).click();
   await page.locator('.task-attempts > li').nth(1).waitFor();
   t.equal((await cluster.client.getTask('broken')).attempts.length, 2);

@@ -107,11 +107,8 @@ verify: build ## compile, lint, and check imports, cycles, pure folders and link
 fix: $(NODE_MODULES) ## format the code and apply the linter's fixes
 	npx --no-install biome check --write
 
-sim: build ## simulate clusters under virtual time and faults (SEEDS=1..300, PROFILE=storm, FAULTS_MS=500 for short seeds, JOBS=2)
-	node dist/test/sim/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS))
-
-sim-10k: build ## simulate 10,000 short seeds and write bench/results/sim.json (about 10 minutes on two cores)
-	node dist/test/sim/main.js --seeds 1..10000 --faults-ms 500 --keep-going --write $(if $(JOBS),--jobs $(JOBS))
+sim: build ## simulate clusters under virtual time and faults (SEEDS=1..300, PROFILE=storm, FAULTS_MS=500 for short seeds, JOBS=2, WRITE=1 records the result)
+	node dist/test/sim/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS)) $(if $(WRITE),--keep-going --write)
 
 model: build ## model-check the Raft core over all orders of messages, crashes and syncs (a minute; STATES=100000000 takes an hour)
 	node dist/test/model/main.js $(if $(STATES),--long --write --states $(STATES)) $(if $(MINUTES),--minutes $(MINUTES))

@@ -1,6 +1,6 @@
 /**
  * A mixed load at a fixed rate on three managers, and their memory. Tasks are kept for ten minutes, so
- * from then on the memory should stay level. Exits with 1 if a task ends wrongly, a process dies, or
+ * from then on the heap should stay level. Exits with 1 if a task ends wrongly, a process dies, or
  * the states differ at the end. Only a run of at least an hour writes its result and its chart.
  * `node dist/bench/soak.js [--minutes 60]`
  */

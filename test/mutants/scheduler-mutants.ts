@@ -8,7 +8,7 @@ export const SCHEDULER: readonly Mutant[] = [
     'src/scheduler/node-index.ts',
     "if (gain !== 'nothing') indexed.openedAt",
     "if (gain === 'anything') indexed.openedAt",
-    unit('after any changes, no task stays parked'),
+    unit('a freed slot wakes only the tasks'),
   ),
   mutant(
     'released-node-stays-idle',

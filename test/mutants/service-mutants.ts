@@ -74,8 +74,7 @@ export const SERVICES: readonly Mutant[] = [
     ROLLOUTS,
     'Math.max(settings.replicas, service.replicas ?? 0)',
     'service.replicas ?? settings.replicas',
-    unit('a rollback neither undoes scale'),
-    SIMULATION,
+    unit('a rollback by hand keeps'),
   ),
   mutant(
     'writer-moves',

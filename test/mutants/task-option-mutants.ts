@@ -64,7 +64,7 @@ export const ASKED: readonly Mutant[] = [
     'src/cluster/state/unique-keys.ts',
     '(holder.retained !== null && holder.retained.expiresAt <= nowMs)',
     'holder.retained !== null',
-    sim('quiet', 20, 'unique'),
+    unit('a key with a duration outlives its task'),
   ),
   mutant(
     'retry-does-nothing',

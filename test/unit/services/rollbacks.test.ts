@@ -109,6 +109,19 @@ t.test('a rollback neither undoes scale nor leaves fewer replicas than before', 
   }
 });
 
+t.test('a rollback by hand keeps the larger count of the two versions', async (t) => {
+  for (const [first, second] of [
+    [3, 1],
+    [1, 3],
+  ] as const) {
+    const c = await ServiceCluster.open(['a']);
+    await c.deploy('api', { replicas: first });
+    await c.deploy('api', { ...release('2'), replicas: second });
+    await c.call('rollbackService', { params: { id: 'api' }, body: { requestId: 'back' } });
+    t.equal((await c.settle('api')).counts.healthy, 3);
+  }
+});
+
 t.test('a file without a count keeps the scaled one', async (t) => {
   const c = await ServiceCluster.open(['a']);
   await c.deploy('api', {});

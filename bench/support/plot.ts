@@ -4,7 +4,6 @@ export interface PlotLine {
 }
 
 const AREA = { left: 80, right: 600, top: 40, bottom: 320 };
-const MAX_MARKED_POINTS = 12;
 const COLORS = ['#0072b2', '#d55e00', '#009e73', '#8b4fa8'];
 
 /** Round values from 0 to at least the largest of `values`. */
@@ -37,9 +36,6 @@ export function plotLines(titles: { x: string; y: string }, lines: readonly Plot
     ...lines.flatMap(({ name, points }, index) => [
       `<g fill="${COLORS[index]}">`,
       `<polyline points="${points.map(({ x, y }) => `${toX(x)},${toY(y)}`).join(' ')}" fill="none" stroke="${COLORS[index]}" stroke-width="2"/>`,
-      ...(points.length > MAX_MARKED_POINTS ? [] : points).map(
-        ({ x, y }) => `<circle cx="${toX(x)}" cy="${toY(y)}" r="4"/>`,
-      ),
       text(left + 135 * index, bottom + 70, `● ${name}`, 'start'),
       '</g>',
     ]),

@@ -1,8 +1,6 @@
-/** Draws the chart of README.md from bench/results/ and bench/README.md. */
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
+/** Draws the chart of README.md from bench/results/. */
 import type { Series } from '../../bench/support/report.js';
-import { packageRoot } from '../package-root.js';
+import { readResult, shortRevision } from './results.js';
 
 type Spread = Pick<Series, 'median' | 'lowest' | 'highest'>;
 type Figures = readonly [ours: Spread, theirs: Spread, oursOverTheirs: Spread];
@@ -12,70 +10,47 @@ interface Row {
   /** `/s` for a rate, of which more is better, or `ms` for a time. */
   readonly unit: '/s' | 'ms';
   readonly figures: Figures;
-  readonly isOld: boolean;
 }
 
-interface Result {
-  readonly at: string;
-  readonly machine: { readonly cores: number; readonly node: string };
-}
-type Sides<Each> = Record<'quorate' | 'bullmq' | 'ratio', Each>;
-
-/** The time of revision c072a71. Later builds are slower: see "The baseline" in bench/README.md. */
-const OLD_BUILDS_UNTIL = '2026-12-25T02:46';
-
-const read = (path: string): string => readFileSync(join(packageRoot(), 'bench', path), 'utf8');
-const readResult = <Rest>(name: string): Result & Rest => JSON.parse(read(`results/${name}.json`));
-
-const lifecycle = readResult<{ results: Record<string, Sides<Spread>> }>('lifecycle');
-const latency = readResult<{ results: Record<string, Sides<{ p50Ms: Spread }>> }>('latency');
-const payloads = readResult<{ results: { row: string; cells: Spread[] }[] }>('payloads');
-const workflows = readResult<{ rows: (Sides<Spread> & { shape: string })[] }>('workflows');
+const lifecycle = readResult('lifecycle');
+const latency = readResult('latency');
+const payloads = readResult('payloads');
+const workflows = readResult('workflows');
+const queues = readResult('queues');
 
 function required<Value>(value: Value | undefined, name: string): Value {
   if (value === undefined) throw new Error(`the results in bench/ have no figure "${name}"`);
   return value;
 }
 
-const toRow = (label: string, unit: Row['unit'], { at }: Result, figures: Figures): Row => ({
-  label,
-  unit,
-  figures,
-  isOld: at < OLD_BUILDS_UNTIL,
-});
-
 function lifecycleRow(label: string, name: string): Row {
   const { quorate, bullmq, ratio } = required(lifecycle.results[name], name);
-  return toRow(label, '/s', lifecycle, [quorate, bullmq, ratio]);
+  return { label, unit: '/s', figures: [quorate, bullmq, ratio] };
 }
 
 function latencyRow(label: string, name: string): Row {
   const { quorate, bullmq, ratio } = required(latency.results[name], name);
-  return toRow(label, 'ms', latency, [quorate.p50Ms, bullmq.p50Ms, ratio.p50Ms]);
+  return { label, unit: 'ms', figures: [quorate.p50Ms, bullmq.p50Ms, ratio.p50Ms] };
 }
 
 function payloadRow(label: string, name: string): Row {
   const cells = payloads.results.find(({ row }) => row === name)?.cells;
   // The other cells are those with TLS.
   const cell = (at: number): Spread => required(cells?.[at], name);
-  return toRow(label, name.endsWith('ms') ? 'ms' : '/s', payloads, [cell(0), cell(2), cell(3)]);
+  return { label, unit: name.endsWith('ms') ? 'ms' : '/s', figures: [cell(0), cell(2), cell(3)] };
 }
 
 function workflowRow(label: string, name: string): Row {
   const found = workflows.rows.find(({ shape }) => shape === name);
   const { quorate, bullmq, ratio } = required(found, name);
-  return toRow(label, '/s', workflows, [quorate, bullmq, ratio]);
+  return { label, unit: '/s', figures: [quorate, bullmq, ratio] };
 }
 
-/** This bench has no result file. Its cells read `8,741 (8,527 .. 9,584)`. */
-function pgBossRow(label: string, name: string): Row {
-  const cells = new RegExp(`^\\| ${name} \\|(.*)`, 'm').exec(read('README.md'))?.[1]?.split('|');
-  const cell = (at: number): Spread => {
-    const numbers = cells?.[at]?.replaceAll(',', '').match(/\d+(?:\.\d+)?/g);
-    const number = (index: number): number => Number(required(numbers?.[index], name));
-    return { median: number(0), lowest: number(1), highest: number(2) };
-  };
-  return { label, unit: '/s', figures: [cell(0), cell(1), cell(2)], isOld: false };
+function pgBossRow(label: string, shape: string): Row {
+  const name = `1000 groups, ${shape} / pg-boss`;
+  const found = queues.rows.find((row) => row.name === name);
+  const { measured, reference, ratio } = required(found, name);
+  return { label, unit: '/s', figures: [measured, reference, ratio] };
 }
 
 const PEERS: Readonly<Record<string, readonly Row[]>> = {
@@ -106,9 +81,9 @@ const PEERS: Readonly<Record<string, readonly Row[]>> = {
 const WIDTH = 860;
 const LINE = 24;
 const COLUMN = { label: 16, ours: 346, theirs: 426, ratio: WIDTH - 16 };
-const TICKS = [0.25, 0.5, 1, 2, 4];
+const TICKS = [0.125, 0.25, 0.5, 1, 2, 4];
 /** A logarithmic scale, on which half and twice the speed are equally far from the middle. */
-const x = (speed: number): number => Math.round(640 + 66 * Math.log2(speed));
+const x = (speed: number): number => Math.round(660 + 56 * Math.log2(speed));
 
 const text = (left: number, y: number, classes: string, content: string): string =>
   `<text x="${left}" y="${y}" class="${classes}">${content}</text>`;
@@ -116,12 +91,15 @@ const text = (left: number, y: number, classes: string, content: string): string
 const formatValue = ({ median }: Spread, unit: Row['unit']): string =>
   unit === 'ms' ? `${median.toFixed(1)} ms` : `${Math.round(median).toLocaleString('en-US')}/s`;
 
-function drawRow({ label, unit, figures: [ours, theirs, ratio], isOld }: Row, y: number): string {
+const getSpeed = ({ unit, figures: [, , { median }] }: Row): number =>
+  unit === 'ms' ? 1 / median : median;
+
+function drawRow({ label, unit, figures: [ours, theirs, ratio] }: Row, y: number): string {
   const toSpeed = (value: number): number => (unit === 'ms' ? 1 / value : value);
   const speed = toSpeed(ratio.median);
   const [from, to] = [x(toSpeed(ratio.lowest)), x(toSpeed(ratio.highest))];
   return [
-    text(COLUMN.label, y, '', `${label}${isOld ? ' †' : ''}`),
+    text(COLUMN.label, y, '', label),
     text(COLUMN.ours, y, 'end', formatValue(ours, unit)),
     text(COLUMN.theirs, y, 'end', formatValue(theirs, unit)),
     `<path d="M${x(1)} ${y - 5}H${x(speed)}" class="${speed < 1 ? 'slower' : 'faster'}"/>`,
@@ -140,7 +118,9 @@ function drawPeer(peer: string, rows: readonly Row[], top: number): string {
       (tick) =>
         `${text(x(tick), top, 'middle muted', `${tick}×`)}<path d="M${x(tick)} ${top + 7}v${height}" class="${tick === 1 ? 'axis' : 'grid'}"/>`,
     ),
-    ...rows.map((row, at) => drawRow(row, top + (at + 1) * LINE)),
+    ...rows
+      .toSorted((a, b) => getSpeed(b) - getSpeed(a))
+      .map((row, at) => drawRow(row, top + (at + 1) * LINE)),
   ].join('\n');
 }
 
@@ -152,16 +132,15 @@ rect { fill: var(--page, #fff) } text { fill: var(--text, #000) } path { fill: n
 .faster { stroke: var(--faster, #79b8ff); stroke-width: 15 } .slower { stroke: var(--slower, #ffb066); stroke-width: 15 }`;
 
 function listConditions(): string[] {
+  const results = [lifecycle, latency, payloads, workflows, queues];
   const machines = new Set(
-    [lifecycle, latency, payloads, workflows].map(
-      ({ machine }) => `${machine.cores} cores, Node.js ${machine.node.slice(1)}`,
-    ),
+    results.map(({ machine }) => `${machine.cores} cores, Node.js ${machine.node.slice(1)}`),
   );
   return [
     'Bars: the median of the ratios of alternating rounds, on a logarithmic scale. Whiskers: the lowest and highest round.',
     `Servers, workers and callers share one machine (${[...machines].join('; ')}). Handlers do no work. No TLS.`,
     'Quorate has three managers. BullMQ has one Redis that syncs every write, and pg-boss one PostgreSQL, without replicas.',
-    '† Measured on an older build of Quorate. Later builds were slower with small tasks.',
+    `Measured on revision ${[...new Set(results.map(shortRevision))].join(' and ')}.`,
   ];
 }
 

@@ -1,0 +1,31 @@
+/** The pages show the recorded results, and nothing is recorded that they do not show. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t from '../exact-tap.js';
+import { packageRoot } from '../package-root.js';
+import { FIGURE_NAMES, renderFigures } from './figures.js';
+import { checkFile } from './generated.js';
+import { listResults, type ResultName, readResult } from './results.js';
+import { drawSpeedChart } from './speed-chart.js';
+
+const GENERATED = /^(<!-- make docs: ([\w-]+) -->\n)[\s\S]*?(?=^<!-- end -->$)/gm;
+
+t.test('the chart of README.md shows the committed results', async (t) => {
+  checkFile(t, 'docs/images/speed.svg', drawSpeedChart());
+});
+
+t.test('bench/README.md has a table for each result', async (t) => {
+  const page = readFileSync(join(packageRoot(), 'bench/README.md'), 'utf8');
+  const shown = [...page.matchAll(GENERATED)].map(([, , name]) => name);
+  t.same(shown.sort(), FIGURE_NAMES);
+  t.same(listResults(), FIGURE_NAMES, 'delete a result that no page shows');
+  const text = page.replace(
+    GENERATED,
+    (_, marker: string, name: ResultName) => `${marker}\n${renderFigures(name)}\n\n`,
+  );
+  checkFile(t, 'bench/README.md', text);
+});
+
+t.test('each result names a committed revision', async (t) => {
+  for (const name of FIGURE_NAMES) t.match(readResult(name).revision, /^[0-9a-f]{40}$/, name);
+});

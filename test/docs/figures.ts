@@ -1,0 +1,129 @@
+/** The tables of bench/README.md, one for each recorded result. */
+import { number, type Series, spread } from '../../bench/support/report.js';
+import { formatTable } from './generated.js';
+import { type Result, type ResultName, readResult, shortRevision } from './results.js';
+
+const row = (name: string, ...figures: (Series | undefined)[]): string[] => [
+  name,
+  ...figures.map((each) => (each === undefined || each.median === null ? '' : spread(each))),
+];
+const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
+const count = (value: number): string => value.toLocaleString('en-US');
+
+/** The first row is the header. */
+const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[][] } = {
+  submit: ({ results }) => [
+    ['submits a second', 'Quorate', 'peer', 'ratio'],
+    ...Object.entries(results).flatMap(([name, systems]) =>
+      Object.entries(systems).flatMap(([peer, { rate, quorateOver }]) =>
+        quorateOver === null
+          ? []
+          : [row(`${name}; ${peer}`, systems['quorate']?.rate, rate, quorateOver)],
+      ),
+    ),
+  ],
+  lifecycle: ({ results }) => [
+    ['tasks a second', 'Quorate', 'BullMQ', 'ratio'],
+    ...Object.entries(results).map(([name, of]) => row(name, of.quorate, of.bullmq, of.ratio)),
+  ],
+  'compare-lifecycle': ({ ratios }) => [
+    ['', 'this build over the baseline'],
+    row('tasks a second, 50 workers', ratios['lifecycle']),
+  ],
+  latency: ({ results }) => [
+    ['milliseconds', 'Quorate', 'BullMQ', 'ratio'],
+    ...Object.entries(results).flatMap(([name, { quorate, bullmq, ratio }]) => [
+      row(`${name}, median`, quorate.p50Ms, bullmq.p50Ms, ratio.p50Ms),
+      row(`${name}, 99th percentile`, quorate.p99Ms, bullmq.p99Ms, ratio.p99Ms),
+    ]),
+  ],
+  payloads: ({ results, oneManager }) => [
+    ['', 'three managers', 'BullMQ', 'ratio', 'ratio with TLS', 'ratio with one manager'],
+    ...results.flatMap(({ row: name, cells }, at) =>
+      /^(tasks|run)\/s|^submit/.test(name)
+        ? [row(name, cells[0], cells[2], cells[3], cells[4], oneManager[at]?.cells[3])]
+        : [],
+    ),
+  ],
+  queues: ({ rows }) => [
+    ['tasks a second: measured / reference', 'measured', 'reference', 'ratio'],
+    ...rows.map(({ name, measured, reference, ratio }) => row(name, measured, reference, ratio)),
+  ],
+  workflows: ({ rows }) => [
+    ['tasks a second', 'Quorate', 'BullMQ', 'ratio'],
+    ...rows.map(({ shape, tasks, quorate, bullmq, ratio }) =>
+      row(`${shape === 'fanIn' ? 'fan-in' : shape} of ${count(tasks)}`, quorate, bullmq, ratio),
+    ),
+  ],
+  steps: ({ rows }) => [
+    ['steps a second', 'Quorate', 'DBOS', 'ratio'],
+    ...rows.map((of) => row(`managers: ${of.managers}`, of.quorate, of.dbos, of.ratio)),
+  ],
+  nomad: ({ rows }) => [
+    ['programs a second', 'Quorate', 'Nomad', 'ratio'],
+    ...rows.map(({ shape, quorate, nomad, ratio }) => row(shape, quorate, nomad, ratio)),
+  ],
+  failover: ({ kills, quorate, etcd, ratio }) => [
+    ['milliseconds', 'Quorate', 'etcd', 'ratio'],
+    row(`${kills} kills`, quorate, etcd, ratio),
+  ],
+  idle: ({ results }) => [
+    ['', 'managers', 'workers', 'CPU milliseconds a second'],
+    ...results.map(({ name, managers, workers, cpuMsPerSecond }) => [
+      name,
+      String(managers),
+      String(workers),
+      number(sum(cpuMsPerSecond)),
+    ]),
+  ],
+  heap: ({ results }) => [
+    ['bytes for a pending task', 'this build', 'baseline', 'ratio', 'charged by the state limit'],
+    ...results.map(({ case: name, own, base }) => [
+      name,
+      ...[own.submitted, base.submitted, own.submitted / base.submitted, own.charged].map(number),
+    ]),
+  ],
+  'payload-backlog': ({ phases }) => [
+    ['phase', 'peak of each manager, MiB'],
+    ...phases.map(({ name, peakMiB }) => [name, peakMiB.map(number).join(', ')]),
+  ],
+  soak: ({ history, errors, states }) => [
+    ['minutes', 'resident MiB of each manager, at most', 'heap MiB of each, at least'],
+    ...Array.from({ length: Math.floor(history.length / 10) }, (_, at) => {
+      const minutes = history.slice(10 * at, 10 * at + 10);
+      const list = (of: 'residentMiB' | 'heapMiB', pick: typeof Math.max): string =>
+        [0, 1, 2].map((id) => number(pick(...minutes.map((each) => each[of][id] ?? 0)))).join(', ');
+      return [
+        `${10 * at + 1} to ${10 * at + 10}`,
+        list('residentMiB', Math.max),
+        list('heapMiB', Math.min),
+      ];
+    }),
+    ['at the end', `${errors.length} errors`, `the states are ${states}`],
+  ],
+  scheduler: ({ columns, rows }) => [['', ...columns], ...rows],
+  model: ({ states, families }) => [
+    ['states', 'searches', 'searched to their end', 'violations'],
+    [
+      states,
+      families.length,
+      families.filter(({ exhausted }) => exhausted).length,
+      families.filter(({ found }) => found !== null).length,
+    ].map(count),
+  ],
+  sim: ({ seeds, simulatedHours, failed }) => [
+    ['seeds', 'simulated hours', 'failures'],
+    [count(seeds), number(simulatedHours), count(failed.length)],
+  ],
+  mutants: ({ mutants, killed }) => [['injected bugs', 'caught'], [mutants, killed].map(count)],
+};
+
+export const FIGURE_NAMES: readonly ResultName[] = (Object.keys(TABLES) as ResultName[]).sort();
+
+/** A table, and a line that says where it comes from. */
+export function renderFigures<Name extends ResultName>(name: Name): string {
+  const result = readResult(name);
+  const [header = [], ...rows] = TABLES[name](result);
+  const source = `[${name}.json](results/${name}.json): revision ${shortRevision(result)}, ${result.at.slice(0, 10)}.`;
+  return `${formatTable(header, rows)}\n\n${source}`;
+}

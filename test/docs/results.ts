@@ -1,0 +1,59 @@
+/** The recorded results of bench/results/, as far as the pages show them. */
+import { readdirSync, readFileSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import type { Series } from '../../bench/support/report.js';
+import { packageRoot } from '../package-root.js';
+
+export const RESULTS_FOLDER = join(packageRoot(), 'bench/results');
+
+export interface Provenance {
+  readonly at: string;
+  readonly revision: string | null;
+  readonly machine: { readonly cores: number; readonly node: string };
+}
+
+type Beside<Peer extends string, Each = Series> = Record<'quorate' | Peer | 'ratio', Each>;
+type ByName<Row> = Readonly<Record<string, Row>>;
+type PayloadRows = { row: string; cells: Series[] }[];
+type HeapBytes = Record<'submitted' | 'charged', number>;
+
+interface Results {
+  submit: { results: ByName<ByName<{ rate: Series; quorateOver: Series | null }>> };
+  lifecycle: { results: ByName<Beside<'bullmq'>> };
+  'compare-lifecycle': { ratios: ByName<Series> };
+  latency: { results: ByName<Beside<'bullmq', Record<'p50Ms' | 'p99Ms', Series>>> };
+  /** The cells are: without TLS, with it, the peer, and the two ratios. */
+  payloads: { results: PayloadRows; oneManager: PayloadRows };
+  queues: { rows: ({ name: string } & Record<'measured' | 'reference' | 'ratio', Series>)[] };
+  workflows: { rows: ({ shape: string; tasks: number } & Beside<'bullmq'>)[] };
+  steps: { rows: ({ managers: number } & Beside<'dbos'>)[] };
+  nomad: { rows: ({ shape: string } & Beside<'nomad'>)[] };
+  failover: { kills: number } & Beside<'etcd'>;
+  idle: {
+    results: { name: string; managers: number; workers: number; cpuMsPerSecond: number[] }[];
+  };
+  heap: { results: { case: string; own: HeapBytes; base: HeapBytes }[] };
+  'payload-backlog': { phases: { name: string; peakMiB: number[] }[] };
+  soak: {
+    errors: string[];
+    states: string;
+    history: Record<'residentMiB' | 'heapMiB', number[]>[];
+  };
+  scheduler: { columns: string[]; rows: string[][] };
+  model: { states: number; families: { exhausted: boolean; found: unknown }[] };
+  sim: { seeds: number; failed: unknown[]; simulatedHours: number };
+  mutants: { mutants: number; killed: number };
+}
+export type ResultName = keyof Results;
+export type Result<Name extends ResultName> = Provenance & Results[Name];
+
+export const readResult = <Name extends ResultName>(name: Name): Result<Name> =>
+  JSON.parse(readFileSync(join(RESULTS_FOLDER, `${name}.json`), 'utf8'));
+
+export const listResults = (): string[] =>
+  readdirSync(RESULTS_FOLDER)
+    .filter((file) => file.endsWith('.json'))
+    .map((file) => basename(file, '.json'))
+    .sort();
+
+export const shortRevision = ({ revision }: Provenance): string => `${revision}`.slice(0, 8);

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
@@ -82,3 +82,15 @@ t.test(
     t.equal(toLogger(silentLogger), silentLogger);
   },
 );
+
+t.test('other users can list nothing in the data directory of a worker', async (t) => {
+  const state = folder(t);
+  const identity = await openIdentity(state, 'w', MANAGERS, systemRandom, silentLogger);
+  const lock = await lockFolder(join(state, 'volumes/w/.lock'));
+  const readable = readdirSync(state, { recursive: true, encoding: 'utf8' }).filter((path) => {
+    const stats = statSync(join(state, path));
+    return stats.isDirectory() && (stats.mode & 0o044) !== 0;
+  });
+  await Promise.all([identity.release(), lock?.release()]);
+  t.same(readable, []);
+});

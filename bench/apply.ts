@@ -16,7 +16,7 @@ import {
   type NodeEntry,
 } from '../src/cluster/state/state.js';
 import { specFromRequest } from '../src/cluster/commands/spec.js';
-import { plan } from '../src/scheduler/plan.js';
+import { plan } from '../test/plan.js';
 
 const tasks = Number(process.argv[2] ?? 1_000_000);
 const NODES = 200;

@@ -1,25 +1,20 @@
 import { HEALTH_STATES, ROLLOUT_STATES } from './service.js';
 import { ROLES } from './access.js';
-import { TASK_STATE_CODES } from './event.js';
 import type { Command } from './command.js';
-import type { TaskState } from './model.js';
+import { TASK_STATES } from './model.js';
 
-const TASK_STATES = [
-  ...(Object.keys(TASK_STATE_CODES) as TaskState[]),
-  'changed',
-  'removed',
-] as const;
+const TASK_EVENTS = [...TASK_STATES, 'changed', 'removed'] as const;
 
 /** The states that events can report, by kind of entity. `changed`: the state stayed the same. */
 const STATES = {
-  task: TASK_STATES,
+  task: TASK_EVENTS,
   workflow: ['pending', 'succeeded', 'failed', 'cancelled', 'changed', 'removed'],
   node: ['ready', 'draining', 'lost', 'changed', 'removed'],
   queue: ['active', 'paused', 'changed'],
   cluster: ['active', 'paused', 'changed'],
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
   service: [...ROLLOUT_STATES, 'changed', 'removed'],
-  instance: [...TASK_STATES, ...HEALTH_STATES],
+  instance: [...TASK_EVENTS, ...HEALTH_STATES],
   volume: ['creating', 'created', 'deleting', 'changed'],
   token: [...ROLES, 'changed', 'removed'],
   manager: ['changed'],

@@ -255,9 +255,11 @@ export interface TaskSpec {
   readonly own: OwnOptions;
 }
 
-export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'failed' | 'cancelled';
-export type FinishedState = 'succeeded' | 'failed' | 'cancelled';
-export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 'cancelled']);
+export const FINISHED_STATES = ['succeeded', 'failed', 'cancelled'] as const;
+export const TASK_STATES = ['pending', 'assigned', 'running', ...FINISHED_STATES] as const;
+export type TaskState = (typeof TASK_STATES)[number];
+export type FinishedState = (typeof FINISHED_STATES)[number];
+export const FINISHED: ReadonlySet<TaskState> = new Set(FINISHED_STATES);
 
 export const ATTEMPT_OUTCOMES = [
   'succeeded',

@@ -1,16 +1,17 @@
 import type { TaskId } from './ids.js';
-import type {
-  ArrayRange,
-  Condition,
-  Dependency,
-  FinishedState,
-  LinkState,
-  Task,
-  TaskLinks,
-  TaskSpec,
-  TaskState,
-  TaskTemplate,
-  WorkflowSpec,
+import {
+  type ArrayRange,
+  type Condition,
+  type Dependency,
+  type FinishedState,
+  type LinkState,
+  type Task,
+  type TaskLinks,
+  type TaskSpec,
+  type TaskState,
+  type TaskTemplate,
+  type WorkflowSpec,
+  FINISHED_STATES,
 } from './model.js';
 import { createSpec, withOptions } from './spec.js';
 import type { ClusterTime } from './time.js';
@@ -71,9 +72,7 @@ export type EndOutcome = FinishedState | 'skipped';
 export const MEMBER_STATES = [
   'pending',
   'running',
-  'succeeded',
-  'failed',
-  'cancelled',
+  ...FINISHED_STATES,
   'skipped',
   'purged',
 ] as const;

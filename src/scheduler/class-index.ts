@@ -8,6 +8,7 @@ import type { IndexedNode } from './node-group.js';
 import type { NodeIndex, Scope } from './node-index.js';
 import { takesOneSlot } from './packing.js';
 import { placeOf } from '../model/model.js';
+import { addTo, deleteFrom } from '../model/maps/multimap.js';
 
 /** Values are negated, so a subtree's maxima give its smallest request and earliest parking. */
 type ClassValues = [minusCpuMillis: number, minusMemoryMiB: number, minusParkedAt: number];
@@ -233,15 +234,6 @@ export class ClassIndex {
     this.#unmatched.delete(bucket);
     for (const key of bucket.wakeKeys) deleteFrom(this.#byWakeKey, key, bucket);
   }
-}
-
-function addTo(sets: Map<string, Set<Bucket>>, key: string, bucket: Bucket): void {
-  if (sets.get(key)?.add(bucket) === undefined) sets.set(key, new Set<Bucket>().add(bucket));
-}
-
-function deleteFrom(sets: Map<string, Set<Bucket>>, key: string, bucket: Bucket): void {
-  const set = sets.get(key);
-  if (set?.delete(bucket) === true && set.size === 0) sets.delete(key);
 }
 
 function move(from: Map<string, Set<Bucket>>, to: Map<string, Set<Bucket>>, key: string): void {

@@ -404,24 +404,16 @@ function advice(
     help.push(`Wait, or end that now: quorate queues resume ${queue}.`);
   else if (hold?.limit)
     help.push(`Wait, or change ${hold.limit} with quorate queues set ${queue}.`);
-  if (run.type === 'handler' && verdicts.length > 0 && verdicts.every(has('handlerMissing'))) {
-    help.push(`Start a worker that has the handler ${run.name}.`);
-    return help;
-  }
-  if (run.type === 'exec' && verdicts.length > 0 && verdicts.every(has('programsNotAllowed'))) {
-    help.push('Start a worker that may run programs: quorate worker --allow exec.');
-    return help;
-  }
-  if (run.type === 'container' && verdicts.length > 0 && verdicts.every(has('noContainers'))) {
-    help.push(
+  if (verdicts.length === 0) return [...help, 'Start a worker: quorate worker --managers ...'];
+  if (run.type === 'handler' && verdicts.every(has('handlerMissing')))
+    return [...help, `Start a worker that has the handler ${run.name}.`];
+  if (verdicts.every(has('programsNotAllowed')))
+    return [...help, 'Start a worker that may run programs: quorate worker --allow exec.'];
+  if (verdicts.every(has('noContainers')))
+    return [
+      ...help,
       'Start a worker that may run containers, on a machine with Docker or Podman: quorate worker --allow container.',
-    );
-    return help;
-  }
-  if (verdicts.length === 0) {
-    help.push('Start a worker: quorate worker --managers ...');
-    return help;
-  }
+    ];
   const lacksVolume = findVolumeObstacle(state, task.options.volumes);
   if (lacksVolume !== null) return [...help, `It waits, because ${lacksVolume}.`];
   if (verdicts.some(has('volumeBusy')))
@@ -453,35 +445,34 @@ function advice(
   const busy = verdicts.find(onlyBusy);
   if (busy !== undefined)
     help.push(`Wait until tasks on node ${busy.node.id} or another busy node end, or add a node.`);
-  const disconnected = verdicts.find(only('nodeNotConnected'));
-  if (disconnected !== undefined)
-    help.push(
-      `Wait for the worker of node ${disconnected.node.id} to connect again: nothing else keeps the task from it.`,
-    );
-  const degraded = verdicts.find(only('nodeDegraded'));
-  if (degraded !== undefined)
-    help.push(
-      `Repair node ${degraded.node.id}: it gets such tasks again after a successful probe.`,
-    );
+  /** Adds the advice for the first node that has no other obstacle. */
+  const adviseOn = (code: ReasonCode, format: (nodeId: string) => string): void => {
+    const found = verdicts.find(only(code));
+    if (found !== undefined) help.push(format(found.node.id));
+  };
+  const suffices = 'nothing else keeps the task from it';
+  adviseOn(
+    'nodeNotConnected',
+    (id) => `Wait for the worker of node ${id} to connect again: ${suffices}.`,
+  );
+  adviseOn(
+    'nodeDegraded',
+    (id) => `Repair node ${id}: it gets such tasks again after a successful probe.`,
+  );
   if (verdicts.some(only('outOfScope')) && !verdicts.some(onlyBusy))
     help.push('Start a worker with a join token that covers its queue and its handler.');
-  const draining = verdicts.find(only('nodeDraining'));
-  if (draining !== undefined)
-    help.push(`Undrain node ${draining.node.id}: nothing else keeps the task from it.`);
-  const idle = verdicts.find(only('nodePaused'));
-  if (idle !== undefined)
-    help.push(`Call worker.resume() on node ${idle.node.id}: nothing else keeps the task from it.`);
+  adviseOn('nodeDraining', (id) => `Undrain node ${id}: ${suffices}.`);
+  adviseOn('nodePaused', (id) => `Call worker.resume() on node ${id}: ${suffices}.`);
   const lostNodes = verdicts.filter(only('nodeLost'));
   const lost = lostNodes.find((verdict) => !unknownSize(verdict)) ?? lostNodes[0];
   if (lost !== undefined)
     help.push(
-      `Bring the worker of node ${lost.node.id} back: ${unknownSize(lost) ? 'what it will offer is not known' : 'nothing else keeps the task from it'}.`,
+      `Bring the worker of node ${lost.node.id} back: ${unknownSize(lost) ? 'what it will offer is not known' : suffices}.`,
     );
-  const leaving = verdicts.find(only('noCapacity'));
-  if (leaving !== undefined)
-    help.push(
-      `Start a worker for node ${leaving.node.id} again, with capacity: nothing else keeps the task from it.`,
-    );
+  adviseOn(
+    'noCapacity',
+    (id) => `Start a worker for node ${id} again, with capacity: ${suffices}.`,
+  );
   const unlabelled = verdicts.find(only('labelMismatch'));
   if (unlabelled !== undefined)
     help.push(

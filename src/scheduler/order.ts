@@ -33,6 +33,7 @@ import type { ClusterTime } from '../model/time.js';
 import type { InFlight } from './in-flight.js';
 import { groupByRequirements, inOrder, type WaitingTask } from './new-tasks.js';
 import { foreseeTurns, type QueueChanges, sumChanges, type UsageChange } from './queue-changes.js';
+import { groupBy } from '../model/maps/multimap.js';
 
 /** The task to place next. Valid until the order changes. */
 export interface NextTask {
@@ -396,13 +397,4 @@ function rankGroup({ ready }: PassQueue, group: PassGroup): void {
   group.priority = task.options.priority;
   group.queuedSeq = placeOf(task);
   ready.upsert(group, group.heapIndex);
-}
-
-function groupBy<Item, Key>(items: Iterable<Item>, keyOf: (item: Item) => Key): Map<Key, Item[]> {
-  const groups = new Map<Key, Item[]>();
-  for (const item of items) {
-    const key = keyOf(item);
-    if (groups.get(key)?.push(item) === undefined) groups.set(key, [item]);
-  }
-  return groups;
 }

@@ -15,8 +15,8 @@ export function findPendingReason(
   scheduler: Scheduler | null,
 ): PendingReason | null {
   const task = state.tasks.get(id);
-  const schedulingClass = state.tasks.get(id)?.schedulingClass;
-  if (task?.status.state !== 'pending' || schedulingClass === undefined) return null;
+  if (task?.status.state !== 'pending') return null;
+  const { schedulingClass } = task;
   const hold = findHold(state, task, nowMs);
   if (hold !== null) return hold.reason;
   const isFeasible = scheduler?.isFeasible(schedulingClass) ?? scanNodes(state, schedulingClass);

@@ -3,11 +3,11 @@ import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
 import { findQuarantinedTask, canEverFit } from '../cluster/state/fit.js';
 import { findHold } from '../cluster/state/queues/holds.js';
-import { byAge } from '../cluster/state/walk.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Task } from '../model/model.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { InFlight } from './in-flight.js';
+import { olderFirst } from '../cluster/state/queue.js';
 
 /** A plan for the tasks that must run alone (src/cluster/commands/quarantine.ts). */
 export interface QuarantinePlan {
@@ -38,7 +38,7 @@ export function planQuarantined(
   let reserved: QuarantinePlan['reserved'] = null;
   const isEmpty = (node: NodeEntry): boolean =>
     node.assigned.size === 0 && inFlight.usedBy(node) === null && !taken.has(node);
-  for (const task of byAge(quarantined.items)) {
+  for (const task of quarantined.sorted(olderFirst)) {
     const { schedulingClass } = task;
     if (pairs.length >= maxPairs) break;
     if (

@@ -10,7 +10,7 @@ import { toWorkflowTask, withLinks } from '../../src/manager/api/handlers/workfl
 import type { Command } from '../../src/model/command.js';
 import { taskId } from '../../src/model/ids.js';
 import type { TaskSpec } from '../../src/model/model.js';
-import { type Placement, plan } from '../../src/scheduler/plan.js';
+import { type Placement, plan } from '../plan.js';
 import { Scheduler } from '../../src/scheduler/scheduler.js';
 import { bare, handler, item, register } from '../unit/cluster/helpers.js';
 import { drawQueueSettings } from './queue-settings.js';

@@ -20,15 +20,7 @@ import {
 } from '../../model/event.js';
 import { revision } from '../../model/ids.js';
 
-const STATES: readonly (string | null)[] = Object.entries(TASK_STATE_CODES).reduce<
-  (string | null)[]
->(
-  (names, [name, code]) => {
-    names[code] = name;
-    return names;
-  },
-  [null],
-);
+const STATES = new Map(Object.entries(TASK_STATE_CODES).map(([state, code]) => [code, state]));
 
 interface SubmittedTask {
   readonly kind: string;
@@ -117,8 +109,8 @@ export class EventReader {
       node,
       handler,
       queue: queue ?? handler,
-      before: STATES[(opcode >> 3) & 7] ?? null,
-      after: STATES[opcode & 7] ?? null,
+      before: STATES.get((opcode >> 3) & 7) ?? null,
+      after: STATES.get(opcode & 7) ?? null,
     });
   }
 

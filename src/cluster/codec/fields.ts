@@ -54,30 +54,24 @@ export type PackedFields = 0 | object;
 type OptionalFields<Table> = { readonly [Name in keyof Table]?: Table[Name] | undefined };
 
 /** The fields of the table and no others, with defaults for those that `value` lacks. */
-export const pickFields = <Table extends object>(
+export function pickFields<Table extends object>(
   table: Table,
   value: OptionalFields<Table>,
-): Table => assignFields({ ...table }, table, value);
-
-/** Copies the fields that `value` has to `into`, which must have all of them already. */
-export function assignFields<Table extends object, Into extends Table>(
-  into: Into,
-  table: Table,
-  value: OptionalFields<Table>,
-): Into {
+): Table {
+  const picked = { ...table };
   // PERF: loops over `value`, because most fields are missing there and V8 is slow to find that.
   for (const name in value) {
     const field = value[name];
     if (field !== undefined && Object.hasOwn(table, name))
-      (into as Table)[name] = field as Table[typeof name];
+      picked[name] = field as Table[typeof name];
   }
-  return into;
+  return picked;
 }
 
 /** The fields of the table in which `value` differs from it. */
 export function nonDefaultFields<Table extends object>(
   table: Table,
-  value: { readonly [Name in keyof Table]?: Table[Name] | undefined },
+  value: OptionalFields<Table>,
 ): Partial<Table> {
   const fields: Partial<Table> = {};
   for (const name in table) {

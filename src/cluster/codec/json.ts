@@ -69,13 +69,6 @@ export function sameJson(a: Json, b: Json): boolean {
   return true;
 }
 
-export function sameStrings(a: readonly string[], b: readonly string[]): boolean {
-  if (a === b) return true;
-  if (a.length !== b.length) return false;
-  for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false;
-  return true;
-}
-
 export const sortedStrings = (map: {
   readonly [key: string]: string;
 }): { readonly [key: string]: string } =>

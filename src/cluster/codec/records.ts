@@ -10,7 +10,7 @@ import {
 import type { EventPosition } from '../../model/event.js';
 import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
-import { sameFields } from './fields.js';
+import { hasDefaults } from './fields.js';
 import {
   TASKS_PER_UNFINISHED_PACK,
   type Task,
@@ -226,32 +226,19 @@ export interface Meta {
 }
 
 export function encodeMeta(meta: Meta): Uint8Array {
-  const {
-    revision,
-    nowMs,
-    clockSegments,
-    epoch,
-    session,
-    queuedSeq,
-    finishedSeq,
-    payloadSeq,
-    counts,
-    version,
-    settings = DEFAULT_SETTINGS,
-  } = meta;
-  const changed = sameFields(DEFAULT_SETTINGS, settings, DEFAULT_SETTINGS) ? null : { settings };
+  const { settings = DEFAULT_SETTINGS } = meta;
   return encodeRecord({
-    revision,
-    nowMs,
-    clockSegments,
-    epoch,
-    session,
-    queuedSeq,
-    finishedSeq,
-    payloadSeq,
-    counts,
-    version,
-    ...changed,
+    revision: meta.revision,
+    nowMs: meta.nowMs,
+    clockSegments: meta.clockSegments,
+    epoch: meta.epoch,
+    session: meta.session,
+    queuedSeq: meta.queuedSeq,
+    finishedSeq: meta.finishedSeq,
+    payloadSeq: meta.payloadSeq,
+    counts: meta.counts,
+    version: meta.version,
+    ...(!hasDefaults(DEFAULT_SETTINGS, settings) && { settings }),
     ...(meta.hasOldLeases === true && { hasOldLeases: true }),
   } satisfies Meta);
 }

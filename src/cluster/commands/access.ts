@@ -1,12 +1,11 @@
 import {
-  type CertificateAuthority,
   type JoinToken,
   type Token,
   type Login,
   MAX_LOGINS_PER_TOKEN,
   MAX_TOKENS,
 } from '../../model/access.js';
-import type { Outcome } from '../../model/command.js';
+import type { Outcome, CommandOf } from '../../model/command.js';
 import type { WallTime } from '../../model/time.js';
 import { toWallTime } from '../../model/dates.js';
 import type { ApplyContext } from '../state/state.js';
@@ -63,11 +62,7 @@ function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime):
   return true;
 }
 
-export function addCa(
-  { state, index }: ApplyContext,
-  ca: CertificateAuthority,
-  after: string | null,
-): Outcome {
+export function addCa({ state, index }: ApplyContext, { ca, after }: CommandOf<'addCa'>): Outcome {
   const { cas } = state.access;
   const newest = cas.at(-1)?.certificate ?? null;
   if (newest === ca.certificate) return { code: 'ok', revision: index };

@@ -1,4 +1,4 @@
-import type { Outcome } from '../../model/command.js';
+import type { Outcome, CommandOf } from '../../model/command.js';
 import { lastClockSegment } from '../../model/dates.js';
 import type { ApplyContext } from '../state/state.js';
 
@@ -11,8 +11,7 @@ const MAX_CLOCK_SEGMENTS = 100;
  */
 export function setClock(
   { state, index }: ApplyContext,
-  downtimeMs: number,
-  aheadMs: number,
+  { downtimeMs, aheadMs }: CommandOf<'setClock'>,
 ): Outcome {
   const { clockSegments } = state;
   if (downtimeMs === 0)

@@ -2,8 +2,8 @@ import { markNode, markNodeRemoved } from '../state/dirty-set.js';
 import { recountHandlers } from '../state/fit.js';
 import { advanceStreaks, endStreaks } from './health.js';
 import { streakDueAt } from '../state/health.js';
-import type { Command, HeldAttempt, Outcome } from '../../model/command.js';
-import { type NodeId, type Session, session, parseWorkerId } from '../../model/ids.js';
+import type { Command, HeldAttempt, Outcome, CommandOf } from '../../model/command.js';
+import { session, parseWorkerId } from '../../model/ids.js';
 import { pickFields } from '../codec/fields.js';
 import { sameJson, sortedStrings } from '../codec/json.js';
 import { createNodeEntry } from '../state/entries.js';
@@ -119,23 +119,9 @@ function addNode(
   { state, index }: ApplyContext,
   { nodeId, incarnation }: RegisterCommand,
 ): NodeEntry {
-  const node = createNodeEntry(
-    {
-      ...NODE_SPEC,
-      id: nodeId,
-      state: 'ready',
-      draining: false,
-      drainDeadline: 0,
-      streaks: [],
-      goodWork: [],
-      incarnation,
-      session: state.session,
-      registeredAt: state.nowMs,
-      updatedAt: state.nowMs,
-      revision: index,
-    },
-    null,
-  );
+  const { session, nowMs } = state;
+  const registration = { incarnation, session, registeredAt: nowMs, updatedAt: nowMs };
+  const node = createNodeEntry({ id: nodeId, ...registration, revision: index }, null);
   state.nodes.set(nodeId, node);
   return node;
 }
@@ -174,9 +160,7 @@ function endMissingAttempts(
 /** A repeated drain can bring the deadline forward, but not move it back. */
 export function setDraining(
   context: ApplyContext,
-  id: NodeId,
-  draining: boolean,
-  deadlineMs?: number,
+  { nodeId: id, draining, deadlineMs }: CommandOf<'setDraining'>,
 ): Outcome {
   const node = context.state.nodes.get(id);
   if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
@@ -221,10 +205,7 @@ export function advanceNodes(context: ApplyContext): void {
  */
 export function loseNode(
   context: ApplyContext,
-  id: NodeId,
-  expectedSession: Session,
-  reason: string,
-  endsInstances: boolean,
+  { nodeId: id, session: expectedSession, reason, endsInstances }: CommandOf<'loseNode'>,
 ): Outcome {
   const node = context.state.nodes.get(id);
   if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
@@ -253,17 +234,16 @@ export function loseNode(
  */
 export function removeNode(
   context: ApplyContext,
-  id: NodeId,
-  lostSession: Session | null,
+  { nodeId: id, session: lostSession }: CommandOf<'removeNode'>,
 ): Outcome {
   const { state } = context;
   const node = state.nodes.get(id);
-  const wasReleased = lostSession === null && releaseName(state, id);
+  const wasReleased = lostSession === undefined && releaseName(state, id);
   if (node === undefined)
     return wasReleased
       ? { code: 'ok', revision: context.index }
       : { code: 'nodeNotFound', nodeId: id };
-  if (lostSession !== null && (node.session !== lostSession || node.state !== 'lost'))
+  if (lostSession !== undefined && (node.session !== lostSession || node.state !== 'lost'))
     return {
       code: 'stale',
       reason: `node ${id} is not lost under session ${lostSession} any more`,

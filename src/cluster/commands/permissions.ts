@@ -3,15 +3,13 @@ import { scheduleId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import { canSee, inScope } from '../../model/scope.js';
 import { findTask } from '../queries/views.js';
-import type { ApplyContext } from '../state/state.js';
 import { checkRestrictions } from '../../model/permissions.js';
+import type { Reader } from '../queries/workflows.js';
 
 /*
  * The checks of a command's `scope` and `handlersOnly`, which the rows of table.ts name. Each returns
  * null if the command may be applied. What lies in another queue is reported as not found.
  */
-
-export type Reader = Pick<ApplyContext, 'state' | 'lookup'>;
 
 export function checkTask(
   { state, lookup }: Reader,

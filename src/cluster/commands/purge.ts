@@ -28,6 +28,7 @@ import { payloadsOf } from '../state/payloads.js';
 import { getEventQueues } from '../state/event-recorder.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { EVENT_KINDS, isJob } from '../../model/kind.js';
+import type { Reader } from '../queries/workflows.js';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
 /** How long a retried task's old slot keeps its id, so that a list in progress still finds it. */
@@ -146,19 +147,17 @@ function clearSlots(
 const MIN_HOLD_MS = 60_000;
 const MAX_HOLD_MS = 3_600_000;
 
-type FinishedContext = Pick<ApplyContext, 'state' | 'lookup'>;
-
 /** `since` is the revision of its submit. */
 type NeededWorkflow = { readonly since: number; readonly rerunsSuccesses: boolean };
 
 /** Finds out which finished tasks others still need, for one command (docs/decisions/workflows.md). */
 export class Needs {
-  readonly #context: FinishedContext;
+  readonly #context: Reader;
   readonly #keepsInputs: boolean;
   readonly #workflows = new Map<TaskId, NeededWorkflow | null>();
 
   /** With `keepsInputs`, members keep their input if a retry of their workflow could run them. */
-  constructor(context: FinishedContext, keepsInputs = true) {
+  constructor(context: Reader, keepsInputs = true) {
     this.#context = context;
     this.#keepsInputs = keepsInputs;
   }
@@ -210,13 +209,12 @@ export class Needs {
   }
 
   #findNeededParent(task: Task): NeededWorkflow | null {
-    const { revision: submittedRevision } = task.submitted;
     const id = task.own.links?.parent;
     if (id === undefined) return null;
     if (!this.#workflows.has(id)) this.#workflows.set(id, this.#findNeeded(id));
     // Compare revisions, because a later workflow may have reused the id of this task's parent.
     const workflow = this.#workflows.get(id) ?? null;
-    return workflow !== null && submittedRevision >= workflow.since ? workflow : null;
+    return workflow !== null && task.submitted.revision >= workflow.since ? workflow : null;
   }
 
   /** A workflow needs its members while it is unfinished, can be retried, or is needed itself. */

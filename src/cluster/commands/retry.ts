@@ -281,13 +281,12 @@ const rejected = (taskId: TaskId, reason: string): Outcome => ({
 });
 
 function reopenParent(context: ApplyContext, task: Task, dependents: boolean): Outcome | null {
-  const { revision: submittedRevision } = task.submitted;
   const id = task.own.links?.parent;
   if (id === undefined) return null;
   const parent = context.state.tasks.get(id) ?? findRemains(context, id);
   if (
     parent === null ||
-    parent.submitted.revision > submittedRevision ||
+    parent.submitted.revision > task.submitted.revision ||
     parent.own.links?.isDigest === true
   )
     return rejected(task.id, `its workflow ${id} was deleted: submit that again`);
@@ -320,7 +319,6 @@ function checkOverlap({ schedules }: ClusterState, task: Task): Outcome | null {
 }
 
 function checkLinks(context: ApplyContext, task: Task, cost: Cost): Outcome | null {
-  const { revision: submittedRevision } = task.submitted;
   const { tasks } = context.state;
   const { id } = task;
   const { links } = task.own;
@@ -329,7 +327,7 @@ function checkLinks(context: ApplyContext, task: Task, cost: Cost): Outcome | nu
     const dependency = dependencyId(each);
     const found = tasks.get(dependency) ?? findRemains(context, dependency);
     // A task submitted later has only reused the dependency's id, and might depend on this task.
-    if (found === null || found.submitted.revision > submittedRevision)
+    if (found === null || found.submitted.revision > task.submitted.revision)
       return { code: 'dependencyNotFound', taskId: id, dependency };
   }
   return checkOrder(context, task, cost);

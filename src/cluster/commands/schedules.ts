@@ -90,9 +90,9 @@ export function removeSchedule(
 
 export function setSchedulePaused(
   { state, index }: ApplyContext,
-  id: ScheduleId,
-  paused: boolean,
+  { type, id }: CommandOf<'pauseSchedule' | 'resumeSchedule'>,
 ): Outcome {
+  const paused = type === 'pauseSchedule';
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
   if (existing.paused !== paused) {

@@ -5,12 +5,11 @@ import { nonDefaultFields, sameFields } from '../codec/fields.js';
 import { createSpec, optionsOf, withOptions } from '../../model/spec.js';
 import { defaultQueue } from '../../model/queue.js';
 import { getExplicitMask } from './queue-defaults.js';
-import { sameJson, sameStrings } from '../codec/json.js';
+import { sameJson } from '../codec/json.js';
 import {
   NO_INPUT,
   type StoredOptions,
   CONTAINER_OPTIONS,
-  type ContainerOptions,
   PROGRAM_OPTIONS,
   type ProgramOptions,
   type StoredRun,
@@ -18,6 +17,7 @@ import {
   type TaskLinks,
   type TaskSpecOptions,
   type TaskSpec,
+  type Json,
 } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { readPayload } from '../state/payloads.js';
@@ -105,7 +105,7 @@ export function sameSpec(a: TaskSpec, requested: TaskSpec): boolean {
     a.id === b.id &&
     sameLinks(a.own.links, b.own.links) &&
     sameFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(a), optionsOf(b)) &&
-    sameRun(a.run, b.run)
+    sameJson(a.run as Json, b.run as Json)
   );
 }
 
@@ -116,22 +116,3 @@ const sameLinks = (a: TaskLinks | null, b: TaskLinks | null): boolean =>
       a.workflow?.digest === b.workflow?.digest &&
       a.workflow?.failFast === b.workflow?.failFast &&
       sameJson(a.dependsOn, b.dependsOn);
-
-function sameRun(a: StoredRun, b: StoredRun): boolean {
-  if (a.type === 'workflow') return b.type === 'workflow';
-  if (a.type === 'handler') return b.type === 'handler' && a.name === b.name;
-  if (a.type === 'container')
-    return (
-      b.type === 'container' &&
-      a.image === b.image &&
-      sameFields<Partial<ContainerOptions>>(CONTAINER_OPTIONS, a, b)
-    );
-  if (
-    b.type !== 'exec' ||
-    a.cwd !== b.cwd ||
-    !sameStrings(a.argv, b.argv) ||
-    !sameJson(a.env, b.env)
-  )
-    return false;
-  return sameFields<Partial<ProgramOptions>>(PROGRAM_OPTIONS, a, b);
-}

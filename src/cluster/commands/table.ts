@@ -32,7 +32,6 @@ import { planVersion, setVersion } from './versions.js';
 import { deleteTask, purgeTasks } from './purge.js';
 import { updateTask } from './update-task.js';
 import {
-  type Reader,
   checkTask,
   checkSchedule,
   checkService,
@@ -47,6 +46,7 @@ import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
 import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes/volumes.js';
 import { signal } from './checkpoints/write.js';
+import type { Reader } from '../queries/workflows.js';
 
 /** All that the managers need to know about one type of command. */
 export interface CommandRule<C extends Command = Command> {
@@ -145,20 +145,9 @@ const COMMANDS: {
     subject: node,
     actor: () => WORKER_OF_NODE,
   },
-  setDraining: {
-    apply: (context, { nodeId, draining, deadlineMs }) =>
-      setDraining(context, nodeId, draining, deadlineMs),
-    subject: node,
-  },
-  loseNode: {
-    apply: (context, { nodeId, session, reason, endsInstances = false }) =>
-      loseNode(context, nodeId, session, reason, endsInstances),
-    subject: node,
-  },
-  removeNode: {
-    apply: (context, command) => removeNode(context, command.nodeId, command.session ?? null),
-    subject: node,
-  },
+  setDraining: { apply: setDraining, subject: node },
+  loseNode: { apply: loseNode, subject: node },
+  removeNode: { apply: removeNode, subject: node },
 
   upsertSchedule: {
     apply: upsertSchedule,
@@ -166,16 +155,8 @@ const COMMANDS: {
     permit: checkSchedule,
   },
   removeSchedule: { apply: removeSchedule, subject: schedule, permit: checkSchedule },
-  pauseSchedule: {
-    apply: (context, { id }) => setSchedulePaused(context, id, true),
-    subject: schedule,
-    permit: checkSchedule,
-  },
-  resumeSchedule: {
-    apply: (context, { id }) => setSchedulePaused(context, id, false),
-    subject: schedule,
-    permit: checkSchedule,
-  },
+  pauseSchedule: { apply: setSchedulePaused, subject: schedule, permit: checkSchedule },
+  resumeSchedule: { apply: setSchedulePaused, subject: schedule, permit: checkSchedule },
   triggerSchedule: {
     apply: triggerSchedule,
     subject: schedule,
@@ -219,7 +200,7 @@ const COMMANDS: {
     subject: byId('certificate'),
     permit: checkCertificate,
   },
-  addCa: { apply: (context, { ca, after }) => addCa(context, ca, after), subject: only('ca') },
+  addCa: { apply: addCa, subject: only('ca') },
   pruneCa: { apply: pruneCa, subject: only('ca') },
   setRecoveryKey: {
     apply: (context, { publicKey }) => setRecoveryKey(context, publicKey),
@@ -227,20 +208,9 @@ const COMMANDS: {
   },
 
   beginTimeline: { apply: beginTimeline, subject: only('timeline') },
-  setClock: {
-    apply: (context, { downtimeMs, aheadMs }) => setClock(context, downtimeMs, aheadMs),
-    subject: cluster,
-    silent: true,
-  },
-  planVersion: {
-    apply: (context, { next }) => planVersion(context, next),
-    subject: only('version'),
-    silent: true,
-  },
-  setVersion: {
-    apply: (context, { number, release }) => setVersion(context, number, release),
-    subject: only('version'),
-  },
+  setClock: { apply: setClock, subject: cluster, silent: true },
+  planVersion: { apply: planVersion, subject: only('version'), silent: true },
+  setVersion: { apply: setVersion, subject: only('version') },
   updateSettings: { apply: updateSettings, subject: only('settings') },
   note: { apply: note, subject: ({ kind, id }) => ({ kind, id }), silent: true },
   verify: { apply: ok, subject: cluster },

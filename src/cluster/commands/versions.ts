@@ -1,12 +1,15 @@
 import { sameJson } from '../codec/json.js';
 import type { ApplyContext } from '../state/state.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { Command, Outcome } from '../../model/command.js';
+import type { Command, Outcome, CommandOf } from '../../model/command.js';
 import { type Json, TASK_OPTIONS } from '../../model/model.js';
 import type { ClusterVersion, Versions } from '../../model/versions.js';
 
 /** Sets or cancels the next version. */
-export function planVersion({ state, index }: ApplyContext, next: ClusterVersion['next']): Outcome {
+export function planVersion(
+  { state, index }: ApplyContext,
+  { next }: CommandOf<'planVersion'>,
+): Outcome {
   if (next === null || next.number > state.version.number)
     state.version = { ...state.version, next };
   return { code: 'ok', revision: index };
@@ -15,8 +18,7 @@ export function planVersion({ state, index }: ApplyContext, next: ClusterVersion
 /** Raises the version, starting with the next command. */
 export function setVersion(
   { state, index }: ApplyContext,
-  number: number,
-  release: string,
+  { number, release }: CommandOf<'setVersion'>,
 ): Outcome {
   if (number > state.version.number) {
     state.recorder.record('version', String(number), null, null);

@@ -1,3 +1,5 @@
+import { groupBy } from '../../model/maps/multimap.js';
+
 /** Collapses the members of a workflow into few enough *steps* to draw them. */
 
 export interface CollapsibleMember {
@@ -45,9 +47,7 @@ function numberSteps(
   depths: readonly number[],
   maxApart: number,
 ): number[] {
-  const groups = new Map<string | number, number[]>();
-  for (const [index, key] of keys.entries())
-    if (groups.get(key)?.push(index) === undefined) groups.set(key, [index]);
+  const groups = groupBy(keys.keys(), (index) => keys[index]);
   const steps = [...groups.values()]
     .flatMap((group) => (group.length > maxApart ? [group] : group.map((index) => [index])))
     .sort(([a = 0], [b = 0]) => (depths[a] as number) - (depths[b] as number) || a - b);

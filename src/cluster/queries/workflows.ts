@@ -100,9 +100,8 @@ const findAny = (reader: Reader, id: TaskId): Task | null =>
 
 /** null if it was purged, even if another task has its id now. */
 function findMember(reader: Reader, owner: Task, id: TaskId): Task | null {
-  const { revision: submittedRevision } = owner.submitted;
   const task = findAny(reader, id);
-  return task?.own.links?.parent === owner.id && task.submitted.revision >= submittedRevision
+  return task?.own.links?.parent === owner.id && task.submitted.revision >= owner.submitted.revision
     ? task
     : null;
 }

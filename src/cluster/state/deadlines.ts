@@ -1,5 +1,5 @@
 import type { Deadline } from '../../model/command.js';
-import { Heap } from './heap.js';
+import { Heap, setHeapIndex } from './heap.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
 import { hasBegun } from '../../model/attempts.js';
@@ -9,7 +9,7 @@ interface DeadlineEntry {
   readonly at: ClusterTime;
   readonly queuedSeq: number;
   readonly id: TaskId;
-  index: number;
+  heapIndex: number;
 }
 
 const soonerFirst = (a: DeadlineEntry, b: DeadlineEntry): boolean =>
@@ -17,9 +17,7 @@ const soonerFirst = (a: DeadlineEntry, b: DeadlineEntry): boolean =>
 
 /** Task deadlines, the soonest first. */
 export class Deadlines {
-  readonly #heap = new Heap<DeadlineEntry>(soonerFirst, (due, index) => {
-    due.index = index;
-  });
+  readonly #heap = new Heap<DeadlineEntry>(soonerFirst, setHeapIndex);
   readonly #byId = new Map<TaskId, DeadlineEntry>();
 
   get size(): number {
@@ -41,12 +39,12 @@ export class Deadlines {
     const next = task.status.finishedAt === null ? nextDeadline(task) : null;
     const existing = this.#byId.get(task.id);
     if (existing?.at === next?.at) return;
-    if (existing !== undefined) this.#heap.remove(existing.index);
+    if (existing !== undefined) this.#heap.remove(existing.heapIndex);
     if (next === null) {
       this.#byId.delete(task.id);
       return;
     }
-    const due: DeadlineEntry = { at: next.at, queuedSeq, id: task.id, index: -1 };
+    const due: DeadlineEntry = { at: next.at, queuedSeq, id: task.id, heapIndex: -1 };
     this.#byId.set(task.id, due);
     this.#heap.push(due);
   }

@@ -22,17 +22,11 @@ export function markNodeRemoved({ dirty, recorder, queues }: ClusterState, node:
 }
 
 /** The size of the next write. Unfinished tasks are encoded then; finished ones already are. */
-export function dirtyCount({ tasks, dirty, finished }: ClusterState): {
-  readonly unfinished: number;
-  readonly finished: number;
-  readonly nodes: number;
-} {
-  return {
-    unfinished: tasks.dirtyCount,
-    finished: finished.dirtyCount,
-    nodes: dirty.nodes.size,
-  };
-}
+export const dirtyCount = ({ tasks, dirty, finished }: ClusterState) => ({
+  unfinished: tasks.dirtyCount,
+  finished: finished.dirtyCount,
+  nodes: dirty.nodes.size,
+});
 
 /** The records that changed since the last write. `writeSeq` identifies it for markDurable. */
 export function takeChanges(state: ClusterState): { changes: RecordChange[]; writeSeq: number } {

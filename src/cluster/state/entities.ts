@@ -245,17 +245,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     prefix: 'u',
     dirty: ({ uniqueKeys }) => uniqueKeys.dirty,
     entries: ({ uniqueKeys }) =>
-      uniqueKeys.retained.map((retained) => [retained.queuedSeq, retained]),
-    toStored: ({ key, kind, handler, expiresAt, taskId, queuedSeq, state, submittedRevision }) => ({
-      key,
-      kind,
-      handler,
-      expiresAt,
-      taskId,
-      queuedSeq,
-      state,
-      submittedRevision,
-    }),
+      uniqueKeys.retained.map(({ heapIndex: _, ...stored }) => [stored.queuedSeq, stored]),
     load: ({ uniqueKeys }, retained) => uniqueKeys.retain(retained),
   }),
   collection<KeyHistory>({

@@ -304,7 +304,11 @@ export interface PriorityQueue {
 /** Keeps `heapIndex` of its tasks up to date. */
 export type TaskHeap = Heap<TaskEntry>;
 
-export const createNodeEntry = (node: Node, recordedState: NodeState | null): NodeEntry => ({
+/** The fields that `node` lacks are those of a new, ready node. */
+export const createNodeEntry = (
+  node: Partial<Node>,
+  recordedState: NodeState | null,
+): NodeEntry => ({
   ...BLANK_NODE,
   ...node,
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },

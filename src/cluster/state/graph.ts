@@ -183,9 +183,7 @@ export class TaskGraph {
 
   /** Whether a dependency or its workflow keeps the task from starting. */
   holds(task: TaskSpec): boolean {
-    const { id } = task;
-    const { links } = task.own;
-    return links !== null && isHeld(this.nodes.get(id) as GraphNode);
+    return task.own.links !== null && isHeld(this.nodes.get(task.id) as GraphNode);
   }
 
   /** Called when a task with links becomes pending, or gets its unique key. */
@@ -211,10 +209,8 @@ export class TaskGraph {
    * array with `maxParallel`, the result is only close to the true time.
    */
   getReadyAt(task: TaskSpec): ClusterTime {
-    const { id } = task;
-    const { links } = task.own;
     let at: ClusterTime = 0;
-    let node = links === null ? null : this.nodes.get(id);
+    let node = task.own.links === null ? null : this.nodes.get(task.id);
     for (; node != null; node = node.parent?.node) {
       at = Math.max(at, node.readyAt);
       const { parent } = node;

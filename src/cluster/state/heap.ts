@@ -51,9 +51,12 @@ export class Heap<Item> {
     if (index >= 0) this.remove(index);
   }
 
-  /** The items in order, at O(log n) each. The heap must not change meanwhile. */
-  *sorted(): Generator<Item, void, undefined> {
-    const { items, before } = this;
+  /**
+   * The items in order, at O(log n) each. The heap must not change meanwhile. With another `before`,
+   * an item still comes after its parent in the heap.
+   */
+  *sorted(before = this.before): Generator<Item, void, undefined> {
+    const { items } = this;
     let next: Heap<number> | undefined;
     for (
       let index = items.length > 0 ? 0 : undefined;

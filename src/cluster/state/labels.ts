@@ -1,21 +1,15 @@
 import type { RunKind, LabelIndex, NodeEntry } from './entries.js';
 import type { Constraint } from '../../model/model.js';
 import { NODE_ID_LABEL, type NodeId } from '../../model/ids.js';
+import { addTo, deleteFrom } from '../../model/maps/multimap.js';
 
 /** Adds a node to the label index, which finds candidates without a scan of all nodes. */
 export function addLabels(index: LabelIndex, node: NodeEntry): void {
-  for (const [label, value] of indexedPairs(node)) add(index, label, value, node);
-}
-
-function add(index: LabelIndex, label: string, value: string, node: NodeEntry): void {
-  let values = index.get(label);
-  if (values === undefined) {
-    values = new Map();
+  for (const [label, value] of indexedPairs(node)) {
+    const values = index.get(label) ?? new Map();
+    addTo(values, value, node);
     index.set(label, values);
   }
-  const nodes = values.get(value);
-  if (nodes === undefined) values.set(value, new Set([node]));
-  else nodes.add(node);
 }
 
 /** The index also has the handlers of a node, under a key that is no valid label. */
@@ -55,15 +49,11 @@ export const findNodes = (index: LabelIndex, { label, values }: LabelSelector): 
 
 /** Removes a node, which must have the same labels and handlers as when it was added. */
 export function removeLabels(index: LabelIndex, node: NodeEntry): void {
-  for (const [label, value] of indexedPairs(node)) remove(index, label, value, node);
-}
-
-function remove(index: LabelIndex, label: string, value: string, node: NodeEntry): void {
-  const values = index.get(label);
-  const nodes = values?.get(value);
-  nodes?.delete(node);
-  if (nodes?.size === 0) values?.delete(value);
-  if (values?.size === 0) index.delete(label);
+  for (const [label, value] of indexedPairs(node)) {
+    const values = index.get(label) ?? new Map();
+    deleteFrom(values, value, node);
+    if (values.size === 0) index.delete(label);
+  }
 }
 
 /** The smallest indexed superset of a task's candidate nodes, or null for all nodes. */

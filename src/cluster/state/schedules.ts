@@ -1,4 +1,4 @@
-import { Heap } from './heap.js';
+import { Heap, setHeapIndex } from './heap.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import type { ScheduleId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
@@ -10,11 +10,12 @@ import {
   type Schedule,
 } from '../../model/schedule.js';
 import { scheduleBytes } from './sizes.js';
+import { addTo, deleteFrom } from '../../model/maps/multimap.js';
 
 interface Entry {
   readonly schedule: Schedule;
   readonly wakeAt: number;
-  index: number;
+  heapIndex: number;
 }
 
 /** A schedule that will never be due again is kept for a day, so that users can look at it. */
@@ -36,17 +37,12 @@ const MAX_RECENT_OUTCOMES = 10;
 export const appendOutcome = ({ recentOutcomes }: Schedule, outcome: RunOutcome): RunOutcome[] =>
   [...recentOutcomes, outcome].slice(-MAX_RECENT_OUTCOMES);
 
-const newHeap = (): Heap<Entry> =>
-  new Heap<Entry>(soonerFirst, (entry, index) => {
-    entry.index = index;
-  });
-
 /** All schedules, ordered by when they are due. */
 export class Schedules {
   readonly #byId = new Map<ScheduleId, Entry>();
   /** Intervals and ended schedules wake by the cluster time, all others by the date. */
-  readonly #byTime = newHeap();
-  readonly #byDate = newHeap();
+  readonly #byTime = new Heap<Entry>(soonerFirst, setHeapIndex);
+  readonly #byDate = new Heap<Entry>(soonerFirst, setHeapIndex);
   /** Records to write or, with null, to delete. */
   readonly dirty = new Map<ScheduleId, Schedule | null>();
   /** The size of all schedules. */
@@ -69,7 +65,7 @@ export class Schedules {
 
   put(schedule: Schedule): void {
     this.#drop(schedule.id);
-    const entry: Entry = { schedule, wakeAt: getWakeTime(schedule), index: -1 };
+    const entry: Entry = { schedule, wakeAt: getWakeTime(schedule), heapIndex: -1 };
     this.#byId.set(schedule.id, entry);
     if (isFailing(schedule)) this.failing.add(schedule);
     this.bytes += scheduleBytes(schedule);
@@ -93,8 +89,7 @@ export class Schedules {
   /** Called for every new or restored task. */
   onAdded(task: Task): void {
     const { scheduleId } = task.options;
-    if (scheduleId !== '')
-      this.runs.set(scheduleId, (this.runs.get(scheduleId) ?? new Set()).add(task));
+    if (scheduleId !== '') addTo(this.runs, scheduleId, task);
   }
 
   /** Records the outcome of a finished task, if it is a run of a schedule. */
@@ -102,8 +97,7 @@ export class Schedules {
     const { state, finishedAt } = task.status;
     const { scheduleId } = task.options;
     if (scheduleId === '') return;
-    const runs = this.runs.get(scheduleId);
-    if (runs?.delete(task) === true && runs.size === 0) this.runs.delete(scheduleId);
+    deleteFrom(this.runs, scheduleId, task);
     const schedule = this.get(scheduleId as ScheduleId);
     if (schedule === undefined || !isRunOf(schedule, task)) return;
     const { id, activeTaskId } = schedule;
@@ -141,7 +135,7 @@ export class Schedules {
     if (existing === undefined) return;
     this.failing.delete(existing.schedule);
     this.bytes -= scheduleBytes(existing.schedule);
-    this.#getHeap(existing.schedule).remove(existing.index);
+    this.#getHeap(existing.schedule).remove(existing.heapIndex);
   }
 }
 

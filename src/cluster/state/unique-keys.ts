@@ -1,5 +1,5 @@
 import type { Queues, TaskEntry, Requirements } from './entries.js';
-import { Heap } from './heap.js';
+import { Heap, setHeapIndex } from './heap.js';
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { invariant } from '../../model/invariant.js';
@@ -56,7 +56,7 @@ export const replacesOthers = ({ onConflict }: Unique): boolean =>
   onConflict === 'replace' || onConflict === 'coalesce';
 
 interface RetainedEntry extends RetainedKey {
-  index: number;
+  heapIndex: number;
 }
 
 /**
@@ -119,9 +119,7 @@ export function settleLinkedTasks(
 /** The unique keys and the tasks that have them, by `scopedKey`. */
 export class UniqueKeys {
   readonly #holders = new Map<string, Holder>();
-  readonly #retained = new Heap<RetainedEntry>(soonerFirst, (retained, index) => {
-    retained.index = index;
-  });
+  readonly #retained = new Heap<RetainedEntry>(soonerFirst, setHeapIndex);
   /** Records of retained keys to write or, with null, to delete, by queuedSeq. */
   readonly dirty = new Map<number, RetainedKey | null>();
   /** The size of all retained keys. */
@@ -135,7 +133,7 @@ export class UniqueKeys {
     return this.#holders.size;
   }
 
-  get retained(): readonly RetainedKey[] {
+  get retained(): readonly RetainedEntry[] {
     return this.#retained.items;
   }
 
@@ -277,7 +275,7 @@ export class UniqueKeys {
   }
 
   retain(retained: RetainedKey): void {
-    const item: RetainedEntry = { ...retained, index: -1 };
+    const item: RetainedEntry = { ...retained, heapIndex: -1 };
     this.#holders.set(retained.key, {
       taskId: retained.taskId,
       submittedRevision: retained.submittedRevision,
@@ -304,7 +302,7 @@ export class UniqueKeys {
 
   #free(key: string, { retained }: Holder): void {
     invariant(retained !== null, 'only a key whose task has ended is taken away', key);
-    this.#retained.remove(retained.index);
+    this.#retained.remove(retained.heapIndex);
     this.retainedBytes -= retainedKeyBytes(retained);
     this.dirty.set(retained.queuedSeq, null);
   }

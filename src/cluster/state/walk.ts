@@ -1,5 +1,4 @@
 import type { Queues, SchedulingClass, TaskEntry } from './entries.js';
-import { Heap } from './heap.js';
 import type { ClusterTime } from '../../model/time.js';
 import { isPaused } from './queues/paused.js';
 import { placeOf, type Task } from '../../model/model.js';
@@ -15,7 +14,7 @@ export function* ungroupedTasks({
       continue;
     }
     const inList = tasksInList(first);
-    const inHeap = byAge(requeued.items);
+    const inHeap = requeued.sorted();
     let a = inList.next();
     let b = inHeap.next();
     while (a.done !== true || b.done !== true) {
@@ -56,17 +55,6 @@ export function firstUngrouped({ priorityQueues: [top] }: SchedulingClass): Task
 
 function* tasksInList(first: TaskEntry | null): Generator<Task, void, undefined> {
   for (let task = first; task !== null; task = task.next) yield task;
-}
-
-/** The items of a task heap in order, without changing it. */
-export function* byAge(items: readonly TaskEntry[]): Generator<TaskEntry, void, undefined> {
-  const next = new Heap<number>((a, b) => olderFirst(items[a] as TaskEntry, items[b] as TaskEntry));
-  next.push(0);
-  for (let index = next.remove(); index !== undefined; index = next.remove()) {
-    yield items[index] as TaskEntry;
-    for (let child = 2 * index + 1; child <= 2 * index + 2 && child < items.length; child++)
-      next.push(child);
-  }
 }
 
 /** Counts the due tasks without a group that go first. PERF: one step for each of them. */

@@ -1,4 +1,4 @@
-import { ADMIN, type Route } from './route.js';
+import { ADMIN, type Route, PUBLIC } from './route.js';
 
 export const accessRoutes = {
   setRecoveryKey: {
@@ -34,11 +34,8 @@ export const accessRoutes = {
     summary: 'The name and role of the token of this request',
   },
   getCa: {
-    method: 'GET',
+    ...PUBLIC,
     path: '/v1/ca',
-    where: 'local',
-    role: 'anybody',
-    scoped: 'allow',
     summary:
       'The certificates of the CAs of this cluster, newest last. Compare their fingerprints before you trust them',
   },

@@ -1,21 +1,23 @@
-import { ADMIN, READ, type Route } from './route.js';
+import {
+  ADMIN,
+  READ,
+  type Route,
+  CLUSTER_OPERATE,
+  CLUSTER_READ,
+  LEADER_READ,
+  PUBLIC,
+} from './route.js';
 
 export const clusterRoutes = {
   getLeader: {
-    method: 'GET',
+    ...PUBLIC,
     path: '/v1/leader',
-    where: 'local',
-    role: 'anybody',
-    scoped: 'allow',
     admission: 'immediate',
     summary: 'The leader, as this manager knows it',
   },
   getManager: {
-    method: 'GET',
+    ...PUBLIC,
     path: '/v1/manager',
-    where: 'local',
-    role: 'anybody',
-    scoped: 'allow',
     summary: 'The identity of this manager, and its cluster',
   },
   listManagers: {
@@ -59,44 +61,31 @@ export const clusterRoutes = {
     summary: 'Change the addresses of a manager',
   },
   transferLeadership: {
+    ...CLUSTER_OPERATE,
     method: 'POST',
     path: '/v1/managers/:id/transfer',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'deny',
     summary: 'Hand leadership to this manager',
   },
   okToStopManager: {
-    method: 'GET',
+    ...CLUSTER_READ,
     path: '/v1/managers/:id/ok-to-stop',
-    where: 'leader',
-    role: 'read',
-    scoped: 'deny',
     summary: 'Whether the cluster keeps working if this manager stops now',
   },
   startVerification: {
+    ...CLUSTER_OPERATE,
     method: 'POST',
     path: '/v1/verifications',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'deny',
     summary:
       'Let all managers hash their state at one revision, and compare. Responds at once: poll the verification until it is `done`',
   },
   getVerification: {
-    method: 'GET',
+    ...CLUSTER_READ,
     path: '/v1/verifications/:id',
-    where: 'leader',
-    role: 'read',
-    scoped: 'deny',
     summary: 'The digests of a verification so far, and their outcome. Its id is its revision',
   },
   getSettings: {
-    method: 'GET',
+    ...CLUSTER_READ,
     path: '/v1/settings',
-    where: 'leader',
-    role: 'read',
-    scoped: 'deny',
     summary: 'The settings of the cluster, and the size of its state',
   },
   updateSettings: {
@@ -121,11 +110,8 @@ export const clusterRoutes = {
     summary: 'The cluster as this manager sees it',
   },
   getOverview: {
-    method: 'GET',
+    ...LEADER_READ,
     path: '/v1/overview',
-    where: 'leader',
-    role: 'read',
-    scoped: 'filter',
     summary:
       'The first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hours. Up to a second old',
   },

@@ -1,4 +1,4 @@
-import type { Route } from './route.js';
+import { type Route, CLUSTER_OPERATE, CLUSTER_READ } from './route.js';
 
 /** The calls of workers. */
 const WORKER = {
@@ -10,19 +10,13 @@ const WORKER = {
 
 export const nodeRoutes = {
   listNodes: {
-    method: 'GET',
+    ...CLUSTER_READ,
     path: '/v1/nodes',
-    where: 'leader',
-    role: 'read',
-    scoped: 'deny',
     summary: 'List nodes',
   },
   getNode: {
-    method: 'GET',
+    ...CLUSTER_READ,
     path: '/v1/nodes/:id',
-    where: 'leader',
-    role: 'read',
-    scoped: 'deny',
     summary: 'One node',
   },
   registerNode: {
@@ -38,27 +32,21 @@ export const nodeRoutes = {
     summary: 'A worker asks who has registered its node last',
   },
   drainNode: {
+    ...CLUSTER_OPERATE,
     method: 'POST',
     path: '/v1/nodes/:id/drain',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'deny',
     summary: 'Assign no new tasks to the node',
   },
   undrainNode: {
+    ...CLUSTER_OPERATE,
     method: 'POST',
     path: '/v1/nodes/:id/undrain',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'deny',
     summary: 'Assign tasks to the node again',
   },
   removeNode: {
+    ...CLUSTER_OPERATE,
     method: 'DELETE',
     path: '/v1/nodes/:id',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'deny',
     summary:
       'Remove the node, revoke its certificate and free its name; its attempts are lost at once',
   },

@@ -1,7 +1,4 @@
-import type { Route } from './route.js';
-
-/** Changes of queues. */
-const OPERATE = { where: 'leader', role: 'operate', scoped: 'filter' } as const;
+import { type Route, LEADER_READ, OPERATE } from './route.js';
 
 export const queueRoutes = {
   pause: {
@@ -17,27 +14,18 @@ export const queueRoutes = {
     summary: 'Start tasks again. A queue that was paused by name must be resumed by name',
   },
   listQueues: {
-    method: 'GET',
+    ...LEADER_READ,
     path: '/v1/queues',
-    where: 'leader',
-    role: 'read',
-    scoped: 'filter',
     summary: 'List the queues that have settings, a pause or tasks, with their counts',
   },
   getQueue: {
-    method: 'GET',
+    ...LEADER_READ,
     path: '/v1/queues/:id',
-    where: 'leader',
-    role: 'read',
-    scoped: 'filter',
     summary: 'The settings and counts of a queue. Every name is a queue, even an unused one',
   },
   getQueueHistory: {
-    method: 'GET',
+    ...LEADER_READ,
     path: '/v1/queues/:id/history',
-    where: 'leader',
-    role: 'read',
-    scoped: 'filter',
     summary: 'The backlog, wait and run time of a queue in each step of a range (default 1h)',
   },
   upsertQueue: {

@@ -46,11 +46,21 @@ export type ScopePolicy = 'deny' | 'filter' | 'allow';
 /** Reads of the replicated state, which every manager serves. */
 export const READ = { method: 'GET', where: 'any', role: 'read', scoped: 'filter' } as const;
 
+/** Reads of what only the leader knows. */
+export const LEADER_READ = { ...READ, where: 'leader' } as const;
+/** The same, for what belongs to no queue, such as nodes. */
+export const CLUSTER_READ = { ...LEADER_READ, scoped: 'deny' } as const;
+/** What each manager tells anybody. */
+export const PUBLIC = { method: 'GET', where: 'local', role: 'anybody', scoped: 'allow' } as const;
 /** Changes of tasks, workflows and schedules. */
 export const SUBMIT = { where: 'leader', role: 'submit', scoped: 'filter' } as const;
 
 /** Changes of services and volumes. */
 export const EXECUTE = { where: 'leader', role: 'execute', scoped: 'filter' } as const;
 
+/** Changes of queues, and purges. */
+export const OPERATE = { where: 'leader', role: 'operate', scoped: 'filter' } as const;
+/** The operation of nodes and managers. */
+export const CLUSTER_OPERATE = { ...OPERATE, scoped: 'deny' } as const;
 /** The administration of the whole cluster. */
 export const ADMIN = { where: 'leader', role: 'admin', scoped: 'deny' } as const;

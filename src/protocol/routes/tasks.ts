@@ -1,4 +1,4 @@
-import { READ, type Route, SUBMIT } from './route.js';
+import { READ, type Route, SUBMIT, LEADER_READ, OPERATE } from './route.js';
 
 export const taskRoutes = {
   submitTasks: {
@@ -64,19 +64,14 @@ export const taskRoutes = {
     summary: 'Delete a finished task, with its input and result',
   },
   explainTask: {
-    method: 'GET',
+    ...LEADER_READ,
     path: '/v1/tasks/:id/explain',
-    where: 'leader',
-    role: 'read',
-    scoped: 'filter',
     summary: 'Why a task does not run, with the reason for each node',
   },
   purgeTasks: {
+    ...OPERATE,
     method: 'POST',
     path: '/v1/tasks/purge',
-    where: 'leader',
-    role: 'operate',
-    scoped: 'filter',
     summary:
       'Delete jobs, or tasks of another `kind`, that finished more than `olderThan` ago, with their results. If the response has `more`, call it again',
   },

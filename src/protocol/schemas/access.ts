@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { ROLES } from '../../model/access.js';
 import { MAX_SCOPE_PATTERNS } from '../../model/scope.js';
 import { HOST_GRANT_PATTERN } from '../../model/service.js';
-import { Duration, Id, Labels, QueuePatterns, closed } from './common.js';
+import { Duration, Id, Labels, QueuePatterns, Closed } from './common.js';
 
 const RoleSchema = Type.Enum([...ROLES]);
 const TimeOrNull = Type.Union([
@@ -44,19 +44,16 @@ const TokenSecret = Type.String({
 });
 
 /** With `labels`, nodes that join with this worker token have exactly these labels. */
-export const CreateTokenBodySchema = Type.Object(
-  {
-    name: Id,
-    role: RoleSchema,
-    expiresAt: Type.Optional(TimeOrNull),
-    ttl: Type.Optional(Duration('ttl', 'The lifetime, instead of expiresAt')),
-    secret: Type.Optional(TokenSecret),
-    labels: Type.Optional(Labels),
-    queues: Type.Optional(QueuePatterns),
-    hosts: Type.Optional(HostGrants),
-  },
-  closed,
-);
+export const CreateTokenBodySchema = Closed({
+  name: Id,
+  role: RoleSchema,
+  expiresAt: Type.Optional(TimeOrNull),
+  ttl: Type.Optional(Duration('ttl', 'The lifetime, instead of expiresAt')),
+  secret: Type.Optional(TokenSecret),
+  labels: Type.Optional(Labels),
+  queues: Type.Optional(QueuePatterns),
+  hosts: Type.Optional(HostGrants),
+});
 export type CreateTokenBody = Static<typeof CreateTokenBodySchema>;
 
 /** `token` is the secret text of the token. */
@@ -76,32 +73,28 @@ export const CallerSchema = Type.Object({
 const Pem = Type.String({ maxLength: 4096, pattern: '^-----BEGIN ' });
 
 /** `name` is a manager's server id or a worker's node id. `hosts` are a manager's names and IPs. */
-export const CertificateBodySchema = Type.Object(
-  {
-    kind: Type.Enum(['manager', 'worker']),
-    name: Id,
-    publicKey: Pem,
-    joinSecret: Type.Optional(
-      Type.String({
-        maxLength: 128,
-        description: "For a manager's first certificate: the secret whose hash it joined with",
-      }),
-    ),
-    hosts: Type.Optional(
-      Type.Array(Type.String({ minLength: 1, maxLength: 253, pattern: '^[A-Za-z0-9.:_-]+$' }), {
-        maxItems: 16,
-      }),
-    ),
-  },
-  closed,
-);
+export const CertificateBodySchema = Closed({
+  kind: Type.Enum(['manager', 'worker']),
+  name: Id,
+  publicKey: Pem,
+  joinSecret: Type.Optional(
+    Type.String({
+      maxLength: 128,
+      description: "For a manager's first certificate: the secret whose hash it joined with",
+    }),
+  ),
+  hosts: Type.Optional(
+    Type.Array(Type.String({ minLength: 1, maxLength: 253, pattern: '^[A-Za-z0-9.:_-]+$' }), {
+      maxItems: 16,
+    }),
+  ),
+});
 
 export type CertificateBody = Static<typeof CertificateBodySchema>;
 
-export const RecordCertificateBodySchema = Type.Object(
-  { serial: Type.String({ pattern: '^[0-9A-F]{32}$' }) },
-  closed,
-);
+export const RecordCertificateBodySchema = Closed({
+  serial: Type.String({ pattern: '^[0-9A-F]{32}$' }),
+});
 
 /** `chain` has cross-signed certificates of newer CAs, which must be sent after the certificate. */
 export const CertificateResponseSchema = Type.Object({
@@ -113,7 +106,6 @@ export type CertificateResponse = Static<typeof CertificateResponseSchema>;
 export const CaResponseSchema = Type.Object({ certificates: Type.Array(Type.String()) });
 
 /** The public half of a recovery key, as SPKI in base64. */
-export const RecoveryKeyBodySchema = Type.Object(
-  { publicKey: Type.String({ maxLength: 200, pattern: '^[A-Za-z0-9+/]+=*$' }) },
-  closed,
-);
+export const RecoveryKeyBodySchema = Closed({
+  publicKey: Type.String({ maxLength: 200, pattern: '^[A-Za-z0-9+/]+=*$' }),
+});

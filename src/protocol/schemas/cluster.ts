@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { Id, Nullable, closed } from './common.js';
+import { Id, Nullable, closed, Closed } from './common.js';
 
 /** The id of a cluster and its timeline (timeline.ts). */
 export const ClusterRefSchema = Type.Object({
@@ -17,7 +17,7 @@ export const LeaderResponseSchema = Type.Object({
 export type LeaderResponse = Static<typeof LeaderResponseSchema>;
 
 /** Without `queue` it applies to all tasks. */
-export const PauseBodySchema = Type.Object({ queue: Type.Optional(Id) }, closed);
+export const PauseBodySchema = Closed({ queue: Type.Optional(Id) });
 /** An entry with `queue` null means that all tasks are paused. */
 const PausesSchema = Type.Array(
   Type.Object({ queue: Nullable(Type.String()), pausedAt: Type.Number() }),

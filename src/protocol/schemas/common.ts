@@ -13,6 +13,12 @@ import { mapRows } from '../../model/options/option.js';
 import type { FieldPath } from '../errors.js';
 
 export const closed = { additionalProperties: false } as const;
+/** An object that rejects unknown fields. */
+export const Closed = <Fields extends Type.TProperties>(fields: Fields) =>
+  Type.Object(fields, closed);
+/** The parameters of a query. All are optional, and unknown ones are rejected. */
+export const Query = <Fields extends Type.TProperties>(fields: Fields) =>
+  Type.Partial(Type.Object(fields), closed);
 export const Id = Type.String({ pattern: ID_PATTERN, maxLength: 128 });
 export const QueuePatterns = Type.Unsafe<readonly string[]>(
   Type.Array(Type.String({ pattern: SCOPE_PATTERN }), {

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
-import { Duration, closed } from './common.js';
+import { Duration, Closed, Query } from './common.js';
 
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const { output, outputSegments, outputBase64 } = AttemptResultSchema.properties;
@@ -8,7 +8,7 @@ const { output, outputSegments, outputBase64 } = AttemptResultSchema.properties;
 const outputFields = { output, outputSegments, outputBase64 };
 
 /** A log position: `from` bytes into the attempt with this epoch, or the first one after it. */
-const LogOffsetSchema = Type.Object({ epoch: Offset, from: Offset }, closed);
+const LogOffsetSchema = Closed({ epoch: Offset, from: Offset });
 /** A position in the output of a task: `from` bytes into the attempt with this `epoch`. */
 export type LogOffset = Static<typeof LogOffsetSchema>;
 
@@ -43,31 +43,24 @@ export interface LogRequest extends LogOffset {
 
 /** `finished` marks the end of the attempt's output. Null if the worker has no output of it. */
 export const LogResponseSchema = Type.Union([
-  Type.Object({ from: Offset, to: Offset, ...outputFields, finished: Type.Boolean() }, closed),
+  Closed({ from: Offset, to: Offset, ...outputFields, finished: Type.Boolean() }),
   Type.Null(),
 ]);
 export type LogResponse = Static<typeof LogResponseSchema>;
 
-export const LogQuerySchema = Type.Object(
-  {
-    epoch: Type.Optional(
-      Type.Integer({
-        minimum: 0,
-        maximum: Number.MAX_SAFE_INTEGER,
-        description:
-          'The epoch of an attempt. 0 begins with the first one. Default: the latest attempt',
-      }),
-    ),
-    from: Type.Optional(
-      Type.Integer({
-        minimum: -Number.MAX_SAFE_INTEGER,
-        maximum: Number.MAX_SAFE_INTEGER,
-        description:
-          'How many bytes of its output to skip. A negative number counts from the current end. Default: 0',
-      }),
-    ),
-    wait: Type.Optional(Duration('wait', 'How long to wait for new output')),
-    consistency: Type.Optional(Type.Enum(['linearizable', 'stale'])),
-  },
-  closed,
-);
+export const LogQuerySchema = Query({
+  epoch: Type.Integer({
+    minimum: 0,
+    maximum: Number.MAX_SAFE_INTEGER,
+    description:
+      'The epoch of an attempt. 0 begins with the first one. Default: the latest attempt',
+  }),
+  from: Type.Integer({
+    minimum: -Number.MAX_SAFE_INTEGER,
+    maximum: Number.MAX_SAFE_INTEGER,
+    description:
+      'How many bytes of its output to skip. A negative number counts from the current end. Default: 0',
+  }),
+  wait: Duration('wait', 'How long to wait for new output'),
+  consistency: Type.Enum(['linearizable', 'stale']),
+});

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { Id, Nullable, closed } from './common.js';
+import { Id, Nullable, closed, Closed } from './common.js';
 
 /** The schemas for managers: their identity, their addresses, and how one joins. */
 
@@ -32,18 +32,15 @@ export const ManagerIdentitySchema = Type.Object({
 });
 export type ManagerIdentity = Static<typeof ManagerIdentitySchema>;
 
-export const JoinBodySchema = Type.Object(
-  {
-    clusterId: Id,
-    name: Id,
-    /** The first 32 hex digits of the SHA-256 of a secret that the joining disk chooses once. */
-    key: Id,
-    peer: PeerAddress,
-    api: ApiAddress,
-    labels: Labels,
-  },
-  closed,
-);
+export const JoinBodySchema = Closed({
+  clusterId: Id,
+  name: Id,
+  /** The first 32 hex digits of the SHA-256 of a secret that the joining disk chooses once. */
+  key: Id,
+  peer: PeerAddress,
+  api: ApiAddress,
+  labels: Labels,
+});
 export const JoinResponseSchema = Type.Object({
   serverId: Type.Integer(),
   book: AddressBookSchema,
@@ -73,7 +70,7 @@ export const ManagersResponseSchema = Type.Object({
 });
 export type ManagersResponse = Static<typeof ManagersResponseSchema>;
 
-export const MoveManagerBodySchema = Type.Object({ peer: PeerAddress, api: ApiAddress }, closed);
+export const MoveManagerBodySchema = Closed({ peer: PeerAddress, api: ApiAddress });
 /** `ok` if the cluster keeps working without the manager. Else `code` and `reason` say why not. */
 export const OkToStopResponseSchema = Type.Object({
   ok: Type.Boolean(),

@@ -3,10 +3,10 @@ import { PENDING_REASONS, type QueueSettings } from '../../model/queue.js';
 import { ClusterViewSchema } from './cluster.js';
 import { Nullable } from './common.js';
 import { type Patch, QUEUE_PATCH, type QUEUE_ROWS } from '../../model/options/queue.js';
+import { FINISHED_STATES } from '../../model/model.js';
 
 const byName = <Name extends string, Value>(names: readonly Name[], get: (name: Name) => Value) =>
   Object.fromEntries(names.map((name) => [name, get(name)])) as Record<Name, Value>;
-const OUTCOMES = ['succeeded', 'failed', 'cancelled'] as const;
 
 /** The settings of a queue in a request (docs/guides/queues.md). null means the default. */
 export type QueueOptions = Patch<typeof QUEUE_ROWS>;
@@ -37,7 +37,7 @@ const QueueActivitySchema = Type.Object(
       description: 'How far back it counts: about five minutes, but not before this leader began',
     }),
     started: Type.Integer({ description: 'Attempts that were assigned' }),
-    ...byName(OUTCOMES, () => Type.Integer()),
+    ...byName(FINISHED_STATES, () => Type.Integer()),
     perMinute: Type.Number({ description: 'Tasks that succeeded or failed, per minute' }),
     failureRate: Nullable(
       Type.Number({ description: 'failed / (succeeded + failed). Retried attempts do not count' }),

@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import { CONTAINER_ROWS, PROGRAM_ROWS, WORDS } from '../../model/options/run.js';
 import { MAX_IMAGE_CHARS } from '../image-name.js';
-import { Id, closed } from './common.js';
+import { Id, closed, Closed } from './common.js';
 import { requestFields } from './options.js';
 
 const EncodedPayloadSchema = Type.Object(
@@ -42,29 +42,20 @@ export const PAYLOAD_FIELDS = {
 };
 
 export const RunSchema = Type.Union([
-  Type.Object(
-    {
-      type: Type.Literal('exec'),
-      argv: Type.Unsafe<readonly string[]>({ ...WORDS.schema, minItems: 1 }),
-      ...requestFields(PROGRAM_ROWS),
-    },
-    closed,
-  ),
-  Type.Object(
-    {
-      type: Type.Literal('container'),
-      image: Type.String({ minLength: 1, maxLength: MAX_IMAGE_CHARS }),
-      ...requestFields(CONTAINER_ROWS),
-    },
-    closed,
-  ),
-  Type.Object(
-    {
-      type: Type.Literal('handler'),
-      name: Id,
-      input: Type.Optional(Type.Unknown()),
-      ...PAYLOAD_FIELDS,
-    },
-    closed,
-  ),
+  Closed({
+    type: Type.Literal('exec'),
+    argv: Type.Unsafe<readonly string[]>({ ...WORDS.schema, minItems: 1 }),
+    ...requestFields(PROGRAM_ROWS),
+  }),
+  Closed({
+    type: Type.Literal('container'),
+    image: Type.String({ minLength: 1, maxLength: MAX_IMAGE_CHARS }),
+    ...requestFields(CONTAINER_ROWS),
+  }),
+  Closed({
+    type: Type.Literal('handler'),
+    name: Id,
+    input: Type.Optional(Type.Unknown()),
+    ...PAYLOAD_FIELDS,
+  }),
 ]);

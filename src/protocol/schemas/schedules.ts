@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { ID_PATTERN } from '../../model/ids.js';
 import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
-import { closed } from './common.js';
+import { Closed } from './common.js';
 import { RUN_OUTCOMES } from '../../model/schedule.js';
 import { omitTimeOptions } from '../../model/model.js';
 import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.js';
@@ -9,39 +9,32 @@ import { SCHEDULE_ROWS, SCHEDULED_TASK_ROWS } from '../../model/options/schedule
 import { requestFields, viewFields } from './options.js';
 
 /** The options of a task, without those that make sense for a single task only. */
-const ScheduledTaskSchema = Type.Object(
+const ScheduledTaskSchema = Closed(
   (({ id: _id, ...rest }) => omitTimeOptions(rest))(TaskRequestSchema.properties),
-  closed,
 );
 export type ScheduledTask = Static<typeof ScheduledTaskSchema>;
 
 /** One of `cron`, `every` and `at`, and one of `task` and `workflow`. */
-export const ScheduleBodySchema = Type.Object(
-  {
-    /** Shorter than the id of a task, because the ids of its tasks begin with it. */
-    id: Type.String({ pattern: ID_PATTERN, maxLength: 96 }),
-    ...requestFields(SCHEDULE_ROWS),
-    task: Type.Optional(ScheduledTaskSchema),
-    workflow: Type.Optional(WorkflowDefinitionSchema),
-  },
-  closed,
-);
+export const ScheduleBodySchema = Closed({
+  /** Shorter than the id of a task, because the ids of its tasks begin with it. */
+  id: Type.String({ pattern: ID_PATTERN, maxLength: 96 }),
+  ...requestFields(SCHEDULE_ROWS),
+  task: Type.Optional(ScheduledTaskSchema),
+  workflow: Type.Optional(WorkflowDefinitionSchema),
+});
 /** A schedule to save: its id, one of `cron`, `every` and `at`, and a `task` or a `workflow`. */
 export type ScheduleBody = Static<typeof ScheduleBodySchema>;
 
-export const TriggerScheduleBodySchema = Type.Object(
-  {
-    runId: Type.Optional(
-      Type.String({
-        pattern: ID_PATTERN,
-        maxLength: 24,
-        description:
-          "Ends the task's id, so that a repeated request submits no second task. Default: random",
-      }),
-    ),
-  },
-  closed,
-);
+export const TriggerScheduleBodySchema = Closed({
+  runId: Type.Optional(
+    Type.String({
+      pattern: ID_PATTERN,
+      maxLength: 24,
+      description:
+        "Ends the task's id, so that a repeated request submits no second task. Default: random",
+    }),
+  ),
+});
 
 const TimeOrNull = Type.Union([Type.Number(), Type.Null()]);
 

@@ -14,7 +14,7 @@ import { MAX_IMAGE_CHARS } from '../image-name.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
 import { VARIABLE_PATTERN } from '../../model/options/run.js';
-import { Id, Label, Nullable, SecretName, closed } from './common.js';
+import { Id, Label, Nullable, SecretName, closed, Closed, Query } from './common.js';
 import {
   BEFORE_ROLLOUT_ROWS,
   CHECK_ROWS,
@@ -56,7 +56,7 @@ export const ServiceDefinitionSchema = Optional(
     env: Type.Unsafe<Readonly<Record<string, string | { readonly secret: string }>>>(
       Type.Record(
         Type.String({ pattern: VARIABLE_PATTERN }),
-        Type.Union([Type.String(), Type.Object({ secret: SecretName }, closed)]),
+        Type.Union([Type.String(), Closed({ secret: SecretName })]),
         {
           maxProperties: 1024,
           ...closed,
@@ -65,19 +65,14 @@ export const ServiceDefinitionSchema = Optional(
       ),
     ),
     files: Type.Array(
-      Type.Object(
-        {
-          target: Type.String({
-            maxLength: 1024,
-            description: 'Its path in the container or, for a program, below QUORATE_FILES_DIR',
-          }),
-          content: Type.Optional(
-            Type.String({ description: 'Its text, which may have references' }),
-          ),
-          secret: Type.Optional(SecretName),
-        },
-        closed,
-      ),
+      Closed({
+        target: Type.String({
+          maxLength: 1024,
+          description: 'Its path in the container or, for a program, below QUORATE_FILES_DIR',
+        }),
+        content: Type.Optional(Type.String({ description: 'Its text, which may have references' })),
+        secret: Type.Optional(SecretName),
+      }),
       { maxItems: MAX_FILES, description: 'Read-only files, each with a content or a secret' },
     ),
     command: Words('The program and its arguments, or the command of the container'),
@@ -96,15 +91,12 @@ export const ServiceDefinitionSchema = Optional(
     ports: Type.Array(
       Type.Union([
         PortName,
-        Type.Object(
-          {
-            name: PortName,
-            containerPort: Type.Optional(PortNumber),
-            static: Type.Optional(PortNumber),
-            protocol: Type.Optional(Type.Enum(['tcp', 'udp'])),
-          },
-          closed,
-        ),
+        Closed({
+          name: PortName,
+          containerPort: Type.Optional(PortNumber),
+          static: Type.Optional(PortNumber),
+          protocol: Type.Optional(Type.Enum(['tcp', 'udp'])),
+        }),
       ]),
       {
         maxItems: MAX_PORTS,
@@ -197,7 +189,7 @@ export const ManifestSchema = Optional(
   {
     services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema),
     queues: ByName(ID_PATTERN, QueueOptionsSchema),
-    schedules: ByName('^[A-Za-z0-9][A-Za-z0-9._:-]{0,95}$', Type.Object(ScheduleFields, closed)),
+    schedules: ByName('^[A-Za-z0-9][A-Za-z0-9._:-]{0,95}$', Closed(ScheduleFields)),
   },
   'Services, queues and schedules, by name',
 );
@@ -361,21 +353,14 @@ const RequestId = Type.Optional({
   ...Id,
   description: 'A repeated request with the same id changes nothing',
 } as typeof Id);
-export const ScaleServiceBodySchema = Type.Object(
-  { replicas: Count(0, MAX_REPLICAS, 'How many instances') },
-  closed,
-);
-export const RestartServiceBodySchema = Type.Object({ requestId: RequestId }, closed);
-export const RollbackServiceBodySchema = Type.Object(
-  {
-    version: Type.Optional(
-      Count(1, Number.MAX_SAFE_INTEGER, 'Default: the last other one that has served'),
-    ),
-    requestId: RequestId,
-  },
-  closed,
-);
-export const ServiceTargetsQuerySchema = Type.Object(
-  { service: Type.Optional(Id), port: Type.Optional(PortName) },
-  closed,
-);
+export const ScaleServiceBodySchema = Closed({
+  replicas: Count(0, MAX_REPLICAS, 'How many instances'),
+});
+export const RestartServiceBodySchema = Closed({ requestId: RequestId });
+export const RollbackServiceBodySchema = Closed({
+  version: Type.Optional(
+    Count(1, Number.MAX_SAFE_INTEGER, 'Default: the last other one that has served'),
+  ),
+  requestId: RequestId,
+});
+export const ServiceTargetsQuerySchema = Query({ service: Id, port: PortName });

@@ -20,6 +20,87 @@ export const AssignedRunSchema = Type.Union([
   Type.Object(handler.properties),
 ]);
 
+/** What an assignment has only where it applies. */
+const OptionalFields = {
+  resources: ResourcesSchema,
+  rateLimits: Type.Array(
+    Type.Object({
+      key: Type.String(),
+      max: Type.Integer(),
+      per: Type.Integer(),
+      burst: Type.Integer(),
+    }),
+    {
+      description:
+        'Already enforced by the cluster. A worker that was blocked can check them again',
+    },
+  ),
+  devices: task.devices,
+  secrets: task.secrets,
+  submittedAt: Type.Number({ description: 'Set for a handler' }),
+  queue: Type.String({ description: "For a handler, unless it is the handler's name" }),
+  group: Type.String(),
+  labels: Type.Record(Type.String(), Type.String()),
+  headers: task.headers,
+  leaseDuration: Type.Integer({
+    description: 'Set if it is exclusive: it may run only under a lease of this many milliseconds',
+  }),
+  workflowId: Type.String(),
+  step: Type.String({ description: 'The name of it, or its array, in the workflow' }),
+  parameters: Type.Record(Type.String(), Type.String(), {
+    description: 'For a handler. Those of a program or container are filled into its run',
+  }),
+  arrayIndex: Type.Integer(),
+  arraySize: Type.Integer(),
+  replay: Type.Array(
+    Type.Object({
+      kind: Type.String({ description: 'step, failure, value, sleep, wait or children' }),
+      name: Type.String(),
+      payload: Type.Optional(PayloadSchema),
+      error: Type.Optional(Type.String({ description: 'Why a wait or children have failed' })),
+    }),
+    { description: 'The checkpoints of a handler that have ended, oldest first' },
+  ),
+  hasResults: Type.Boolean({
+    description: 'The results of its dependencies are at /v1/nodes/{id}/results',
+  }),
+  dependencyTraces: Type.Object(
+    { count: Type.Integer(), traceparents: Type.Array(Type.String()) },
+    { description: 'If it has a trace: how many dependencies it has, and the traces of some' },
+  ),
+  instance: Type.Object(
+    {
+      service: Type.String(),
+      version: Type.Integer(),
+      ports: Type.Array(
+        Type.Object({
+          name: Type.String(),
+          containerPort: Nullable(Type.Integer()),
+          static: Type.Optional(Type.Integer()),
+          protocol: Type.Optional(Type.Literal('udp')),
+        }),
+      ),
+      healthCheck: Nullable(Type.Record(Type.String(), Type.Unknown())),
+      healthyDeadline: Type.Integer(),
+      imageDigest: Nullable(Type.String()),
+      shutdownDelay: Type.Integer(),
+    },
+    { description: 'Set if it is an instance of a service. Durations are milliseconds' },
+  ),
+  config: Type.Record(Type.String(), Type.Unknown(), {
+    description:
+      'For the run of a service: its files, references, and the secrets of its variables',
+  }),
+  volumes: Type.Array(
+    Type.Object({
+      ...VolumeRefSchema.properties,
+      target: Nullable(Type.String()),
+      readOnly: Type.Boolean(),
+      shared: Type.Boolean(),
+    }),
+  ),
+};
+
 export const AssignmentSchema = Type.Object({
   taskId: Type.String(),
   epoch: Type.Integer({
@@ -28,104 +109,7 @@ export const AssignmentSchema = Type.Object({
   attempt: Type.Integer(),
   run: AssignedRunSchema,
   ...viewFields(WORKER_ROWS),
-  resources: Type.Optional(ResourcesSchema),
-  rateLimits: Type.Optional(
-    Type.Array(
-      Type.Object({
-        key: Type.String(),
-        max: Type.Integer(),
-        per: Type.Integer(),
-        burst: Type.Integer(),
-      }),
-      {
-        description:
-          'Already enforced by the cluster. A worker that was blocked can check them again',
-      },
-    ),
-  ),
-  devices: Type.Optional(task.devices),
-  secrets: Type.Optional(task.secrets),
-  submittedAt: Type.Optional(Type.Number({ description: 'Set for a handler' })),
-  queue: Type.Optional(
-    Type.String({ description: "For a handler, unless it is the handler's name" }),
-  ),
-  group: Type.Optional(Type.String()),
-  labels: Type.Optional(Type.Record(Type.String(), Type.String())),
-  headers: Type.Optional(task.headers),
-  leaseDuration: Type.Optional(
-    Type.Integer({
-      description:
-        'Set if it is exclusive: it may run only under a lease of this many milliseconds',
-    }),
-  ),
-  workflowId: Type.Optional(Type.String()),
-  step: Type.Optional(
-    Type.String({ description: 'The name of it, or its array, in the workflow' }),
-  ),
-  parameters: Type.Optional(
-    Type.Record(Type.String(), Type.String(), {
-      description: 'For a handler. Those of a program or container are filled into its run',
-    }),
-  ),
-  arrayIndex: Type.Optional(Type.Integer()),
-  arraySize: Type.Optional(Type.Integer()),
-  replay: Type.Optional(
-    Type.Array(
-      Type.Object({
-        kind: Type.String({ description: 'step, failure, value, sleep, wait or children' }),
-        name: Type.String(),
-        payload: Type.Optional(PayloadSchema),
-        error: Type.Optional(Type.String({ description: 'Why a wait or children have failed' })),
-      }),
-      { description: 'The checkpoints of a handler that have ended, oldest first' },
-    ),
-  ),
-  hasResults: Type.Optional(
-    Type.Boolean({ description: 'The results of its dependencies are at /v1/nodes/{id}/results' }),
-  ),
-  dependencyTraces: Type.Optional(
-    Type.Object(
-      { count: Type.Integer(), traceparents: Type.Array(Type.String()) },
-      { description: 'If it has a trace: how many dependencies it has, and the traces of some' },
-    ),
-  ),
-  instance: Type.Optional(
-    Type.Object(
-      {
-        service: Type.String(),
-        version: Type.Integer(),
-        ports: Type.Array(
-          Type.Object({
-            name: Type.String(),
-            containerPort: Nullable(Type.Integer()),
-            static: Type.Optional(Type.Integer()),
-            protocol: Type.Optional(Type.Literal('udp')),
-          }),
-        ),
-        healthCheck: Nullable(Type.Record(Type.String(), Type.Unknown())),
-        healthyDeadline: Type.Integer(),
-        imageDigest: Nullable(Type.String()),
-        shutdownDelay: Type.Integer(),
-      },
-      { description: 'Set if it is an instance of a service. Durations are milliseconds' },
-    ),
-  ),
-  config: Type.Optional(
-    Type.Record(Type.String(), Type.Unknown(), {
-      description:
-        'For the run of a service: its files, references, and the secrets of its variables',
-    }),
-  ),
-  volumes: Type.Optional(
-    Type.Array(
-      Type.Object({
-        ...VolumeRefSchema.properties,
-        target: Nullable(Type.String()),
-        readOnly: Type.Boolean(),
-        shared: Type.Boolean(),
-      }),
-    ),
-  ),
+  ...Type.Partial(Type.Object(OptionalFields)).properties,
 } satisfies Record<keyof Assignment, TSchema>);
 
 export const StopRequestSchema = Type.Object({

@@ -4,11 +4,12 @@ import {
   CONDITIONS,
   type SerializedError,
   type TaskStatus,
+  TASK_STATES,
 } from '../../model/model.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
-import { Duration, Id, Nullable, Time, closed, FieldProblemFields } from './common.js';
+import { Duration, Id, Nullable, Time, closed, FieldProblemFields, Closed } from './common.js';
 import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
@@ -22,14 +23,11 @@ const ConditionSchema = Type.Enum(CONDITIONS);
 export const DependsOn = Type.Array(
   Type.Union([
     Id,
-    Type.Object(
-      {
-        id: Id,
-        on: Type.Optional(ConditionSchema),
-        results: Type.Optional(Type.Boolean({ description: 'false: its result is not passed on' })),
-      },
-      closed,
-    ),
+    Closed({
+      id: Id,
+      on: Type.Optional(ConditionSchema),
+      results: Type.Optional(Type.Boolean({ description: 'false: its result is not passed on' })),
+    }),
   ]),
   {
     maxItems: MAX_DEPENDENCIES,
@@ -82,32 +80,26 @@ const ArraySchema = Type.Object(
 );
 
 /** A task to submit. Everything but `run` has a default; the default id is a new UUID v7. */
-export const TaskRequestSchema = Type.Object(
-  {
-    id: Type.Optional(Id),
-    run: RunSchema,
-    ...requestFields(REQUEST_ROWS),
-    dependsOn: Type.Optional(DependsOn),
-    array: Type.Optional(ArraySchema),
-    failFast: Type.Optional(
-      Type.Boolean({ description: 'For an array or workflow: its first failure cancels the rest' }),
-    ),
-  },
-  closed,
-);
+export const TaskRequestSchema = Closed({
+  id: Type.Optional(Id),
+  run: RunSchema,
+  ...requestFields(REQUEST_ROWS),
+  dependsOn: Type.Optional(DependsOn),
+  array: Type.Optional(ArraySchema),
+  failFast: Type.Optional(
+    Type.Boolean({ description: 'For an array or workflow: its first failure cancels the rest' }),
+  ),
+});
 /**
  * A task to submit. All but `run` is optional. A duration is milliseconds, or a string like
  * `'1h30m'`.
  */
 export type TaskRequest = Static<typeof TaskRequestSchema>;
 
-export const TaskUpdateSchema = Type.Object(
-  {
-    priority: Type.Optional(Type.Unsafe<number>(TASK_ROWS.priority.schema)),
-    runAt: Type.Optional(Time('Replaces runAt, delay and the current backoff. `now`, or a time')),
-  },
-  closed,
-);
+export const TaskUpdateSchema = Closed({
+  priority: Type.Optional(Type.Unsafe<number>(TASK_ROWS.priority.schema)),
+  runAt: Type.Optional(Time('Replaces runAt, delay and the current backoff. `now`, or a time')),
+});
 /** The changes of a pending task: its `priority`, its `runAt`, or both. */
 export type TaskUpdate = Static<typeof TaskUpdateSchema>;
 
@@ -116,14 +108,7 @@ export const SubmitBodySchema = Type.Union([
   Type.Array(TaskRequestSchema, { minItems: 1, maxItems: 10_000 }),
 ]);
 
-export const TaskStateSchema = Type.Enum([
-  'pending',
-  'assigned',
-  'running',
-  'succeeded',
-  'failed',
-  'cancelled',
-]);
+export const TaskStateSchema = Type.Enum(TASK_STATES);
 
 export const AttemptOutcomeSchema = Type.Enum(ATTEMPT_OUTCOMES);
 
@@ -343,20 +328,18 @@ const CheckpointViewSchema = Type.Object({
 /** A step, wait, signal or value of a handler's task. Times are milliseconds since 1970. */
 export type CheckpointView = Static<typeof CheckpointViewSchema>;
 export const CheckpointsSchema = Type.Object({ checkpoints: Type.Array(CheckpointViewSchema) });
-export const SignalBodySchema = Type.Object(
-  { name: CheckpointName, value: Type.Optional(Type.Unknown()), ...PAYLOAD_FIELDS },
-  closed,
-);
+export const SignalBodySchema = Closed({
+  name: CheckpointName,
+  value: Type.Optional(Type.Unknown()),
+  ...PAYLOAD_FIELDS,
+});
 
-export const PurgeBodySchema = Type.Object(
-  {
-    olderThan: Duration('olderThan', 'The minimum time since the tasks finished'),
-    kind: KindFilterSchema,
-    queue: Type.Optional(Id),
-    state: Type.Optional(Type.Enum(['succeeded', 'failed', 'cancelled'])),
-  },
-  closed,
-);
+export const PurgeBodySchema = Closed({
+  olderThan: Duration('olderThan', 'The minimum time since the tasks finished'),
+  kind: KindFilterSchema,
+  queue: Type.Optional(Id),
+  state: Type.Optional(Type.Enum(['succeeded', 'failed', 'cancelled'])),
+});
 /** Limits a purge to one queue, or to tasks that ended in one state. */
 export type PurgeFilter = Omit<Static<typeof PurgeBodySchema>, 'olderThan'>;
 export const PurgeResponseSchema = Type.Object({ purged: Type.Integer(), more: Type.Boolean() });

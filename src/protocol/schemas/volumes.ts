@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { closed, Id, Nullable } from './common.js';
+import { Id, Nullable, Closed } from './common.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { VOLUME_ID_PATTERN } from '../../model/volumes/volume.js';
 
@@ -28,4 +28,4 @@ export const VolumesResponseSchema = Type.Object({
   volumes: Type.Array(VolumeViewSchema),
   revision: Type.Integer(),
 });
-export const VolumeNodeBodySchema = Type.Object({ nodeId: Id }, closed);
+export const VolumeNodeBodySchema = Closed({ nodeId: Id });

@@ -8,47 +8,42 @@ import {
   TaskRequestSchema,
   TaskStateSchema,
 } from './tasks.js';
-import { Id, Labels, Nullable, closed } from './common.js';
+import { Id, Labels, Nullable, Closed } from './common.js';
 import { PAYLOAD_FIELDS } from './run.js';
+import { FINISHED_STATES } from '../../model/model.js';
 
-export const WorkflowTaskRequestSchema = Type.Object(
-  {
-    ...TaskRequestSchema.properties,
-    id: Type.String({
-      pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,125}$',
-      description: 'Its name within the workflow, without a colon. Its task id is WORKFLOW:NAME',
-    }),
-  },
-  closed,
-);
+export const WorkflowTaskRequestSchema = Closed({
+  ...TaskRequestSchema.properties,
+  id: Type.String({
+    pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,125}$',
+    description: 'Its name within the workflow, without a colon. Its task id is WORKFLOW:NAME',
+  }),
+});
 
 /** A workflow without its id, as in a schedule. */
-export const WorkflowDefinitionSchema = Type.Object(
-  {
-    tasks: Type.Array(WorkflowTaskRequestSchema, {
-      minItems: 1,
-      maxItems: MAX_WORKFLOW_TASKS,
-      description: 'In any order. `dependsOn` names other tasks of the workflow, or earlier tasks',
-    }),
-    dependsOn: Type.Optional(DependsOn),
-    labels: Type.Optional(Labels),
-    parameters: Type.Optional(
-      ParameterMap(
-        Nullable(ParameterValue),
-        'Values that all its tasks get. null marks one that must be given, and is rejected',
-      ),
+export const WorkflowDefinitionSchema = Closed({
+  tasks: Type.Array(WorkflowTaskRequestSchema, {
+    minItems: 1,
+    maxItems: MAX_WORKFLOW_TASKS,
+    description: 'In any order. `dependsOn` names other tasks of the workflow, or earlier tasks',
+  }),
+  dependsOn: Type.Optional(DependsOn),
+  labels: Type.Optional(Labels),
+  parameters: Type.Optional(
+    ParameterMap(
+      Nullable(ParameterValue),
+      'Values that all its tasks get. null marks one that must be given, and is rejected',
     ),
-    unique: TaskRequestSchema.properties.unique,
-    failFast: TaskRequestSchema.properties.failFast,
-  },
-  closed,
-);
+  ),
+  unique: TaskRequestSchema.properties.unique,
+  failFast: TaskRequestSchema.properties.failFast,
+});
 export type WorkflowDefinition = Static<typeof WorkflowDefinitionSchema>;
 
-export const WorkflowRequestSchema = Type.Object(
-  { id: Type.Optional(Id), ...WorkflowDefinitionSchema.properties },
-  closed,
-);
+export const WorkflowRequestSchema = Closed({
+  id: Type.Optional(Id),
+  ...WorkflowDefinitionSchema.properties,
+});
 export type WorkflowRequest = Static<typeof WorkflowRequestSchema>;
 
 const Count = Type.Integer();
@@ -64,13 +59,7 @@ const Counts = {
   skipped: Count,
 };
 
-export const WorkflowStateSchema = Type.Enum([
-  'pending',
-  'running',
-  'succeeded',
-  'failed',
-  'cancelled',
-]);
+export const WorkflowStateSchema = Type.Enum(['pending', 'running', ...FINISHED_STATES]);
 export const MemberStateSchema = Type.Enum(MEMBER_STATES);
 
 /** A workflow or an array. Times are milliseconds since 1970. */

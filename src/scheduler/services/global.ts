@@ -11,14 +11,14 @@ import type { TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { ServiceVersion } from '../../model/service.js';
 import { MAX_CHANGES, type Plan } from './plan.js';
+import { groupBy } from '../../model/maps/multimap.js';
 
 /** Keeps one instance on each matching node. Returns whether the service is as it should be. */
 export function planGlobal(plan: Plan): boolean {
   const { service, fallback } = plan;
   const { state } = plan.context;
   const { maxSurge, maxUnavailable } = plan.update;
-  const byNode = new Map<NodeId | null, ObservedInstance[]>();
-  for (const each of plan.all) byNode.set(each.nodeId, [...(byNode.get(each.nodeId) ?? []), each]);
+  const byNode = groupBy(plan.all, (each) => each.nodeId);
   const restored = fallback === null ? null : startFallback(plan, fallback, byNode);
   const nodeIds = new Set(findEligibleNodes(state, plan.spec).map(({ id }) => id));
   let surge = 0;

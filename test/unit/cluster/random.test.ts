@@ -20,7 +20,7 @@ import {
 } from '../../../src/model/ids.js';
 import { FINISHED, type Task } from '../../../src/model/model.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
-import { plan } from '../../../src/scheduler/plan.js';
+import { plan } from '../../plan.js';
 import { changesIn, handler, item, register, Replica, submit } from './helpers.js';
 
 const TASKS = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];

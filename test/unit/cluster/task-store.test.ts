@@ -16,7 +16,7 @@ import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { plan } from '../../../src/scheduler/plan.js';
+import { plan } from '../../plan.js';
 import { bare, Cluster, handler, item, register, Replica, submit } from './helpers.js';
 
 const many = (

@@ -13,7 +13,7 @@ import {
 } from '../../../src/manager/api/handlers/overview/overview.js';
 import { computeAlerts } from '../../../src/manager/api/handlers/overview/alerts.js';
 import type { Overview } from '../../../src/protocol/schemas/overview.js';
-import { plan } from '../../../src/scheduler/plan.js';
+import { plan } from '../../plan.js';
 import { bare, Cluster, register, submit } from '../cluster/helpers.js';
 
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);

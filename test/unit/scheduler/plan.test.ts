@@ -24,7 +24,7 @@ import {
 } from '../../../src/cluster/state/state.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { findObstacles } from '../../../src/scheduler/filters.js';
-import { hasPlaceable, type Placement, plan } from '../../../src/scheduler/plan.js';
+import { hasPlaceable, type Placement, plan } from '../../plan.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';

@@ -3,11 +3,11 @@ import { isAtLeast } from '../../shared/disk-space.js';
 import type { Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
-import { hasPlaceable } from '../../../scheduler/plan.js';
 import { RecentWaits } from '../../../scheduler/recent-waits.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
 import { isJob } from '../../../model/kind.js';
+import { anyPlaceable } from '../../../cluster/state/queue.js';
 
 const MAX_PAIRS = 2048;
 const PAIR_BYTES = 96;
@@ -104,7 +104,7 @@ export class PlacementController implements Controller {
   #sweep(state: ClusterState, nowMs: MonotonicTime): void {
     this.#sweepAt = nowMs + REPLAN_MS;
     this.wake();
-    if (!hasPlaceable(state)) return;
+    if (!anyPlaceable(state.queues)) return;
     this.#unswept ??= state.nodes.values();
     for (let i = 0; i < SWEPT_NODES && this.#unswept !== null; i++) {
       const next = this.#unswept.next();

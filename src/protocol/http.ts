@@ -343,14 +343,15 @@ const ROWS = {
     response: events.AuditResponseSchema,
   },
   watchEvents: {
-    query: Query({
+    // Unlike `Query`, this keeps the docstrings in the declarations, where the SDK's options get them.
+    query: Closed({
       ...events.EventFilterFields,
       /** The cursor of the last known event. Without it and `since`, the stream begins now. */
       after: Cursor,
       /** Without `after`: begin at this time, in milliseconds since 1970. */
-      since: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+      since: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
       /** With `no` the stream ends after the newest event. */
-      follow: Type.Enum(['yes', 'no']),
+      follow: Type.Optional(Type.Enum(['yes', 'no'])),
     }),
     response: null,
   },

@@ -13,7 +13,7 @@ import { Fleet, type FleetCluster, WATCHED } from './support/fleet.js';
 import type { LongPass } from './support/long-passes.js';
 import { waitFor } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, series, spread } from './support/report.js';
+import { number, printTable, progress, series, spread, writeResult } from './support/report.js';
 
 const { values } = parseArgs({
   options: {
@@ -275,3 +275,4 @@ for (const name of values.only.split(',')) {
 }
 progress('');
 printTable('A large fleet at three managers', ['what', 'measured', 'goal'], rows);
+if (managerCpu === null) writeResult('fleet', { idle, workers, slots, tasks, rows });

@@ -9,13 +9,15 @@
  * whatever became of earlier ones. Managers are held to a share of a core, so that the same machine
  * can offer five times their capacity.
  */
+import { writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Agent } from 'undici';
 import { packageRoot } from '../test/package-root.js';
 import { limitCpu } from './support/cpu-limit.js';
-import { number, printTable, progress } from './support/report.js';
+import { plotLines } from './support/plot.js';
+import { number, printTable, progress, writeResult } from './support/report.js';
 import { script } from './support/sides.js';
 
 const { values } = parseArgs({
@@ -191,3 +193,15 @@ for (const { name, shareOfPeak } of curves)
   process.stdout.write(
     `${name}: ${number(shareOfPeak)} of its peak at ${loads.at(-1)} times the load (goal: ${GOAL})\n`,
   );
+writeResult('overload', { workers, slots, array, managerCpu, windowMs, loads, curves });
+writeFileSync(
+  join(packageRoot(), 'bench/results/overload.svg'),
+  plotLines(
+    { x: 'offered tasks per second', y: 'completed tasks per second' },
+    curves.map(({ name, points }) => ({
+      name,
+      points: points.map(({ offered, completed }) => ({ x: offered, y: completed })),
+    })),
+  ),
+);
+process.stdout.write('written: bench/results/overload.svg\n');

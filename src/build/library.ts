@@ -243,6 +243,8 @@ for (const { path, text } of outputFiles) {
     },
   );
   if (warnings.length > 0) throw new Error(`${path}: ${JSON.stringify(warnings[0])}`);
+  if (/\bimport_chunk_\w+\./.test(code))
+    throw new Error(`${path} reads a chunk through getters: adapt importOnce to esbuild's output`);
   write(basename(path), code);
 }
 // `import` and `require` get the same classes, and the same declarations.

@@ -133,7 +133,7 @@ const streamNoResults: HandlerContext['streamResults'] = () => streamResults(und
 
 const GET_SIGNAL = Symbol('getSignal');
 interface LazySignal {
-  readonly [GET_SIGNAL]: () => AbortSignal;
+  [GET_SIGNAL]: () => AbortSignal;
 }
 /**
  * PERF: all contexts share one getter. V8 keeps the getter of an object literal in its old
@@ -219,7 +219,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const { taskId, epoch, attempt, maxAttempts, run, headers = NO_HEADERS } = this.#assignment;
     const { name } = run as { readonly name: string };
     const read = this.#hooks.readResults;
-    const context: Omit<HandlerContext, 'signal'> & LazySignal & Suspendable = {
+    const context: Omit<HandlerContext, 'signal'> & Partial<LazySignal & Suspendable> = {
       taskId,
       handler: name,
       queue: this.#assignment.queue ?? name,
@@ -249,15 +249,16 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
       getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
       setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
-      [ON_SUSPENDED]: (listener) => {
-        this.#onSuspended = listener;
-      },
       progress: (value, message) => this.#progress(value, message),
       log: (text) => {
         if (!this.#finished)
           this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
       },
-      [GET_SIGNAL]: () => this.#getSignal(),
+    };
+    // PERF: computed keys in the literal would be added by slow calls into V8's runtime.
+    context[GET_SIGNAL] = () => this.#getSignal();
+    context[ON_SUSPENDED] = (listener) => {
+      this.#onSuspended = listener;
     };
     return Object.defineProperty(context, 'signal', SIGNAL_PROPERTY) as never;
   }

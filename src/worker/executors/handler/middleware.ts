@@ -83,7 +83,7 @@ function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Con
 export const ON_SUSPENDED = Symbol.for('quorate.onSuspended');
 /** A suspended handler never settles, so its middleware gets a SuspendedError from `next` instead. */
 export interface Suspendable {
-  readonly [ON_SUSPENDED]: (listener: (error: Error) => void) => void;
+  [ON_SUSPENDED]: (listener: (error: Error) => void) => void;
 }
 
 export const applyMiddleware = (chain: readonly Middleware[], handler: Handler): Handler =>

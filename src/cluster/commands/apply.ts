@@ -1,3 +1,4 @@
+import { releaseStatuses } from '../state/change-task.js';
 import { failOverdueTasks } from './deadlines.js';
 import type { CommandBatch, Command, Outcome } from '../../model/command.js';
 import type { Revision } from '../../model/ids.js';
@@ -28,7 +29,15 @@ export function applyBatch(
   state.revision = index;
   if (batch.at > state.nowMs) state.nowMs = batch.at;
   const submitted = { at: state.nowMs, revision: index };
-  const context: ApplyContext = { state, index, submitted, lookup, events: [], placeable: false };
+  const context: ApplyContext = {
+    state,
+    index,
+    submitted,
+    lookup,
+    events: [],
+    placeable: false,
+    removed: [],
+  };
   const { recorder } = state;
   recorder.begin(index, state.nowMs, state.queuedSeq, lookup);
   failOverdueTasks(context);
@@ -44,6 +53,7 @@ export function applyBatch(
   advanceGraph(context);
   if (settleQueues(state.queues, state.nowMs)) context.placeable = true;
   if (context.placeable && anyPlaceable(state.queues)) context.events.push({ type: 'placeable' });
+  releaseStatuses(context);
   return { outcomes, events: context.events };
 }
 

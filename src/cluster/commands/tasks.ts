@@ -486,7 +486,7 @@ export function finishTask(
         ? result
         : { ...(result ?? NO_RESULT), error: reason },
   });
-  removeEntry(state, task);
+  removeEntry(context, task);
   state.schedules.onFinished(task);
   if (task.options.kind === 'instance') onInstanceFinished(context, task);
   else if (isBeforeRollout(task.options)) onBeforeRolloutFinished(context, task);

@@ -44,9 +44,12 @@ import { invariant } from '../../model/invariant.js';
  * test compares them.
  */
 
-/** The unfinished or finished task with this id, or null. Possibly a copy. */
+/** The unfinished or finished task with this id, or null. Possibly a copy. The caller may keep it. */
 export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup): Task | null {
-  return state.tasks.get(id) ?? findFinished(state.finished, id, lookup);
+  const task = state.tasks.get(id);
+  if (task === undefined) return findFinished(state.finished, id, lookup);
+  state.tasks.retained.add(task);
+  return task;
 }
 
 function runView({ run, input }: TaskSpec, readPayload: PayloadReader): Run | WorkflowRun {

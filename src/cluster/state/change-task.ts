@@ -1,5 +1,6 @@
 import {
   FINISHED,
+  type FinishedState,
   type LinkState,
   NEW_STATUS,
   OWN_OPTIONS,
@@ -97,10 +98,31 @@ export function changeOptions(
 }
 
 /** Removes a task that `changeTask` has finished. */
-export function removeEntry(state: ClusterState, task: TaskEntry): void {
+export function removeEntry({ state, removed }: ApplyContext, task: TaskEntry): void {
+  removed.push(task);
   leaveClass(state.queues, task.schedulingClass);
   state.optionPool.release(task.options);
   state.usage.taskBytes -= taskBytes(task);
   state.usage.payloadBytes -= payloadBytes(task);
   state.tasks.delete(task);
+}
+
+/** What an entry says of its task once the batch that finished it is over. */
+const RELEASED: { readonly [State in FinishedState]: TaskStatus } = {
+  succeeded: { ...NEW_STATUS, state: 'succeeded' },
+  failed: { ...NEW_STATUS, state: 'failed' },
+  cancelled: { ...NEW_STATUS, state: 'cancelled' },
+};
+
+/**
+ * Ends a batch: the entries that it has removed keep only their state, unless `findTask` has returned
+ * them. So do not keep what `tasks.get` returns beyond the next batch.
+ *
+ * PERF: the entry of a task that has waited is in V8's old generation. Until the next full
+ * collection it would keep its status, attempts and result alive, and they would be copied there too.
+ */
+export function releaseStatuses({ state, removed }: ApplyContext): void {
+  for (const task of removed)
+    if (!state.tasks.retained.has(task))
+      (task as Writable<Task>).status = RELEASED[task.status.state as FinishedState];
 }

@@ -180,6 +180,8 @@ export interface ApplyContext {
   readonly lookup: RecordLookup;
   readonly events: ClusterEvent[];
   placeable: boolean;
+  /** The tasks that this batch has finished. */
+  readonly removed: TaskEntry[];
   /** Use `getPackCache` (finished.ts). */
   packs?: PackCache;
 }

@@ -28,6 +28,8 @@ export class TaskStore {
   size = 0;
   /** An upper bound on the tasks that the next `takeDirty` encodes. */
   dirtyCount = 0;
+  /** Entries that a request may still read after their tasks have finished (`releaseStatuses`). */
+  readonly retained = new WeakSet<Task>();
   readonly #shards = Array.from({ length: SHARDS }, () => new Map<TaskId, TaskEntry>());
   /** The task that joined each pack last. Its `nextInPack` leads to the others. */
   readonly #packs = new Map<number, TaskEntry>();

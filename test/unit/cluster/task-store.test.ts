@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from '../../exact-tap.js';
 import type { Command } from '../../../src/model/command.js';
-import { type TaskId, taskId } from '../../../src/model/ids.js';
+import { nodeId, type TaskId, taskId } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
 import type { Task } from '../../../src/model/model.js';
 import {
@@ -43,6 +43,23 @@ t.test(
       t.equal(tasks[0]?.options, SHARED_OPTIONS);
       t.equal(tasks[0]?.own, OWN_OPTIONS);
     }
+  },
+);
+
+t.test(
+  'the entry of a finished task keeps its attempts only for a reader that has it',
+  async (t) => {
+    const c = new Cluster();
+    c.apply(register('n', { capacity: { slots: 2 } }), submit('unread'), submit('read'));
+    c.place();
+    const unread = c.state.tasks.get(taskId('unread')) as Task;
+    const read = findTask(c.state, taskId('read'), () => undefined) as Task;
+    const { session } = c.node('n');
+    const items = [unread, read].map(({ id, status }) => item(id, status.epoch, 'succeeded'));
+    c.apply({ type: 'report', nodeId: nodeId('n'), session, items });
+    t.strictSame(unread.status, { ...NEW_STATUS, state: 'succeeded' });
+    t.equal(c.task('unread').status.attempts[0]?.outcome, 'succeeded', 'the stored task has them');
+    t.equal(read.status.attempts[0]?.outcome, 'succeeded');
   },
 );
 

@@ -1,7 +1,7 @@
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import { LineSplitter } from '../protocol/ndjson.js';
 import { routes } from '../protocol/routes.js';
-import { formatQuery } from './api.js';
+import { formatQuery, sleep } from './api.js';
 import { untilVisible } from './hooks.js';
 import { getLoginHeaders } from './stored-login.js';
 
@@ -56,6 +56,6 @@ export async function follow(
     if (signal.aborted) return;
     if (document.hidden) continue;
     listener.live(isLive);
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
   }
 }

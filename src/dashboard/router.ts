@@ -1,5 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
 import { PAGES } from '../protocol/pages.js';
+import { formatQuery } from './api.js';
 
 export type Query = { readonly [name: string]: string };
 
@@ -29,15 +30,10 @@ function read(): PageLocation {
   };
 }
 
-export function linkTo(
+export const linkTo = (
   path: readonly string[],
   query: { readonly [name: string]: string | undefined } = {},
-): string {
-  const input = Object.entries(query).filter(
-    (each): each is [string, string] => each[1] !== undefined && each[1] !== '',
-  );
-  return `/${path.map(encodeURIComponent).join('/')}${input.length === 0 ? '' : `?${new URLSearchParams(input)}`}`;
-}
+): string => `/${path.map(encodeURIComponent).join('/')}${formatQuery(query)}`;
 
 /** Goes to an address from `linkTo` without loading the page again. */
 export function navigate(address: string): void {

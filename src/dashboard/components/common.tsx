@@ -1,4 +1,4 @@
-import type { ComponentChildren } from 'preact';
+import type { ComponentChildren, ComponentProps } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import { linkTo } from '../router.js';
 import { clusterNow, duration, formatDateTime } from '../text.js';
@@ -23,6 +23,11 @@ export const Ago = ({ at }: { readonly at: number }) => (
   </time>
 );
 
+/** Links to the page of one queue, node or the like, with its id as the text. */
+export const PageLink = ({ page, id }: { readonly page: string; readonly id: string }) => (
+  <a href={linkTo([page, id])}>{id}</a>
+);
+
 export const TaskLink = ({ id }: { readonly id: string }) => (
   <a class="id" href={linkTo(['tasks', id])}>
     {id}
@@ -36,8 +41,7 @@ export const NodeLink = ({
 }: {
   readonly id: string | null;
   readonly isLinked: boolean;
-}) =>
-  id !== null && isLinked ? <a href={linkTo(['nodes', id])}>{id}</a> : <span>{id ?? '–'}</span>;
+}) => (id !== null && isLinked ? <PageLink page="nodes" id={id} /> : <span>{id ?? '–'}</span>);
 
 /** A button for what cannot be undone: it must be clicked twice. */
 export function ConfirmButton({
@@ -97,3 +101,16 @@ export const ErrorMessage = ({
       {typeof error === 'string' ? error : error.message}
     </p>
   );
+
+export type Tab = readonly [title: string, href: string, isCurrent: boolean];
+
+/** Links to the variants of a list or a chart. */
+export const Tabs = ({ tabs, ...attributes }: ComponentProps<'nav'> & { readonly tabs: Tab[] }) => (
+  <nav {...attributes}>
+    {tabs.map(([title, href, isCurrent]) => (
+      <a key={title} href={href} aria-current={isCurrent ? 'true' : undefined}>
+        {title}
+      </a>
+    ))}
+  </nav>
+);

@@ -1,4 +1,4 @@
-import type { ComponentChildren, RefObject } from 'preact';
+import type { ComponentChildren, ComponentProps, RefObject } from 'preact';
 import { useId, useLayoutEffect } from 'preact/hooks';
 
 /** A modal dialog, which is open from its first render on. */
@@ -22,6 +22,20 @@ export function Dialog({
     </dialog>
   );
 }
+
+/** A form that calls `act` instead of loading a page. */
+export const Form = ({
+  act,
+  ...attributes
+}: ComponentProps<'form'> & { readonly act: (form: HTMLFormElement) => void }) => (
+  <form
+    {...attributes}
+    onSubmit={(event) => {
+      event.preventDefault();
+      act(event.currentTarget);
+    }}
+  />
+);
 
 /** A labelled input. With `rows` it takes several lines. */
 export function Field({

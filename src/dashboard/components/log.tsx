@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { LogPage, LogOffset } from '../../protocol/schemas/logs.js';
-import { type ApiError, callApi } from '../api.js';
+import { type ApiError, callApi, sleep } from '../api.js';
 import { untilVisible } from '../hooks.js';
 import { count, stripColours } from '../text.js';
 import { Section } from './common.js';
@@ -78,6 +78,6 @@ async function read(
       position = next;
       if (!same) continue;
     }
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
   }
 }

@@ -5,7 +5,7 @@ import { useQuery } from '../hooks.js';
 import { linkTo, type Query } from '../router.js';
 import { count, duration, formatTime } from '../text.js';
 import { BarChart, type BarSeries, Legend } from './bar-chart.js';
-import { ErrorMessage, Section } from './common.js';
+import { ErrorMessage, Section, Tabs } from './common.js';
 
 const RANGES: { readonly [Range in ThroughputRange]: string } = {
   '15m': '15 min',
@@ -35,17 +35,15 @@ export const ChartSection = ({
   readonly children: ComponentChildren;
 }) => (
   <Section title={title}>
-    <nav class="choices" aria-label="Range of the chart">
-      {Object.entries(RANGES).map(([range, text]) => (
-        <a
-          key={range}
-          href={linkTo(path, { ...query, range })}
-          aria-current={range === readRange(query) ? 'true' : undefined}
-        >
-          {text}
-        </a>
-      ))}
-    </nav>
+    <Tabs
+      class="choices"
+      aria-label="Range of the chart"
+      tabs={Object.entries(RANGES).map(([range, text]) => [
+        text,
+        linkTo(path, { ...query, range }),
+        range === readRange(query),
+      ])}
+    />
     {children}
   </Section>
 );

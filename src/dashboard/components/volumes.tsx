@@ -2,7 +2,8 @@ import type { VolumeView } from '../../protocol/schemas/volumes.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count } from '../text.js';
-import { ErrorMessage, NodeLink, Section, State } from './common.js';
+import { ErrorMessage, Section, State } from './common.js';
+import { type Column, Table, nodeColumn } from './table.js';
 
 const POLL_MS = 5000;
 /** The users of each volume take a request, so few rows are shown, and these are read seldom. */
@@ -25,33 +26,12 @@ export function Volumes({
   return (
     <Section title="Volumes" aside="each is on one node, and is not replicated">
       <ErrorMessage error={error} />
-      <table class="stacked">
-        <thead>
-          <tr>
-            <th>Volume</th>
-            <th>State</th>
-            <th>Node</th>
-            <th>Used by</th>
-          </tr>
-        </thead>
-        <tbody>
-          {volumes.slice(0, MAX_ROWS).map(({ name, state, problem, nodeId }) => (
-            <tr key={name}>
-              <th scope="row">{name}</th>
-              <td>
-                <State of={state} />
-                {problem !== null && <p class="volume-problem quiet">{problem}</p>}
-              </td>
-              <td class="full" data-label="Node">
-                <NodeLink id={nodeId} isLinked={showsNodes} />
-              </td>
-              <td class="full" data-label="Used by">
-                <Users name={name} />
-              </td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
+      <Table
+        class="stacked"
+        columns={listColumns(showsNodes)}
+        rows={volumes.slice(0, MAX_ROWS)}
+        keyOf={({ name }) => name}
+      />
       {volumes.length > MAX_ROWS && (
         <p class="quiet">
           These are {MAX_ROWS} of {count(volumes.length)}. Find others by their name or node under{' '}
@@ -61,6 +41,26 @@ export function Volumes({
     </Section>
   );
 }
+
+const listColumns = (showsNodes: boolean): Column<VolumeView>[] => [
+  { title: 'Volume', cell: ({ name }) => name },
+  {
+    title: 'State',
+    cell: ({ state, problem }) => (
+      <>
+        <State of={state} />
+        {problem !== null && <p class="volume-problem quiet">{problem}</p>}
+      </>
+    ),
+  },
+  nodeColumn(showsNodes),
+  {
+    title: 'Used by',
+    cellClass: 'full',
+    isLabelled: true,
+    cell: ({ name }) => <Users name={name} />,
+  },
+];
 
 function Users({ name }: { readonly name: string }) {
   const { response } = useQuery('getVolume', { params: { id: name } }, USERS_POLL_MS);

@@ -11,6 +11,7 @@ import { RETRY_GROUP, describeRunDenial } from './tasks/actions.js';
 import { BulkDialog } from './tasks/bulk-dialog.js';
 import { FILTER_TITLES, type Filter, findFilterError } from './tasks/filter.js';
 import type { Caller } from '../rights.js';
+import { Form } from '../components/form.js';
 
 const DEFAULT_SINCE = '1d';
 const ANY_TIME = 'any';
@@ -66,14 +67,7 @@ function FilterForm({ filter }: { readonly filter: Filter }) {
   const { since = ANY_TIME } = filter;
   const spans = new Map([[since, `since ${since}`], ...SPANS]);
   return (
-    <form
-      class="filter"
-      aria-label="Filters"
-      onSubmit={(event) => {
-        event.preventDefault();
-        show(event.currentTarget);
-      }}
-    >
+    <Form class="filter" aria-label="Filters" act={show}>
       <label>
         Time
         <select
@@ -105,7 +99,7 @@ function FilterForm({ filter }: { readonly filter: Filter }) {
           <a href={linkTo(['failures'], { since })}>Clear filters</a>
         )}
       </div>
-    </form>
+    </Form>
   );
 }
 

@@ -3,6 +3,7 @@ import { bearer, parseToken } from '../../protocol/token.js';
 import { ApiError, logIn } from '../api.js';
 import { useAction } from '../hooks.js';
 import { ErrorMessage } from '../components/common.js';
+import { Form } from '../components/form.js';
 
 async function logInWith(token: string): Promise<void> {
   if (parseToken(token) === null)
@@ -21,12 +22,7 @@ export function Login({ error, done }: { readonly error: ApiError; readonly done
     <main class="alone">
       <h1>Quorate</h1>
       <p>{error.code === 'tokenMissing' ? 'This cluster requires a token.' : error.message}</p>
-      <form
-        onSubmit={(event) => {
-          event.preventDefault();
-          login.run(() => logInWith(token.trim()));
-        }}
-      >
+      <Form act={() => login.run(() => logInWith(token.trim()))}>
         <label>
           Token
           <input
@@ -42,7 +38,7 @@ export function Login({ error, done }: { readonly error: ApiError; readonly done
         <button type="submit" class="first" disabled={login.busy}>
           Enter
         </button>
-      </form>
+      </Form>
       <ErrorMessage error={login.error} />
       <p class="quiet">
         An admin can make one that only reads: <code>quorate tokens create NAME --role read</code>.

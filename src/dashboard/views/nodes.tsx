@@ -9,6 +9,7 @@ import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { Labels, listUsage, NodeState } from './nodes/facts.js';
+import { Form } from '../components/form.js';
 
 const PAGE_SIZE = 50;
 const MAX_LABELS = 3;
@@ -70,12 +71,7 @@ function Search({ text, order }: { readonly text: string; readonly order: string
   const [typed, setTyped] = useState(text);
   useEffect(() => setTyped(text), [text]);
   return (
-    <form
-      onSubmit={(event) => {
-        event.preventDefault();
-        navigate(linkTo(['nodes'], { text: typed.trim(), order }));
-      }}
-    >
+    <Form act={() => navigate(linkTo(['nodes'], { text: typed.trim(), order }))}>
       <input
         type="search"
         aria-label="Name, state or label"
@@ -85,7 +81,7 @@ function Search({ text, order }: { readonly text: string; readonly order: string
         onInput={({ currentTarget }) => setTyped(currentTarget.value)}
       />
       <button type="submit">Search</button>
-    </form>
+    </Form>
   );
 }
 

@@ -3,13 +3,14 @@ import type { Overview } from '../../protocol/schemas/overview.js';
 import { PAGES } from '../../protocol/pages.js';
 import { linkTo } from '../router.js';
 import type { ViewProps } from '../view-props.js';
-import { Figure } from '../components/figure.js';
+import { type Figure, FigureList } from '../components/figure.js';
 import { QueueTable } from '../components/queues/table.js';
 import { can } from '../rights.js';
 import { ChartSection, FinishedTasks, readRange } from '../components/throughput.js';
 import { NodeGrid } from '../components/node-grid.js';
-import { Section, State, TaskLink } from '../components/common.js';
-import { formatTime, count, pluralize, describeEvent } from '../text.js';
+import { Section, State, TaskLink, PageLink } from '../components/common.js';
+import { formatTime, count, pluralize, describeEvent, capitalize } from '../text.js';
+import { type Column, Table } from '../components/table.js';
 
 const MAX_EVENTS = 6;
 const HOUR_MS = 3_600_000;
@@ -64,12 +65,8 @@ export function OverviewPage(props: ViewProps) {
 const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview }) =>
   alerts.length === 0 ? (
     <p>
-      <span class="state good">
-        <i aria-hidden="true" />
-        Nothing.
-      </span>{' '}
-      {pluralize(cluster.managers.length, 'manager')} and {pluralize(cluster.nodes.ready, 'node')}{' '}
-      are healthy.
+      <State of="good">Nothing.</State> {pluralize(cluster.managers.length, 'manager')} and{' '}
+      {pluralize(cluster.nodes.ready, 'node')} are healthy.
     </p>
   ) : (
     <ul class="alerts">
@@ -77,10 +74,9 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
         // Keyed by index: the text has changing numbers, and a new key would make the link lose
         // focus.
         <li key={index}>
-          <span class={`state ${level === 'bad' ? 'failed' : 'warn'}`}>
-            <i aria-hidden="true" />
+          <State of={level === 'bad' ? 'failed' : 'warn'}>
             {level === 'bad' ? 'Problem' : 'Warning'}
-          </span>
+          </State>
           <p>
             {text} {about !== null && <a href={`/${about}`}>See why</a>}
           </p>
@@ -94,7 +90,7 @@ function Figures({ overview: { at, cluster, finished, queues } }: { readonly ove
   const tasksIn = (state: string): string => linkTo(['tasks'], { state });
   const waitingFor = (pendingReason: string): string =>
     linkTo(['tasks'], { state: 'pending', pendingReason });
-  const waiting: FigureRow[] = [
+  const waiting: Figure<number>[] = [
     ['Backlog', 'due, not started', queues.pending.backlog, linkTo(['queues'])],
     ['Paused', 'due, but paused', queues.pending.paused, waitingFor('paused')],
     ['Delayed', 'due later', queues.pending.delayed, waitingFor('scheduled')],
@@ -105,21 +101,14 @@ function Figures({ overview: { at, cluster, finished, queues } }: { readonly ove
     finished.completeSince > at - HOUR_MS
       ? `since ${formatTime(finished.completeSince)}`
       : 'in the last hour';
-  const rows: FigureRow[] = [
+  const rows: Figure<number>[] = [
     ['Running', 'now', running + assigned, tasksIn('running')],
     ...waiting,
     ['Succeeded', hour, lastHour(finished.succeeded), tasksIn('succeeded')],
     ['Failed', hour, lastHour(finished.failed), linkTo(['failures'], { since: '1h' })],
   ];
-  return (
-    <dl class="figures">
-      {rows.map(([name, note, value, link]) => (
-        <Figure key={name} name={name} note={note} value={count(value)} link={link} />
-      ))}
-    </dl>
-  );
+  return <FigureList rows={rows} format={count} />;
 }
-type FigureRow = readonly [name: string, note: string, value: number, link: string];
 
 function UrgentQueues({ overview, role, scope, refreshOverview }: ViewProps) {
   const { listed, total } = overview.queues;
@@ -155,28 +144,12 @@ function Managers({ overview: { managers, cluster } }: { readonly overview: Over
       role: silentMs > 0 && role !== 'leader' ? 'silent' : role,
       lag,
     })) ?? cluster.managers.map(({ name, role }) => ({ name, role, lag: null }));
-  return (
-    <table>
-      <thead>
-        <tr>
-          <th>Name</th>
-          <th>Role</th>
-          <th class="number">Behind</th>
-        </tr>
-      </thead>
-      <tbody>
-        {rows.map(({ name, role, lag }) => (
-          <tr key={name}>
-            <th scope="row">{name}</th>
-            <td>
-              <State of={role} />
-            </td>
-            <td class="number">{lag === null ? '–' : count(lag)}</td>
-          </tr>
-        ))}
-      </tbody>
-    </table>
-  );
+  const columns: Column<(typeof rows)[number]>[] = [
+    { title: 'Name', cell: ({ name }) => name },
+    { title: 'Role', cell: ({ role }) => <State of={role} /> },
+    { title: 'Behind', class: 'number', cell: ({ lag }) => (lag === null ? '–' : count(lag)) },
+  ];
+  return <Table columns={columns} rows={rows} keyOf={({ name }) => name} />;
 }
 
 const EventList = ({ events }: { readonly events: readonly EventView[] }) => (
@@ -209,8 +182,7 @@ function Subject({ event: { kind, id, handler } }: { readonly event: EventView }
   const page = PAGES.find(({ path, detail }) => detail && path === `${kind}s`);
   return (
     <>
-      {kind.charAt(0).toUpperCase() + kind.slice(1)}{' '}
-      {page === undefined ? id : <a href={linkTo([page.path, id])}>{id}</a>}
+      {capitalize(kind)} {page === undefined ? id : <PageLink page={page.path} id={id} />}
     </>
   );
 }

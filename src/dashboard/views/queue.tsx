@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 import { inScope } from '../../model/scope.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { ErrorMessage } from '../components/common.js';
-import { Figure } from '../components/figure.js';
+import { type Figure, FigureList } from '../components/figure.js';
 import { OutOfScope } from '../components/out-of-scope.js';
 import { QueueActions } from '../components/queues/actions.js';
 import { Cause, Settings, TaskCounts } from '../components/queues/details.js';
@@ -72,37 +72,15 @@ function QueueInScope({ id, role, scope, query }: DetailProps) {
 function Figures({ queue }: { readonly queue: QueueView }) {
   const { name, backlog, oldestDueAgeMs, recent } = queue;
   const window = recent === undefined ? '' : `in ${formatWindow(recent)}`;
-  return (
-    <dl class="figures">
-      <Figure
-        name="Running"
-        note="or assigned to a node"
-        value={count(countRunning(queue))}
-        link={linkTo(['tasks'], { queue: name, state: 'running' })}
-      />
-      <Figure
-        name="Backlog"
-        note="due, not started"
-        value={count(backlog)}
-        link={linkTo(['tasks'], { queue: name, state: 'pending', pendingReason: 'backlog' })}
-      />
-      <Figure
-        name="Longest wait"
-        note="in the backlog"
-        value={backlog === 0 ? NONE : duration(oldestDueAgeMs)}
-      />
-      <Figure
-        name="Mean wait"
-        note={window}
-        value={recent?.meanWaitMs == null ? NONE : duration(recent.meanWaitMs)}
-      />
-      <Figure name="Finished per minute" note={window} value={formatPerMinute(recent)} />
-      <Figure
-        name="Failure rate"
-        note={window}
-        value={formatFailureRate(recent)}
-        link={linkTo(['failures'], { queue: name })}
-      />
-    </dl>
-  );
+  const running = linkTo(['tasks'], { queue: name, state: 'running' });
+  const due = linkTo(['tasks'], { queue: name, state: 'pending', pendingReason: 'backlog' });
+  const rows: Figure<string>[] = [
+    ['Running', 'or assigned to a node', count(countRunning(queue)), running],
+    ['Backlog', 'due, not started', count(backlog), due],
+    ['Longest wait', 'in the backlog', backlog === 0 ? NONE : duration(oldestDueAgeMs)],
+    ['Mean wait', window, recent?.meanWaitMs == null ? NONE : duration(recent.meanWaitMs)],
+    ['Finished per minute', window, formatPerMinute(recent)],
+    ['Failure rate', window, formatFailureRate(recent), linkTo(['failures'], { queue: name })],
+  ];
+  return <FigureList rows={rows} />;
 }

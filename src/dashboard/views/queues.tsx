@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks';
 import { callApi } from '../api.js';
-import { ErrorMessage, Section } from '../components/common.js';
+import { ErrorMessage, Section, type Tab, Tabs } from '../components/common.js';
 import { Pager } from '../components/pager.js';
 import { QueueTable } from '../components/queues/table.js';
 import { useAction, useQuery } from '../hooks.js';
@@ -8,11 +8,10 @@ import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { can } from '../rights.js';
+import { Form } from '../components/form.js';
 
 const PAGE_SIZE = 50;
 const POLL_MS = 2000;
-
-const ORDERS = { urgency: 'By urgency', name: 'By name' };
 
 export function Queues({ role, scope, overview, query, refreshOverview }: ViewProps) {
   const { cursor } = query;
@@ -31,6 +30,9 @@ export function Queues({ role, scope, overview, query, refreshOverview }: ViewPr
   const { total } = overview.queues;
   const hasPages = total > PAGE_SIZE;
   const part = hasPages && order === 'urgency' ? `the ${PAGE_SIZE} most urgent of ` : '';
+  const tabs = ['urgency', 'name'].map(
+    (each): Tab => [`By ${each}`, linkTo(['queues'], { order: each }), each === order],
+  );
   return (
     <>
       <div class="title queue-title">
@@ -52,17 +54,7 @@ export function Queues({ role, scope, overview, query, refreshOverview }: ViewPr
         title={scope === undefined ? 'All queues' : 'Your queues'}
         aside={part + count(total)}
       >
-        <nav class="choices" aria-label="Order">
-          {Object.entries(ORDERS).map(([value, text]) => (
-            <a
-              key={value}
-              href={linkTo(['queues'], { order: value })}
-              aria-current={value === order ? 'true' : undefined}
-            >
-              {text}
-            </a>
-          ))}
-        </nav>
+        <Tabs class="choices" aria-label="Order" tabs={tabs} />
         {response !== null && (
           <QueueTable queues={response.queues} canOperate={canOperate} onChange={onChange} />
         )}
@@ -75,13 +67,7 @@ export function Queues({ role, scope, overview, query, refreshOverview }: ViewPr
 function OpenQueue() {
   const [name, setName] = useState('');
   return (
-    <form
-      class="queue-actions"
-      onSubmit={(event) => {
-        event.preventDefault();
-        navigate(linkTo(['queues', name.trim()]));
-      }}
-    >
+    <Form class="queue-actions" act={() => navigate(linkTo(['queues', name.trim()]))}>
       <input
         required
         aria-label="Name of a queue"
@@ -90,6 +76,6 @@ function OpenQueue() {
         onInput={({ currentTarget }) => setName(currentTarget.value)}
       />
       <button type="submit">Open</button>
-    </form>
+    </Form>
   );
 }

@@ -11,7 +11,8 @@ import type { DetailProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
 import { formatRun } from '../../protocol/run-text.js';
-import { labelOf, MAX_RUNS, useRuns, runsWorkflows } from './schedules/runs.js';
+import { labelOf, MAX_RUNS, useRuns, runsWorkflows, type Run } from './schedules/runs.js';
+import { type Column, Table } from '../components/table.js';
 
 const OVERLAPS = {
   allow: 'Runs may overlap',
@@ -50,6 +51,13 @@ export function Schedule(props: DetailProps) {
   );
 }
 
+const RUN_COLUMNS: Column<Run>[] = [
+  { title: 'Run', cell: (run) => <TaskName task={run} /> },
+  { title: 'State', cell: ({ state }) => <State of={state} /> },
+  { title: 'Submitted', cell: ({ submittedAt }) => <Ago at={submittedAt} /> },
+  { title: 'Error', cell: ({ error }) => summarizeError(error ?? '') },
+];
+
 function Details({ schedule }: Props) {
   const { runs: all, error } = useRuns(schedule, 'all');
   const runs = all.slice(0, MAX_RUNS);
@@ -66,34 +74,7 @@ function Details({ schedule }: Props) {
           <Outcomes schedule={schedule} />
         </p>
         <ErrorMessage error={error} />
-        {runs.length > 0 && (
-          <table class="schedule-runs">
-            <thead>
-              <tr>
-                <th>Run</th>
-                <th>State</th>
-                <th>Submitted</th>
-                <th>Error</th>
-              </tr>
-            </thead>
-            <tbody>
-              {runs.map((run) => (
-                <tr key={run.id}>
-                  <th scope="row">
-                    <TaskName task={run} />
-                  </th>
-                  <td>
-                    <State of={run.state} />
-                  </td>
-                  <td>
-                    <Ago at={run.submittedAt} />
-                  </td>
-                  <td>{summarizeError(run.error ?? '')}</td>
-                </tr>
-              ))}
-            </tbody>
-          </table>
-        )}
+        <Table class="schedule-runs" columns={RUN_COLUMNS} rows={runs} keyOf={({ id }) => id} />
         {schedule.submitted > 0 && (
           <p>
             <a

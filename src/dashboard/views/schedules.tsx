@@ -1,6 +1,6 @@
 import { summarizeError } from '../../model/error-text.js';
 import type { ScheduleView } from '../../protocol/schemas/schedules.js';
-import { ErrorMessage } from '../components/common.js';
+import { ErrorMessage, PageLink, type Tab, Tabs } from '../components/common.js';
 import { Pager } from '../components/pager.js';
 import { Week } from '../components/week.js';
 import { useQuery } from '../hooks.js';
@@ -9,6 +9,7 @@ import type { ViewProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { Due, formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
 import { runsWorkflows, useRuns } from './schedules/runs.js';
+import { type Column, Table } from '../components/table.js';
 
 const PAGE_SIZE = 50;
 /** Errors are shown for at most this many schedules, because each one needs a search. */
@@ -31,21 +32,43 @@ export function Schedules(props: ViewProps) {
   );
   const schedules = response?.schedules ?? [];
   const withError = schedules.filter(({ failing }) => failing).slice(0, MAX_ERRORS);
+  const columns: Column<ScheduleView>[] = [
+    {
+      title: 'Schedule',
+      cell: (schedule) => (
+        <>
+          <PageLink page="schedules" id={schedule.id} />
+          <small>{formatTrigger(schedule)}</small>
+        </>
+      ),
+    },
+    { title: 'State', cell: (schedule) => <ScheduleState schedule={schedule} /> },
+    {
+      title: 'Recent runs',
+      cellClass: 'runs',
+      cell: (schedule) => (
+        <>
+          <Outcomes schedule={schedule} />
+          {withError.includes(schedule) && <LastError schedule={schedule} />}
+        </>
+      ),
+    },
+    {
+      title: 'Next',
+      cellClass: 'next',
+      cell: ({ next: [at], timeZone }) => at !== undefined && <Due at={at} timeZone={timeZone} />,
+    },
+    { title: '', cell: (schedule) => <ScheduleActions schedule={schedule} done={refresh} /> },
+  ];
+  const tabs: Tab[] = [
+    ['All', linkTo(['schedules']), !onlyFailing],
+    ['Failing', linkTo(['schedules'], { failing: 'true' }), onlyFailing],
+  ];
   return (
     <>
       <div class="title">
         <h1>Schedules</h1>
-        <nav class="tabs" aria-label="Filter">
-          <a href={linkTo(['schedules'])} aria-current={onlyFailing ? undefined : 'true'}>
-            All
-          </a>
-          <a
-            href={linkTo(['schedules'], { failing: 'true' })}
-            aria-current={onlyFailing ? 'true' : undefined}
-          >
-            Failing
-          </a>
-        </nav>
+        <Tabs class="tabs" aria-label="Filter" tabs={tabs} />
       </div>
       <ErrorMessage error={error} />
       {response?.schedules.length === 0 && (
@@ -60,44 +83,7 @@ export function Schedules(props: ViewProps) {
           )}
         </p>
       )}
-      {schedules.length > 0 && (
-        <table class="schedule-list">
-          <thead>
-            <tr>
-              <th>Schedule</th>
-              <th>State</th>
-              <th>Recent runs</th>
-              <th>Next</th>
-              <td />
-            </tr>
-          </thead>
-          <tbody>
-            {schedules.map((schedule) => (
-              <tr key={schedule.id}>
-                <th scope="row">
-                  <a href={linkTo(['schedules', schedule.id])}>{schedule.id}</a>
-                  <small>{formatTrigger(schedule)}</small>
-                </th>
-                <td>
-                  <ScheduleState schedule={schedule} />
-                </td>
-                <td class="runs">
-                  <Outcomes schedule={schedule} />
-                  {withError.includes(schedule) && <LastError schedule={schedule} />}
-                </td>
-                <td class="next">
-                  {schedule.next[0] !== undefined && (
-                    <Due at={schedule.next[0]} timeZone={schedule.timeZone} />
-                  )}
-                </td>
-                <td>
-                  <ScheduleActions schedule={schedule} done={refresh} />
-                </td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
-      )}
+      <Table class="schedule-list" columns={columns} rows={schedules} keyOf={({ id }) => id} />
       <Pager page="schedules" query={query} next={response?.cursor ?? null} />
       {schedules.length > 0 && !onlyFailing && <Week />}
     </>

@@ -1,10 +1,18 @@
-import type { TaskView } from '../../protocol/schemas/tasks.js';
+import type { Explanation, TaskView } from '../../protocol/schemas/tasks.js';
 import { useQuery } from '../hooks.js';
-import { ErrorMessage, Section, TaskLink } from '../components/common.js';
-import { linkTo } from '../router.js';
+import { ErrorMessage, Section, TaskLink, PageLink } from '../components/common.js';
 import { describeWait } from './tasks/facts.js';
+import { type Column, Table } from '../components/table.js';
 
 const SHOWN = 20;
+const COLUMNS: Column<Explanation['nodes'][number]>[] = [
+  { title: 'Node', cell: ({ nodeId }) => <PageLink page="nodes" id={nodeId} /> },
+  {
+    title: 'What is missing',
+    cell: ({ fits, reasons }) =>
+      fits ? 'nothing' : reasons.map(({ detail }) => detail).join('; '),
+  },
+];
 
 /** Explains why a task waits: what is before it, and what is missing on each node. */
 export function Scheduling({ task }: { readonly task: TaskView }) {
@@ -35,24 +43,7 @@ export function Scheduling({ task }: { readonly task: TaskView }) {
         </p>
       ))}
       {hasObstacles && (
-        <table>
-          <thead>
-            <tr>
-              <th>Node</th>
-              <th>What is missing</th>
-            </tr>
-          </thead>
-          <tbody>
-            {nodes.slice(0, SHOWN).map(({ nodeId, fits, reasons }) => (
-              <tr key={nodeId}>
-                <th scope="row">
-                  <a href={linkTo(['nodes', nodeId])}>{nodeId}</a>
-                </th>
-                <td>{fits ? 'nothing' : reasons.map(({ detail }) => detail).join('; ')}</td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
+        <Table columns={COLUMNS} rows={nodes.slice(0, SHOWN)} keyOf={({ nodeId }) => nodeId} />
       )}
       {hasObstacles && nodes.length > SHOWN && (
         <p class="quiet">Only the {SHOWN} nodes that miss least are shown.</p>

@@ -15,6 +15,7 @@ import { linkTo } from '../router.js';
 import { count, formatDateTime } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { can } from '../rights.js';
+import { Form } from '../components/form.js';
 
 const POLL_MS = 2000;
 const MAX_INSTANCES = 50;
@@ -82,12 +83,7 @@ function Scale({ service: { id, counts, definition }, act }: Props) {
     });
   const disabled = act?.busy === true || replicas === counts.desired;
   return (
-    <form
-      onSubmit={(event) => {
-        event.preventDefault();
-        if (replicas > 0) scale();
-      }}
-    >
+    <Form act={() => replicas > 0 && scale()}>
       <label>
         Replicas
         <input
@@ -106,7 +102,7 @@ function Scale({ service: { id, counts, definition }, act }: Props) {
           Scale
         </button>
       )}
-    </form>
+    </Form>
   );
 }
 

@@ -1,14 +1,14 @@
 import { useState } from 'preact/hooks';
 import { summarizeError } from '../../model/error-text.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
-import { Ago, ErrorMessage, State } from '../components/common.js';
+import { Ago, ErrorMessage, State, PageLink } from '../components/common.js';
 import { describeRollout } from '../components/service/status.js';
 import { Field } from '../components/form.js';
 import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
-import { linkTo } from '../router.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
+import { type Column, Table } from '../components/table.js';
 
 const POLL_MS = 3000;
 const MAX_ROWS = 100;
@@ -43,24 +43,12 @@ export function Services({ scope }: ViewProps) {
             : `No services${scope === undefined ? '' : ' in your queues'} yet. Create them with quorate apply FILE.`}
         </p>
       )}
-      {services.length > 0 && (
-        <table class="service-list stacked">
-          <thead>
-            <tr>
-              <th>Service</th>
-              <th>State</th>
-              <th>Healthy</th>
-              <th>Version</th>
-              <th>Rollout</th>
-            </tr>
-          </thead>
-          <tbody>
-            {services.slice(0, MAX_ROWS).map((service) => (
-              <Row key={service.id} service={service} />
-            ))}
-          </tbody>
-        </table>
-      )}
+      <Table
+        class="service-list stacked"
+        columns={COLUMNS}
+        rows={services.slice(0, MAX_ROWS)}
+        keyOf={({ id }) => id}
+      />
       {services.length > MAX_ROWS && (
         <p class="quiet">
           These are {MAX_ROWS} of {count(services.length)}, with those in trouble first. Find others
@@ -75,28 +63,28 @@ export function Services({ scope }: ViewProps) {
   );
 }
 
-function Row({ service }: { readonly service: ServiceSummary }) {
-  const { id, state, counts, version, rollout, blocked } = service;
+const COLUMNS: Column<ServiceSummary>[] = [
+  { title: 'Service', cell: ({ id }) => <PageLink page="services" id={id} /> },
+  { title: 'State', cell: ({ state }) => <State of={state} /> },
+  {
+    title: 'Healthy',
+    isLabelled: true,
+    cell: ({ counts }) => `${count(counts.healthy)} of ${count(counts.desired)}`,
+  },
+  { title: 'Version', isLabelled: true, cell: ({ version }) => version },
+  { title: 'Rollout', cellClass: 'full', cell: (service) => <Rollout service={service} /> },
+];
+
+function Rollout({ service }: { readonly service: ServiceSummary }) {
+  const { rollout, blocked } = service;
   const reason = blocked ?? (rollout.failure && summarizeError(rollout.failure.reason));
   return (
-    <tr>
-      <th scope="row">
-        <a href={linkTo(['services', id])}>{id}</a>
-      </th>
-      <td>
-        <State of={state} />
-      </td>
-      <td data-label="Healthy">
-        {count(counts.healthy)} of {count(counts.desired)}
-      </td>
-      <td data-label="Version">{version}</td>
-      <td class="full">
-        <span class={reason === null ? undefined : 'error'}>{describeRollout(service)}</span>{' '}
-        <small>
-          <Ago at={rollout.failure?.at ?? rollout.startedAt} />
-        </small>
-        {reason !== null && <p class="quiet">{reason}</p>}
-      </td>
-    </tr>
+    <>
+      <span class={reason === null ? undefined : 'error'}>{describeRollout(service)}</span>{' '}
+      <small>
+        <Ago at={rollout.failure?.at ?? rollout.startedAt} />
+      </small>
+      {reason !== null && <p class="quiet">{reason}</p>}
+    </>
   );
 }

@@ -3,7 +3,7 @@ import type { QueryOf } from '../../protocol/http.js';
 import type { WorkflowView } from '../../protocol/schemas/workflows.js';
 import { callApi, collect } from '../api.js';
 import { Ago, ErrorMessage, State } from '../components/common.js';
-import { Choice, Field } from '../components/form.js';
+import { Choice, Field, Form } from '../components/form.js';
 import { Pager } from '../components/pager.js';
 import { Progress } from '../components/workflow/progress.js';
 import { formatCounts, shortName } from '../components/workflow/steps.js';
@@ -11,6 +11,7 @@ import { useLoader } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
 import { clusterNow, count, duration } from '../text.js';
 import type { ViewProps } from '../view-props.js';
+import { type Column, Table } from '../components/table.js';
 
 const PAGE = 50;
 const POLL_MS = 3000;
@@ -38,7 +39,12 @@ export function Workflows({ query, scope }: ViewProps) {
       <h1>Workflows</h1>
       <Filter key={JSON.stringify(filter)} {...filter} />
       <ErrorMessage error={error} />
-      {workflows !== undefined && workflows.length > 0 && <Table workflows={workflows} />}
+      <Table
+        class="flow-list stacked"
+        columns={COLUMNS}
+        rows={workflows ?? []}
+        keyOf={({ id }) => id}
+      />
       {workflows?.length === 0 && (
         <p class="quiet">
           {next !== null
@@ -71,13 +77,7 @@ function Filter(filter: { readonly [name: string]: string | undefined }) {
     );
   };
   return (
-    <form
-      class="filter"
-      onSubmit={(event) => {
-        event.preventDefault();
-        show();
-      }}
-    >
+    <Form class="filter" act={() => show()}>
       <Choice
         label="State"
         value={draft['state'] ?? ''}
@@ -93,44 +93,45 @@ function Filter(filter: { readonly [name: string]: string | undefined }) {
         />
       ))}
       <button type="submit">Show</button>
-    </form>
+    </Form>
   );
 }
 
-const Table = ({ workflows }: { readonly workflows: readonly WorkflowView[] }) => (
-  <table class="flow-list stacked">
-    <thead>
-      <tr>
-        <th>Workflow</th>
-        <th>State</th>
-        <th>Progress</th>
-        <th class="number wide">Took</th>
-        <th class="number">Submitted</th>
-      </tr>
-    </thead>
-    <tbody>
-      {workflows.map(({ id, state, array, size, counts, causedBy, submittedAt, finishedAt }) => (
-        <tr key={id}>
-          <th scope="row">
-            <a class="id" href={linkTo(['workflows', id])}>
-              {id}
-            </a>{' '}
-            {array !== null && <small>array of {count(size)}</small>}
-          </th>
-          <td>
-            <State of={state} />{' '}
-            {state === 'failed' && causedBy !== null && <small>at {shortName(id, causedBy)}</small>}
-          </td>
-          <td class="full">
-            <Progress counts={counts} />
-            <small>{formatCounts(counts)}</small>
-          </td>
-          <td class="number wide">{duration((finishedAt ?? clusterNow()) - submittedAt)}</td>
-          <td class="number">
-            <Ago at={submittedAt} />
-          </td>
-        </tr>
-      ))}
-    </tbody>
-  </table>
-);
+const COLUMNS: Column<WorkflowView>[] = [
+  {
+    title: 'Workflow',
+    cell: ({ id, array, size }) => (
+      <>
+        <a class="id" href={linkTo(['workflows', id])}>
+          {id}
+        </a>{' '}
+        {array !== null && <small>array of {count(size)}</small>}
+      </>
+    ),
+  },
+  {
+    title: 'State',
+    cell: ({ id, state, causedBy }) => (
+      <>
+        <State of={state} />{' '}
+        {state === 'failed' && causedBy !== null && <small>at {shortName(id, causedBy)}</small>}
+      </>
+    ),
+  },
+  {
+    title: 'Progress',
+    cellClass: 'full',
+    cell: ({ counts }) => (
+      <>
+        <Progress counts={counts} />
+        <small>{formatCounts(counts)}</small>
+      </>
+    ),
+  },
+  {
+    title: 'Took',
+    class: 'number wide',
+    cell: ({ submittedAt, finishedAt }) => duration((finishedAt ?? clusterNow()) - submittedAt),
+  },
+  { title: 'Submitted', class: 'number', cell: ({ submittedAt }) => <Ago at={submittedAt} /> },
+];

@@ -78,6 +78,8 @@ const REASONS: { readonly [Reason in PendingReason]: string } = {
   dependency: 'Blocked: waiting for other tasks',
 };
 
+const LATER_STATES = ['assigned', 'running', 'succeeded', 'failed', 'cancelled'] as const;
+
 export function TaskCounts({ queue }: { readonly queue: QueueView }) {
   const { name, counts, bottleneck } = queue;
   const { limit, capacity } = queue.pendingReasons;
@@ -87,12 +89,12 @@ export function TaskCounts({ queue }: { readonly queue: QueueView }) {
     bottleneck?.code === 'rateLimit'
       ? { ...queue.pendingReasons, limit: limit + capacity, capacity: 0 }
       : queue.pendingReasons;
-  const row = (state: keyof typeof counts, label: string) => (
-    <tr>
+  const row = (label: string, tasks: number, state: string, pendingReason?: PendingReason) => (
+    <tr key={label} class={pendingReason && 'part'}>
       <th scope="row">
-        <a href={linkTo(['tasks'], { queue: name, state })}>{label}</a>
+        <a href={linkTo(['tasks'], { queue: name, state, pendingReason })}>{label}</a>
       </th>
-      <td class="number">{count(counts[state])}</td>
+      <td class="number">{count(tasks)}</td>
     </tr>
   );
   const reasons = (Object.keys(REASONS) as PendingReason[]).filter(
@@ -102,24 +104,9 @@ export function TaskCounts({ queue }: { readonly queue: QueueView }) {
     <Section title="Tasks" aside="finished ones as long as they are kept">
       <table>
         <tbody>
-          {row('pending', 'Pending')}
-          {reasons.map((reason) => (
-            <tr key={reason} class="part">
-              <th scope="row">
-                <a
-                  href={linkTo(['tasks'], { queue: name, state: 'pending', pendingReason: reason })}
-                >
-                  {REASONS[reason]}
-                </a>
-              </th>
-              <td class="number">{count(pendingReasons[reason])}</td>
-            </tr>
-          ))}
-          {row('assigned', 'Assigned')}
-          {row('running', 'Running')}
-          {row('succeeded', 'Succeeded')}
-          {row('failed', 'Failed')}
-          {row('cancelled', 'Cancelled')}
+          {row('Pending', counts.pending, 'pending')}
+          {reasons.map((reason) => row(REASONS[reason], pendingReasons[reason], 'pending', reason))}
+          {LATER_STATES.map((state) => row(capitalize(state), counts[state], state))}
         </tbody>
       </table>
     </Section>

@@ -1,7 +1,8 @@
 import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
-import { NodeLink, Section, State } from '../common.js';
+import { Section, State } from '../common.js';
+import { type Column, Table, nodeColumn } from '../table.js';
 
 const listAddresses = ({ host, ports }: InstanceView): string[] =>
   Object.entries(ports).map(
@@ -20,29 +21,13 @@ export function Instances({
       title="Instances"
       aside={`${count(counts.healthy)} of ${count(counts.desired)} healthy`}
     >
-      {instances.length === 0 ? (
-        <p class="quiet">None.</p>
-      ) : (
-        <table class="service-instances stacked">
-          <thead>
-            <tr>
-              <th>Instance</th>
-              <th>Health</th>
-              <th>Version</th>
-              <th>Restarts</th>
-              <th>Node</th>
-              <th>Address</th>
-              <th>Age</th>
-              <th class="number">Output</th>
-            </tr>
-          </thead>
-          <tbody>
-            {instances.map((each) => (
-              <Row key={each.id} instance={each} showsNodes={showsNodes} />
-            ))}
-          </tbody>
-        </table>
-      )}
+      {instances.length === 0 && <p class="quiet">None.</p>}
+      <Table
+        class="service-instances stacked"
+        columns={listColumns(showsNodes)}
+        rows={instances}
+        keyOf={({ id }) => id}
+      />
       {counts.total > instances.length && (
         <p class="quiet">
           These are {instances.length} of {count(counts.total)}, with those that are not healthy
@@ -53,37 +38,35 @@ export function Instances({
   );
 }
 
-function Row({
-  instance,
-  showsNodes,
-}: {
-  readonly instance: InstanceView;
-  readonly showsNodes: boolean;
-}) {
-  const { id, state, version, restarts, nodeId, message, createdAt, restartAt } = instance;
+function Health({ state, message, restartAt }: InstanceView) {
   const note = restartAt === null ? message : `replaced in ${duration(restartAt - clusterNow())}`;
   return (
-    <tr>
-      <th scope="row" class="id">
-        {id}
-      </th>
-      <td>
-        <State of={state} /> {note !== null && <small>{note}</small>}
-      </td>
-      <td data-label="Version">{version}</td>
-      <td data-label="Restarts">{restarts}</td>
-      <td class="full" data-label="Node">
-        <NodeLink id={nodeId} isLinked={showsNodes} />
-      </td>
-      <td class="full" data-label="Address">
-        <code>{listAddresses(instance).join(', ') || '–'}</code>
-      </td>
-      <td data-label="Age">{duration(clusterNow() - createdAt)}</td>
-      <td class="number">
-        <a href={linkTo(['tasks', id])} aria-label={`Logs of ${id}`}>
-          Logs
-        </a>
-      </td>
-    </tr>
+    <>
+      <State of={state} /> {note !== null && <small>{note}</small>}
+    </>
   );
 }
+
+const listColumns = (showsNodes: boolean): Column<InstanceView>[] => [
+  { title: 'Instance', cellClass: 'id', cell: ({ id }) => id },
+  { title: 'Health', cell: (instance) => <Health {...instance} /> },
+  { title: 'Version', isLabelled: true, cell: ({ version }) => version },
+  { title: 'Restarts', isLabelled: true, cell: ({ restarts }) => restarts },
+  nodeColumn(showsNodes),
+  {
+    title: 'Address',
+    cellClass: 'full',
+    isLabelled: true,
+    cell: (instance) => <code>{listAddresses(instance).join(', ') || '–'}</code>,
+  },
+  { title: 'Age', isLabelled: true, cell: ({ createdAt }) => duration(clusterNow() - createdAt) },
+  {
+    title: 'Output',
+    class: 'number',
+    cell: ({ id }) => (
+      <a href={linkTo(['tasks', id])} aria-label={`Logs of ${id}`}>
+        Logs
+      </a>
+    ),
+  },
+];

@@ -6,6 +6,7 @@ import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
 import { ErrorMessage, NodeLink, State, TaskLink } from '../common.js';
 import { type Counts, listCounts } from './steps.js';
+import { type Column, Table } from '../table.js';
 
 const PAGE = 25;
 /** Finding the tasks of one state may read all the others, so a longer list is not kept current. */
@@ -100,9 +101,7 @@ function MemberList({
       {found?.tasks.length === 0 && (
         <p class="quiet">None found. They have moved on, or were deleted after their retention.</p>
       )}
-      {found !== null && found.tasks.length > 0 && (
-        <MemberTable tasks={found.tasks} showsNodes={showsNodes} />
-      )}
+      <Table columns={listColumns(showsNodes)} rows={found?.tasks ?? []} keyOf={({ id }) => id} />
       <div class="flow-states">
         {(request.cursor !== null || !isLive || error !== null) && (
           <button type="button" onClick={go(null)}>
@@ -119,65 +118,40 @@ function MemberList({
   );
 }
 
-const MemberTable = ({
-  tasks,
-  showsNodes,
-}: {
-  readonly tasks: readonly WorkflowTask[];
-  readonly showsNodes: boolean;
-}) => (
-  <table>
-    <thead>
-      <tr>
-        <th>Task</th>
-        <th>Where</th>
-        <th class="number wide">Attempts</th>
-        <th class="number">Took</th>
-      </tr>
-    </thead>
-    <tbody>
-      {tasks.map(
-        ({
-          id,
-          handler,
-          isArray,
-          nodeId,
-          causedBy,
-          joined,
-          attempt,
-          startedAt,
-          finishedAt,
-          state,
-        }) => (
-          <tr key={id}>
-            <th scope="row">
-              <a class="id" href={linkTo([isArray ? 'workflows' : 'tasks', id])}>
-                {id}
-              </a>{' '}
-              <small>{handler}</small>
-            </th>
-            <td>
-              {causedBy !== null ? (
-                <>
-                  {isArray ? 'ended' : 'not run'} because of <TaskLink id={causedBy} />
-                </>
-              ) : joined !== null ? (
-                <>
-                  ends as <TaskLink id={joined} />
-                </>
-              ) : (
-                <NodeLink id={nodeId} isLinked={showsNodes} />
-              )}
-            </td>
-            <td class="number wide">{attempt}</td>
-            <td class="number">
-              {startedAt === null || state === 'pending'
-                ? '–'
-                : duration((finishedAt ?? clusterNow()) - startedAt)}
-            </td>
-          </tr>
-        ),
-      )}
-    </tbody>
-  </table>
-);
+const listColumns = (showsNodes: boolean): Column<WorkflowTask>[] => [
+  {
+    title: 'Task',
+    cell: ({ id, isArray, handler }) => (
+      <>
+        <a class="id" href={linkTo([isArray ? 'workflows' : 'tasks', id])}>
+          {id}
+        </a>{' '}
+        <small>{handler}</small>
+      </>
+    ),
+  },
+  {
+    title: 'Where',
+    cell: ({ causedBy, isArray, joined, nodeId }) =>
+      causedBy !== null ? (
+        <>
+          {isArray ? 'ended' : 'not run'} because of <TaskLink id={causedBy} />
+        </>
+      ) : joined !== null ? (
+        <>
+          ends as <TaskLink id={joined} />
+        </>
+      ) : (
+        <NodeLink id={nodeId} isLinked={showsNodes} />
+      ),
+  },
+  { title: 'Attempts', class: 'number wide', cell: ({ attempt }) => attempt },
+  {
+    title: 'Took',
+    class: 'number',
+    cell: ({ state, startedAt, finishedAt }) =>
+      startedAt === null || state === 'pending'
+        ? '–'
+        : duration((finishedAt ?? clusterNow()) - startedAt),
+  },
+];

@@ -1,10 +1,11 @@
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { Ago, ErrorMessage, Section, State, TaskLink } from '../../components/common.js';
+import { Ago, ErrorMessage, Section, State, TaskLink, PageLink } from '../../components/common.js';
 import { TaskName } from '../../components/task-name.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration, pluralize } from '../../text.js';
+import { type Column, Table } from '../../components/table.js';
 
 const MAX_TASKS = 50;
 
@@ -24,7 +25,7 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
     <>
       <Section title="Running tasks">
         <ErrorMessage error={running.error} />
-        {tasks.length > 0 && <Table tasks={tasks} titles={['Task', 'Queue']} />}
+        <Table class="node-work" columns={TASK_COLUMNS} rows={tasks} keyOf={({ id }) => id} />
         <p class="quiet">
           {running.response !== null && tasks.length === 0 && 'None. '}
           {running.response?.cursor != null &&
@@ -35,57 +36,53 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
       </Section>
       {instances.length > 0 && (
         <Section title="Service instances">
-          <Table tasks={instances} titles={['Instance', 'Service']} />
+          <Table
+            class="node-work"
+            columns={INSTANCE_COLUMNS}
+            rows={instances}
+            keyOf={({ id }) => id}
+          />
         </Section>
       )}
     </>
   );
 }
 
-const Table = ({
-  tasks,
-  titles,
-}: {
-  readonly tasks: readonly TaskView[];
-  readonly titles: readonly [string, string];
-}) => (
-  <table class="node-work">
-    <thead>
-      <tr>
-        <th>{titles[0]}</th>
-        <th>{titles[1]}</th>
-        <th>State</th>
-        <th class="number">For</th>
-      </tr>
-    </thead>
-    <tbody>
-      {tasks.map((task) => (
-        <Row key={task.id} task={task} />
-      ))}
-    </tbody>
-  </table>
-);
-
-function Row({ task }: { readonly task: TaskView }) {
-  const { queue, state, stuckAt, progress, attempts } = task;
-  const service = task.serviceId ?? null;
-  const owner = service ?? queue ?? '';
-  return (
-    <tr>
-      <th scope="row">
-        <TaskName task={task} />
-      </th>
-      <td>
-        <a href={linkTo([service === null ? 'queues' : 'services', owner])}>{owner}</a>
-      </td>
-      <td>
+const listColumns = (title: string, ownerTitle: string): Column<TaskView>[] => [
+  { title, cell: (task) => <TaskName task={task} /> },
+  {
+    title: ownerTitle,
+    cell: ({ serviceId, queue }) => (
+      <PageLink page={serviceId == null ? 'queues' : 'services'} id={serviceId ?? queue} />
+    ),
+  },
+  {
+    title: 'State',
+    cell: ({ state, stuckAt, progress }) => (
+      <>
         <State of={stuckAt > 0 ? 'stuck' : state} />{' '}
         {progress?.fraction != null && <small>{Math.round(100 * progress.fraction)}%</small>}
-      </td>
-      <td class="number">{duration(clusterNow() - (attempts.at(-1)?.assignedAt ?? 0))}</td>
-    </tr>
-  );
-}
+      </>
+    ),
+  },
+  {
+    title: 'For',
+    class: 'number',
+    cell: ({ attempts }) => duration(clusterNow() - (attempts.at(-1)?.assignedAt ?? 0)),
+  },
+];
+const TASK_COLUMNS = listColumns('Task', 'Queue');
+const INSTANCE_COLUMNS = listColumns('Instance', 'Service');
+
+const FAILURE_COLUMNS: Column<NonNullable<NodeView['lastFailures']>[number]>[] = [
+  {
+    title: 'Error',
+    cell: ({ error, outcome }) => error ?? (outcome === 'timedOut' ? 'timed out' : outcome),
+  },
+  { title: 'Task', cell: ({ taskId }) => <TaskLink id={taskId} /> },
+  { title: 'Queue', cell: ({ queue }) => <PageLink page="queues" id={queue} /> },
+  { title: 'When', class: 'number', cell: ({ at }) => <Ago at={at} /> },
+];
 
 export function LastFailures({ node }: { readonly node: NodeView }) {
   const { id, recentFailures = 0, lastFailures = [] } = node;
@@ -94,34 +91,12 @@ export function LastFailures({ node }: { readonly node: NodeView }) {
       title="Recent failures"
       aside={`${pluralize(recentFailures, 'attempt')} in the last 15 minutes`}
     >
-      {lastFailures.length > 0 && (
-        <table class="node-work failures-here">
-          <thead>
-            <tr>
-              <th>Error</th>
-              <th>Task</th>
-              <th>Queue</th>
-              <th class="number">When</th>
-            </tr>
-          </thead>
-          <tbody>
-            {lastFailures.map(({ taskId, queue, outcome, error, at }) => (
-              <tr key={`${taskId} ${at}`}>
-                <th scope="row">{error ?? (outcome === 'timedOut' ? 'timed out' : outcome)}</th>
-                <td>
-                  <TaskLink id={taskId} />
-                </td>
-                <td>
-                  <a href={linkTo(['queues', queue])}>{queue}</a>
-                </td>
-                <td class="number">
-                  <Ago at={at} />
-                </td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
-      )}
+      <Table
+        class="node-work failures-here"
+        columns={FAILURE_COLUMNS}
+        rows={lastFailures}
+        keyOf={({ taskId, at }) => `${taskId} ${at}`}
+      />
       <p class="quiet">
         {lastFailures.length === 0
           ? 'None since the leader took over.'

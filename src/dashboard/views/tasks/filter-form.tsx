@@ -1,6 +1,6 @@
 import { useLayoutEffect, useState } from 'preact/hooks';
 import type { PendingFilter } from '../../../model/queue.js';
-import { Choice, Field } from '../../components/form.js';
+import { Choice, Field, Form } from '../../components/form.js';
 import { linkTo, navigate } from '../../router.js';
 import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from './filter.js';
 import { getSelectedKind, type KindFilter } from '../../../model/kind.js';
@@ -134,14 +134,7 @@ export function FilterForm({
         ))}
         {used.length > 0 && <a href={linkTo(['tasks'])}>Clear filters</a>}
       </div>
-      <form
-        class="filter"
-        aria-label="Filters"
-        onSubmit={(event) => {
-          event.preventDefault();
-          show(draft);
-        }}
-      >
+      <Form class="filter" aria-label="Filters" act={() => show(draft)}>
         <Choice
           label="State"
           value={pendingReason}
@@ -173,7 +166,7 @@ export function FilterForm({
           />
         ))}
         <button type="submit">Show</button>
-      </form>
+      </Form>
     </div>
   );
 }

@@ -1,0 +1,68 @@
+import type { ComponentChildren } from 'preact';
+import { NodeLink } from './common.js';
+
+export interface Column<Row> {
+  /** Empty for a column of buttons. */
+  readonly title: string;
+  readonly cell: (row: Row) => ComponentChildren;
+  /** For the heading and the cells. */
+  readonly class?: string;
+  /** For the cells, in place of `class`. */
+  readonly cellClass?: string;
+  /** Whether the cells repeat the title on a small screen (styles/stacked.css). */
+  readonly isLabelled?: boolean;
+}
+
+interface Props<Row> {
+  readonly class?: string;
+  /** The first one names its row. */
+  readonly columns: readonly Column<Row>[];
+  readonly rows: readonly Row[];
+  readonly keyOf: (row: Row) => string;
+}
+
+/** A table with headings. Nothing if there are no rows. */
+export function Table<Row>({ columns, rows, keyOf, ...attributes }: Props<Row>) {
+  if (rows.length === 0) return null;
+  return (
+    <table {...attributes}>
+      <thead>
+        <tr>
+          {columns.map((column) =>
+            column.title === '' ? (
+              <td key="" />
+            ) : (
+              <th key={column.title} class={column.class}>
+                {column.title}
+              </th>
+            ),
+          )}
+        </tr>
+      </thead>
+      <tbody>
+        {rows.map((row) => (
+          <tr key={keyOf(row)}>
+            {columns.map(({ title, cell, class: shared, cellClass = shared, isLabelled }, index) =>
+              index === 0 ? (
+                <th key={title} scope="row" class={cellClass}>
+                  {cell(row)}
+                </th>
+              ) : (
+                <td key={title} class={cellClass} data-label={isLabelled ? title : undefined}>
+                  {cell(row)}
+                </td>
+              ),
+            )}
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}
+
+export const nodeColumn = (isLinked: boolean): Column<{ readonly nodeId: string | null }> => ({
+  title: 'Node',
+  cellClass: 'full',
+  isLabelled: true,
+  cell: ({ nodeId }) => <NodeLink id={nodeId} isLinked={isLinked} />,
+});

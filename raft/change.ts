@@ -1,6 +1,6 @@
 import { appendConfiguration, trackProposed } from './append.js';
 import type { TargetMembership } from './entry.js';
-import type { MembershipErrorReason, StepResult } from './event.js';
+import type { StepResult } from './event.js';
 import { configurationAt, newestConfiguration } from './history.js';
 import { NO_SERVER } from './ids.js';
 import {
@@ -11,7 +11,7 @@ import {
   validateTarget,
   toJoint,
 } from './membership.js';
-import { BUSY } from './outcome.js';
+import { BUSY, reject } from './outcome.js';
 import { advanceCatchUpRound, hasAllCommitted, hasCaughtUp, isActive } from './peers.js';
 import type { FollowerProgress } from './progress.js';
 import { type Leader, getLeader, findPeer, type RaftState } from './state.js';
@@ -71,12 +71,6 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
   trackProposed(state, log.last);
   return { code: 'proposed', first: log.last, term: state.term };
 }
-
-const reject = (reason: MembershipErrorReason, text: string): StepResult => ({
-  code: 'rejected',
-  reason,
-  text,
-});
 
 /**
  * Appends the next configuration of a change when its time has come. Called when the commit index

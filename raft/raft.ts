@@ -45,6 +45,7 @@ import {
   onReadIndexRequest,
   onReadIndexResponse,
   startReads,
+  respondToRead,
 } from './reads.js';
 import { onMembershipRequest, onRemoved, requestMembership } from './removal.js';
 import { onRepairRequest, onRepairResponse } from './repair.js';
@@ -332,17 +333,9 @@ function onStale(state: RaftState, message: Message): StepResult {
     sendWhenDurable(state, { type: 'voteResponse', from: id, to, term, granted: false });
   else if (message.type === 'heartbeat')
     sendWhenDurable(state, { type: 'heartbeatResponse', from: id, to, term, round: message.round });
-  else if (message.type === 'readIndexRequest') {
-    state.outbox.push({
-      type: 'readIndexResponse',
-      from: id,
-      to,
-      term,
-      context: message.context,
-      granted: false,
-      index: 0 as LogIndex,
-    });
-  } else if (message.type === 'appendRequest' || message.type === 'installSnapshot') {
+  else if (message.type === 'readIndexRequest')
+    respondToRead(state, to, message.context, false, 0 as LogIndex);
+  else if (message.type === 'appendRequest' || message.type === 'installSnapshot') {
     const rejectedIndex =
       message.type === 'appendRequest' ? message.prevIndex : message.snapshot.index;
     sendWhenDurable(state, {

@@ -34,7 +34,7 @@ export function onRead(state: RaftState, context: number): StepResult {
 export function onReadIndexRequest(state: RaftState, message: ReadIndexRequest): StepResult {
   const { role } = state;
   if (role.name !== 'leader' || role.reads.length >= MAX_PENDING_READS) {
-    respond(state, message.from, message.context, false, NO_INDEX);
+    respondToRead(state, message.from, message.context, false, NO_INDEX);
     return ignored(role.name === 'leader' ? 'too many reads are pending' : 'it does not lead');
   }
   role.reads.push({
@@ -158,10 +158,10 @@ export function endReads(state: RaftState): void {
 function finish(state: RaftState, read: LeaderRead, granted: boolean): void {
   const index = granted ? read.index : NO_INDEX;
   if (read.from === state.id) state.grants.push({ context: read.context, granted, index });
-  else respond(state, read.from, read.context, granted, index);
+  else respondToRead(state, read.from, read.context, granted, index);
 }
 
-function respond(
+export function respondToRead(
   state: RaftState,
   to: ServerId,
   context: number,

@@ -1,6 +1,6 @@
-import type { StepResult, TransferErrorReason } from './event.js';
+import type { StepResult } from './event.js';
 import { NO_SERVER, type ServerId } from './ids.js';
-import { OK } from './outcome.js';
+import { OK, reject } from './outcome.js';
 import { isActive } from './peers.js';
 import type { FollowerProgress } from './progress.js';
 import { type Leader, getLeader, NO_ROUND, findPeer, type RaftState } from './state.js';
@@ -89,9 +89,3 @@ function pickSuccessor(state: RaftState, leader: Leader): ServerId {
   }
   return best === null ? NO_SERVER : best.server;
 }
-
-const reject = (reason: TransferErrorReason, text: string): StepResult => ({
-  code: 'rejected',
-  reason,
-  text,
-});

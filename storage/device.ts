@@ -65,3 +65,13 @@ export interface ScanRange {
   /** Values are empty. */
   readonly keysOnly: boolean;
 }
+
+/** All records with gte <= key < lt, in ascending order. */
+export const toRange = (gte: Uint8Array, lt: Uint8Array, pageBytes = 1 << 20): ScanRange => ({
+  gte,
+  lt,
+  reverse: false,
+  limit: Number.POSITIVE_INFINITY,
+  pageBytes,
+  keysOnly: false,
+});

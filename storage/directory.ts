@@ -115,7 +115,7 @@ export const markDamaged = (directory: DataDirectory, text: string): Promise<voi
 /** Called when the damaged database was replaced. */
 export async function unmarkDamaged(directory: DataDirectory): Promise<void> {
   await fsp.rm(join(directory.path, DAMAGED), { force: true });
-  await syncDirectory(directory.path);
+  await syncPath(directory.path);
 }
 
 /**
@@ -152,7 +152,7 @@ export async function quarantineDatabase(directory: DataDirectory): Promise<void
     await fsp.rename(directory.databasePath, kept).catch((error: NodeJS.ErrnoException) => {
       if (error.code !== 'ENOENT') throw error;
     });
-  await syncDirectory(directory.path);
+  await syncPath(directory.path);
 }
 
 export const dropLock = (directory: DataDirectory): Promise<void> =>
@@ -163,9 +163,9 @@ export const dropQuarantine = (directory: DataDirectory): Promise<void> =>
   fsp.rm(join(directory.path, QUARANTINE), { recursive: true, force: true });
 
 export async function finishCreation(directory: DataDirectory): Promise<void> {
-  await syncDirectory(directory.databasePath);
+  await syncPath(directory.databasePath);
   await fsp.rm(join(directory.path, CREATING));
-  await syncDirectory(directory.path);
+  await syncPath(directory.path);
 }
 
 /**
@@ -183,7 +183,7 @@ export async function createDirectory(path: string): Promise<void> {
       if (error.code !== 'EEXIST') throw error;
     });
     // The entry of a new directory is stored in its parent.
-    await syncDirectory(dirname(level));
+    await syncPath(dirname(level));
   }
 }
 
@@ -204,10 +204,11 @@ export async function writeFileDurably(path: string, content: string | Uint8Arra
   } finally {
     await file.close();
   }
-  await syncDirectory(dirname(path));
+  await syncPath(dirname(path));
 }
 
-export async function syncDirectory(path: string): Promise<void> {
+/** Syncs a file or a directory. */
+export async function syncPath(path: string): Promise<void> {
   const handle = await fsp.open(path, 'r');
   try {
     await handle.sync();

@@ -1,6 +1,6 @@
 import type { Entry, SnapshotMeta } from '../raft/entry.js';
 import type { LogIndex } from '../raft/ids.js';
-import type { Device } from './device.js';
+import { type Device, toRange } from './device.js';
 import { type Head, serializeHead, decodeHead } from './head.js';
 import { generationEnd, HEAD_KEY, describeKey, logKey, stateKey, parseStateKey } from './keys.js';
 import { Overlay } from './overlay.js';
@@ -33,6 +33,7 @@ import {
   type SnapshotStage,
   type Storage,
   StorageError,
+  type StateRange,
 } from './storage.js';
 import { Stage } from './stage.js';
 import { Sweeper } from './sweeper.js';
@@ -240,12 +241,8 @@ class Engine implements Storage {
     let bytes = 0;
     let previousHash: number | null = null;
     const range = {
-      gte: logKey(from),
-      lt: logKey(end),
-      reverse: false,
+      ...toRange(logKey(from), logKey(end), Math.min(maxBytes, PAGE_BYTES)),
       limit: end - from,
-      pageBytes: Math.min(maxBytes, PAGE_BYTES),
-      keysOnly: false,
     };
     for await (const page of readPages(
       this.#device.pages(range, null),
@@ -278,26 +275,11 @@ class Engine implements Storage {
     return value === undefined ? undefined : decodeRecord(bytes, value);
   }
 
-  scanState(range: {
-    readonly gte: string;
-    readonly lt: string;
-    readonly limit: number;
-    readonly reverse: boolean;
-  }): AsyncIterable<readonly [string, Uint8Array]> {
+  scanState({ gte, lt, limit, reverse }: StateRange): AsyncIterable<readonly [string, Uint8Array]> {
     this.#assertUsable();
     const { generation } = this.#head;
-    const pages = this.#device.pages(
-      {
-        gte: stateKey(generation, range.gte),
-        lt: stateKey(generation, range.lt),
-        reverse: range.reverse,
-        limit: range.limit,
-        pageBytes: PAGE_BYTES,
-        keysOnly: false,
-      },
-      null,
-    );
-    return decodePages(pages);
+    const range = toRange(stateKey(generation, gte), stateKey(generation, lt), PAGE_BYTES);
+    return decodePages(this.#device.pages({ ...range, reverse, limit }, null));
   }
 
   async openSnapshot({ mapValue, overlay }: SnapshotOptions = {}): Promise<LocalSnapshot> {
@@ -310,14 +292,11 @@ class Engine implements Storage {
     // Read from the view rather than memory, because the view may already include the pending
     // batch.
     const head = decodeHead(device.get(HEAD_KEY, view) ?? this.#missing(HEAD_KEY));
-    const range = {
-      gte: stateKey(head.generation, ''),
-      lt: generationEnd(head.generation),
-      reverse: false,
-      limit: Number.POSITIVE_INFINITY,
-      pageBytes: PAGE_BYTES,
-      keysOnly: false,
-    };
+    const range = toRange(
+      stateKey(head.generation, ''),
+      generationEnd(head.generation),
+      PAGE_BYTES,
+    );
     // The same id always means the same state: the incarnation names the directory, the sequence
     // its batch.
     const id = `${incarnation}/${head.sequence}`;

@@ -2,7 +2,7 @@ import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import type { WriteRequest } from '../raft/effects.js';
 import type { SnapshotMeta } from '../raft/entry.js';
-import { DATABASE, finishCreation, openDirectory, POSITION, syncDirectory } from './directory.js';
+import { DATABASE, finishCreation, openDirectory, POSITION, syncPath } from './directory.js';
 import { type LevelStorageOptions, openLevelStorage } from './level-storage.js';
 import { type SnapshotSource, StorageError } from './storage.js';
 
@@ -54,6 +54,6 @@ export async function fillDirectory(
   } finally {
     await fsp.rm(filling, { recursive: true, force: true });
   }
-  await syncDirectory(directory.path);
+  await syncPath(directory.path);
   await finishCreation(directory);
 }

@@ -1,7 +1,6 @@
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { Level } from 'level';
-import type { Configuration } from '../raft/entry.js';
 import type { ServerId } from '../raft/ids.js';
 import type { Device, DeviceBatch, DeviceRecord, ScanRange, ReadView } from './device.js';
 import {
@@ -22,23 +21,15 @@ import { findTableDamage } from './leveldb-files.js';
 import { readBootId, PositionFile } from './position-file.js';
 import { damaged, describeDamage } from './record.js';
 import { formatErrorChain } from './read.js';
-import { verifyIdentity } from './recover.js';
+import { verifyIdentity, type EngineOptions } from './recover.js';
 import { checkCanRebuild } from './repair.js';
 import { type Storage, StorageError } from './storage.js';
 import { getDiskSize, tableFileBytes, writeBufferBytes } from './write-buffer.js';
 import { type Compactable, Compactor } from './compactor.js';
 
-export interface LevelStorageOptions {
+export interface LevelStorageOptions extends EngineOptions {
   /** Created if missing; otherwise it must be empty or belong to this server. */
   readonly directory: string;
-  readonly clusterId: string;
-  readonly serverId: ServerId;
-  /** The initial configuration. Used at first boot only. */
-  readonly bootstrap: Configuration;
-  /** The most data that `recovered.tail` holds, but at least one entry. */
-  readonly maxTailBytes: number;
-  /** Called at first boot. */
-  readonly randomIncarnation: () => string;
   /** Called after each synced batch, for metrics. */
   readonly onSynced?: () => void;
 }

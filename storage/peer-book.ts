@@ -1,8 +1,7 @@
 import { renameSync, writeFileSync } from 'node:fs';
-import { open } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { LogIndex, ServerId } from '../raft/ids.js';
-import { PEERS, START } from './directory.js';
+import { PEERS, START, syncPath } from './directory.js';
 import { formatChecksummed, readChecksummed, writeChecksummed } from './checksummed-file.js';
 
 /** One boot of a disk, with the history that led to it (src/manager/peers/starts.ts). */
@@ -88,10 +87,10 @@ export class PeerStore {
     writeFileSync(next, formatChecksummed(content));
     this.#syncing = this.#syncing
       .then(async () => {
-        if (isNewest()) await sync(next);
+        if (isNewest()) await syncPath(next);
         if (!isNewest()) return;
         renameSync(next, this.#path);
-        await sync(dirname(next));
+        await syncPath(dirname(next));
       })
       .catch((error: Error) => {
         if (isNewest()) this.#onError(error);
@@ -132,11 +131,6 @@ export class PeerStore {
     this.#content = content;
     writeChecksummed(this.#path, content);
   }
-}
-
-async function sync(path: string): Promise<void> {
-  const handle = await open(path, 'r');
-  await handle.sync().finally(() => handle.close());
 }
 
 /**

@@ -13,9 +13,8 @@ export interface WritePlan {
   readonly hardState: HardState;
   readonly base: SnapshotMeta;
   readonly baseHash: number;
-  /** New log entries, contiguous from firstNew on. */
+  /** New log entries, without a gap. */
   readonly entries: readonly Entry[];
-  readonly firstNew: number;
   /** The checksum of the record before the first new one. */
   readonly hashBeforeNew: number;
   readonly lastIndex: LogIndex;
@@ -260,7 +259,6 @@ class LogModel {
       base,
       baseHash: this.#baseHash,
       entries: this.#entries,
-      firstNew,
       hashBeforeNew: beforeNew === base.index ? this.#baseHash : this.#old(beforeNew).hash,
       lastIndex: logIndex(lastIndex),
       lastTerm: this.#termAt(lastIndex) as Term,

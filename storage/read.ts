@@ -1,21 +1,12 @@
-import type { Device } from './device.js';
+import { type Device, toRange } from './device.js';
 import type { Head } from './head.js';
 import { END_KEY, generationEnd, parseGeneration, stateKey } from './keys.js';
 import { damaged, decodeRecord } from './record.js';
 import { StorageError } from './storage.js';
 
-const PAGE_BYTES = 1 << 20;
-
 /** Verifies the checksum of every record of the live state. Throws `storageDamaged`. */
 export async function verifyState(device: Device, head: Head): Promise<void> {
-  const live = {
-    gte: stateKey(head.generation, ''),
-    lt: generationEnd(head.generation),
-    reverse: false,
-    limit: Number.POSITIVE_INFINITY,
-    pageBytes: PAGE_BYTES,
-    keysOnly: false,
-  };
+  const live = toRange(stateKey(head.generation, ''), generationEnd(head.generation));
   for await (const page of readPages(device.pages(live, null), 'the state'))
     for (const [key, value] of page) decodeRecord(key, value);
 }

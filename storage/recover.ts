@@ -1,7 +1,7 @@
 import { decodeConfiguration, entryKind } from '../raft/codec.js';
 import type { Configuration, IndexedConfiguration, Entry, SnapshotMeta } from '../raft/entry.js';
 import { NO_INDEX, NO_SERVER, NO_TERM, type ServerId } from '../raft/ids.js';
-import type { Device } from './device.js';
+import { type Device, toRange } from './device.js';
 import { hashMeta, type Head, headHash, encodeHead, decodeHead } from './head.js';
 import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, parseLogIndex, logKey } from './keys.js';
 import {
@@ -53,8 +53,6 @@ export interface OpenResult {
   /** The damage found at this open, or at the open that began the current repair. */
   readonly damage: string | null;
 }
-
-const PAGE_BYTES = 1 << 20;
 
 /**
  * Reads and verifies head, log and state. Damaged data that the other managers can restore is
@@ -259,14 +257,7 @@ async function checkLog(
   let index = head.base.index as number;
   let hash = head.baseHash;
   let term = head.base.term as number;
-  const all = {
-    gte: logKey(head.base.index + 1),
-    lt: LOG_END,
-    reverse: false,
-    limit: Number.POSITIVE_INFINITY,
-    pageBytes: PAGE_BYTES,
-    keysOnly: false,
-  };
+  const all = toRange(logKey(head.base.index + 1), LOG_END);
   for await (const page of readPages(device.pages(all, null), 'the log')) {
     for (const [key, value] of page) {
       const record = decodeLogRecord(key, value);
@@ -321,11 +312,8 @@ function toConfiguration(record: LogRecord): IndexedConfiguration {
 
 async function oldestRecord(device: Device, head: Head): Promise<number> {
   const before = {
-    gte: logKey(0),
-    lt: logKey(head.base.index + 1),
-    reverse: false,
+    ...toRange(logKey(0), logKey(head.base.index + 1), 1),
     limit: 1,
-    pageBytes: 1,
     keysOnly: true,
   };
   for await (const page of readPages(device.pages(before, null), 'the log')) {

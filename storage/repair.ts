@@ -1,6 +1,6 @@
 import type { Configuration, RepairMark, SnapshotMeta } from '../raft/entry.js';
 import { logIndex, NO_INDEX, NO_TERM, type ServerId, term } from '../raft/ids.js';
-import type { Device } from './device.js';
+import { type Device, toRange } from './device.js';
 import {
   hashMeta,
   type Head,
@@ -186,13 +186,7 @@ async function isStateIntact(device: Device, head: Head): Promise<boolean> {
   }
 }
 
-interface IntactLog {
-  readonly base: SnapshotMeta;
-  readonly baseHash: number;
-  readonly lastIndex: Head['lastIndex'];
-  readonly lastTerm: Head['lastTerm'];
-  readonly lastHash: number;
-}
+type IntactLog = Pick<Head, 'base' | 'baseHash' | 'lastIndex' | 'lastTerm' | 'lastHash'>;
 
 interface Link {
   readonly index: number;
@@ -215,14 +209,7 @@ async function findIntactLog(device: Device, head: Head): Promise<IntactLog> {
   };
   let previous: Link = first;
   let appliedHash = applied.index === base.index ? baseHash : null;
-  const range = {
-    gte: logKey(base.index + 1),
-    lt: LOG_END,
-    reverse: false,
-    limit: Number.POSITIVE_INFINITY,
-    pageBytes: 1 << 20,
-    keysOnly: false,
-  };
+  const range = toRange(logKey(base.index + 1), LOG_END);
   for await (const page of readPages(device.pages(range, null), 'the log')) {
     for (const [key, value] of page) {
       const record = readRecord(key, value);
@@ -277,14 +264,7 @@ function readRecord(
 /** Log records after the end of the new head, which new entries would collide with. */
 async function findStrayRecords(device: Device, head: Head): Promise<number[]> {
   const stray: number[] = [];
-  const range = {
-    gte: logKey(head.lastIndex + 1),
-    lt: LOG_END,
-    reverse: false,
-    limit: Number.POSITIVE_INFINITY,
-    pageBytes: 1 << 20,
-    keysOnly: true,
-  };
+  const range = { ...toRange(logKey(head.lastIndex + 1), LOG_END), keysOnly: true };
   for await (const page of readPages(device.pages(range, null), 'the log'))
     for (const [key] of page) stray.push(parseLogIndex(key));
   return stray;

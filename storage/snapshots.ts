@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { SnapshotMeta } from '../raft/entry.js';
 import type { DeviceRecord } from './device.js';
 import { parseStateKey } from './keys.js';
-import { decodeRecord } from './record.js';
+import { decodeRecord, getUint53, writeUint53 } from './record.js';
 import { type SnapshotSource, StorageError } from './storage.js';
 
 /**
@@ -123,8 +123,7 @@ export class ChunkSource {
     }
     if (number < from) return;
     const last = Buffer.allocUnsafe(12);
-    last.writeUInt32BE(Math.floor(recordCount / 0x1_0000_0000), 0);
-    last.writeUInt32BE(recordCount % 0x1_0000_0000, 4);
+    writeUint53(last, recordCount, 0);
     last.writeUInt32BE(total, 8);
     yield chunk(this.#stream, number, KIND.last, [last], last.byteLength);
   }
@@ -240,7 +239,7 @@ export class ChunkReader {
   #end(body: Uint8Array): void {
     const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
     if (body.byteLength !== 12) throw invalidSnapshot('The last snapshot chunk cannot be read');
-    const recordCount = view.getUint32(0) * 0x1_0000_0000 + view.getUint32(4);
+    const recordCount = getUint53(view, 0);
     if (recordCount !== this.#recordCount || view.getUint32(8) !== this.#total) {
       throw invalidSnapshot(
         `The snapshot should have ${recordCount} records, but ${this.#recordCount} were received, or their content differs`,

@@ -73,15 +73,19 @@ export interface SnapshotOptions {
   readonly overlay?: { readonly changes: readonly StateChange[]; readonly applied: SnapshotMeta };
 }
 
+export interface StateRange {
+  readonly gte: string;
+  readonly lt: string;
+  readonly limit: number;
+  readonly reverse: boolean;
+}
+
 /** A snapshot of this manager's own state. */
 export interface LocalSnapshot extends SnapshotReader {
   /** One record, not passed through `mapValue`; undefined if there is none. */
   get(key: string): Uint8Array | undefined;
   /** The records with gte <= key < lt in order of key, not passed through `mapValue`. */
-  scan(range: {
-    readonly gte: string;
-    readonly lt: string;
-  }): AsyncIterable<readonly [string, Uint8Array]>;
+  scan(range: Pick<StateRange, 'gte' | 'lt'>): AsyncIterable<readonly [string, Uint8Array]>;
 }
 
 /** Receives a snapshot beside the live state. A `write` that names it makes it live. */
@@ -110,12 +114,7 @@ export interface Storage {
   /** Reads the stored state without pending writes. Synchronous, because apply calls it. */
   getState(key: string): Uint8Array | undefined;
   /** At most `limit` records with gte <= key < lt, in byte order of UTF-8, as of the call. */
-  scanState(range: {
-    readonly gte: string;
-    readonly lt: string;
-    readonly limit: number;
-    readonly reverse: boolean;
-  }): AsyncIterable<readonly [string, Uint8Array]>;
+  scanState(range: StateRange): AsyncIterable<readonly [string, Uint8Array]>;
   openSnapshot(options?: SnapshotOptions): Promise<LocalSnapshot>;
   /** `source` is for backups. By default only this cluster's chunks are accepted, unfiltered. */
   stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage>;

@@ -1,4 +1,4 @@
-import type { Device } from './device.js';
+import { type Device, toRange } from './device.js';
 import { generationEnd, logKey, stateKey } from './keys.js';
 
 const BATCH_RECORDS = 256;
@@ -93,15 +93,8 @@ export class Sweeper {
   }
 
   async #sweepGenerations(from: number, to: number): Promise<void> {
-    const range = {
-      gte: stateKey(from, ''),
-      lt: generationEnd(to - 1),
-      reverse: false,
-      limit: Number.POSITIVE_INFINITY,
-      pageBytes: PAGE_BYTES,
-      keysOnly: true,
-    };
-    for await (const page of this.#device.pages(range, null)) {
+    const range = toRange(stateKey(from, ''), generationEnd(to - 1), PAGE_BYTES);
+    for await (const page of this.#device.pages({ ...range, keysOnly: true }, null)) {
       for (let offset = 0; offset < page.length && !this.#halted; offset += BATCH_RECORDS) {
         const batch = this.#device.batch();
         for (const [key] of page.slice(offset, offset + BATCH_RECORDS)) batch.delete(key);

@@ -4,7 +4,7 @@ import * as fsp from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
-import { syncDirectory } from '../../../storage/directory.js';
+import { syncPath } from '../../../storage/directory.js';
 import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.js';
 import { ChecksumVerifier, TRAILER_BYTES, encodeTrailer } from './checksum.js';
 
@@ -87,7 +87,7 @@ export async function saveBackup(
     await fsp.rm(part, { force: true }).catch(() => undefined);
     throw error;
   }
-  await syncDirectory(dirname(path));
+  await syncPath(dirname(path));
   return size;
 }
 

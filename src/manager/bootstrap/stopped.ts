@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Entry } from '../../../raft/entry.js';
 import type { WriteSeq } from '../../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { KEYS, PEERS, START, syncDirectory } from '../../../storage/directory.js';
+import { KEYS, PEERS, START, syncPath } from '../../../storage/directory.js';
 import { fillDirectory } from '../../../storage/fill.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
@@ -82,7 +82,7 @@ export async function copyStopped(
     for (const name of await fsp.readdir(directory))
       if ([KEYS, PEERS, START].includes(name))
         await copyDurably(join(directory, name), join(target, name));
-    await syncDirectory(target);
+    await syncPath(target);
   } catch (error) {
     await remove();
     throw error;

@@ -26,11 +26,11 @@ const createDamageError = (text: string, cause?: unknown): StorageError =>
 
 /** Damage found while reading. openDevice catches it and repairs the directory if it can. */
 export const damaged = (description: string, cause?: unknown): StorageError =>
-  createDamageError(`${description}. ${RESTART_ADVICE}`, cause);
+  Object.assign(createDamageError(`${description}. ${RESTART_ADVICE}`, cause), { description });
 
-/** The text that `damaged` was given. */
-export const describeDamage = (error: StorageError): string =>
-  error.message.replace(`. ${RESTART_ADVICE}`, '');
+/** The text that `damaged` was given, or the message of another error. */
+export const describeDamage = (error: StorageError & { readonly description?: string }): string =>
+  error.description ?? error.message;
 
 export const HARD_STATE_UNKNOWN =
   'no slot of the position file can be read, so the newest term and vote that this server gave are not known';

@@ -24,11 +24,12 @@ import { parseBytes } from '../protocol/sizes.js';
 import { isLoopback } from './api/http/host-check.js';
 import { readPem } from './keys/pem-files.js';
 import { parseEndpoint } from '../endpoint.js';
+import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
 
 type OptionKey<Name> = Name extends `${infer Duration}Ms` ? Duration : Name;
 
 /** Flags as text, in camel case: --data-dir is dataDir. */
-export type ManagerOptions = {
+export type ManagerOptions = NamedFlags & {
   readonly name?: string | undefined;
   readonly dataDir?: string | undefined;
   /** All bootstrapping managers, this one too: NAME=HOST:PORT, separated by commas or spaces. */
@@ -118,16 +119,17 @@ export function parseManagerOptions(options: ManagerOptions): {
   readonly settings: ManagerSettings;
   readonly expected: readonly InitialMember[];
 } {
-  const expected = parseInitialCluster(options.initialCluster);
+  const nameFlag = (flag: string): string => nameOf(options, flag);
+  const expected = parseInitialCluster(nameFlag('--initial-cluster'), options.initialCluster);
   const name = options.name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-');
   if (!isId(name))
     throw new ConfigError(
-      `--name ${quote(options.name)}: expected a letter or digit, then letters, digits and . _ : -, at most 128 characters`,
+      `${nameFlag('--name')} ${quote(options.name)}: expected a letter or digit, then letters, digits and . _ : -, at most 128 characters`,
     );
   const own = expected.find((each) => each.name === name);
   if (expected.length > 0 && own === undefined)
     throw new ConfigError(
-      `--name ${name} is not in --initial-cluster (${expected.map((each) => each.name).join(', ')}): give every manager the whole list, itself included`,
+      `${nameFlag('--name')} ${name} is not in --initial-cluster (${expected.map((each) => each.name).join(', ')}): give every manager the whole list, itself included`,
     );
   if (options.dataDir === undefined || options.dataDir.trim() === '')
     throw new ConfigError(
@@ -135,23 +137,23 @@ export function parseManagerOptions(options: ManagerOptions): {
     );
 
   const initialEndpoint = own === undefined ? undefined : (apiEndpoint(own.api) as Endpoint);
-  const api = parseListen('--listen', options.listen) ??
+  const api = parseListen(nameFlag('--listen'), options.listen) ??
     initialEndpoint ?? { host: '127.0.0.1', port: API_PORT };
-  const peer = parseListen('--listen-peer', options.listenPeer) ?? {
+  const peer = parseListen(nameFlag('--listen-peer'), options.listenPeer) ?? {
     host: api.host,
     port: api.port + PEER_PORT_OFFSET,
   };
   if (peer.host === api.host && peer.port === api.port)
     throw new ConfigError(
-      `--listen-peer ${formatEndpoint(peer)}: the API listens on this port: give another one`,
+      `${nameFlag('--listen-peer')} ${formatEndpoint(peer)}: the API listens on this port: give another one`,
     );
   const tls =
     options.tls === true ||
     (options.insecure !== true && !(isLoopback(api.host) && isLoopback(peer.host)));
   const scheme = tls ? 'https' : 'http';
-  const advertisedApi = parseAdvertised('--advertise', options.advertise, initialEndpoint ?? api);
-  const peerHost =
-    options.advertise !== undefined || isAnyHost(peer) ? advertisedApi.host : peer.host;
+  const { advertise, advertisePeer } = options;
+  const advertisedApi = parseAdvertised(nameFlag('--advertise'), advertise, initialEndpoint ?? api);
+  const peerHost = advertise !== undefined || isAnyHost(peer) ? advertisedApi.host : peer.host;
   const { socket } = options;
   if (socket !== undefined && tls) throw new ConfigError('--tls needs a port: give --listen');
   const at = {
@@ -160,33 +162,36 @@ export function parseManagerOptions(options: ManagerOptions): {
         ? `${scheme}://${formatEndpoint(advertisedApi)}`
         : toSocketAddress(socket),
     peer: formatEndpoint(
-      parseAdvertised('--advertise-peer', options.advertisePeer, { ...peer, host: peerHost }),
+      parseAdvertised(nameFlag('--advertise-peer'), advertisePeer, { ...peer, host: peerHost }),
     ),
   };
   const timing = parseNumbers(options, DEFAULT_TIMING, TIMING_BOUNDS);
   const limits = parseNumbers(options, DEFAULT_LIMITS, LIMIT_BOUNDS);
   if (timing.electionTicks < 3 * timing.heartbeatTicks) {
     throw new ConfigError(
-      `--election-ticks ${timing.electionTicks} must be at least three times --heartbeat-ticks ${timing.heartbeatTicks}, or one lost heartbeat can cause an election`,
+      `${nameFlag('--election-ticks')} ${timing.electionTicks} must be at least three times ${nameFlag('--heartbeat-ticks')} ${timing.heartbeatTicks}, or one lost heartbeat can cause an election`,
     );
   }
   if (timing.leaseMs < 2 * timing.workerHeartbeatMs) {
     throw new ConfigError(
-      `--lease ${formatDurationFlag(timing.leaseMs)} must be at least twice --worker-heartbeat ${formatDurationFlag(timing.workerHeartbeatMs)}, or a node is lost after one lost report`,
+      `${nameFlag('--lease')} ${formatDurationFlag(timing.leaseMs)} must be at least twice ${nameFlag('--worker-heartbeat')} ${formatDurationFlag(timing.workerHeartbeatMs)}, or a node is lost after one lost report`,
     );
   }
   if (limits.maxBodyBytes < limits.maxTaskBytes)
     throw new ConfigError(
-      `--max-body-bytes ${limits.maxBodyBytes} must be at least --max-task-bytes ${limits.maxTaskBytes}`,
+      `${nameFlag('--max-body-bytes')} ${limits.maxBodyBytes} must be at least ${nameFlag('--max-task-bytes')} ${limits.maxTaskBytes}`,
     );
 
+  const disabledControllers = options.disableController?.map((text) =>
+    parseControllerName(nameFlag('--disable-controller'), text),
+  );
   const settings: ManagerSettings = {
     name,
     directory: resolve(options.dataDir),
     at,
     listen: { peer, api },
     reach: parseReach(options.reach ?? []),
-    labels: parseLabels(options.label ?? []),
+    labels: parseLabels(nameFlag('--label'), options.label ?? []),
     replaceAfterMs: parseNumbers(
       options,
       { replaceAfterMs: REPLACE_AFTER_MS },
@@ -198,15 +203,13 @@ export function parseManagerOptions(options: ManagerOptions): {
     ...(options.isAlone === true ? { isAlone: true } : {}),
     ...(options.insecure === true ? { insecure: true } : {}),
     ...(options.allowHost === undefined ? {} : { allowHosts: options.allowHost }),
-    ...(options.disableController === undefined
-      ? {}
-      : { disabledControllers: options.disableController.map(parseControllerName) }),
+    ...(disabledControllers && { disabledControllers }),
     ...(tls || options.tokens === true ? { tokens: true } : {}),
     ...parseApiCertificate(options, tls),
     ...parseBackupPlan(options, resolve(options.dataDir)),
     ...(options.eventRetention === undefined
       ? {}
-      : { eventRetention: parseRetention(options.eventRetention) }),
+      : { eventRetention: parseRetention(nameFlag('--event-retention'), options.eventRetention) }),
   };
   return {
     settings,
@@ -231,7 +234,10 @@ function parseAdvertised(flag: string, input: string | undefined, listen: Endpoi
   return listen;
 }
 
-function parseInitialCluster(input: ManagerOptions['initialCluster']): InitialMember[] {
+function parseInitialCluster(
+  flag: string,
+  input: ManagerOptions['initialCluster'],
+): InitialMember[] {
   const entries = (typeof input === 'string' ? [input] : (input ?? []))
     .flatMap((text) => text.split(/[\s,]+/))
     .filter((text) => text !== '');
@@ -240,17 +246,15 @@ function parseInitialCluster(input: ManagerOptions['initialCluster']): InitialMe
     const endpoint = parseEndpoint(address.replace(/^http:\/\//, ''));
     if (!isId(name) || endpoint === null || endpoint.port === 0)
       throw new ConfigError(
-        `--initial-cluster ${quote(text)}: expected NAME=HOST:PORT, such as m1=10.0.0.1:7101`,
+        `${flag} ${quote(text)}: expected NAME=HOST:PORT, such as m1=10.0.0.1:7101`,
       );
     return { name, api: `http://${formatEndpoint(endpoint)}` };
   });
   for (const [index, { name, api }] of expected.entries()) {
     if (expected.findIndex((each) => each.name === name) !== index)
-      throw new ConfigError(`--initial-cluster names ${name} twice`);
+      throw new ConfigError(`${flag} names ${name} twice`);
     if (expected.findIndex((each) => each.api === api) !== index)
-      throw new ConfigError(
-        `--initial-cluster gives ${api} twice: each manager needs its own address`,
-      );
+      throw new ConfigError(`${flag} gives ${api} twice: each manager needs its own address`);
   }
   if (![0, 1, 3, 5].includes(expected.length)) {
     const reason =
@@ -258,7 +262,7 @@ function parseInitialCluster(input: ManagerOptions['initialCluster']): InitialMe
         ? `an even number tolerates no more failures than ${expected.length - 1} and needs one more for a majority`
         : 'more than five only makes every write slower';
     throw new ConfigError(
-      `--initial-cluster names ${expected.length} managers: a cluster is bootstrapped by one, three or five (${reason})`,
+      `${flag} names ${expected.length} managers: a cluster is bootstrapped by one, three or five (${reason})`,
     );
   }
   return expected;
@@ -275,12 +279,12 @@ function parseReach(input: readonly string[]): ReadonlyMap<string, string> {
   );
 }
 
-function parseLabels(input: readonly string[]): { readonly [label: string]: string } {
+function parseLabels(flag: string, input: readonly string[]): { readonly [label: string]: string } {
   const labels: { [label: string]: string } = {};
   for (const text of input) {
     const [, label, value] = /^([A-Za-z0-9][A-Za-z0-9._/-]{0,127})=(.{0,256})$/.exec(text) ?? [];
     if (label === undefined || value === undefined)
-      throw new ConfigError(`--label ${quote(text)}: expected NAME=VALUE, such as zone=a`);
+      throw new ConfigError(`${flag} ${quote(text)}: expected NAME=VALUE, such as zone=a`);
     labels[label] = value;
   }
   return labels;
@@ -307,22 +311,23 @@ function apiEndpoint(text: string): Endpoint | null {
 
 /** Reads the files once, so that a wrong path is reported at once. */
 function parseApiCertificate(
-  { tlsCert, tlsKey }: ManagerOptions,
+  options: ManagerOptions,
   tls: boolean,
 ): Pick<ManagerSettings, 'apiCertificate'> {
+  const { tlsCert, tlsKey } = options;
   if (tlsCert === undefined && tlsKey === undefined) return {};
   if (tlsCert === undefined || tlsKey === undefined)
     throw new ConfigError('--tls-cert and --tls-key belong together: give both');
   if (!tls)
     throw new ConfigError(
-      '--tls-cert: this manager does not use TLS. Add --tls, or leave out --insecure',
+      `${nameOf(options, '--tls-cert')}: this manager does not use TLS. Add --tls, or leave out --insecure`,
     );
   const apiCertificate = { cert: resolve(tlsCert), key: resolve(tlsKey) };
   try {
     readPem(apiCertificate);
   } catch (error) {
     throw new ConfigError(
-      `--tls-cert ${tlsCert} and --tls-key ${tlsKey} cannot be used: ${(error as Error).message}`,
+      `${nameOf(options, '--tls-cert')} ${tlsCert} and --tls-key ${tlsKey} cannot be used: ${(error as Error).message}`,
     );
   }
   return { apiCertificate };
@@ -336,12 +341,12 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
   const everyMs = parseDurationMs(backupEvery);
   if (!(everyMs >= MIN_BACKUP_INTERVAL_MS))
     throw new ConfigError(
-      `--backup-every ${quote(backupEvery)}: expected a duration of at least a second, such as 1h`,
+      `${nameOf(options, '--backup-every')} ${quote(backupEvery)}: expected a duration of at least a second, such as 1h`,
     );
   const directory = resolve(backupTo);
   if (directory === data || directory.startsWith(`${data}/`))
     throw new ConfigError(
-      `--backup-to ${directory} is inside the data directory, so backups would be lost with it: give a directory on another disk`,
+      `${nameOf(options, '--backup-to')} ${directory} is inside the data directory, so backups would be lost with it: give a directory on another disk`,
     );
   return {
     backups: {
@@ -353,14 +358,14 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
   };
 }
 
-function parseRetention(text: string): Retention {
+function parseRetention(flag: string, text: string): Retention {
   let retention = DEFAULT_EVENT_RETENTION;
   for (const part of text.split(',')) {
     const maxBytes = parseBytes(part.trim());
     const ageMs = parseDurationMs(part.trim());
     if (!(ageMs > 0 || maxBytes >= MIB))
       throw new ConfigError(
-        `--event-retention ${quote(text)}: expected an age, a size of at least 1MiB, or both, such as 7d,1GiB`,
+        `${flag} ${quote(text)}: expected an age, a size of at least 1MiB, or both, such as 7d,1GiB`,
       );
     retention = ageMs > 0 ? { ...retention, ageMs } : { ...retention, maxBytes };
   }
@@ -376,7 +381,7 @@ function parseListen(flag: string, text: string | undefined): Endpoint | null {
 }
 
 function parseNumbers<Of extends object>(
-  options: { readonly [name: string]: unknown },
+  options: NamedFlags & { readonly [name: string]: unknown },
   defaults: Of,
   bounds: Record<keyof Of, Bounds>,
 ): Of {
@@ -397,7 +402,9 @@ function parseNumbers<Of extends object>(
       const expected = isDuration
         ? `a duration with a unit, from ${formatDurationFlag(minimum)} to ${formatDurationFlag(maximum)}`
         : `a whole number from ${minimum} to ${maximum}`;
-      throw new ConfigError(`${toFlag(name)}: expected ${expected}, got ${quote(text)}`);
+      throw new ConfigError(
+        `${nameOf(options, toFlag(name))}: expected ${expected}, got ${quote(text)}`,
+      );
     }
     (values as { [name: string]: unknown })[name] = value;
   }
@@ -407,10 +414,10 @@ function parseNumbers<Of extends object>(
 const quote = (text: unknown): string =>
   text === undefined ? 'nothing' : JSON.stringify(String(text).slice(0, 200));
 
-function parseControllerName(text: string): ControllerName {
+function parseControllerName(flag: string, text: string): ControllerName {
   const name = CONTROLLER_NAMES.find((each) => each === text);
   if (name !== undefined) return name;
   throw new ConfigError(
-    `--disable-controller ${text}: there is no such controller. There are ${CONTROLLER_NAMES.join(', ')}`,
+    `${flag} ${text}: there is no such controller. There are ${CONTROLLER_NAMES.join(', ')}`,
   );
 }

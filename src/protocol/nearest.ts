@@ -8,7 +8,9 @@ export function nearest(word: string, known: readonly string[]): string | null {
   let minDistance = Math.floor(target.length / 3) + 1;
   for (const candidate of known) {
     const name = normalize(candidate);
-    const distance = target.length > 3 && name.startsWith(target) ? 1 : editDistance(target, name);
+    const edits = editDistance(target, name);
+    const isSwap = edits === 2 && sortLetters(name) === sortLetters(target);
+    const distance = isSwap || (target.length > 3 && name.startsWith(target)) ? 1 : edits;
     if (distance >= minDistance) continue;
     minDistance = distance;
     found = candidate;
@@ -24,3 +26,4 @@ export function didYouMean(word: string, known: readonly string[]): string {
 const MAX_WORD_CHARS = 128;
 
 const normalize = (word: string): string => word.toLowerCase().replace(/[^a-z0-9]/g, '');
+const sortLetters = (word: string): string => [...word].sort().join('');

@@ -89,7 +89,7 @@ async function serve(
   const { token } =
     isOptional && !existsSync(flags.tokenFile)
       ? { token: undefined }
-      : readCredentials(flags.tokenFile);
+      : readCredentials(flags.tokenFile, flags);
   // Loaded after the flags were checked, because it takes time.
   const { MANAGER_STOP_MS, RunningAgent } = await import('../../agent/agent.js');
   const { stderrLogger } = await import('../../logger.js');

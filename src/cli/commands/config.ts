@@ -6,8 +6,6 @@ import { column, formatItems } from '../lib/table.js';
 import {
   type ResolvedConfig,
   loadConfiguration,
-  rewriteFlagNames,
-  type SettingOrigin,
   type Setting,
   listSettings,
 } from '../lib/config/configuration.js';
@@ -57,18 +55,12 @@ async function check(file: string | undefined, { for: requested, json }: Flags):
   const kind = requested ?? (await detectKind(file));
   const service = await SERVICES[kind]();
   const serviceCommand = service.command();
-  const origins = new Map<string, SettingOrigin>();
-  try {
-    const configuration = await loadConfiguration<object>(serviceCommand, { file, origins });
-    // Print the settings before the check, which fails if the directory is not prepared yet.
-    show(listSettings(serviceCommand), configuration, json === true);
-    const summary = await service.check(configuration.flags);
-    if (json !== true)
-      print(`\n${configuration.file === null ? 'There is no configuration file. ' : ''}${summary}`);
-  } catch (error) {
-    if (error instanceof Error) error.message = rewriteFlagNames(error.message, origins);
-    throw error;
-  }
+  const configuration = await loadConfiguration<object>(serviceCommand, { file });
+  // Print the settings before the check, which fails if the directory is not prepared yet.
+  show(listSettings(serviceCommand), configuration, json === true);
+  const summary = await service.check(configuration.flags);
+  if (json !== true)
+    print(`\n${configuration.file === null ? 'There is no configuration file. ' : ''}${summary}`);
   await warnAboutUnknownVariables();
 }
 

@@ -143,7 +143,7 @@ export async function check(flags: Flags): Promise<string> {
   const { settings, expected } = parseManagerOptions(flags);
   await inspectDirectory(settings, {
     expected,
-    token: () => readCredentials(flags.tokenFile).token,
+    token: () => readCredentials(flags.tokenFile, flags).token,
   });
   const { name, directory, at, tls, tokens } = settings;
   return `Manager ${name} serves ${at.api} (${tls === true ? 'TLS' : 'no TLS'}, ${tokens === true ? 'callers need a token' : 'every caller is allowed'}), other managers reach it at ${at.peer}, and its data is in ${directory}.`;
@@ -163,7 +163,7 @@ async function serve(
   const manager = await openManager(flags, {
     logger: (name) => stderrLogger(flags.logLevel, { manager: name }),
     stop: stopped,
-    token: () => readCredentials(flags.tokenFile).token,
+    token: () => readCredentials(flags.tokenFile, flags).token,
     onWait: ({ name, at, directory }) => {
       service.status('does not belong to a cluster yet, and is looking for one');
       announce(

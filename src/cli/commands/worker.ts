@@ -33,6 +33,7 @@ import {
   parseOptional,
   parseSizeBytes,
 } from '../lib/parse.js';
+import { nameOf } from '../../protocol/flag-names.js';
 
 export interface Flags extends ServiceFlags {
   managers: string;
@@ -193,20 +194,21 @@ function checkReadable(directory: string, flag: string): string {
   }
 }
 
-function checkExecUser(user: string): string {
+function checkExecUser(user: string, flag: string): string {
   try {
     chooseExecUser(user, false);
     return user;
   } catch (error) {
-    throw invalidConfig(`--exec-user ${user}: ${(error as Error).message}`);
+    throw invalidConfig(`${flag} ${user}: ${(error as Error).message}`);
   }
 }
 
 /** Checks the flags without starting anything. Throws UsageError. */
 function parseWorkerFlags(flags: Flags) {
-  const node = parseId(flags.node ?? findOwnInstance()?.nodeId ?? hostname(), '--node');
-  const credentials = readCredentials(flags.tokenFile);
-  const managers = parseManagerAddresses(flags.managers, '--managers', (address) => {
+  const { node: given = findOwnInstance()?.nodeId ?? hostname() } = flags;
+  const node = parseId(given, nameOf(flags, '--node'));
+  const credentials = readCredentials(flags.tokenFile, flags);
+  const managers = parseManagerAddresses(flags.managers, nameOf(flags, '--managers'), (address) => {
     const url = baseUrlFor(credentials)(address);
     return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
   });
@@ -215,7 +217,7 @@ function parseWorkerFlags(flags: Flags) {
   const plain = managers.find((address) => !isLoopback(address) && address.startsWith('http:'));
   if (plain !== undefined && flags.insecure !== true)
     throw invalidConfig(
-      `--managers ${plain}: this address is not on loopback, and has no TLS; write https://, or add --insecure in a network that you trust`,
+      `${nameOf(flags, '--managers')} ${plain}: this address is not on loopback, and has no TLS; write https://, or add --insecure in a network that you trust`,
     );
   const { options, ...rest } = parseNodeFlags(flags, remoteAddress === undefined);
   return { ...rest, options: { ...options, nodeId: nodeId(node), managers, ...credentials } };
@@ -223,43 +225,47 @@ function parseWorkerFlags(flags: Flags) {
 
 /** The flags that an agent has too. For `local`, see `parseAllowFlags`. Throws UsageError. */
 export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
-  const threads = parseOptional(parseInteger, flags.threads, '--threads', 1, 1000);
+  const name = (flag: string): string => nameOf(flags, flag);
+  const { maxProcesses, listenMetrics } = flags;
+  const threads = parseOptional(parseInteger, flags.threads, name('--threads'), 1, 1000);
   if (threads !== undefined && flags.handlers === undefined)
-    throw invalidConfig('--threads: only handlers run in threads, so this needs --handlers');
+    throw invalidConfig(
+      `${name('--threads')}: only handlers run in threads, so this needs --handlers`,
+    );
   const options = {
-    labels: parsePairs(flags.label ?? [], '--label'),
+    labels: parsePairs(flags.label ?? [], name('--label')),
     capacity: {
       ...omitUndefined({
-        cpuMillis: parseOptional(parseCpuMillis, flags.cpu, '--cpu'),
-        memoryMiB: parseOptional(parseMemoryMiB, flags.memory, '--memory'),
+        cpuMillis: parseOptional(parseCpuMillis, flags.cpu, name('--cpu')),
+        memoryMiB: parseOptional(parseMemoryMiB, flags.memory, name('--memory')),
       }),
-      slots: parseOptional(parseInteger, flags.slots, '--slots', 0, 100_000) ?? threads ?? 10,
+      slots: parseOptional(parseInteger, flags.slots, name('--slots'), 0, 100_000) ?? threads ?? 10,
     },
-    devices: parseDeviceIds(flags.device ?? []),
+    devices: parseDeviceIds(flags.device ?? [], name('--device')),
     ...omitUndefined({
-      secrets: parseOptional(checkReadable, flags.secrets, '--secrets'),
+      secrets: parseOptional(checkReadable, flags.secrets, name('--secrets')),
       volumes: flags.volumes,
       threads,
     }),
     ...parseAllowFlags(flags, local),
     ...omitUndefined({
-      execUser: parseOptional(checkExecUser, flags.execUser),
-      maxProcesses: parseOptional(parseInteger, flags.maxProcesses, '--max-processes', 1, 4e6),
+      execUser: parseOptional(checkExecUser, flags.execUser, name('--exec-user')),
+      maxProcesses: parseOptional(parseInteger, maxProcesses, name('--max-processes'), 1, 4e6),
       dockerHost: flags.dockerHost,
-      maxBlock: parseDurationFlag(flags.maxBlock, '--max-block'),
-      listenMetrics: parseOptional(parseEndpointFlag, flags.listenMetrics, '--listen-metrics'),
-      advertise: parseOptional(parseHost, flags.advertise),
-      bindAddress: parseOptional(parseIp, flags.bindAddress),
-      portRange: parseOptional(parsePortRange, flags.portRange),
+      maxBlock: parseDurationFlag(flags.maxBlock, name('--max-block')),
+      listenMetrics: parseOptional(parseEndpointFlag, listenMetrics, name('--listen-metrics')),
+      advertise: parseOptional(parseHost, flags.advertise, name('--advertise')),
+      bindAddress: parseOptional(parseIp, flags.bindAddress, name('--bind-address')),
+      portRange: parseOptional(parsePortRange, flags.portRange, name('--port-range')),
       dataDir: flags.dataDir,
-      maxLogSize: parseOptional(parseSizeBytes, flags.maxLogSize, '--max-log-size'),
+      maxLogSize: parseOptional(parseSizeBytes, flags.maxLogSize, name('--max-log-size')),
       isolation: flags.isolation,
     }),
   };
   return {
     options,
     file: flags.handlers === undefined ? null : pathToFileURL(resolve(flags.handlers)),
-    drainTimeoutMs: parseDurationFlag(flags.drainTimeout, '--drain-timeout'),
+    drainTimeoutMs: parseDurationFlag(flags.drainTimeout, name('--drain-timeout')),
   };
 }
 
@@ -276,14 +282,15 @@ function parseAllowFlags(
   readonly containers: false | ContainerPolicy;
   readonly allowPorts: number[] | null;
 } {
+  const name = (flag: string): string => nameOf(flags, flag);
   // A worker that is an instance itself would take other instances along when it is replaced.
   const { allow = findOwnInstance() === null ? undefined : ['handlers'] } = flags;
   const { allowMount, allowUser, allowNetwork } = flags;
   const unknown = allow?.find((what) => !KINDS.includes(what));
   if (unknown !== undefined)
-    throw invalidConfig(`--allow ${unknown}: expected one of ${KINDS.join(', ')}`);
+    throw invalidConfig(`${name('--allow')} ${unknown}: expected one of ${KINDS.join(', ')}`);
   if (allow?.includes('handlers') === true && allow.length > 1)
-    throw invalidConfig('--allow handlers excludes everything else: give it alone');
+    throw invalidConfig(`${name('--allow')} handlers excludes everything else: give it alone`);
   const containers = allow?.includes('container') ?? local;
   for (const [flag, provided] of Object.entries({
     '--allow-mount': allowMount,
@@ -291,16 +298,17 @@ function parseAllowFlags(
     '--allow-network': allowNetwork,
   }))
     if (provided !== undefined && !containers)
-      throw invalidConfig(`${flag} is for containers: it goes with --allow container`);
+      throw invalidConfig(`${name(flag)} is for containers: it goes with --allow container`);
   const relative = allowMount?.find((folder) => !isAbsolute(folder));
   if (relative !== undefined)
-    throw invalidConfig(`--allow-mount ${relative}: expected an absolute path`);
+    throw invalidConfig(`${name('--allow-mount')} ${relative}: expected an absolute path`);
   const missing = allowMount?.find((folder) => !existsSync(folder));
-  if (missing !== undefined) throw invalidConfig(`--allow-mount ${missing}: not on this machine`);
+  if (missing !== undefined)
+    throw invalidConfig(`${name('--allow-mount')} ${missing}: not on this machine`);
   const invalidUser = allowUser?.find((user) => !USER.test(user));
   if (invalidUser !== undefined)
     throw invalidConfig(
-      `--allow-user ${invalidUser}: expected a user such as 1000, 1000:1000 or www-data`,
+      `${name('--allow-user')} ${invalidUser}: expected a user such as 1000, 1000:1000 or www-data`,
     );
   const otherwise = local ? null : [];
   const rules = {
@@ -309,7 +317,7 @@ function parseAllowFlags(
     networks: allowNetwork ?? otherwise,
   };
   const allowPorts =
-    flags.allowPort?.map((port) => parseInteger(port, '--allow-port', 1, 1023)) ?? otherwise;
+    flags.allowPort?.map((port) => parseInteger(port, name('--allow-port'), 1, 1023)) ?? otherwise;
   return { exec: allow?.includes('exec') ?? local, containers: containers && rules, allowPorts };
 }
 
@@ -332,13 +340,18 @@ export function describeWork(
   return `runs ${runs}, and has ${pluralize(options.capacity.slots, 'slot')}`;
 }
 
-const toHandlersError = ({ handlers }: Pick<Flags, 'handlers'>, error: Error): UsageError =>
-  new UsageError(`--handlers ${handlers ?? ''}: ${error.message}`, 'invalidHandlers');
+type HandlerFlags = Pick<Flags, 'handlers' | 'threads' | 'flagNames'>;
+
+const toHandlersError = (flags: HandlerFlags, error: Error): UsageError =>
+  new UsageError(
+    `${nameOf(flags, '--handlers')} ${flags.handlers}: ${error.message}`,
+    'invalidHandlers',
+  );
 
 /** Returns the worker's option for --handlers. Threads load the file themselves. */
 export async function loadHandlerFile(
   file: URL | null,
-  flags: Pick<Flags, 'handlers' | 'threads'>,
+  flags: HandlerFlags,
 ): Promise<Pick<WorkerOptions, 'handlers'>> {
   if (file === null) return {};
   if (flags.threads !== undefined) return { handlers: file };
@@ -368,7 +381,9 @@ async function serve(
     warnIfReadable(worker.execUser, flags.tokenFile, logger);
   const isolation = await worker.isolation.catch(async (error: Error) => {
     await worker.close();
-    throw invalidConfig(`--isolation ${flags.isolation ?? ''}: ${error.message}`);
+    throw invalidConfig(
+      `${nameOf(flags, '--isolation')} ${flags.isolation ?? ''}: ${error.message}`,
+    );
   });
   const names = await worker.handlers.catch(async (error: Error) => {
     await worker.close();
@@ -425,21 +440,21 @@ async function serve(
   );
 }
 
-function parseIp(text: string): string {
+function parseIp(text: string, flag: string): string {
   if (isIP(text) !== 0) return text;
-  throw new UsageError(`--bind-address ${text}: expected an IP address, such as 0.0.0.0 for all`);
+  throw new UsageError(`${flag} ${text}: expected an IP address, such as 0.0.0.0 for all`);
 }
 
-function parsePortRange(text: string): [number, number] {
+function parsePortRange(text: string, flag: string): [number, number] {
   const [, first, last] = /^(\d+)-(\d+)$/.exec(text) ?? [];
   const range: [number, number] = [Number(first), Number(last)];
   if (isPortRange(range)) return range;
   throw new UsageError(
-    `--port-range ${text}: expected the first and the last port, such as 20000-32000`,
+    `${flag} ${text}: expected the first and the last port, such as 20000-32000`,
   );
 }
 
-function parseHost(text: string): string {
+function parseHost(text: string, flag: string): string {
   if (isHost(text)) return text;
-  throw new UsageError(`--advertise ${text}: expected a name or IP address, without a port`);
+  throw new UsageError(`${flag} ${text}: expected a name or IP address, without a port`);
 }

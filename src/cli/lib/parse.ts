@@ -132,10 +132,10 @@ export function parsePairs(texts: readonly string[], flag: string): Record<strin
   return Object.fromEntries(texts.map((text) => parsePair(text, flag)));
 }
 
-const parseDeviceKind = (text: string, kind: string): string => {
+const parseDeviceKind = (text: string, kind: string, flag = '--device'): string => {
   if (!new RegExp(DEVICE_KIND_PATTERN).test(kind))
     throw new UsageError(
-      `--device ${text}: ${JSON.stringify(kind)} is not a valid device kind; use a lowercase letter, then lowercase letters, digits and -, such as gpu`,
+      `${flag} ${text}: ${JSON.stringify(kind)} is not a valid device kind; use a lowercase letter, then lowercase letters, digits and -, such as gpu`,
     );
   return kind;
 };
@@ -154,18 +154,21 @@ export const parseDeviceCounts = (texts: readonly string[]): Record<string, numb
   );
 
 /** The devices that a worker offers: gpu=0,1,2,3, or gpu=none. */
-export const parseDeviceIds = (texts: readonly string[]): Record<string, string[]> =>
+export const parseDeviceIds = (
+  texts: readonly string[],
+  flag = '--device',
+): Record<string, string[]> =>
   Object.fromEntries(
     texts.map((text) => {
       const [kind, list] = text.split('=', 2) as [string, string | undefined];
       const ids = list === 'none' ? [] : (list ?? '').split(',').map((each) => each.trim());
       if (ids.some((each) => !new RegExp(DEVICE_ID_PATTERN).test(each)))
         throw new UsageError(
-          `--device ${text}: name each device, with commas between, such as gpu=0,1,2,3; gpu=none if there is none`,
+          `${flag} ${text}: name each device, with commas between, such as gpu=0,1,2,3; gpu=none if there is none`,
         );
       if (new Set(ids).size < ids.length)
-        throw new UsageError(`--device ${text}: one device is named twice`);
-      return [parseDeviceKind(text, kind), ids];
+        throw new UsageError(`${flag} ${text}: one device is named twice`);
+      return [parseDeviceKind(text, kind, flag), ids];
     }),
   );
 

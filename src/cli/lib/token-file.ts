@@ -2,6 +2,7 @@ import { closeSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { Option } from 'commander';
 import { parseToken } from '../../protocol/token.js';
 import { UsageError } from './exit.js';
+import { type NamedFlags, nameOf } from '../../protocol/flag-names.js';
 
 export interface Credentials {
   readonly token?: string;
@@ -15,23 +16,26 @@ export const tokenFileOption = (): Option =>
   ).env('QUORATE_TOKEN_FILE');
 
 /** Throws a UsageError that does not contain the text, because that could be a secret. */
-export function readCredentials(file: string | undefined): Credentials {
-  const token = (file === undefined ? (process.env['QUORATE_TOKEN'] ?? '') : read(file)).trim();
+export function readCredentials(file: string | undefined, flags: NamedFlags = {}): Credentials {
+  const flag = nameOf(flags, '--token-file');
+  const token = (
+    file === undefined ? (process.env['QUORATE_TOKEN'] ?? '') : read(file, flag)
+  ).trim();
   if (token === '' && file === undefined) return {};
   if (parseToken(token) === null)
     throw new UsageError(
-      `${file === undefined ? 'QUORATE_TOKEN' : `--token-file ${file}`}: this is not a token; a token is a line that begins with quorate_`,
+      `${file === undefined ? 'QUORATE_TOKEN' : `${flag} ${file}`}: this is not a token; a token is a line that begins with quorate_`,
     );
   return { token };
 }
 
-function read(file: string): string {
+function read(file: string, flag: string): string {
   if (parseToken(file) !== null)
-    throw new UsageError('--token-file: expected the name of a file, got the token itself');
+    throw new UsageError(`${flag}: expected the name of a file, got the token itself`);
   try {
     return readFileSync(file, 'utf8');
   } catch (error) {
-    throw new UsageError(`--token-file ${file}: cannot be read (${(error as Error).message})`);
+    throw new UsageError(`${flag} ${file}: cannot be read (${(error as Error).message})`);
   }
 }
 

@@ -13,7 +13,6 @@ import { command as manager } from '../../../src/cli/commands/manager.js';
 import { command as worker } from '../../../src/cli/commands/worker.js';
 import {
   loadConfiguration,
-  rewriteFlagNames,
   type SettingOrigin,
   type Setting,
   listSettings,
@@ -157,39 +156,49 @@ t.test(
     );
     await t.rejects(
       loadConfiguration(manager(), { file: devNull, environment: { QUORATE_TLS: 'yes' } }),
-      { message: '--tls: expected true or false, got "yes"' },
+      { message: 'QUORATE_TLS: expected true or false, got "yes"' },
     );
     await t.rejects(
       loadConfiguration(manager(), { file: devNull, environment: { QUORATE_LOG_LEVEL: 'loud' } }),
-      { message: /^--log-level loud: Allowed choices/ },
+      { message: /^QUORATE_LOG_LEVEL loud: Allowed choices/ },
     );
   },
 );
 
 t.test('an error about a flag names the setting as the user wrote it', async (t) => {
-  const origins = new Map<string, SettingOrigin>([
-    ['--lease', { kind: 'file', name: 'lease', location: 'quorate.yaml:7' }],
-    [
-      '--worker-heartbeat',
-      { kind: 'environment', name: 'QUORATE_WORKER_HEARTBEAT', location: null },
-    ],
-  ]);
-  t.equal(
-    rewriteFlagNames(
-      '--lease 3ms must be at least twice --worker-heartbeat 2ms; see --listen',
-      origins,
+  const dataDir = join(folder, 'unused');
+  const path = file(`dataDir: ${dataDir}\nlease: 3s`);
+  for (const kind of ['manager', 'agent'])
+    t.match(
+      quorate(t, [kind, '--config', path], {
+        QUORATE_WORKER_HEARTBEAT: '2s',
+        QUORATE_ALLOW: 'handlers',
+        XDG_CONFIG_HOME: folder,
+      }).stderr,
+      containing(`: ${path}:2: lease 3s must be at least twice QUORATE_WORKER_HEARTBEAT 2s,`),
+      kind,
+    );
+  t.match(
+    quorate(t, ['manager', '--config', path]).stderr,
+    containing(
+      `: ${dataDir} belongs to no cluster yet. Bootstrap one with \`quorate init --data-dir `,
     ),
-    'quorate.yaml:7: lease 3ms must be at least twice QUORATE_WORKER_HEARTBEAT 2ms; see --listen',
+    'the flag of another command stays',
   );
-  t.equal(rewriteFlagNames('no flag at all', origins), 'no flag at all');
+  const slots = file('node: a\nslots: --node');
+  t.match(
+    quorate(t, ['worker', '--config', slots]).stderr,
+    containing(`: ${slots}:2: slots --node: not a whole number`),
+    'a value stays',
+  );
 });
 
 t.test('a misspelled setting is matched to the closest known name', async (t) => {
   const known = ['name', 'data', 'lease', 'tokenFile', 'tlsCert', 'tlsKey'];
-  const meant = ['LEASE', 'leas', 'token', 'tls-key', 'dta', 'x', 'nothing'].map((word) =>
+  const meant = ['LEASE', 'leas', 'token', 'tls-key', 'dta', 'anme', 'x', 'nothing'].map((word) =>
     nearest(word, known),
   );
-  t.strictSame(meant, ['lease', 'lease', 'tokenFile', 'tlsKey', 'data', null, null]);
+  t.strictSame(meant, ['lease', 'lease', 'tokenFile', 'tlsKey', 'data', 'name', null, null]);
 });
 
 function quorate(

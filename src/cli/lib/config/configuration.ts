@@ -5,6 +5,7 @@ import { invalidConfig } from '../exit.js';
 import { type FileSetting, readSettings } from './file.js';
 import { runService, type ShutdownReason } from '../lifetime.js';
 import type { LogLevel } from '../../../logger.js';
+import type { NamedFlags } from '../../../protocol/flag-names.js';
 
 /** The settings of managers and workers. Their variables and file keys derive from the flags. */
 
@@ -46,7 +47,7 @@ export interface ResolvedConfig<Flags> {
 }
 
 /** The flags that managers, workers and agents all have. */
-export interface ServiceFlags {
+export interface ServiceFlags extends NamedFlags {
   readonly logLevel: LogLevel;
   readonly json?: boolean;
   readonly withParent?: boolean;
@@ -93,17 +94,9 @@ export function configurable<Flags extends ServiceFlags>(
       '\nEach flag can also be set in the environment or in the file: --log-level is QUORATE_LOG_LEVEL, and logLevel in the file. See quorate config check.',
     )
     .action(async () => {
-      const origins = new Map<string, SettingOrigin>();
-      try {
-        const { flags } = await loadConfiguration<Flags>(command, {
-          file: command.opts<{ readonly config?: string }>().config,
-          origins,
-        });
-        await runService(flags.withParent === true, (...rest) => serve(flags, ...rest));
-      } catch (error) {
-        if (error instanceof Error) error.message = rewriteFlagNames(error.message, origins);
-        throw error;
-      }
+      const file = command.opts<{ readonly config?: string }>().config;
+      const { flags } = await loadConfiguration<Flags>(command, { file });
+      await runService(flags.withParent === true, (...rest) => serve(flags, ...rest));
     });
 }
 
@@ -111,14 +104,12 @@ interface Sources {
   /** undefined for the default file, if it exists. */
   readonly file: string | undefined;
   readonly environment?: NodeJS.ProcessEnv;
-  /** Filled while the settings are read, for `rewriteFlagNames`, because reading can throw. */
-  readonly origins?: Map<string, SettingOrigin>;
 }
 
-/** Reads the settings of `command`, which must have parsed its flags. Errors name the flags. */
+/** Reads the settings of `command`, which must have parsed its flags. */
 export async function loadConfiguration<Flags>(
   command: Command,
-  { file: named, environment = process.env, origins = new Map() }: Sources,
+  { file: named, environment = process.env }: Sources,
 ): Promise<ResolvedConfig<Flags>> {
   const settings = listSettings(command);
   // The machine's file is not meant for a process that runs as the instance of a service.
@@ -129,7 +120,9 @@ export async function loadConfiguration<Flags>(
   );
   if (entries === null && named !== undefined)
     throw invalidConfig(`--config ${path}: there is no such file`);
-  const flags: Record<string, unknown> = { ...command.opts() };
+  const origins = new Map<string, SettingOrigin>();
+  const flagNames: Record<string, string> = {};
+  const flags: Record<string, unknown> = { ...command.opts(), flagNames };
   for (const setting of settings) {
     const { flag, key } = setting;
     if (command.getOptionValueSource(key) === 'cli') {
@@ -141,7 +134,9 @@ export async function loadConfiguration<Flags>(
       readFromFile(path, key, entries?.get(key));
     if (provided === null) continue;
     origins.set(flag, provided.origin);
-    flags[key] = parseValue(setting, provided.texts);
+    const { name, location } = provided.origin;
+    flagNames[flag] = location === null ? name : `${location}: ${name}`;
+    flags[key] = parseValue(setting.option, flagNames[flag], provided.texts);
   }
   // The environment takes precedence, so QUORATE_TOKEN replaces a tokenFile in the file.
   if (origins.get('--token-file')?.kind === 'file' && environment['QUORATE_TOKEN'] !== undefined) {
@@ -180,11 +175,11 @@ const readFromFile = (
       };
 
 /** Parses the value like commander. */
-function parseValue({ option, flag }: Setting, texts: readonly string[]): unknown {
+function parseValue(option: Option, name: string, texts: readonly string[]): unknown {
   if (option.isBoolean()) {
     const [text = ''] = texts;
     if (texts.length !== 1 || !/^(true|false)$/i.test(text))
-      throw invalidConfig(`${flag}: expected true or false, got ${JSON.stringify(text)}`);
+      throw invalidConfig(`${name}: expected true or false, got ${JSON.stringify(text)}`);
     return text.toLowerCase() === 'true';
   }
   const { parseArg } = option;
@@ -193,20 +188,6 @@ function parseValue({ option, flag }: Setting, texts: readonly string[]): unknow
     return texts.reduce<unknown>((before, text) => parseArg(text, before), undefined);
   } catch (error) {
     if (!(error instanceof InvalidArgumentError)) throw error;
-    throw invalidConfig(`${flag} ${texts.join(',')}: ${error.message}`);
+    throw invalidConfig(`${name} ${texts.join(',')}: ${error.message}`);
   }
-}
-
-/** Replaces flags in a message with the user's own name and location: `quorate.yaml:7: lease`. */
-export function rewriteFlagNames(
-  message: string,
-  origins: ReadonlyMap<string, SettingOrigin>,
-): string {
-  let location: string | null = null;
-  const text = message.replace(/(?<![\w-])--[a-z]+(?:-[a-z]+)*/g, (flag) => {
-    const origin = origins.get(flag);
-    location ??= origin?.location ?? null;
-    return origin?.name ?? flag;
-  });
-  return location === null ? text : `${location}: ${text}`;
 }

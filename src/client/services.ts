@@ -84,7 +84,7 @@ function hasEnded(service: ServiceView, version: number): boolean {
     const isTask = failure.instanceId === service.beforeRolloutTaskId;
     const stays = isTask
       ? 'applying it again retries it'
-      : 'the cluster keeps starting it: there is no earlier version, or it may have changed the data of one';
+      : `the cluster keeps starting it${version === 1 ? '' : ': no earlier version has served, or it may have changed the data of one'}`;
     const outcome =
       rollout.state === 'failed'
         ? stays

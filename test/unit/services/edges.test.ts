@@ -1,5 +1,7 @@
 /** The rules of docs/guides/services.md where two troubles meet. */
 import t from '../../exact-tap.js';
+import { waitForRollout } from '../../../src/client/services.js';
+import { systemClock } from '../../../src/clock.js';
 import type { NodeEntry } from '../../../src/cluster/state/state.js';
 import type { NodeId } from '../../../src/model/ids.js';
 import type { Service } from '../../../src/model/service.js';
@@ -181,4 +183,27 @@ t.test('an instance that is restarted in place with another image is replaced', 
   await c.report(worker, [{ taskId, epoch, state: 'running', progress: null, instance }]);
   await c.elapse(500);
   t.not(idsOf(await c.settle('api'))[0], taskId);
+});
+
+t.test('a service without replicas has nothing to roll out, until it gets some', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const readRollout = async () => (await c.until('api', () => true)).rollout.state;
+  await c.apply('api', { command: ['slow'], replicas: 0 });
+  await c.elapse(1000);
+  t.equal(await readRollout(), 'complete');
+  await c.apply('api', { command: ['slow'], replicas: 1 });
+  await c.elapse(1000);
+  t.equal(await readRollout(), 'progressing');
+});
+
+t.test('the first rollout does not speak of an earlier version', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.apply('api', { command: ['slow'], update: { progressDeadline: 5000 }, ...inZone('b') });
+  const view = await c.until('api', ({ rollout }) => rollout.state === 'failed');
+  await t.rejects(
+    waitForRollout(async () => view, systemClock, {}),
+    {
+      message: /version 1 has failed, and the cluster keeps starting it\. /,
+    },
+  );
 });

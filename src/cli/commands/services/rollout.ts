@@ -29,10 +29,10 @@ export async function followRollout(
 ): Promise<ServiceView> {
   let last = '';
   const onProgress = ({ counts, rollout, blocked, version: wanted }: ServiceView): void => {
+    const others = wanted === 1 ? 'starting or stopping' : 'more are old, starting or stopping';
     const parts = [
       `${counts.updated} of ${counts.desired} instances of version ${wanted} are healthy`,
-      counts.total > counts.updated &&
-        `${counts.total - counts.updated} more are old, starting or stopping`,
+      counts.total > counts.updated && `${counts.total - counts.updated} ${others}`,
       rollout.state === 'rollingBack' && 'rolling back',
       blocked,
     ];

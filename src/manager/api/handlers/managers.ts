@@ -184,6 +184,7 @@ function getRole(
 ): ManagerView['role'] {
   if (!hasJoined(entry)) return 'expected';
   if (managers.some(({ replaces }) => replaces === entry.id)) return 'replaced';
-  if (entry.id === self) return 'leader';
-  return voters.includes(entry.id) ? 'voter' : 'learner';
+  // A leader that demotes itself leads until the change is complete.
+  if (!voters.includes(entry.id)) return 'learner';
+  return entry.id === self ? 'leader' : 'voter';
 }

@@ -61,6 +61,8 @@ export function toSummary(
   const { hold, template } = getVersion(service);
   const hasWork = counts.desired + counts.total > 0 || Boolean(hold && template.beforeRollout);
   const isUpdating = isRollingOut(service) && hasWork;
+  // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
+  const isIdle = service.replicas === 0 && !hasWork;
   const settled = isDegraded ? 'degraded' : 'ready';
   const { failure } = rollout;
   return {
@@ -72,7 +74,7 @@ export function toSummary(
     counts,
     blocked: service.isRemoving ? null : findObstacle(replica.state, service, nowMs, scope, all),
     rollout: {
-      state: rollout.state,
+      state: isIdle && rollout.state === 'progressing' ? 'complete' : rollout.state,
       failures: rollout.failures,
       startedAt: toDate(replica, rollout.startedAt),
       failure: failure && failureView(replica, failure),

@@ -1,7 +1,7 @@
 import type { Writable } from 'node:stream';
 import { pino } from 'pino';
 
-/** Logs go to stderr only through this file. Each record is a line of JSON. */
+/** Logs go to stderr only through this file. Each record is a line of JSON, except on a terminal. */
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
 /** Receives log records: a message for people, and fields for programs. */
 export interface Logger {
@@ -19,9 +19,10 @@ export interface Logger {
 export function stderrLogger(
   minimum: LogLevel,
   fields: Record<string, unknown> = {},
-  stream: Writable = process.stderr,
+  stream: Writable & { readonly isTTY?: boolean } = process.stderr,
 ): Logger {
   let dropped = 0;
+  const format = (line: string): string => (stream.isTTY ? formatRecord(JSON.parse(line)) : line);
   // Errors are handled in the callback of each write.
   if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore);
   /** `weight` is the number of lines that are lost if a write fails. */
@@ -34,7 +35,7 @@ export function stderrLogger(
         timestamp: pino.stdTimeFunctions.isoTime,
         formatters: { level: (label) => ({ level: label }) },
       },
-      { write: (line) => stream.write(line, (error) => onWritten(error, weight)) },
+      { write: (line) => stream.write(format(line), (error) => onWritten(error, weight)) },
     );
   const onWritten = (error: unknown, weight: number): void => {
     if (error != null) dropped += weight;
@@ -48,6 +49,19 @@ export function stderrLogger(
   };
   // Not pino's child loggers, which write a field twice if a call repeats it.
   return adaptLogger(create(minimum, 1), fields);
+}
+
+/** A record for people. Texts of several lines, such as stacks, follow below it. */
+function formatRecord({ level, time, message, ...fields }: Record<string, unknown>): string {
+  let head = `${new Date(String(time)).toTimeString().slice(0, 8)} ${level}  ${message} `;
+  let body = '';
+  for (const [name, value] of Object.entries(fields)) {
+    const text = typeof value === 'string' ? value : JSON.stringify(value);
+    if (text.includes('\n')) body += `\n${text}`;
+    else head += ` ${name}=${text}`;
+  }
+  // Control characters in a task's error must not reach the terminal.
+  return `${(head + body).replaceAll('\n', '\n  ').replace(/(?!\n)\p{Cc}/gu, '?')}\n`;
 }
 
 const ignore = (): void => {};

@@ -47,6 +47,9 @@ const SYNONYMS: readonly (readonly string[])[] = [
   ['add', 'make', 'create', 'new'],
 ];
 
+const isCommandName = (word: string): boolean =>
+  Object.values(GROUPS).some((entries) => entries.some(({ name }) => name === word));
+
 /**
  * Suggests the right subcommand for a misspelt one. For a command that can also be used alone
  * (`quorate managers remov m1`), commander would only complain about one argument too many.
@@ -55,8 +58,17 @@ function suggestSubcommand(command: Command): void {
   const fail = command.error.bind(command);
   command.error = (message, options) => {
     const [arg] = command.args;
-    if (options?.code !== 'commander.excessArguments' || arg === undefined)
-      return fail(message, options);
+    // A command in the wrong place: `quorate get nodes`, or `quorate workflows logs ID`.
+    const misplaced = command.args.slice(0, command.parent === null ? 2 : 1).find(isCommandName);
+    const isUnknown = options?.code === 'commander.unknownCommand';
+    const isExcess = options?.code === 'commander.excessArguments';
+    const same = SYNONYMS.find((names) => names.includes(arg ?? ''))?.find((name) =>
+      command.commands.some((child) => child.name() === name),
+    );
+    const meant = same ?? (misplaced && `quorate ${misplaced}`);
+    if ((isUnknown || isExcess) && meant !== undefined)
+      return fail(`error: unknown command '${arg}'\n(Did you mean ${meant}?)`, options);
+    if (!isExcess || arg === undefined) return fail(message, options);
     let suggestion = '';
     const inner = new Command()
       .exitOverride()
@@ -72,11 +84,6 @@ function suggestSubcommand(command: Command): void {
     } catch {
       // The parse error is expected. Its message was captured in `suggestion`.
     }
-    const same = SYNONYMS.find((names) => names.includes(arg))?.find((name) =>
-      command.commands.some((child) => child.name() === name),
-    );
-    if (same !== undefined)
-      return fail(`error: unknown command '${arg}'\n(Did you mean ${same}?)`, options);
     if (command.registeredArguments.length === 0 || suggestion.includes('Did you mean'))
       return fail(suggestion, options);
     return fail(

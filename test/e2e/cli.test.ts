@@ -739,6 +739,9 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
       ['nodes', 'drian', 'n1'],
       /^error \[usage\]: unknown command 'drian' \(Did you mean drain\?\)\n$/,
     ],
+    [['get', 'nodes'], /: unknown command 'get' \(Did you mean quorate nodes\?\)\n$/],
+    [['drain', 'nodes', 'n1'], /: unknown command 'drain' \(Did you mean quorate nodes\?\)\n$/],
+    [['workflows', 'logs', 'w'], /: unknown command 'logs' \(Did you mean quorate logs\?\)\n$/],
     [['nodes', 'n1', 'n2'], /^error \[usage\]: too many arguments/],
     [
       ['schedules', 'delete', 'nightly'],
@@ -889,6 +892,23 @@ t.test('dev: its directory is removed even if its output pipe has closed', async
   dev.process.stdout?.destroy();
   dev.process.kill('SIGINT');
   t.match(await within('dev to end', dev), { code: 0, stderr: '' });
+  t.strictSame(readdirSync(TMPDIR), []);
+});
+
+t.test('dev: its directory is removed after a second signal too', async (t) => {
+  const TMPDIR = temporary(t);
+  const dev = startCli(t, ['dev', '--managers', '1', '--workers', '0', '--port', '31300'], {
+    env: { TMPDIR },
+  });
+  await waitFor('it to serve', () => /ready: /.test(dev.stdout()), dev.stderr);
+  // A frozen manager neither ends before the second signal, nor writes to the directory.
+  const pid = Number(/pid (\d+)/.exec(dev.stdout())?.[1]);
+  process.kill(pid, 'SIGSTOP');
+  t.teardown(() => void process.kill(pid, 'SIGKILL'));
+  dev.process.kill('SIGTERM');
+  await waitFor('it to stop', () => /stopping/.test(dev.stdout()), dev.stdout);
+  dev.process.kill('SIGINT');
+  t.equal((await within('dev to end', dev)).code, 130);
   t.strictSame(readdirSync(TMPDIR), []);
 });
 

@@ -88,6 +88,11 @@ export const command = (): Command =>
       const workers = parseInteger(flags.workers, '--workers', 0, 100);
       const port = parseInteger(flags.port, '--port', 1024, 64_000);
       const data = await dataDirectory(flags, Number(flags.managers));
+      // At the exit, because a second signal ends the process at once.
+      if (data.temporary)
+        process.once('exit', () =>
+          rmSync(data.path, { recursive: true, force: true, maxRetries: 3 }),
+        );
       const dev = new DevCluster(flags, data.path);
       let code: number = EXIT.ok;
       try {
@@ -103,7 +108,6 @@ export const command = (): Command =>
         if (flags.json === true) dev.report('failed', '', { error: message });
       }
       if (!(await dev.end())) code = EXIT.failed;
-      if (data.temporary) rmSync(data.path, { recursive: true, force: true });
       throw new ExitError(code);
     });
 
@@ -175,6 +179,7 @@ class DevCluster {
       api: port,
       peer: port + 100,
     });
+    if (this.#ending) return;
     for (const member of members)
       this.#managers.push(
         this.#start(`manager ${member.serverId}`, [

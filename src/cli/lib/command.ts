@@ -141,7 +141,7 @@ export const createChangeCommand = <Response>(
     });
 
 export const START_HINT =
-  'Start a cluster with quorate agent --data-dir ./data, or name the managers of yours with --managers';
+  'Start a cluster with quorate agent --data-dir ./data, or name the managers of yours (or the dataDir of startAgent) with --managers';
 
 /** The user is notified after this many milliseconds without a leader. */
 const SILENT_MS = 3000;

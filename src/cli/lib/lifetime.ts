@@ -9,19 +9,21 @@ import { printStderr, print, printJson } from './output.js';
 /** Why the process should stop: a signal, or the end of the parent that holds its stdin. */
 export type ShutdownReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
 
-/** The time within which npm passes on a signal. */
+/** The time within which npm or timeout(1) repeats a signal. */
 const FORWARDING_MS = 1000;
 
 /**
  * Returns a function to call at each signal. It is true if the signal only repeats the first one:
- * under `npx quorate`, one Ctrl-C can arrive from the terminal and again from npm.
+ * under `npx quorate`, one Ctrl-C can arrive from the terminal and again from npm, and timeout(1)
+ * sends SIGTERM both to the process and to its group.
  */
-export function createDuplicateCheck(env = process.env, clock: Clock = systemClock): () => boolean {
+export function createDuplicateCheck(env = process.env, clock: Clock = systemClock) {
   const isUnderNpm = /^['"]?quorate\b/.test(env['npm_lifecycle_script'] ?? '');
-  let first: MonotonicTime | null = null;
-  return () => {
-    const isDuplicate = isUnderNpm && first !== null && clock.nowMs() - first < FORWARDING_MS;
-    first ??= clock.nowMs();
+  let first: { readonly signal: NodeJS.Signals; readonly at: MonotonicTime } | null = null;
+  return (signal: NodeJS.Signals): boolean => {
+    const mayRepeat = isUnderNpm || (signal === 'SIGTERM' && first?.signal === signal);
+    const isDuplicate = mayRepeat && first !== null && clock.nowMs() - first.at < FORWARDING_MS;
+    first ??= { signal, at: clock.nowMs() };
     return isDuplicate;
   };
 }
@@ -42,7 +44,7 @@ export function untilStopped(withParent: boolean): Promise<ShutdownReason> {
     const onTerminal = [0, 1, 2].some((fd) => isatty(fd));
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
       process.on(signal, () => {
-        if ((signal === 'SIGHUP' && !onTerminal) || isDuplicate()) return;
+        if ((signal === 'SIGHUP' && !onTerminal) || isDuplicate(signal)) return;
         if (stopping && signal !== 'SIGHUP') process.exit(130);
         stopping = true;
         resolve(signal);

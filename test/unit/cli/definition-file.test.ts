@@ -88,6 +88,23 @@ t.test('a command in another form gets the form to write', async (t) => {
   });
 });
 
+t.test('a line in a workflow may use parameters, and other variables get advice', async (t) => {
+  const run = { type: 'exec', argv: ['echo', 'to=${WHO}'] };
+  for (const declared of [
+    'parameters: { WHO: a }\ntasks:\n  -',
+    'tasks:\n  - array: { matrix: { WHO: [a] } }\n   ',
+  ]) {
+    const { tasks } = read(`${declared} run: echo to=\${WHO}`).content;
+    t.strictSame((tasks as { run: unknown }[])[0]?.run, run);
+  }
+  t.throws(() => read('tasks:\n  - run: echo ${WHO}'), {
+    message: `${path}:2: tasks[0].run: WHO is not a parameter: add it to parameters and give --param WHO=VALUE, or write [sh, -c, "echo \${WHO}"] to read it from the task's environment`,
+  });
+  t.throws(() => read('tasks:\n  - run: [echo, ${WHO}]'), {
+    message: /:2: not YAML: within \[ \] or \{ \}, put a word with \$\{NAME\} in quotes$/,
+  });
+});
+
 t.test('what a manager rejects gets its line and field', async (t) => {
   const cluster = await createTestCluster();
   t.teardown(() => cluster.close());

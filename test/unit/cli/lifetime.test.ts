@@ -55,11 +55,22 @@ t.test('a Ctrl-C that npm passes on does not count as a second one', async (t) =
     const isDuplicate = createDuplicateCheck({ npm_lifecycle_script: script }, clock);
     return [0, 5, 2000].map((afterMs) => {
       clock.jump(afterMs);
-      return isDuplicate();
+      return isDuplicate('SIGINT');
     });
   };
   for (const script of ["'quorate'", '"quorate"', 'quorate dev'])
     t.same(findDuplicates(script), [false, true, false], script);
   for (const script of [undefined, 'make test'])
     t.same(findDuplicates(script), [false, false, false], `under ${script}`);
+});
+
+t.test('the two SIGTERMs of timeout(1) count as one', async (t) => {
+  const clock = new ManualClock();
+  const isDuplicate = createDuplicateCheck({}, clock);
+  t.strictSame(
+    [isDuplicate('SIGTERM'), isDuplicate('SIGTERM'), isDuplicate('SIGINT')],
+    [false, true, false],
+  );
+  clock.jump(2000);
+  t.equal(isDuplicate('SIGTERM'), false);
 });

@@ -22,7 +22,7 @@ t.test('a command that finds no leader says so while it retries', async (t) => {
   }
   t.match(
     told,
-    /^no manager leads yet \(http:\/\/127\.0\.0\.1:9: not reached \(.*ECONNREFUSED.*\)\); trying for 1h\. .*--managers\n$/,
+    /^no manager leads yet \(http:\/\/127\.0\.0\.1:9: not reached \(.*ECONNREFUSED.*\)\); trying for 1h\. .*dataDir of startAgent\) with --managers\n$/,
   );
 });
 

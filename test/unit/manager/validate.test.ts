@@ -35,6 +35,13 @@ function explain(schema: Parameters<typeof compileValidator>[0]) {
   };
 }
 
+t.test('an unknown field is reported before the wrong values beside it', async (t) => {
+  t.equal(
+    explain(SubmitBodySchema)({ priority: 'high', rnu: {} }),
+    'body.rnu: unknown field; did you mean run?',
+  );
+});
+
 t.test('a validation error names the field, the expected value and the actual one', async (t) => {
   const submit = explain(SubmitBodySchema);
   const exec = (run: object): unknown => ({ run: { type: 'exec', argv: ['a'], ...run } });

@@ -64,3 +64,13 @@ t.test('a record is one line of JSON with each field once, whatever the values a
     ],
   );
 });
+
+t.test('a terminal gets text, with a stack on lines of its own', async (t) => {
+  const { lines, stream } = disk();
+  const logger = stderrLogger('info', { nodeId: 'n1' }, Object.assign(stream, { isTTY: true }));
+  logger.log('warn', 'a handler failed', { error: 'Error: \u001b[2Jno\n    at f', held: [1] });
+  t.strictSame(
+    lines.map((line) => line.replace(/^[\d:]{8} /, '')),
+    ['warn  a handler failed  nodeId=n1 held=[1]\n  Error: ?[2Jno\n      at f\n'],
+  );
+});

@@ -229,8 +229,8 @@ function cancelOnSignal(
     );
   };
   const isDuplicate = createDuplicateCheck();
-  const onSignal = (): void => {
-    if (isDuplicate()) return;
+  const onSignal = (signal: NodeJS.Signals): void => {
+    if (isDuplicate(signal)) return;
     if (isCancelRequested || isShared) {
       abandoned.abort();
       return;

@@ -20,6 +20,7 @@ const SECTIONS = ['services', 'queues', 'schedules'];
 const PLAIN_WORDS = /^(?!\S*=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
 /** Within a word, a variable never adds a word. */
 const VARIABLE = /\$\{[\w.:+?/@=,-]+\}/g;
+const PARAMETER = /\$\{(\w+)\}/g;
 /** The manager has a lower limit. This one keeps a wrong path from filling the memory. */
 const MAX_SOURCE_BYTES = 1 << 20;
 const COMMAND_EXAMPLE = '[program, argument, ...]';
@@ -44,6 +45,7 @@ export class DefinitionFile {
   readonly content: Fields;
   readonly #name: string;
   readonly #yaml: YamlFile;
+  readonly #written: unknown;
   readonly #manifest: ManifestContext | undefined;
 
   /** `-` is stdin. Throws UsageError. */
@@ -55,6 +57,7 @@ export class DefinitionFile {
       (line, reason) => new UsageError(`${this.#name}:${line}: ${reason}`, 'invalidRequest'),
     );
     const content = this.#yaml.toJson();
+    this.#written = content;
     if (!isFields(content))
       throw this.errorAt([], 'expected the tasks of a workflow, or services, queues or schedules');
     if (manifest && 'tasks' in content)
@@ -194,12 +197,19 @@ export class DefinitionFile {
     const line = String(this.#toText(command, path)).trim();
     if (line === '' || command === null)
       throw this.errorAt(path, `it has no command: write ${COMMAND_EXAMPLE}`);
-    if (PLAIN_WORDS.test(this.#manifest ? line.replace(VARIABLE, '_') : line))
-      return line.split(/\s+/);
-    throw this.errorAt(
-      path,
-      `no shell reads this line: write [sh, -c, ${JSON.stringify(line)}], or its words as ${COMMAND_EXAMPLE}`,
-    );
+    const inShell = `write [sh, -c, ${JSON.stringify(line)}]`;
+    if (!PLAIN_WORDS.test(line.replace(this.#manifest ? VARIABLE : PARAMETER, '_')))
+      throw this.errorAt(
+        path,
+        `no shell reads this line: ${inShell}, or its words as ${COMMAND_EXAMPLE}`,
+      );
+    for (const [, name = ''] of this.#manifest ? [] : line.matchAll(PARAMETER))
+      if (!findDeferred({ workflow: this.#written }, ['workflow', ...path])(name))
+        throw this.errorAt(
+          path,
+          `${name} is not a parameter: add it to parameters and give --param ${name}=VALUE, or ${inShell} to read it from the task's environment`,
+        );
+    return line.split(/\s+/);
   }
 
   #toTexts(list: unknown, path: FieldPath): unknown {

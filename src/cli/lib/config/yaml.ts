@@ -17,6 +17,7 @@ export { type Node, isAlias, isMap, isScalar, isSeq } from 'yaml';
 /** Far more than any valid file has, and far less than overflows the stack. */
 const MAX_DEPTH = 200;
 const TOO_DEEP = `it nests deeper than ${MAX_DEPTH} levels: flatten it`;
+const UNQUOTED_VARIABLE = 'not YAML: within [ ] or { }, put a word with ${NAME} in quotes';
 /** Stops a small file from expanding to gigabytes. */
 const MAX_ALIAS_COUNT = 100_000;
 const NON_JSON_TAG = /:(binary|set|omap)$/;
@@ -46,6 +47,8 @@ export class YamlFile {
       parseDocument(text, { ...options, lineCounter: this.#lines }),
     );
     const [problem] = [...this.document.errors, ...this.document.warnings];
+    if (problem !== undefined && text.startsWith('${', problem.pos[0] - 1))
+      throw this.errorAt(problem.pos[0], UNQUOTED_VARIABLE);
     if (problem !== undefined)
       throw this.errorAt(
         problem.pos[0],

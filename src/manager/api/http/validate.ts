@@ -141,21 +141,22 @@ function objectMismatch(
   const patterns = Object.entries(schema.patternProperties ?? {});
   if (names.length > (schema.maxProperties ?? Infinity))
     return { path, reason: `expected at most ${schema.maxProperties} fields, got ${names.length}` };
-  for (const name of names) {
-    const fieldPath = [...path, name.slice(0, 128)];
-    const own = Object.hasOwn(known, name)
+  const findSchema = (name: string): JsonSchema | undefined =>
+    Object.hasOwn(known, name)
       ? known[name]
       : patterns.find(([pattern]) => new RegExp(pattern).test(name))?.[1];
-    if (own !== undefined) {
-      const found = value[name] === undefined ? null : mismatch(own, value[name], fieldPath);
-      if (found !== null) return found;
-    } else if (schema.additionalProperties === false) {
-      const fields = Object.keys(known);
-      const hint = didYouMean(name, fields) || `; known: ${fields.join(', ') || 'none'}`;
-      const [pattern] = patterns[0] ?? [];
-      const reason = pattern ? `the name does not match ${pattern}` : `unknown field${hint}`;
-      return { path: fieldPath, reason };
-    }
+  // A misspelt name comes first, because it may be the cause of the other problems.
+  const unknown = names.find((name) => findSchema(name) === undefined);
+  if (unknown !== undefined && schema.additionalProperties === false) {
+    const fields = Object.keys(known);
+    const hint = didYouMean(unknown, fields) || `; known: ${fields.join(', ') || 'none'}`;
+    const [pattern] = patterns[0] ?? [];
+    const reason = pattern ? `the name does not match ${pattern}` : `unknown field${hint}`;
+    return { path: [...path, unknown.slice(0, 128)], reason };
+  }
+  for (const name of names.filter((each) => value[each] !== undefined)) {
+    const found = mismatch(findSchema(name) ?? {}, value[name], [...path, name.slice(0, 128)]);
+    if (found !== null) return found;
   }
   const missing = schema.required?.find((name) => value[name] === undefined);
   if (missing === undefined) return null;

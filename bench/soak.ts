@@ -48,10 +48,9 @@ async function startWorker(nodeId: string): Promise<Worker> {
   return worker;
 }
 
-async function getHeapMiB(address: string): Promise<number> {
-  const page = await (await request(`${address}/metrics`)).body.text();
-  return Number(/^nodejs_heap_size_used_bytes (\S+)/m.exec(page)?.[1]) / 2 ** 20;
-}
+/** Reads a gauge of bytes from a page of metrics. */
+const readMiB = (page: string, metric: string): number =>
+  Number(new RegExp(`^${metric} (\\S+)`, 'm').exec(page)?.[1]) / 2 ** 20;
 
 /** One minute, with an element for each manager. */
 interface Minute {
@@ -59,6 +58,10 @@ interface Minute {
   readonly residentMiB: number[];
   /** The lowest sample of its heap, which is the closest to what is alive. */
   readonly heapMiB: number[];
+  /** The highest sample of what V8 has taken for its heap, with garbage and free space. */
+  readonly heapTotalMiB: number[];
+  /** The highest sample of the buffers outside the heap. */
+  readonly buffersMiB: number[];
   readonly leader: number;
   readonly term: number;
 }
@@ -85,11 +88,16 @@ function beginActivities(second: number): void {
   }
 }
 
-async function sample({ residentMiB, heapMiB }: Minute): Promise<void> {
+async function sample({ residentMiB, heapMiB, heapTotalMiB, buffersMiB }: Minute): Promise<void> {
   for (const [at, id] of IDS.entries()) {
-    residentMiB[at] = Math.max(residentMiB[at] ?? 0, getAnonymousMiB(quorate.pid(id)));
-    const heap = await getHeapMiB(quorate.local.addressOf(id));
-    heapMiB[at] = Math.min(heapMiB[at] ?? heap, heap);
+    const keep = (list: number[], pick: typeof Math.max, value: number): void => {
+      list[at] = pick(list[at] ?? value, value);
+    };
+    keep(residentMiB, Math.max, getAnonymousMiB(quorate.pid(id)));
+    const page = await (await request(`${quorate.local.addressOf(id)}/metrics`)).body.text();
+    keep(heapMiB, Math.min, readMiB(page, 'nodejs_heap_size_used_bytes'));
+    keep(heapTotalMiB, Math.max, readMiB(page, 'nodejs_heap_size_total_bytes'));
+    keep(buffersMiB, Math.max, readMiB(page, 'nodejs_external_memory_bytes'));
   }
 }
 
@@ -120,7 +128,8 @@ try {
       track('closing a worker', (workers.shift() as Worker).close({ timeout: '30s' }));
     }
     const { id: leader } = await quorate.leader();
-    const minute = { residentMiB: [], heapMiB: [], leader, term: (await client.cluster()).term };
+    const { term } = await client.cluster();
+    const minute = { residentMiB: [], heapMiB: [], heapTotalMiB: [], buffersMiB: [], leader, term };
     for (let second = 60 * at + 1; second <= 60 * (at + 1); second++) {
       beginActivities(second);
       if (second % SAMPLE_SECONDS === 0) await sample(minute);
@@ -129,7 +138,7 @@ try {
     quorate.local.assertNobodyDied();
     history.push(minute);
     progress(
-      `minute ${at + 1}: resident ${minute.residentMiB.map(number)} MiB, heap ${minute.heapMiB.map(number)} MiB, leader ${leader}, ${errors.length} errors`,
+      `minute ${at + 1}: resident ${minute.residentMiB.map(number)} MiB, heap ${minute.heapMiB.map(number)} MiB of ${minute.heapTotalMiB.map(number)}, buffers ${minute.buffersMiB.map(number)} MiB, leader ${leader}, ${errors.length} errors`,
     );
   }
   await Promise.all(running);

@@ -11,7 +11,7 @@ services:
       PATH: &path ${SHOP_PATH:-/usr/lib/postgresql/15/bin:/usr/local/bin:/usr/bin:/bin}
       PGPASSWORD: { secret: SHOP_DB_PASSWORD }
     healthCheck:
-      command: [sh, -c, 'pg_isready -h "$QUORATE_VOLUME_SHOP_DB" -U shop -d postgres']
+      run: [sh, -c, 'pg_isready -h "$QUORATE_VOLUME_SHOP_DB" -U shop -d postgres']
     # A fast shutdown, which does not wait for clients. No proxy must notice it first.
     stopSignal: SIGINT
     shutdownDelay: 0s
@@ -25,7 +25,7 @@ services:
     replicas: 2
     dependsOn: [db]
     beforeRollout:
-      command: [sh, -c, 'psql "$DATABASE_URL" -1 -v ON_ERROR_STOP=1 -f ${files.dir}/etc/schema.sql']
+      run: [sh, -c, 'psql "$DATABASE_URL" -1 -v ON_ERROR_STOP=1 -f ${files.dir}/etc/schema.sql']
     files: [{ target: /etc/schema.sql, source: ./schema.sql }]
     ports: [http]
     env:

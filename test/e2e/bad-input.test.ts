@@ -259,7 +259,7 @@ t.test('invalid requests', async (t) => {
       '',
       400,
       'invalidRequest',
-      /query\.wait/,
+      /wait: 99999999ms is out of range: give a duration from 0 to 60s/,
     ],
     ['an absurd limit', 'GET', '/v1/tasks?limit=-1', '', 400, 'invalidRequest', /query\.limit/],
     [

@@ -253,8 +253,8 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
     const run: TaskRequest['run'] = { type: 'exec', argv: ['true'] };
     for (const [options, message] of [
       [{ run: { type: 'handler', name: 'a' }, exclusive: true }, /only programs and containers/],
-      [{ run, exclusive: true, leaseDuration: 10 }, /leaseDuration: 10 .* from 1s to 10m/],
-      [{ run, exclusive: true, leaseDuration: '1h' }, /leaseDuration: "1h" .* from 1s to 10m/],
+      [{ run, exclusive: true, leaseDuration: 10 }, /leaseDuration: 10ms .* from 1s to 10m/],
+      [{ run, exclusive: true, leaseDuration: '1h' }, /leaseDuration: 1h .* from 1s to 10m/],
       [{ run, leaseDuration: '1m' }, /set exclusive too/],
     ] satisfies [TaskRequest, RegExp][])
       await t.rejects(client.submit(options), { code: 'invalidRequest', message });

@@ -28,7 +28,7 @@ t.test('invalid settings are rejected with their field, and change nothing', asy
     [{ concurency: 1 }, /concurency/],
     [{ weight: 0 }, /weight.* from 0.001/],
     [{ rateLimit: { max: 1 } }, /rateLimit.*per/],
-    [{ rateLimit: { max: 1, per: 0 } }, /rateLimit.per: 0 is not a valid duration/],
+    [{ rateLimit: { max: 1, per: 0 } }, /rateLimit.per: 0 is out of range/],
     [
       { perGroup: { rateLimit: { max: 1, per: '1y' } } },
       /perGroup.rateLimit.per: "1y" is not a valid duration/,

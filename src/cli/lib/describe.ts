@@ -29,7 +29,9 @@ export const formatTaskTable = (tasks: readonly TaskView[], wallMs: WallTime): s
     column('ID', (task) => task.id),
     column('STATE', (task) => colorizeState(task.state) + formatStopNote(task)),
     column('NODE', (task) => task.nodeId ?? '-'),
-    numberColumn('ATTEMPT', (task) => `${task.attempt}/${attemptLimit(task)}`),
+    numberColumn('ATTEMPT', (task) =>
+      task.kind === 'workflow' ? '-' : `${task.attempt}/${attemptLimit(task)}`,
+    ),
     numberColumn('EPOCH', (task) => (task.epoch === 0 ? '-' : String(task.epoch))),
     numberColumn('AGE', (task) => formatDuration(wallMs - task.submittedAt)),
     column('RUN', (task) => formatRun(task.run), { shrinks: true, maxWidth: 200 }),
@@ -56,8 +58,6 @@ export function formatDependencies(dependsOn: NonNullable<TaskView['dependsOn']>
   return shown.join(', ') + (more === 0 ? '' : ` and ${formatCount(more)} more`);
 }
 
-const limit = (ms: number): string => (ms === 0 ? 'none' : formatDuration(ms));
-
 /** The options that have a line even with their default. */
 const SHOWN_OPTIONS = [
   'queue',
@@ -68,6 +68,9 @@ const SHOWN_OPTIONS = [
   'constraints',
   'timeout',
 ];
+
+/** The lines that a workflow or array lacks, because only its tasks run. */
+const JOB_LINES = ['node', 'attempt', 'epoch', 'priority', 'takes', 'constraints', 'timeout'];
 
 export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   const rows: [string, string][] = [
@@ -93,7 +96,7 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   if (task.joined !== undefined) rows.push(['ends as', task.joined]);
   rows.push(
     ['constraints', sanitize(TASK_ROWS.constraints.format(task.constraints, formatTime)) || 'none'],
-    ['timeout', limit(task.timeout)],
+    ['timeout', task.timeout === 0 ? 'none' : formatDuration(task.timeout)],
     [
       'submitted',
       `${formatTime(task.submittedAt)} (${formatDuration(wallMs - task.submittedAt)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
@@ -127,7 +130,8 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     const value = result.value === null ? describePayload(result) : stringifyJson(result.value);
     if (value !== null) rows.push(['value', sanitize(value)]);
   }
-  const parts = [formatFields(rows)];
+  const omitted = task.kind === 'workflow' ? JOB_LINES : [];
+  const parts = [formatFields(rows.filter(([label]) => !omitted.includes(label)))];
   if (task.attempts.length > 0) parts.push(formatAttemptTable(task));
   if (result !== null && result.output !== '')
     parts.push(

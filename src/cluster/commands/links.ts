@@ -21,7 +21,7 @@ import { findSlot, getPackCache } from '../state/finished.js';
 import { checkQueueSpace } from '../state/queues/queue-table.js';
 import { elementBytes, expandedPayloadBytes, optionsText, specBytes } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
-import { checkTaskSpace, mayOverdraw } from '../state/usage.js';
+import { type CheckContext, checkTaskSpace, mayOverdraw } from '../state/usage.js';
 import { withQueueDefaults } from './queue-defaults.js';
 import { isJob } from '../../model/kind.js';
 import { toTemplateInput } from '../codec/payload.js';
@@ -91,7 +91,7 @@ const toleratesFailure = ({ options, own }: TaskSpec): boolean =>
 
 /** Returns an outcome if the runs of a schedule would depend on a task that does not exist. */
 export function checkScheduledDependencies(
-  context: ApplyContext,
+  context: CheckContext,
   { id, task }: ScheduleSpec,
 ): Outcome | null {
   const members = workflowOf(task)?.members?.map(fromTemplate) ?? [];
@@ -123,7 +123,7 @@ function checkId(context: ApplyContext, id: TaskId): Outcome | null {
  * missing, because the caller could otherwise read its result through a dependent task.
  */
 function checkDependencies(
-  context: ApplyContext,
+  context: CheckContext,
   specs: readonly TaskSpec[],
   scope: TaskLinks['scope'],
 ): Extract<Outcome, { code: 'dependencyNotFound' }> | null {

@@ -22,7 +22,7 @@ import {
 import { convertBucket } from '../../model/rate.js';
 import { groupLimitsBytes, QUEUE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
-import { checkSpace } from '../state/usage.js';
+import { type CheckContext, checkSpace } from '../state/usage.js';
 
 type Upsert = Extract<Command, { type: 'upsertQueue' }>;
 
@@ -34,7 +34,8 @@ export const resolveSettings = (
   patch(QUEUE_SETTINGS, merge ? getQueueSettings(queues, name) : QUEUE_SETTINGS, settings);
 
 /** Returns why the command would be rejected, or null. */
-export function checkQueueSettings(state: ClusterState, command: Upsert): Outcome | null {
+export function checkQueueSettings(context: CheckContext, command: Upsert): Outcome | null {
+  const { state, planned = { bytes: 0, queues: 0 } } = context;
   const { queues } = state;
   const { name } = command;
   const [current, next] = [getQueueSettings(queues, name), resolveSettings(state, command)];
@@ -44,16 +45,20 @@ export function checkQueueSettings(state: ClusterState, command: Upsert): Outcom
     (queues.byName.has(name) ? 0 : QUEUE_BYTES) +
     groupLimitsBytes(next) -
     groupLimitsBytes(current);
-  const error = checkQueueCount(queues, name) ?? (bytes > 0 ? checkSpace(state, bytes) : null);
+  const error =
+    checkQueueCount(queues, name, planned.queues) ?? checkSpace(state, bytes, planned.bytes);
   if (error !== null) return error;
+  planned.bytes += bytes;
+  if (!queues.byName.has(name)) planned.queues++;
   const isOrdering = next.ordered && !current.ordered;
   const waiting = isOrdering ? countWaitingInGroups(state, name) : 0;
   return waiting > 0 ? { code: 'orderConflict', queue: name, waiting } : null;
 }
 
 /** Replaces or changes the settings of a queue. A pause and a hold are not settings, and stay. */
-export function upsertQueue({ state, index }: ApplyContext, command: Upsert): Outcome {
-  const error = checkQueueSettings(state, command);
+export function upsertQueue(context: ApplyContext, command: Upsert): Outcome {
+  const { state, index } = context;
+  const error = checkQueueSettings(context, command);
   if (error !== null) return error;
   setSettings(state, getOrCreateQueue(state.queues, command.name), resolveSettings(state, command));
   return { code: 'ok', revision: index };

@@ -25,13 +25,23 @@ import { scopedKey } from '../state/unique-keys.js';
 import { toWallTime, toClusterTime } from '../../model/dates.js';
 import { appendOutcome } from '../state/schedules.js';
 import { scheduleBytes } from '../state/sizes.js';
-import { checkRunSpace, checkSpace } from '../state/usage.js';
+import { type CheckContext, checkRunSpace, checkSpace } from '../state/usage.js';
 import { getEventQueues } from '../state/event-recorder.js';
 
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;
 /** Limits the work of one command. Further commands cancel the rest. */
 const MAX_REPLACED_RUNS = 1000;
+
+/** Returns why the schedule cannot be stored, or null. */
+export function checkScheduleSpec(context: CheckContext, spec: ScheduleSpec): Outcome | null {
+  const { state, planned = { bytes: 0 } } = context;
+  const existing = state.schedules.get(spec.id);
+  const bytes = scheduleBytes(spec) - (existing === undefined ? 0 : scheduleBytes(existing));
+  const spaceError = checkSpace(state, bytes, planned.bytes);
+  planned.bytes += bytes;
+  return checkScheduledDependencies(context, spec) ?? spaceError;
+}
 
 /**
  * Creates or changes a schedule. If the trigger is unchanged, so is the next due time; so a
@@ -47,8 +57,7 @@ export function upsertSchedule(
   const existing = state.schedules.get(spec.id);
   if (existing !== undefined && sameSchedule(context, existing, spec))
     return { code: 'ok', revision: existing.revision };
-  const addedBytes = scheduleBytes(spec) - (existing === undefined ? 0 : scheduleBytes(existing));
-  const rejection = checkScheduledDependencies(context, spec) ?? checkSpace(state, addedBytes);
+  const rejection = checkScheduleSpec(context, spec);
   if (rejection !== null) return rejection;
   if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
     state.schedules.put({ ...existing, ...spec, revision: index });

@@ -19,7 +19,7 @@ import { findFinished, findSlot } from '../state/finished.js';
 import { serviceBytes } from '../state/services/services.js';
 import { specBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
-import { checkSpace, hasRoomForInstance } from '../state/usage.js';
+import { type CheckContext, checkSpace, hasRoomForInstance } from '../state/usage.js';
 import { MAX_FAILURES } from './instances.js';
 import { deleteTask } from './purge.js';
 import {
@@ -56,17 +56,25 @@ const pickSettings = (service: ServiceSettings): ServiceSettings => {
 };
 
 /** Returns why the service cannot be stored, or null. */
-export function checkService(state: ClusterState, { settings, template }: Upsert): Outcome | null {
+export function checkService(
+  context: CheckContext,
+  { settings, template }: Upsert,
+): Outcome | null {
+  const { state, planned = { bytes: 0, services: 0 } } = context;
   const { id, queue, replicas } = settings;
   const existing = state.services.byId.get(id);
-  if (existing === undefined && state.services.byId.size >= MAX_SERVICES)
+  if (existing === undefined && state.services.byId.size + planned.services >= MAX_SERVICES)
     return conflict(id, `the cluster has ${MAX_SERVICES} services, which is the limit: remove one`);
   if (existing !== undefined && existing.queue !== queue)
     return conflict(id, `its queue ${existing.queue} cannot change: remove the service first`);
   // Only added replicas and new services need space, so that updates work in a full state too.
   const added = (replicas ?? 1) - (existing === undefined ? 0 : (existing.replicas ?? 1));
   const bytes = added * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
-  return checkSpace(state, bytes + (existing === undefined ? serviceBytes(template) : 0));
+  const error = checkSpace(state, bytes + (existing ? 0 : serviceBytes(template)), planned.bytes);
+  if (existing === undefined) planned.services++;
+  // An upper bound on what the record gains. Instances are added by later commands.
+  planned.bytes += serviceBytes([template, settings]) + serviceBytes(settings);
+  return error;
 }
 
 /** Creates or changes a service. Another template or route makes a new version. */
@@ -89,7 +97,7 @@ export function upsertService(context: ApplyContext, command: Upsert): Outcome {
     isSame(pickSettings(existing), settings)
   )
     return { code: 'ok', revision: existing.revision };
-  const error = checkService(state, command);
+  const error = checkService(context, command);
   if (error !== null) return error;
   let service: Service = {
     ...(existing ?? createService(context, settings)),
@@ -239,7 +247,7 @@ export function changeService(
     if (existing.versions.every(({ settings }) => (settings.replicas ?? replicas) === replicas))
       return { code: 'ok', revision: existing.revision };
     const settings = { ...pickSettings(existing), replicas };
-    const error = checkService(state, { type: 'upsertService', settings, template, tokenId });
+    const error = checkService(context, { type: 'upsertService', settings, template, tokenId });
     if (error === null) putService(context, withSettings(context, existing, settings, true));
     return error ?? ok;
   }

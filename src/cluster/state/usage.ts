@@ -9,7 +9,7 @@ import {
   STREAK_BYTES,
   TASK_BYTES,
 } from './sizes.js';
-import type { ClusterState } from './state.js';
+import type { ApplyContext, ClusterState } from './state.js';
 
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
 
@@ -64,9 +64,15 @@ const check = (
     ? { code: 'stateFull', of, usedBytes, neededBytes, limitBytes }
     : null;
 
-/** Returns null if the state may grow by `bytes`. */
-export const checkSpace = (state: ClusterState, bytes: number): StateFull | null =>
-  check('tasks', stateBytes(state), bytes, getStateLimit(state.settings));
+/** What the check of a command reads, within `apply` or before the command is proposed. */
+export interface CheckContext extends Pick<ApplyContext, 'state' | 'lookup' | 'packs'> {
+  /** What the commands that were checked before will add. Each check adds its own command. */
+  readonly planned?: Record<'bytes' | 'queues' | 'services', number>;
+}
+
+/** Returns null if the state may grow by `bytes`, after it has grown by `planned` bytes. */
+export const checkSpace = (state: ClusterState, bytes: number, planned = 0): StateFull | null =>
+  check('tasks', stateBytes(state) + planned, bytes, getStateLimit(state.settings));
 
 /** The size of the payloads of unfinished tasks, with those of elements that are not tasks yet. */
 export const payloadStorageBytes = ({ usage, graph }: ClusterState): number =>

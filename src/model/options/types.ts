@@ -68,7 +68,7 @@ const numberOrText = (bounds: Schema): Schema => ({
   ],
 });
 
-/** Milliseconds or a text such as `90s`, stored as whole milliseconds. A negative number is 0. */
+/** Milliseconds or a text such as `90s`, stored as whole milliseconds, and never as less than 0. */
 export function duration(bounds: {
   readonly min?: string;
   readonly max: string;
@@ -78,18 +78,20 @@ export function duration(bounds: {
   const [minMs, maxMs] = [toMilliseconds(min), toMilliseconds(max)];
   const range = minMs === 0 ? `at most ${max}` : `from ${min} to ${max}`;
   return {
-    schema: numberOrText({ ...(!allowsNegative && { minimum: 0 }), maximum: maxMs }),
+    // Only `check` has the bounds, so that numbers and texts get the same error.
+    schema: numberOrText({}),
     viewSchema: { type: 'integer' },
     hint: `Milliseconds, or in a request a string like 30s or 1h30m; ${range}`,
     syntax: 'duration',
     check(value) {
-      const ms = toMilliseconds(value);
-      return ms >= minMs && ms <= maxMs
-        ? null
-        : invalid(
-            value,
-            `a valid duration: give milliseconds, or a text like 90s, 10m or 1h30m; ${range}`,
-          );
+      const ms =
+        typeof value === 'number' && value < 0 && !allowsNegative ? value : toMilliseconds(value);
+      if (ms >= minMs && ms <= maxMs) return null;
+      const advice = `give milliseconds, or a text like 90s, 10m or 1h30m; ${range}`;
+      if (Number.isNaN(ms)) return invalid(value, `a valid duration: ${advice}`);
+      const given = typeof value === 'string' ? value : formatExactDuration(value);
+      const reason = `${given} is out of range: give a duration from ${min} to ${max}`;
+      return { path: [], reason };
     },
     toStored: toMilliseconds,
     format: formatExactDuration,

@@ -41,7 +41,7 @@ export const REQUEST_DURATIONS = {
 export type DurationField = keyof typeof REQUEST_DURATIONS;
 const describe = ({ schema, hint }: Pick<typeof time, 'schema' | 'hint'>, description: string) =>
   Type.Unsafe<number | string>({ ...schema, description: `${description}. ${hint}` });
-/** The schema checks a number. The handler checks a string, with `requireDuration`. */
+/** The handler checks its form and its range, with `requireDuration`. */
 export const Duration = (field: DurationField, description: string) =>
   describe(REQUEST_DURATIONS[field], description);
 export const Time = (description: string) => describe(time, description);

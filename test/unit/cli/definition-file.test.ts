@@ -42,6 +42,24 @@ t.test('a command is written alike in a workflow, a schedule and a service', asy
   t.notOk(schema.Check({ services: { a: { runs: 'a b' } } }));
 });
 
+t.test('every command of a service can be written as run', async (t) => {
+  const schema = Compile(JSON.parse(formatFileSchema(ManifestSchema)));
+  for (const part of ['beforeRollout', 'healthCheck']) {
+    for (const name of ['run', 'command']) {
+      const file = read('services:', '  a:', `    ${part}:`, `      ${name}: sleep 1.50`);
+      t.same(file.content, { services: { a: { [part]: { command: ['sleep', '1.50'] } } } });
+      t.equal(
+        file.errorAt(['services', 'a', part, 'command', 0], 'no').message,
+        `${path}:4: services.a.${part}.${name}: no`,
+      );
+      t.ok(schema.Check({ services: { a: { [part]: { [name]: 'a b' } } } }));
+    }
+    t.throws(() => read(`services: { a: { ${part}: { run: a, command: a } } }`), {
+      message: `${path}:1: services.a.${part}.run: command is another name for it: remove one of them`,
+    });
+  }
+});
+
 t.test('a workflow that is given to apply gets the command that runs it', async (t) => {
   writeFileSync(path, 'parameters: { TAG: a }\ntasks: [{ run: [echo, "${TAG}"] }]');
   t.throws(() => new DefinitionFile(path, { variables: {}, schema: ManifestSchema }), {

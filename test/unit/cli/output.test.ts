@@ -306,6 +306,16 @@ t.test('tasks are formatted for people', async (t) => {
   t.match(detail, /output:\nno such file$/);
 });
 
+t.test('a workflow or array is shown without the facts of a job', async (t) => {
+  const array = task({ kind: 'workflow', state: 'pending', nodeId: null, attempt: 0, epoch: 0 });
+  t.notMatch(
+    formatTaskDetail(array, NOW_MS),
+    /^(node|attempt|epoch|priority|takes|constraints|timeout) /m,
+  );
+  t.match(formatTaskDetail(array, NOW_MS), /^kind +workflow$/m);
+  t.match(formatTaskTable([array], NOW_MS), /^job-1 +pending +- +- +- /m);
+});
+
 t.test('run describes each state of its task', async (t) => {
   t.equal(formatTaskState(task()), 'job-1 running on n1 (attempt 1 of 3, epoch 7)');
   t.equal(

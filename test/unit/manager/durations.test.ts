@@ -20,13 +20,21 @@ t.test('both notations give the same task, and an invalid one names its field', 
   const get = (id: string) => sim.wait(sim.call(sim.leader, 'getTask', { params: { id } }));
   const submit = (id: string, option: object) =>
     sim.wait(sim.call(sim.leader, 'submitTasks', { body: { id, run, ...option } }));
-  for (const text of ['soon', '30', '-1s', '36501d'])
+  for (const text of ['soon', '30', '-1s'])
     for (const [id, option] of Object.entries(options(text)))
       await t.rejects(submit('a', option), {
         code: 'invalidRequest',
         message: containing(`${id}: "${text}" is not`),
       });
-  await t.rejects(submit('a', { stopTimeout: '61m' }), /at most 1h/);
+  for (const [id, option] of Object.entries(options('36501d')))
+    await t.rejects(submit('a', option), {
+      code: 'invalidRequest',
+      message: containing(`${id}: 36501d is out of range`),
+    });
+  await t.rejects(
+    submit('a', { stopTimeout: '61m' }),
+    /61m is out of range: give a duration from 0 to 1h/,
+  );
   for (const [id, option] of Object.entries(options('30s'))) await submit(id, option);
   for (const [id, option] of Object.entries(options(30_000))) {
     t.match(await get(id), option);

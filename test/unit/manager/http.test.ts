@@ -194,11 +194,11 @@ t.test('a request rejected before its handler gets a problem with a precise deta
     [
       'query out of range',
       'GET',
-      '/v1/tasks/a?wait=600000',
+      '/v1/tasks?limit=600000',
       undefined,
       {},
       'invalidRequest',
-      /^query\.wait: .* from 0 to 60000/,
+      /^query\.limit: expected an integer from 1 to \d+, got 600000/,
     ],
     [
       'query given twice',

@@ -117,13 +117,16 @@ t.test('an invalid schedule is rejected, with the field and the reason', async (
     { every: '10m', timeZone: 'UTC' },
     /^schedule\.timeZone: it can only be used with cron/,
   );
-  await rejected({ every: 999 }, /^schedule\.every: 999 is not a valid duration.*from 1s/);
+  await rejected({ every: 999 }, /^schedule\.every: 999ms is out of range.*from 1s/);
   await rejected({ every: '99999999999999999999d' }, /^schedule\.every: .* from 1s to 36500d/);
   await rejected({ at: '2026-12-24T18:00:00Z' }, /^schedule\.at: this time has passed already/);
   await rejected({ at: '2027-02-30T18:00:00Z' }, /^schedule\.at: .*is not a valid time/);
   await rejected({ cron: '@reboot' }, /not supported; use one of @yearly/);
   await rejected({ cron: 'TZ=UTC @daily', timeZone: 'CET' }, /differs from UTC/);
-  await rejected({ every: '1h', startWithin: 0 }, /^schedule\.startWithin: 0 is not .*from 1s/);
+  await rejected(
+    { every: '1h', startWithin: 0 },
+    /^schedule\.startWithin: 0 is out of range.*from 1s/,
+  );
   await rejected(
     { every: '1h', startWithin: '1m', task: { ...TASK, delay: '1m' } },
     /^schedule\.startWithin: "1m" leaves no time/,

@@ -131,11 +131,6 @@ t.test('a validation error names the field, the expected value and the actual on
     ],
     [{ ...TASK, priority: '5' }, 'body.priority: expected an integer, got "5"'],
     [{ ...TASK, priority: 1.5 }, 'body.priority: expected an integer, got 1.5'],
-    [{ ...TASK, timeout: -1 }, 'body.timeout: expected a number from 0 to 31536000000, got -1'],
-    [
-      { ...TASK, timeout: 1e300 },
-      'body.timeout: expected a number from 0 to 31536000000, got 1e+300',
-    ],
     [
       { ...TASK, maxAttempts: Infinity },
       'body.maxAttempts: expected an integer, got a number too large for JSON',

@@ -15,6 +15,8 @@ const COMMAND_FIELDS = ['run', 'command', 'entrypoint', 'argv'];
 const TEXT_MAPS = ['env', 'labels', 'headers'];
 /** Maps whose keys the user chooses. */
 const DATA_FIELDS = ['input', 'devices'];
+/** The paths, joined by `/`, at which the API calls a `run` its `command`. */
+const RUN_AS_COMMAND = /^services\/[^/]+(\/beforeRollout|\/healthCheck)?$/;
 const SECTIONS = ['services', 'queues', 'schedules'];
 /** A line that a shell would only split at its spaces. `A=1 program` would set a variable. */
 const PLAIN_WORDS = /^(?!\S*=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
@@ -64,7 +66,7 @@ export class DefinitionFile {
       throw this.errorAt(['tasks'], `this is a workflow: start it with quorate run --file ${path}`);
     const converted = mapFields(content, (section, name) =>
       SECTIONS.includes(name)
-        ? mapFields(section, (each, id) => this.#convertDefinition(each, [name, id]))
+        ? mapFields(section, (each, id) => this.#convert(each, [name, id]))
         : this.#convertField(section, [], name),
     ) as Fields;
     this.content = manifest
@@ -139,7 +141,8 @@ export class DefinitionFile {
       const isShorthand = written.at(-1) === 'run' && key === 'argv' && !isMap(node);
       // The words of a line have no places of their own.
       if (isShorthand || (typeof key === 'number' && isScalar(node))) continue;
-      const isRun = key === 'command' && written.length === 2 && this.#yaml.findEntry(node, 'run');
+      const isRun =
+        key === 'command' && path[0] === 'services' && this.#yaml.findEntry(node, 'run');
       written.push(isRun ? 'run' : key);
       const entry = isRun || this.#yaml.findEntry(node, key);
       node = entry?.node;
@@ -148,11 +151,7 @@ export class DefinitionFile {
     return { node, offset, written };
   }
 
-  /** The API calls the `run` of a service its `command`. */
-  #convertDefinition(definition: unknown, path: FieldPath): unknown {
-    if (path[0] !== 'services' || !isFields(definition) || !('run' in definition))
-      return this.#convert(definition, path);
-    const { run, ...rest } = definition;
+  #convertRun({ run, ...rest }: Fields, path: FieldPath): unknown {
     if ('command' in rest)
       throw this.errorAt([...path, 'run'], 'command is another name for it: remove one of them');
     if (isFields(run))
@@ -163,6 +162,8 @@ export class DefinitionFile {
   #convert(value: unknown, path: FieldPath): unknown {
     if (Array.isArray(value))
       return value.map((item, index) => this.#convert(item, [...path, index]));
+    if (isFields(value) && 'run' in value && RUN_AS_COMMAND.test(path.join('/')))
+      return this.#convertRun(value, path);
     const isTask = path.at(-1) === 'task' || path.at(-2) === 'tasks';
     if (isTask && path[0] !== 'services' && isFields(value) && 'command' in value) {
       const words = this.#toWords(value['command'], [...path, 'command']);
@@ -237,12 +238,16 @@ function readText(path: string): string {
 export function formatFileSchema(schema: object): string {
   const command = { type: ['array', 'string'], description: 'The program and its arguments' };
   const widen = (key: string, value: Fields): unknown => {
+    if (key === 'required' && Array.isArray(value))
+      return value.filter((name) => name !== 'command');
     if (key !== 'properties') return value;
     const widened = mapFields(value, (field, name) =>
       COMMAND_FIELDS.includes(name) ? { anyOf: [field, command] } : field,
     );
     if ('target' in value && 'content' in value) return { source: { type: 'string' }, ...value };
-    return 'replicas' in value ? { run: command, ...(widened as Fields) } : widened;
+    // The `run` of a container has a `type`, and keeps its `command`.
+    const takesRun = 'command' in value && !('type' in value);
+    return takesRun ? { run: command, ...(widened as Fields) } : widened;
   };
   const $schema = 'http://json-schema.org/draft-07/schema#';
   return JSON.stringify({ $schema, ...schema }, widen, 2);

@@ -1,6 +1,6 @@
 import { sameJson } from '../../../cluster/codec/json.js';
 import { scheduledTaskView } from '../../../cluster/queries/views.js';
-import type { Command } from '../../../model/command.js';
+import type { Command, Rejection } from '../../../model/command.js';
 import { type ScheduleId, scheduleId, type TaskId } from '../../../model/ids.js';
 import { toWallTime } from '../../../model/dates.js';
 import {
@@ -29,7 +29,8 @@ import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { parseOptions } from './task-options.js';
-import { COMMAND_BYTES, proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
+import { COMMAND_BYTES, proposeOne, proposeOrThrow } from './outcomes.js';
+import { toError } from './rejections.js';
 import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound } from './errors.js';
@@ -37,7 +38,7 @@ import { validateTask, toTaskSpec } from './submit.js';
 import { canSee } from '../../../model/scope.js';
 import { type TaskSpec, TIME_OPTION_NAMES } from '../../../model/model.js';
 import { workflowOf } from '../../../model/workflow.js';
-import { toWorkflowSpec } from './workflows/workflow-spec.js';
+import { locateRejection, toWorkflowSpec } from './workflows/workflow-spec.js';
 import type { Values } from '../../../model/options/option.js';
 import { SCHEDULE_ROWS } from '../../../model/options/schedule.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
@@ -98,8 +99,8 @@ export function scheduleHandlers(options: HandlersOptions) {
         const command = toUpsertCommand(replica, schedule);
         const outcome = await proposeOne(replica, command, caller, bytes + COMMAND_BYTES);
         if (outcome.code === 'stale' && tries < MAX_TRIES) continue;
-        requireSuccess(outcome, { replica, command, caller });
-        return getView(body.id, caller);
+        if (outcome.code === 'ok') return getView(body.id, caller);
+        throw locateInSchedule(body, toError(outcome as Rejection, { replica, command, caller }));
       }
     },
 
@@ -135,6 +136,13 @@ export function scheduleHandlers(options: HandlersOptions) {
   });
 }
 
+/** Adds to the rejection of a schedule the field of its task or workflow that caused it, if any. */
+export function locateInSchedule({ id, task, workflow }: ScheduleBody, error: unknown): unknown {
+  const definition = workflow ?? { tasks: [], dependsOn: task?.dependsOn ?? [] };
+  const located = locateRejection(id as TaskId, definition, error);
+  return located === error ? error : nestError([workflow ? 'workflow' : 'task'], located);
+}
+
 /** Validates a request, and returns its schedule and its size. Throws QuorateError. */
 export async function parseSchedule(
   { replica, config }: HandlersOptions,
@@ -165,9 +173,6 @@ export const toUpsertCommand = (replica: Replica, schedule: ScheduleSpec): Comma
   schedule,
   dueAt: firstDue(replica, schedule.id, schedule.trigger),
 });
-
-const getTriggerTime = (replica: Replica, trigger: Trigger): number =>
-  toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs());
 
 const invalidField = (path: FieldPath, reason: string): QuorateError =>
   fieldError(path, reason, 'schedule');
@@ -211,7 +216,8 @@ function parseTrigger(
 function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | null {
   const existing = replica.state.schedules.get(id);
   if (existing !== undefined && sameJson(existing.trigger, trigger)) return null;
-  const nowMs = getTriggerTime(replica, trigger);
+  const clusterMs = requireLeadership(replica).time.nowMs();
+  const nowMs = toTriggerTime(trigger, replica.state.clockSegments, clusterMs);
   try {
     const first = nextOccurrence(trigger, nowMs, nowMs);
     if (first !== null) return first;

@@ -1,4 +1,5 @@
 import { checkQueueSettings, resolveSettings } from '../../../../cluster/commands/queues.js';
+import { checkScheduleSpec } from '../../../../cluster/commands/schedules.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
 import { checkService } from '../../../../cluster/commands/services.js';
 import {
@@ -12,6 +13,7 @@ import type { NodeLoad } from '../../../../cluster/state/entries.js';
 import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
+import type { CheckContext } from '../../../../cluster/state/usage.js';
 import type { Outcome, Command, Rejection } from '../../../../model/command.js';
 import type { TaskSpec } from '../../../../model/model.js';
 import { QUEUE_PATCH } from '../../../../model/options/queue.js';
@@ -19,7 +21,7 @@ import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import type { ScheduleSpec } from '../../../../model/schedule.js';
 import { findSingleWriterMount, getVersion, toInstanceSpec } from '../../../../model/service.js';
 import { dependencyId, fromTemplate, withId, workflowOf } from '../../../../model/workflow.js';
-import { QuorateError, fieldError } from '../../../../protocol/errors.js';
+import { QuorateError, fieldError, nestError } from '../../../../protocol/errors.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
 import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
 import type {
@@ -33,10 +35,10 @@ import { measureJson } from '../../../shared/json-size.js';
 import { type Caller, permissionDenied } from '../../access/roles.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { HandlersOptions } from '../options.js';
-import { withCaller, requireSuccess } from '../outcomes.js';
+import { withCaller } from '../outcomes.js';
 import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
-import { parseSchedule, toUpsertCommand } from '../schedules.js';
+import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService } from './definition.js';
 import { checkDependencies, createServiceFinder } from './dependencies.js';
 import type { ServiceFinder } from './run-config.js';
@@ -48,7 +50,7 @@ import {
   SCHEDULE_SHAPE,
   SERVICE_SHAPE,
 } from './diff.js';
-import { describeRejection } from '../rejections.js';
+import { describeRejection, toError } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
 import type { PayloadHeader } from '../../../../model/payload.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
@@ -67,8 +69,8 @@ const MAX_MANIFEST_BYTES = 4 << 20;
 interface Item {
   readonly change: Change;
   readonly command: Command;
-  /** What would reject the command in the current state. */
-  readonly rejection: Outcome | null;
+  /** What would reject the command, by the state machine's own check. */
+  readonly check: (context: CheckContext) => Outcome | null;
 }
 
 /** Checks everything first, and then proposes what differs as one log entry. */
@@ -82,6 +84,7 @@ export async function applyManifest(
   await replica.read();
   const loads = new Map<NodeEntry, NodeLoad>();
   const budget = new ExpansionBudget();
+  const planned = { bytes: 0, queues: 0, services: 0 };
   const items: Item[] = [];
   async function add<Value>(
     section: keyof Manifest,
@@ -93,12 +96,16 @@ export async function applyManifest(
       requireLeadership(replica);
       try {
         const item = await toItem(id, value);
-        const context = { state: replica.state, lookup: replica.finished };
+        const context = { state: replica.state, lookup: replica.finished, planned };
         const rejection =
           checkPermission(context, withCaller(item.command, caller)) ??
-          (item.change.action === 'none' ? null : item.rejection);
-        if (rejection !== null)
-          requireSuccess(rejection, { replica, command: item.command, caller });
+          (item.change.action === 'none' ? null : item.check(context));
+        if (rejection !== null) {
+          const error = toError(rejection as Rejection, { replica, command: item.command, caller });
+          throw section === 'schedules'
+            ? locateInSchedule({ ...manifest.schedules?.[id], id }, error)
+            : nestError(findField(replica.state, id, error), error);
+        }
         items.push(item);
       } catch (error) {
         if (!(error instanceof QuorateError)) throw error;
@@ -150,6 +157,12 @@ export async function applyManifest(
   return { changes, revision };
 }
 
+/** The field that the rejection of a queue or service is about. Limits are about all of it. */
+function findField({ services }: ClusterState, id: string, { code }: QuorateError): string[] {
+  if (code === 'orderConflict') return ['ordered'];
+  return code === 'serviceConflict' && services.byId.has(id) ? ['queue'] : [];
+}
+
 /** Rejects a service that would wait for ever, because another one writes to its volume. */
 function checkWriters({ services }: ClusterState, items: readonly Item[], caller: Caller | null) {
   const given = items.flatMap(({ command }) => (command.type === 'upsertService' ? command : []));
@@ -195,8 +208,8 @@ function planQueue(
   const before = getQueueSettings(state.queues, name);
   const change = describe('queue', name, before, resolveSettings(state, command));
   const isNew = change.action === 'update' && isSame(before, QUEUE_SETTINGS);
-  const rejection = checkQueueSettings(state, command);
-  return { change: isNew ? { ...change, action: 'create' } : change, command, rejection };
+  const check: Item['check'] = (context) => checkQueueSettings(context, command);
+  return { change: isNew ? { ...change, action: 'create' } : change, command, check };
 }
 
 async function planSchedule(
@@ -208,6 +221,7 @@ async function planSchedule(
   const { replica } = options;
   const { schedule } = await parseSchedule(options, body, caller);
   const command = toUpsertCommand(replica, schedule);
+  const check: Item['check'] = (context) => checkScheduleSpec(context, schedule);
   const existing = replica.state.schedules.get(schedule.id);
   if (existing === undefined) {
     const tasks = body.workflow?.tasks.map(
@@ -216,7 +230,7 @@ async function planSchedule(
     const workflow = tasks && { ...body.workflow, tasks: Object.fromEntries(tasks) };
     const fields = { ...body, id: null, task: body.task && toRequestFields(body.task), workflow };
     replacePayloads([fields], budget);
-    return { change: describe('schedule', body.id, null, fields), command, rejection: null };
+    return { change: describe('schedule', body.id, null, fields), command, check };
   }
   const versions = [existing, schedule].map((each) => toScheduleFields(replica, each));
   replacePayloads(versions, budget);
@@ -228,7 +242,7 @@ async function planSchedule(
   const change = isSame(before, after)
     ? describe('schedule', body.id, getOrder(existing), getOrder(schedule))
     : describe('schedule', body.id, before, after);
-  return { change, command, rejection: null };
+  return { change, command, check };
 }
 
 /** A copy of a new task, with the inputs of an array under the name that they have in a file. */
@@ -343,7 +357,7 @@ function planService(
       fit: checkFit(state, parsed, replacesInstances, loads),
     },
     command,
-    rejection: checkService(state, command),
+    check: (context) => checkService(context, command),
   };
 }
 

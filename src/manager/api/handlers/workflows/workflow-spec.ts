@@ -180,18 +180,16 @@ export function locateRejection(
     return new QuorateError(error.code, error.message, null, { path });
   }
   if (rejection?.code !== 'dependencyNotFound') return error;
-  const reason =
-    error.message +
-    didYouMean(
-      rejection.dependency,
-      tasks.map(({ id }) => id),
-    );
   for (const [at, owner] of [...tasks, { dependsOn }].entries()) {
     const index = parseDependencies(owner.dependsOn)
       .map(dependencyId)
       .indexOf(rejection.dependency);
-    const path = [...(at < tasks.length ? ['tasks', at] : []), 'dependsOn', index];
-    if (index >= 0) return new QuorateError(error.code, reason, null, { path });
+    if (index < 0) continue;
+    const isMember = at < tasks.length;
+    const siblings = isMember ? tasks.toSpliced(at, 1).map((task) => task.id) : [];
+    const reason = error.message + didYouMean(rejection.dependency, siblings);
+    const path = [...(isMember ? ['tasks', at] : []), 'dependsOn', index];
+    return new QuorateError(error.code, reason, null, { path });
   }
   return error;
 }

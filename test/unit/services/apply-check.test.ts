@@ -1,0 +1,164 @@
+/** `apply` finds what the state machine would reject before it changes anything. */
+import t from '../../exact-tap.js';
+import { stateBytes } from '../../../src/cluster/state/usage.js';
+import { MAX_QUEUES } from '../../../src/model/queue.js';
+import { MAX_SERVICES } from '../../../src/model/service.js';
+import type { FieldPath, QuorateError } from '../../../src/protocol/errors.js';
+import { ServiceCluster } from './helpers.js';
+
+const run = { type: 'exec', argv: ['true'] };
+const service = { command: ['serve'], replicas: 0 };
+const workflow = {
+  tasks: [
+    { id: 'build', run },
+    { id: 'b', run, dependsOn: ['build', 'biuld'] },
+  ],
+};
+const many = (prefix: string, count: number, value: object) =>
+  Object.fromEntries(Array.from({ length: count }, (_, index) => [prefix + index, value]));
+
+const errorOf = (call: unknown) =>
+  (call as Promise<unknown>).then(
+    () => null,
+    (error: QuorateError) => error,
+  );
+
+/** Expects the same error from a dry run and a real one, and that neither proposes anything. */
+async function expectRejected(c: ServiceCluster, body: object, code: string, path: FieldPath) {
+  const count = ({ queues, services, schedules } = c.state) =>
+    queues.byName.size + services.byId.size + [...schedules.values()].length;
+  const before = count();
+  for (const dryRun of [true, false]) {
+    const query = dryRun ? { dryRun: 'true' } : {};
+    const error = await errorOf(c.call('apply', { body, query }));
+    t.strictSame([error?.code, error?.path, count()], [code, path, before], `${path} ${dryRun}`);
+  }
+}
+
+t.test('a schedule that depends on an unknown task', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const others = { queues: { half: { concurrency: 1 } }, services: { half: service } };
+  for (const [what, path] of [
+    [{ workflow }, ['workflow', 'tasks', 1, 'dependsOn', 1]],
+    [{ workflow: { tasks: [{ id: 'a', run }], dependsOn: ['a'] } }, ['workflow', 'dependsOn', 0]],
+    [{ task: { run, dependsOn: ['x'] } }, ['task', 'dependsOn', 0]],
+  ] as const) {
+    const n = { every: '1h', ...what };
+    const body = { ...others, schedules: { n } };
+    await expectRejected(c, body, 'dependencyNotFound', ['schedules', 'n', ...path]);
+    const error = await errorOf(c.call('upsertSchedule', { body: { id: 'n', ...n } }));
+    t.strictSame(error?.path, path);
+    t.equal(
+      /did you mean (.*)\?$/.exec(error?.reason ?? '')?.[1],
+      path[1] === 'tasks' ? 'build' : undefined,
+    );
+  }
+  const error = await errorOf(c.call('submitWorkflow', { body: workflow }));
+  t.match(error?.reason, /; did you mean build\?$/);
+});
+
+t.test('a rejection names its field', async () => {
+  const c = await ServiceCluster.open([]);
+  await c.apply('a', service);
+  const moved = { services: { a: { ...service, queue: 'b' } } };
+  await expectRejected(c, moved, 'serviceConflict', ['services', 'a', 'queue']);
+  await c.call('submitWorkflow', {
+    body: {
+      tasks: [
+        { id: 'a', run },
+        { id: 'b', run, queue: 'q', group: 'g', dependsOn: ['a'] },
+      ],
+    },
+  });
+  const ordered = { queues: { q: { ordered: true } } };
+  await expectRejected(c, ordered, 'orderConflict', ['queues', 'q', 'ordered']);
+});
+
+t.test('the parts of a file count together towards the number of queues and services', async () => {
+  const c = await ServiceCluster.open([]);
+  const queue = { concurrency: 1 };
+  for (let left = MAX_QUEUES - 1; left > 0; left -= MAX_SERVICES)
+    await c.call('apply', {
+      body: { queues: many(`q${left}-`, Math.min(left, MAX_SERVICES), queue) },
+    });
+  await expectRejected(c, { queues: many('x', 2, queue) }, 'tooManyQueues', ['queues', 'x1']);
+  await c.apply('a', service);
+  const services = many('s', MAX_SERVICES, service);
+  await expectRejected(c, { services }, 'serviceConflict', ['services', `s${MAX_SERVICES - 1}`]);
+});
+
+t.test('at any size limit, a file is applied whole or not at all', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const sections = {
+    queues: { concurrency: 1 },
+    services: service,
+    schedules: { every: '1h', task: { run } },
+  };
+  for (const [section, value] of Object.entries(sections)) {
+    const seen = new Set<string>();
+    for (let room = 200; !seen.has('applied') && room < 1e6; room = Math.ceil(room * 1.03)) {
+      const before = stateBytes(c.state);
+      c.state.settings = { ...c.state.settings, maxStateBytes: before + room };
+      const error = await errorOf(c.call('apply', { body: { [section]: many('a', 6, value) } }));
+      seen.add(
+        error === null ? 'applied' : `${error.code}, grown by ${stateBytes(c.state) - before}`,
+      );
+    }
+    t.strictSame([...seen], ['stateFull, grown by 0', 'applied'], section);
+  }
+});
+
+t.test('a duration out of range gets its one range, in durations', async (t) => {
+  const c = await ServiceCluster.open([]);
+  for (const [leaseDuration, shown] of [
+    [2_592_000_000, '30d'],
+    ['30d', '30d'],
+    [0, '0'],
+    [-1, '-1ms'],
+    [0.5, '0.5ms'],
+  ]) {
+    const body = { tasks: [{ id: 'a', run, exclusive: true, leaseDuration }] };
+    const error = await errorOf(c.call('submitWorkflow', { body }));
+    t.equal(error?.reason, `${shown} is out of range: give a duration from 1s to 10m`);
+  }
+  const error = await errorOf(c.apply('a', { healthCheck: { tcp: true, interval: 7_200_000 } }));
+  t.equal(error?.reason, '2h is out of range: give a duration from 100ms to 1h');
+  const negative = await errorOf(c.apply('a', { shutdownDelay: -1 }));
+  t.equal(negative?.reason, '-1ms is out of range: give a duration from 0 to 1h');
+});
+
+t.test('every duration of a file is checked as a number too', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const fields = {
+    services: [
+      'beforeRollout.timeout',
+      'healthCheck.timeout',
+      'leaseDuration',
+      'logRetention',
+      'pullTimeout',
+      'stopTimeout',
+      'update.healthyDeadline',
+    ],
+    queues: [
+      'defaults.backoff.delay',
+      'defaults.timeout',
+      'retention.failed',
+      'groupLimits.g.rateLimit.per',
+    ],
+    schedules: ['every', 'startWithin', 'task.delay', 'task.unique.ttl'],
+  };
+  const valid = {
+    services: { image: 'a', beforeRollout: { command: ['a'] }, healthCheck: { command: ['a'] } },
+    queues: { groupLimits: { g: { rateLimit: { max: 1, per: 1 } } } },
+    schedules: { every: '1h', task: { run, unique: { key: 'k' } } },
+  };
+  const set = (object: object | undefined, [key, ...rest]: string[]): unknown =>
+    key === undefined ? 1e15 : { ...object, [key]: set(object?.[key as never], rest) };
+  for (const section of ['services', 'queues', 'schedules'] as const)
+    for (const path of fields[section].map((field) => field.split('.'))) {
+      const body = { [section]: { a: set(valid[section], path) } };
+      const error = await errorOf(c.call('apply', { body }));
+      t.strictSame(error?.path, [section, 'a', ...path]);
+      t.match(error?.reason, /is out of range: give a duration from/);
+    }
+});

@@ -331,7 +331,10 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
   await client.apply({ services: { web } });
   await client.waitForService('web', { timeout: WAIT_MS });
   const { id } = await client.submit({ run: { type: 'exec', argv: ['sleep', '2'] } });
-  await waitFor('the task', async () => (await client.getTask(id)).state !== 'pending');
+  // A task that is only assigned may not have reached the worker, which would then release it.
+  await waitFor('the start of the task', async () =>
+    ['running', 'succeeded'].includes((await client.getTask(id)).state),
+  );
   await stop('SIGTERM');
   t.strictSame(readdirSync(registry), []);
 

@@ -342,8 +342,16 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
 
 async function skipHours(hours: number): Promise<void> {
   aheadMs += hours * HOUR_MS;
+  const isNew = (date: number | null): boolean => date !== null && clock.wallMs() - date < HOUR_MS;
+  const servers = managers.map(({ config }) => config.serverId);
+  // Until a manager has heard of the others' jump, it may take its own for an error and go back.
   await until(
-    () => managers.every(({ replica }) => clock.wallMs() - replica.dateMs() < HOUR_MS),
+    () =>
+      managers.every(
+        ({ replica }) =>
+          isNew(replica.monitor.machines.clocks.date(servers, clock.nowMs())) &&
+          isNew(replica.dateMs()),
+      ),
     'the new date',
   );
 }

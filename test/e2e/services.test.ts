@@ -86,7 +86,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
   await t.test('S1: a version that exits is rolled back, with its output', async (t) => {
     const before = await client.listEndpoints('api');
     t.match(await apply(`${api('1.10')}    queue: other`), {
-      stderr: /serviceConflict.*shop\.yaml:2: services\.api: .*queue api cannot change/,
+      stderr: /serviceConflict.*shop\.yaml:10: services\.api\.queue: .*queue api cannot change/,
     });
     t.match(await apply(api('exits')), {
       code: 1,

@@ -1,6 +1,7 @@
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { E2E_FILES } from './e2e-files.js';
+import { formatGroup } from './group-source.js';
 
 /**
  * Writes dist/groups, the files that `make test` and `npx tap` run. Each imports the tests of one
@@ -39,13 +40,6 @@ for (const name of tests.filter((each) => getFolder(each) === undefined))
   writeFileSync(join(GROUPS, name.replaceAll('/', '-')), `import '../${name}';\n`);
 for (const folder of new Set(tests.map(getFolder))) {
   if (folder === undefined) continue;
-  const imports = tests
-    .filter((name) => getFolder(name) === folder)
-    .map((name) => `import '../${name}';\n`);
-  // The runner kills a hung process. Without setTimeout(0), the shortest timeout of any file would
-  // apply to all of them.
-  writeFileSync(
-    join(GROUPS, `${folder}.test.js`),
-    `import t from 'tap';\n${imports.join('')}t.setTimeout(0);\n`,
-  );
+  const paths = tests.filter((name) => getFolder(name) === folder).map((name) => `../${name}`);
+  writeFileSync(join(GROUPS, `${folder}.test.js`), formatGroup(paths));
 }

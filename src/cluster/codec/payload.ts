@@ -53,7 +53,7 @@ export const formatValue = (value: StoredValue): string =>
 export function parseValue(text: string): StoredValue {
   if (text[0] !== REFERENCE_MARK) return text;
   const [id, storedBytes, checksum, type, encoding, length, sha256] = text.slice(1).split(',');
-  return {
+  return toReference({
     id: Number(id),
     storedBytes: Number(storedBytes),
     checksum: Number(checksum),
@@ -61,5 +61,19 @@ export function parseValue(text: string): StoredValue {
     encoding: encoding as Payload['encoding'],
     length: Number(length),
     sha256: sha256 as string,
-  };
+  });
 }
+
+/**
+ * A payload without its data. PERF: a backlog holds one for each task, so it shares its constants,
+ * and copies the hash: a part of a string keeps the whole string alive.
+ */
+export const toReference = (payload: Payload, id = payload.id): Payload => ({
+  id,
+  storedBytes: payload.storedBytes,
+  checksum: payload.checksum,
+  type: payload.type === 'bytes' ? 'bytes' : 'json',
+  encoding: payload.encoding === 'br' ? 'br' : 'identity',
+  length: payload.length,
+  sha256: Buffer.from(payload.sha256).toString(),
+});

@@ -1,7 +1,7 @@
 import { invariant } from '../../model/invariant.js';
 import type { AttemptResult, Task, TaskSpec } from '../../model/model.js';
 import type { EncodedPayload, Payload } from '../../model/payload.js';
-import { toBytes, toEncodedPayload } from '../codec/payload.js';
+import { toBytes, toEncodedPayload, toReference } from '../codec/payload.js';
 import { payloadKey, type RecordChange } from '../codec/records.js';
 import type { RecordLookup } from './finished.js';
 
@@ -60,11 +60,9 @@ export class PayloadStore {
 
 /** Moves the data into a record. A payload that has one, as that of a retried task, keeps it. */
 function store(state: PayloadState, payload: Payload): Payload {
-  const { data, ...reference } = payload;
-  if (data === undefined) return payload;
-  reference.id = ++state.payloadSeq;
-  state.payloads.add(reference.id, toBytes(data));
-  return reference;
+  if (payload.data === undefined) return payload;
+  state.payloads.add(++state.payloadSeq, toBytes(payload.data));
+  return toReference(payload, state.payloadSeq);
 }
 
 export const storeInput = (state: PayloadState, spec: TaskSpec): TaskSpec =>

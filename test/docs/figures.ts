@@ -1,7 +1,13 @@
 /** The tables of bench/README.md, one for each recorded result. */
 import { number, type Series, spread } from '../../bench/support/report.js';
 import { formatTable } from './generated.js';
-import { type Result, type ResultName, readResult, shortRevision } from './results.js';
+import {
+  type Result,
+  type ResultName,
+  readResult,
+  type SoakFigure,
+  shortRevision,
+} from './results.js';
 
 const row = (name: string, ...figures: (Series | undefined)[]): string[] => [
   name,
@@ -88,19 +94,38 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ...phases.map(({ name, peakMiB }) => [name, peakMiB.map(number).join(', ')]),
   ],
   soak: ({ history, errors, states }) => [
-    ['minutes', 'resident MiB of each manager, at most', 'heap MiB of each, at least'],
+    [
+      'minutes',
+      'resident, at most',
+      'heap in use, at least',
+      'heap taken, at most',
+      'buffers, at most',
+    ],
     ...Array.from({ length: Math.floor(history.length / 10) }, (_, at) => {
       const minutes = history.slice(10 * at, 10 * at + 10);
-      const list = (of: 'residentMiB' | 'heapMiB', pick: typeof Math.max): string =>
+      const list = (of: SoakFigure, pick: typeof Math.max): string =>
         [0, 1, 2].map((id) => number(pick(...minutes.map((each) => each[of][id] ?? 0)))).join(', ');
       return [
         `${10 * at + 1} to ${10 * at + 10}`,
         list('residentMiB', Math.max),
         list('heapMiB', Math.min),
+        list('heapTotalMiB', Math.max),
+        list('buffersMiB', Math.max),
       ];
     }),
-    ['at the end', `${errors.length} errors`, `the states are ${states}`],
+    ['at the end', `${errors.length} errors`, `the states are ${states}`, '', ''],
   ],
+  overload: ({ curves }) => [
+    ['tasks a second', 'offered', 'accepted', 'completed', 'elections', 'nodes lost'],
+    ...curves.flatMap(({ name, points }) =>
+      points.map(({ offered, accepted, completed, elections, nodesLost }) => [
+        name,
+        ...[offered, accepted, completed].map(number),
+        ...[elections, nodesLost].map(count),
+      ]),
+    ),
+  ],
+  fleet: ({ rows }) => [['', 'measured', 'goal'], ...rows],
   scheduler: ({ columns, rows }) => [['', ...columns], ...rows],
   model: ({ states, families }) => [
     ['states', 'searches', 'searched to their end', 'violations'],

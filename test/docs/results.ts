@@ -16,6 +16,8 @@ type Beside<Peer extends string, Each = Series> = Record<'quorate' | Peer | 'rat
 type ByName<Row> = Readonly<Record<string, Row>>;
 type PayloadRows = { row: string; cells: Series[] }[];
 type HeapBytes = Record<'submitted' | 'charged', number>;
+export type SoakFigure = 'residentMiB' | 'heapMiB' | 'heapTotalMiB' | 'buffersMiB';
+type OverloadFigure = 'offered' | 'accepted' | 'completed' | 'elections' | 'nodesLost';
 
 interface Results {
   submit: { results: ByName<ByName<{ rate: Series; quorateOver: Series | null }>> };
@@ -37,8 +39,10 @@ interface Results {
   soak: {
     errors: string[];
     states: string;
-    history: Record<'residentMiB' | 'heapMiB', number[]>[];
+    history: Record<SoakFigure, number[]>[];
   };
+  overload: { curves: { name: string; points: Record<OverloadFigure, number>[] }[] };
+  fleet: { rows: [what: string, measured: string, goal: string][] };
   scheduler: { columns: string[]; rows: string[][] };
   model: { states: number; families: { exhausted: boolean; found: unknown }[] };
   sim: { seeds: number; failed: unknown[]; simulatedHours: number };

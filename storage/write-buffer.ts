@@ -2,23 +2,23 @@ import { statfsSync } from 'node:fs';
 import type { ServerId } from '../raft/ids.js';
 
 const MIB = 1 << 20;
-const MIN_BUFFER_MIB = 36;
-const MAX_BUFFER_MIB = 64;
+const MIN_BUFFER_MIB = 18;
+const MAX_BUFFER_MIB = 32;
 const LARGE_DISK_BYTES = 40 * 1024 * MIB;
 /** Its multiples modulo 1 are always evenly spread (three-distance theorem, Sós 1958). */
 const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
 
 /**
- * The size of LevelDB's write buffer, from 36 to 64 MiB on a large disk. It is large because many
- * log entries are deleted while they are still in it. It differs between managers because all write
- * the same records: with equal buffers all would write and merge tables in the same seconds, and
- * slow down every quorum (docs/decisions/disks.md).
+ * The size of LevelDB's write buffer, from 18 to 32 MiB on a disk of 20 GiB or more. It is large
+ * because many log entries are deleted while they are still in it, and no larger because LevelDB
+ * holds two in memory. It differs between managers because all write the same records: with equal
+ * buffers all would write and merge tables in the same seconds, and slow down every quorum
+ * (docs/decisions/disks.md).
  */
 export function writeBufferBytes(server: ServerId, diskBytes = LARGE_DISK_BYTES): number {
   const fraction = (server * GOLDEN_RATIO) % 1;
-  return Math.round(
-    (MIN_BUFFER_MIB + (MAX_BUFFER_MIB - MIN_BUFFER_MIB) * fraction) * MIB * scaleFor(diskBytes),
-  );
+  const scale = Math.min(1, 2 * scaleFor(diskBytes));
+  return Math.round((MIN_BUFFER_MIB + (MAX_BUFFER_MIB - MIN_BUFFER_MIB) * fraction) * MIB * scale);
 }
 
 /** The size of LevelDB's table files, from 1 to 8 MiB. */

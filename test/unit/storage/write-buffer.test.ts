@@ -16,10 +16,10 @@ t.test('the managers of a cluster have clearly different write buffer sizes', (t
     const sizes = [0, 1, 2, 3, 4]
       .map((at) => writeBufferBytes(serverId(first + at)))
       .sort((a, b) => a - b);
-    if ((sizes[0] as number) < 36 * MEBI || (sizes[4] as number) > 64 * MEBI)
+    if ((sizes[0] as number) < 18 * MEBI || (sizes[4] as number) > 32 * MEBI)
       t.fail(`servers ${first} to ${first + 4}: ${sizes.join(', ')}`);
     for (let at = 1; at < sizes.length; at += 1)
-      if ((sizes[at] as number) - (sizes[at - 1] as number) < 3 * MEBI)
+      if ((sizes[at] as number) - (sizes[at - 1] as number) < 1.5 * MEBI)
         t.fail(`servers ${first} to ${first + 4}: ${sizes.join(', ')}`);
   }
   t.pass('for any five consecutive server ids');

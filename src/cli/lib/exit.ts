@@ -71,30 +71,15 @@ export function toExitCode(error: unknown): number {
     case 'unsupportedMediaType':
     case 'wrongScheme':
       return EXIT.usage;
-    case 'taskConflict':
-    case 'taskFinished':
-    case 'taskNotFinished':
-    case 'taskNotPending':
-    case 'retryRejected':
-    case 'orderConflict':
-    case 'serviceConflict':
-    case 'volumeConflict':
-    case 'deadlineExceeded':
-    case 'uniqueConflict':
-    case 'tooManyPauses':
-    case 'tooManyQueues':
-    case 'sessionSuperseded':
-    case 'nameConflict':
-    case 'addressConflict':
-    case 'membershipChangeInProgress':
-    case 'upgradeUnfinished':
-    case 'quorumAtRisk':
-    case 'lastAdmin':
-      return EXIT.conflict;
+    // The SDK raises these after an accepted change has not ended well.
+    case 'rolloutFailed':
+    case 'rolloutIncomplete':
+    case 'drainIncomplete':
+      return EXIT.failed;
     case 'overloaded':
       return EXIT.unreachable;
     default:
-      return EXIT.failed;
+      return status === 409 ? EXIT.conflict : EXIT.failed;
   }
 }
 

@@ -204,7 +204,7 @@ export const TASK_ROWS = {
   logRetention: option(duration({ max: '36500d' }), {
     default: 0,
     description:
-      'How long the whole log of an attempt stays on its node after its end, if there is space. With 0, only the last 64 KiB stay',
+      'How long the whole log of an attempt stays on its node after its end, if there is space. With 0, a minute after a success, and otherwise a day',
     see: 'logs.md',
     traits: ['toWorker', 'queueDefault', 'service'],
   }),

@@ -404,7 +404,7 @@ const PAGE_RECORDS = 1000;
 const NO_VALUE: Uint8Array = new Uint8Array(0);
 
 interface PageSource {
-  nextv(size: number): Promise<[Buffer, Buffer][]>;
+  nextv(size: number): Promise<[Uint8Array, Uint8Array][]>;
   close(): Promise<void>;
 }
 
@@ -418,7 +418,11 @@ async function* readIterator(
     for (;;) {
       const page = await iterator.nextv(PAGE_RECORDS);
       if (page.length === 0) return;
-      yield keysOnly ? page.map(([key]): DeviceRecord => [key, NO_VALUE]) : page;
+      // PERF: changed in place. If pairs from an array literal outlive a few scavenges, as beside the
+      // load of a snapshot, V8 allocates all later ones in the old generation. There they kept 50 MiB
+      // of dead keys alive until the next major collection.
+      if (keysOnly) for (const record of page) record[1] = NO_VALUE;
+      yield page;
     }
   } finally {
     await iterator.close().finally(() => open.delete(iterator));

@@ -26,6 +26,17 @@ t.test('the managers of a cluster have clearly different write buffer sizes', (t
   t.end();
 });
 
+t.test('a disk below 20 GiB has a smaller write buffer, down to a sixteenth', (t) => {
+  const share = (diskGiB: number): number =>
+    Number(
+      (
+        writeBufferBytes(serverId(1), diskGiB * 1024 * MEBI) / writeBufferBytes(serverId(1))
+      ).toFixed(4),
+    );
+  t.same([0.1, 1.25, 10, 20, Number.POSITIVE_INFINITY].map(share), [0.0625, 0.0625, 0.5, 1, 1]);
+  t.end();
+});
+
 /**
  * The MiB of log written until LevelDB starts a new write-ahead file. It does so during the write
  * that finds the buffer full.

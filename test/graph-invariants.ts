@@ -42,7 +42,9 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
     );
     invariant(
       node.workflow.active ===
-        [...members].filter((each) => tasks.get(each.id)?.status.state !== 'pending').length,
+        [...members]
+          .map((each) => tasks.get(each.id)?.status)
+          .filter((status) => status?.state !== 'pending' || status.inProgress).length,
       'a workflow counts its active members',
       id,
     );

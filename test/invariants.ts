@@ -1,5 +1,6 @@
 import { scopedKey } from '../src/cluster/state/unique-keys.js';
 import { isFree } from '../src/model/attempts.js';
+import { listOpenChildren } from '../src/cluster/queries/checkpoints.js';
 import { ungroupedTasks } from '../src/cluster/state/walk.js';
 import { placeOf, FINISHED, NEW_STATUS, SHARED_OPTIONS, type Task } from '../src/model/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
@@ -191,7 +192,7 @@ function checkTasks(state: ClusterState): void {
       !FINISHED.has(task.status.state) &&
         task.status.finishedSeq === 0 &&
         task.status.finishedAt === null &&
-        (task.status.result === null || task.status.stuckAt > 0),
+        (task.status.result === null || task.status.stuckAt > 0 || task.status.closing !== null),
       'only unfinished tasks are in memory',
       id,
       task.status.state,
@@ -205,10 +206,16 @@ function checkTasks(state: ClusterState): void {
     );
     indexes.add(task.queuedSeq);
     checkAttempts(state, task, epochs);
+    invariant(
+      task.status.closing === null ||
+        (task.status.state === 'pending' && listOpenChildren(state, task).length > 0),
+      'a closing task waits for children',
+      id,
+    );
     if (task.status.state === 'pending') {
       invariant(
         task.status.nodeId === null &&
-          (!task.status.cancelRequested || state.graph.workflows.has(id)),
+          (!task.status.cancelRequested || task.status.inProgress || state.graph.workflows.has(id)),
         'a pending task is on no node, and has no pending cancel',
         id,
       );
@@ -588,7 +595,8 @@ function checkWalk(schedulingClass: SchedulingClass, expected: number): void {
     const inOrder =
       before === null ||
       task.options.priority < before.options.priority ||
-      (task.options.priority === before.options.priority && placeOf(task) > placeOf(before));
+      (task.options.priority === before.options.priority &&
+        (placeOf(task) - placeOf(before) || task.queuedSeq - before.queuedSeq) > 0);
     invariant(inOrder, 'the walk is by priority, then by age', schedulingClass.key, task.id);
     before = task;
     steps++;

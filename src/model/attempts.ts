@@ -26,6 +26,10 @@ export const hasBegun = ({ startedAt, outcome }: Pick<Attempt, 'startedAt' | 'ou
   outcome !== 'rejected' &&
   (startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released'));
 
+/** Whether a handler has stored work from which it would continue, even from before a manual retry. */
+export const hasHistory = ({ status }: Task): boolean =>
+  status.checkpoints.some(({ kind }) => kind !== 'signal');
+
 /** Whether an attempt with this outcome is not counted at all. */
 export const isFree = (outcome: AttemptOutcome | null): boolean =>
   outcome === 'released' ||

@@ -259,6 +259,8 @@ export type ReportItem =
       readonly result: AttemptResult;
       /** With `released`: the task is suspended until one of these has ended. */
       readonly suspend?: readonly Wait<TaskTemplate>[];
+      /** With `suspend`: its next place in its queue, as the leader chose it. Default: the last. */
+      readonly place?: number;
     } & RetryHints);
 
 /** superseded: the worker must stop the attempt. unknown: the node never had it. */

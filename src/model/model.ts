@@ -415,6 +415,15 @@ export const NEW_STATUS = {
   inheritsSeq: false,
   /** Its place among the waiting tasks since it was postponed, or 0. Read it with `placeOf`. */
   postponedSeq: 0,
+  /** Its place as begun work or as a child (scheduler/begun-work.ts), or 0. Read it with `placeOf`. */
+  begunPlace: 0,
+  /**
+   * An attempt since its last manual retry has used steps, waits or children. For its workflow and
+   * its unique key, the task then counts as running also between its attempts.
+   */
+  inProgress: false,
+  /** How it finishes once its children have stopped, or null. It runs no more. */
+  closing: null as { readonly state: FinishedState; readonly nodeId: NodeId | null } | null,
   /** With `unique.maxWait`: when the first of the tasks that it has replaced was submitted, or 0. */
   debouncedSince: 0 as ClusterTime,
   /** The submitted values of the options that an update or `unique.maxWait` has changed, or null. */
@@ -429,7 +438,7 @@ export const NEW_STATUS = {
   checkpoints: [] as readonly Checkpoint[],
   /** Set from an attempt that suspends the task until the next one. */
   suspension: null as Suspension | null,
-  /** The result of the attempt that finished the task, or the output of a stuck attempt. */
+  /** The result of the attempt that finished or is closing the task, or the output of a stuck attempt. */
   result: null as AttemptResult | null,
 };
 export type TaskStatus = Readonly<typeof NEW_STATUS>;
@@ -454,7 +463,10 @@ export const revisionOf = ({ status, submitted }: Task): Revision =>
 
 /** A task's place among the waiting tasks of its priority. The lowest starts first. */
 export const placeOf = ({ status, queuedSeq }: Pick<Task, 'status' | 'queuedSeq'>): number =>
-  status.postponedSeq || queuedSeq;
+  status.begunPlace || status.postponedSeq || queuedSeq;
+
+/** The place at which begun work starts out: before every task that has not begun. */
+export const FIRST_PLACE = 0.5;
 
 /** A unique key that stays taken after its task has finished. */
 export interface RetainedKey {

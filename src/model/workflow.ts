@@ -126,11 +126,7 @@ export const hasOwnEnding = (task: Task): boolean =>
 
 /** The task must be finished. */
 export function getEnding(task: Task): Ending {
-  const { state, result, attempt, attempts, retriedAt, cancelRequested } = task.status;
-  // A suspension does not count in `attempt`.
-  const wasSuspended = attempts.some(
-    ({ outcome, assignedAt }) => outcome === 'suspended' && assignedAt >= retriedAt,
-  );
+  const { state, result, attempt, inProgress, cancelRequested } = task.status;
   const cause = getCause(task);
   const isSkipped =
     state === 'cancelled' &&
@@ -139,7 +135,7 @@ export function getEnding(task: Task): Ending {
   return {
     outcome: isSkipped ? 'skipped' : (state as FinishedState),
     cause: cause ?? task.id,
-    hasRun: attempt > 0 || wasSuspended || task.own.links?.hasRunElsewhere === true,
+    hasRun: attempt > 0 || inProgress || task.own.links?.hasRunElsewhere === true,
     isAllowed: state === 'failed' && task.options.allowFailure && hasOwnEnding(task),
   };
 }

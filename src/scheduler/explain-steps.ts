@@ -29,6 +29,7 @@ export function explainSuspension(
   task: Task,
   { time }: { time(at: ClusterTime): string },
 ): Pick<Explanation, 'summary' | 'unblock' | 'waitsFor'> {
+  if (task.status.closing !== null) return explainClosing(state, task);
   const { until, waitsFor } = task.status.suspension as Suspension;
   const waits = waitsFor.map((index) => task.status.checkpoints[index] as Checkpoint);
   const limit = until === FOREVER ? '' : `, at most until ${time(until)}`;
@@ -45,5 +46,19 @@ export function explainSuspension(
     waitsFor: listOpenChildren(state, task)
       .slice(0, MAX_LISTED)
       .map(({ id }) => id),
+  };
+}
+
+function explainClosing(state: ClusterState, task: Task) {
+  const waitsFor = listOpenChildren(state, task)
+    .slice(0, MAX_LISTED)
+    .map(({ id }) => id);
+  return {
+    summary: `It will finish as ${task.status.closing?.state} when its cancelled children have stopped.`,
+    unblock: [
+      ...waitsFor.map((id) => `See what its children wait for: quorate explain ${id}.`),
+      `Finish it without waiting for them: quorate cancel --force ${task.id}.`,
+    ],
+    waitsFor,
   };
 }

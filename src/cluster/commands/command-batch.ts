@@ -146,7 +146,10 @@ function packItem(item: ReportItem): unknown[] {
   const state = stateLetter(item.state);
   if (item.state !== 'running') {
     const packed = [taskId, epoch, state, packResult(item.result)];
-    const hints = item.suspend === undefined ? pickHints(item) : { suspend: item.suspend };
+    const hints =
+      item.suspend === undefined
+        ? pickHints(item)
+        : { suspend: item.suspend, ...(item.place && { place: item.place }) };
     return hints === null ? packed : [...packed, hints];
   }
   if (item.checkpoint !== undefined) return [taskId, epoch, CHECKPOINT_TAG, item.checkpoint];

@@ -87,8 +87,8 @@ function reportItem(
 
 function addDecision(decisions: ReportDecision[], task: Task, item: ReportItem): void {
   // The report may be a repeat: then a later attempt or a cancel may have finished the task.
-  const state =
-    task.status.epoch === item.epoch && task.status.nodeId !== null ? task.status.state : 'pending';
+  const end = task.status.closing ?? task.status;
+  const state = task.status.epoch === item.epoch && end.nodeId !== null ? end.state : 'pending';
   if (state === 'pending' || state === 'failed' || state === 'cancelled')
     decisions.push({ epoch: item.epoch, state });
 }
@@ -124,7 +124,7 @@ function applyToCurrent(
       // A task that is about to end must not get children.
       if (item.suspend === undefined || task.status.cancelRequested || task.status.deadlineMissed)
         applyRelease(context, task, item);
-      else suspend(context, task, item.suspend, item.result);
+      else suspend(context, task, item.suspend, item.result, item.place);
       break;
     default:
       unreachable(item);
@@ -212,7 +212,7 @@ function applyRelease(
     const delayMs = applyDelay(context, task, postpone);
     // Unless a hold makes the others wait too, it goes behind them. It may be waiting for their work.
     if (delayMs === postpone.delay)
-      changeTask(context, task, { postponedSeq: ++context.state.queuedSeq });
+      changeTask(context, task, { postponedSeq: ++context.state.queuedSeq, begunPlace: 0 });
     endAttempt(context, task, 'postponed', formatReason(result), result, false, delayMs);
   } else if (task.status.evicted) {
     const reason = `the drain deadline of node ${task.status.nodeId} passed`;

@@ -57,8 +57,8 @@ export function retryTask(
 ): Outcome {
   const { state, index } = context;
   const unfinished = state.tasks.get(id);
-  // The task is about to be cancelled, which would undo the retry.
-  if (unfinished?.status.cancelRequested === true)
+  // The task is about to end, which would undo the retry.
+  if (unfinished?.status.cancelRequested || unfinished?.status.closing)
     return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
   if (fresh && findTask(state, id, context.lookup)?.options.kind === 'workflow')
     return rejected(id, 'a workflow has no checkpoints: start its tasks afresh instead');

@@ -57,7 +57,10 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
     checkQueueSpace(state.queues, queueOf(spec));
   const rival = findRival(context, spec);
   // A pending task that is replaced makes room in its queue.
-  const makesRoom = rival?.state === 'pending' && spaceError?.code === 'queueFull';
+  const makesRoom =
+    rival?.state === 'pending' &&
+    !rival.task?.status.inProgress &&
+    spaceError?.code === 'queueFull';
   const refusal = (rival && checkRival(spec, rival)) ?? (makesRoom ? null : spaceError);
   if (refusal !== null) return refusal;
   addInPlaceOf(context, spec, rival);
@@ -72,12 +75,14 @@ function submitLinked(context: ApplyContext, requested: TaskSpec): Outcome {
   if (refusal !== null) return refusal;
   const specs = planLinkedTasks(context, requested, (spec) => checkDeadlines(context, spec));
   if ('code' in specs) return specs;
+  const owner = requested.own.links?.owner && state.tasks.get(requested.own.links.owner);
+  const inherited = owner ? { status: { begunPlace: owner.status.begunPlace } } : null;
   for (const spec of specs) {
     const workflow = workflowOf(spec);
     if (workflow !== undefined) state.graph.openWorkflow(spec.id, workflow, null);
     // Members look at their keys later.
     if (spec.id === requested.id) addInPlaceOf(context, spec, rival);
-    else addTask(context, spec, null);
+    else addTask(context, spec, inherited);
     if (workflow !== undefined) expandIfOrdered(context, spec.id);
   }
   return { code: 'submitted', taskId: requested.id, state: 'pending', revision: index };

@@ -9,12 +9,19 @@ import {
 import { describeWork } from '../state/health.js';
 import { excludesNode } from '../queries/avoid.js';
 import { recordStart } from './health.js';
-import { attemptLimit, getStopCause, isFree, type StopCause } from '../../model/attempts.js';
+import {
+  attemptLimit,
+  getStopCause,
+  hasHistory,
+  isFree,
+  type StopCause,
+} from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
 import { addFinished, findFinished } from '../state/finished.js';
 import { canColocate, canPlace, addUsage } from '../state/fit.js';
 import { storeInput, storeResult } from '../state/payloads.js';
+import { FOREVER } from '../../model/steps/checkpoints.js';
 import { hashString } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
@@ -24,6 +31,7 @@ import {
   type Attempt,
   type AttemptOutcome,
   type AttemptResult,
+  FIRST_PLACE,
   NEW_ATTEMPT,
   NEW_STATUS,
   NO_RESULT,
@@ -84,7 +92,7 @@ export function addTask(context: ApplyContext, spec: TaskSpec, carried: CarriedO
 export function requeue(context: ApplyContext, task: TaskEntry): void {
   const { state } = context;
   const array = task.own.links?.isElement && state.graph.nodes.get(task.id)?.parent;
-  if (array && hasPlaces(array))
+  if (array && hasPlaces(array) && !task.status.inProgress)
     changeLinks(context, task, { isDelayed: dueAt(task) > state.nowMs || undefined });
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
@@ -100,10 +108,29 @@ export function resume(context: ApplyContext, task: TaskEntry, index: number): v
   requeue(context, task);
 }
 
+/** Called when the current attempt uses a step, a wait or children, or continues from stored ones. */
+export function markInProgress(context: ApplyContext, task: TaskEntry): void {
+  const { inProgress, begunPlace } = task.status;
+  if (!inProgress || begunPlace === 0)
+    changeTask(context, task, { inProgress: true, begunPlace: begunPlace || FIRST_PLACE });
+}
+
+/** Whether the end of a task must wait for its children. A forced cancel waits for nothing. */
+const waitsForChildren = (state: ClusterState, task: TaskEntry): boolean =>
+  task.status.inProgress &&
+  listOpenChildren(state, task).some(
+    ({ id }) => state.graph.workflows.get(id)?.record.stop?.level !== STOP_LEVELS.force,
+  );
+
 /** Only marks their workflows, so a deep tree is cancelled in steps (workflows.ts). */
-export function cancelChildren(context: ApplyContext, task: TaskEntry, reason: string): void {
+export function cancelChildren(
+  context: ApplyContext,
+  task: TaskEntry,
+  reason: string,
+  force = false,
+): void {
   for (const { id } of listOpenChildren(context.state, task))
-    cancel(context, id, `its parent ${task.id} ${reason}`);
+    cancel(context, id, `its parent ${task.id} ${reason}`, force);
 }
 
 /** Lets a pending task take its unique key or wait for it, or makes it give up that wait. */
@@ -126,7 +153,9 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       ? { code: 'taskNotFound', taskId: id }
       : { code: 'taskFinished', taskId: id, state: finished.status.state };
   }
-  if (task.options.kind === 'workflow')
+  if (force) cancelChildren(context, task, 'was cancelled by force', true);
+  if (task.status.closing !== null) finishClosing(context, task);
+  else if (task.options.kind === 'workflow')
     stopWorkflow(context, task, {
       outcome: 'cancelled',
       cause: id,
@@ -135,6 +164,7 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
     });
   else if (task.status.state === 'pending') {
     const when = task.status.suspension === null ? 'before it was started' : 'while suspended';
+    if (task.status.inProgress) changeTask(context, task, { cancelRequested: true });
     finishTask(context, task, 'cancelled', null, reason === '' ? `cancelled ${when}` : reason);
   } else if (force || isOnLostNode(state, task)) {
     const attempts = withReason(task, reason === '' ? 'cancelled by force' : reason);
@@ -250,6 +280,7 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
   });
   if (task.status.checkpoints.length > 0)
     changeTask(context, task, { checkpoints: withEndsSeen(context, task, state.epoch) });
+  if (hasHistory(task)) markInProgress(context, task);
   // PERF: a new Map lets old tasks be collected sooner (see state/transient-map.ts).
   if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.id, task);
@@ -444,12 +475,23 @@ function retry(context: ApplyContext, task: TaskEntry, waitMs: number): void {
     state: 'pending',
     nodeId: null,
     backoffUntil: waitMs === 0 ? 0 : state.nowMs + waitMs,
-    progress: null,
+    progress: task.status.inProgress ? task.status.progress : null,
   });
   requeue(context, task);
 }
 
-/** Finishes a task. `reason` becomes its error if it did not succeed and the result has none. */
+/** Finishes a closing task, if it has no more children to wait for. */
+function finishClosing(context: ApplyContext, task: TaskEntry): void {
+  const { closing, result } = task.status;
+  if (closing !== null && !waitsForChildren(context.state, task))
+    finishTask(context, task, closing.state, result, '');
+}
+
+/**
+ * Finishes a task. `reason` becomes its error if it did not succeed and the result has none. A task
+ * with unfinished children cancels them, and is `closing` until they have stopped. So whatever waits
+ * for a task also waits for all its descendants.
+ */
 export function finishTask(
   context: ApplyContext,
   task: TaskEntry,
@@ -458,7 +500,12 @@ export function finishTask(
   reason: string,
 ): void {
   const { state } = context;
-  const result = storeResult(state, reported);
+  const stored = storeResult(state, reported);
+  const result =
+    finalState === 'succeeded' || (stored !== null && stored.error !== null)
+      ? stored
+      : { ...(stored ?? NO_RESULT), error: reason };
+  const { nodeId } = task.status.closing ?? task.status;
   const { run } = task.schedulingClass;
   const ranMs =
     task.status.state === 'pending'
@@ -473,6 +520,21 @@ export function finishTask(
   );
   if (task.status.state === 'pending') dequeue(state.queues, task);
   else releaseUsage(context, task);
+  if (hasHistory(task)) cancelChildren(context, task, 'has ended');
+  if (waitsForChildren(state, task)) {
+    const suspension = { until: FOREVER, waitsFor: [] };
+    changeTask(context, task, {
+      state: 'pending',
+      nodeId: null,
+      backoffUntil: 0,
+      closing: { state: finalState, nodeId },
+      deadlineMissed: false,
+      suspension,
+      result,
+    });
+    requeue(context, task);
+    return;
+  }
   changeTask(context, task, {
     state: finalState,
     backoffUntil: 0,
@@ -481,10 +543,10 @@ export function finishTask(
     quarantinedUntil: 0,
     finishedAt: state.nowMs,
     finishedSeq: ++state.finishedSeq,
-    result:
-      finalState === 'succeeded' || (result !== null && result.error !== null)
-        ? result
-        : { ...(result ?? NO_RESULT), error: reason },
+    nodeId,
+    closing: null,
+    begunPlace: 0,
+    result,
   });
   removeEntry(context, task);
   state.schedules.onFinished(task);
@@ -510,11 +572,11 @@ export function finishTask(
     queue: task.schedulingClass.queue,
     ranMs,
   });
-  if (task.status.checkpoints.length > 0) cancelChildren(context, task, 'has ended');
   const owner = links?.owner && state.tasks.get(links.owner);
   if (!owner) return;
   const index = owner.status.checkpoints.findIndex(({ workflowId }) => workflowId === task.id);
   resume(context, owner, index);
+  finishClosing(context, owner);
 }
 
 /**

@@ -1,3 +1,4 @@
+import { hasHistory } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import type { Revision, TaskId } from '../../model/ids.js';
 import { handlerOf, type TaskSpec, type TaskState, type Unique } from '../../model/model.js';
@@ -78,10 +79,10 @@ export function replaceRival(
   const isCoalesced = spec.own.unique?.onConflict === 'coalesce';
   const isWorkflow = spec.options.kind === 'workflow';
   // A workflow is pending until it ends, so it counts as running once it has the key.
-  const isRunning = isWorkflow
-    ? taskId === holderId
-    : state !== 'pending' || task?.status.suspension != null;
-  if (task === null || (isCoalesced && isRunning)) return null;
+  const isRunning = isWorkflow ? taskId === holderId : state !== 'pending';
+  if (task === null) return null;
+  const hasBegun = task.status.inProgress || (taskId === holderId && hasHistory(task));
+  if (isCoalesced && (isRunning || hasBegun)) return null;
   let backoffUntil: ClusterTime = 0;
   for (const id of isCoalesced ? [taskId] : new Set([taskId, holderId])) {
     const replaced = tasks.get(id) as TaskEntry;
@@ -119,6 +120,7 @@ export function addInPlaceOf(context: ApplyContext, spec: TaskSpec, rival: Rival
 }
 
 export function replace(context: ApplyContext, task: TaskEntry, replacedBy: TaskId): void {
-  if (!task.status.cancelRequested) changeTask(context, task, { replacedBy });
+  if (!task.status.cancelRequested && task.status.closing === null)
+    changeTask(context, task, { replacedBy });
   cancel(context, task.id, `replaced by task ${replacedBy}, which has the same unique key`);
 }

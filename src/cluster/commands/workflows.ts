@@ -84,13 +84,13 @@ function step(context: ApplyContext, node: GraphNode, budget: number): number {
 
 /** Cancels an active member if the stop of its workflow asks for that. Returns whether it did. */
 function stopAttempt(context: ApplyContext, node: GraphNode, { status }: TaskEntry): boolean {
-  // Its dependencies are checked again when it is pending.
+  // Its dependencies are checked again when it is no longer active.
   context.state.graph.setStepAt(node, Number.POSITIVE_INFINITY);
   const stop = getStop(node);
   const isForced = stop?.level === STOP_LEVELS.force;
+  const isEnding = status.cancelRequested || status.closing !== null;
   // An exclusive task stays unfinished after a forced cancel, until its lease has expired.
-  if (stop === null || (status.cancelRequested && (!isForced || status.revocation !== null)))
-    return false;
+  if (stop === null || (isEnding && (!isForced || status.revocation !== null))) return false;
   cancel(context, node.id, stop.reason, isForced);
   return true;
 }

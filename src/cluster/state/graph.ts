@@ -50,7 +50,7 @@ export interface GraphNode {
   survives: number;
   /** When the last of its dependencies finished. */
   readyAt: ClusterTime;
-  /** An attempt of it is open. */
+  /** An attempt of it is open, or it is in progress between two. Nothing here holds it back then. */
   isActive: boolean;
   waitsForKey: boolean;
   /** These three follow from its LinkState. `delayedUntil` is Infinity unless it is delayed. */
@@ -417,7 +417,7 @@ export class TaskGraph {
   /** Copies to a node what can change in its task. */
   #read(node: GraphNode, task: Task, findEnded: FindEnded): void {
     const { lacksKey = false, joined, isDelayed } = task.own.links as TaskLinks;
-    const isActive = task.status.state !== 'pending';
+    const isActive = task.status.state !== 'pending' || task.status.inProgress;
     if (node.parent !== null) node.parent.active += Number(isActive) - Number(node.isActive);
     node.isActive = isActive;
     node.lacksKey = lacksKey;
@@ -595,7 +595,7 @@ const mustWait = (node: GraphNode): boolean =>
   node.open + node.broken + node.stale > 0 || isSkipped(node) || isHeldByWorkflow(node);
 
 export const isHeld = (node: GraphNode): boolean =>
-  node.workflow !== null || node.lacksKey || mustWait(node);
+  !node.isActive && (node.workflow !== null || node.lacksKey || mustWait(node));
 
 /** Whether a member must look at its unique key, or at the end of the task that it has joined. */
 export const needsKeyStep = (node: GraphNode): boolean =>

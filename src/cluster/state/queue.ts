@@ -26,7 +26,8 @@ import { Heap, setHeapIndex } from './heap.js';
 import { StickyMap } from './sticky-map.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
 
-export const olderFirst = (a: Task, b: Task): boolean => placeOf(a) < placeOf(b);
+export const olderFirst = (a: Task, b: Task): boolean =>
+  (placeOf(a) - placeOf(b) || a.queuedSeq - b.queuedSeq) < 0;
 const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>
   dueAt(a) < dueAt(b) || (dueAt(a) === dueAt(b) && a.queuedSeq < b.queuedSeq);
 
@@ -212,7 +213,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
   const queue = getOrCreatePriorityQueue(schedulingClass, task.options.priority);
   const { last } = queue;
   // PERF: a restart loads a postponed task early. In the list, it would send all others to the heap.
-  if (task.status.postponedSeq !== 0 || (last !== null && olderFirst(task, last))) {
+  if (placeOf(task) !== task.queuedSeq || (last !== null && olderFirst(task, last))) {
     task.queued = 'requeued';
     queue.requeued.push(task);
   } else {

@@ -218,6 +218,15 @@ export function statusBytes(status: TaskStatus): number {
     bytes += PROPERTY_BYTES + valueBytes(progress.message) + valueBytes(progress.data);
   for (const checkpoint of status.checkpoints) bytes += CHECKPOINT_BYTES + 2 * checkpoint.bytes;
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
+  if (status.closing !== null && result !== null)
+    bytes +=
+      errorsBytes(result.errors) +
+      REFERENCE_BYTES +
+      valueBytes([
+        result.output,
+        result.error,
+        typeof result.payload === 'string' && result.payload,
+      ]);
   return stuckAt > 0 ? bytes + valueBytes(result) : bytes;
 }
 

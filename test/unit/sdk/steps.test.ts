@@ -354,7 +354,7 @@ t.test('a workflow waits for children, fails with them, and a cancel reaches the
   await t.rejects(client.retry('tree', { fresh: true }), { code: 'retryRejected' });
   const grandchild = `${await childrenOf(`${await childrenOf('tree')}:0`)}:0`;
   await client.cancel('tree');
-  t.equal(await outcomeOf(grandchild), 'dependencyCancelled');
+  t.equal(await outcomeOf(grandchild), 'cancelled');
 });
 
 t.test('a child that would wait for an ancestor is refused', async (t) => {

@@ -17,7 +17,7 @@ import { changeTask } from '../../state/change-task.js';
 import { isInOrderedGroup } from '../../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { submit } from '../submit.js';
-import { cancel, endAttempt } from '../tasks.js';
+import { cancel, endAttempt, markInProgress } from '../tasks.js';
 import { findRival } from '../unique-keys.js';
 import { putCheckpoint } from './write.js';
 
@@ -39,9 +39,9 @@ export function suspend(
   task: TaskEntry,
   waits: readonly Wait<TaskTemplate>[],
   result: AttemptResult,
+  place = Number.POSITIVE_INFINITY,
 ): void {
-  // Like a postponed task, it goes behind those that wait. It may be waiting for their work.
-  changeTask(context, task, { postponedSeq: ++context.state.queuedSeq });
+  markInProgress(context, task);
   const waitsFor: number[] = [];
   let until = FOREVER;
   for (const wait of waits) {
@@ -57,6 +57,7 @@ export function suspend(
     until = Math.min(until, hasEnded ? context.state.nowMs : (checkpoint.until ?? FOREVER));
     waitsFor.push(find());
   }
+  changeTask(context, task, { begunPlace: Math.min(place, ++context.state.queuedSeq) });
   changeTask(context, task, { suspension: { until, waitsFor } });
   endAttempt(context, task, 'suspended', `it waits for ${describeWaits(waits)}`, result);
 }

@@ -11,7 +11,7 @@ import { findTask } from '../../queries/views.js';
 import { changeTask } from '../../state/change-task.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { mayOverdraw } from '../../state/usage.js';
-import { resume } from '../tasks.js';
+import { markInProgress, resume } from '../tasks.js';
 
 const expandedBytes = ({ payload, bytes }: Checkpoint): number =>
   typeof payload === 'object' ? payload.length : bytes;
@@ -44,6 +44,7 @@ export function writeCheckpoint(
   task: TaskEntry,
   { kind, name, payload, seq }: CheckpointWrite,
 ): CheckpointRefusal | null {
+  markInProgress(context, task);
   const { checkpoints, epoch } = task.status;
   const index = findCheckpoint(checkpoints, kind, name);
   if (kind !== 'value' && index >= 0) return null;

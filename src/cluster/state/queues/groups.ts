@@ -22,7 +22,9 @@ export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>
 type Ranked = Pick<Task, 'options' | 'status' | 'queuedSeq'>;
 /** The order of tasks within a group. */
 export const urgentFirst = (a: Ranked, b: Ranked): boolean =>
-  (b.options.priority - a.options.priority || placeOf(a) - placeOf(b)) < 0;
+  (b.options.priority - a.options.priority ||
+    placeOf(a) - placeOf(b) ||
+    a.queuedSeq - b.queuedSeq) < 0;
 
 /** The turn of a new queue: just before the one that started last, so it starves none. */
 export const newcomerTurn = ({ turn }: Queues): number => turn - 1;

@@ -61,7 +61,10 @@ export function splitReport(
           ? NO_RESULT
           : withValue(allowed(withoutValue(item.result)), item.result, maxValueBytes);
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, result };
-      const hints = item.suspend === undefined ? pickHints(item) : { suspend: item.suspend };
+      const hints =
+        item.suspend === undefined
+          ? pickHints(item)
+          : { suspend: item.suspend, ...(item.place && { place: item.place }) };
       if (item.suspend !== undefined) bytes += measureJson(item.suspend, MAX_JSON_DEPTH);
       if (hints !== null) stored = { ...stored, ...hints };
       bytes +=

@@ -8,6 +8,7 @@ import { withOptions } from '../../../../model/spec.js';
 import { MAX_WORKFLOW_BYTES, NO_LINKS } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
+import { findNextPlace } from '../../../../scheduler/begun-work.js';
 import { ANONYMOUS, type Caller } from '../../access/roles.js';
 import type { SubmitDeps } from '../submit.js';
 import { toWorkflowSpec } from './workflow-spec.js';
@@ -17,7 +18,10 @@ type Outcome = Exclude<Item, { readonly state: 'running' }>;
 /** An item of a report whose children have become workflows. */
 export type PreparedItem =
   | Exclude<Item, Outcome>
-  | (Omit<Outcome, 'suspend'> & { readonly suspend?: readonly Wait<TaskTemplate>[] });
+  | (Omit<Outcome, 'suspend'> & {
+      readonly suspend?: readonly Wait<TaskTemplate>[];
+      readonly place?: number;
+    });
 
 export const suspends = (item: Item): item is Outcome & Required<Pick<Outcome, 'suspend'>> =>
   item.state !== 'running' && item.suspend !== undefined;
@@ -50,7 +54,11 @@ export async function prepareSuspensions(
         const rest = workflow ? { children: workflow } : delay !== undefined && { delay };
         suspend.push({ kind, name, ...rest });
       }
-      prepared.push({ ...outcome, suspend });
+      prepared.push({
+        ...outcome,
+        suspend,
+        place: findNextPlace(parent, deps.replica.state.queuedSeq),
+      });
     } catch (error) {
       if (!(error instanceof QuorateError) || error.code === 'overloaded') throw error;
       const [code, message] = ['childRefused', error.message];
@@ -70,10 +78,12 @@ async function toChildren(
   children: readonly ChildRequest[],
 ): Promise<TaskTemplate> {
   if (children.length === 0) throw new QuorateError('invalidRequest', 'there are no children');
-  const { submittedBy: name, tokenId: token, submitterScope } = parent.options;
+  const { submittedBy: name, tokenId: token, submitterScope, priority } = parent.options;
   const queues = submitterScope ?? undefined;
   const submitter: Caller = { ...ANONYMOUS, role: 'submit', name, token, queues };
-  const tasks = children.map((child, index) => ({ ...child, id: String(index) }));
+  // The built-in priority is left out, so that the default of the child's queue applies.
+  const inherited = priority !== 0 && { priority };
+  const tasks = children.map((child, index) => ({ ...inherited, ...child, id: String(index) }));
   const limits = { id: deps.ids.next(), maxBytes: MAX_WORKFLOW_BYTES };
   const { spec } = await toWorkflowSpec(deps, { tasks }, limits, submitter);
   // Otherwise a limited worker could reach every queue through a task of an unlimited submitter.

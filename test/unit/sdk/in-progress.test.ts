@@ -1,0 +1,190 @@
+/** What it means for other tasks that a handler has begun its steps (docs/guides/steps.md). */
+import t, { type Test } from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { type Handlers, type HandlerContext, NonRetryableError } from '../../../src/index.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+
+type Run = (input: never, context: HandlerContext) => unknown;
+
+async function start(t: Test, slots = 8) {
+  const cluster = await createTestCluster({ now: 2e12, handlerWait: '1m' });
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const effects: string[] = [];
+  const note = (text: string) => (): null => {
+    effects.push(text);
+    return null;
+  };
+  const common: Record<string, Run> = {
+    note: (text: string) => note(text)(),
+    busy: () => cluster.sleep('1s'),
+    /** It takes 20 s, even if it is asked to stop. */
+    async stubborn() {
+      await cluster.sleep('20s');
+      effects.push('descendant stopped');
+    },
+    middle: (_, { runChildren }) => runChildren('c', [{ name: 'stubborn', stopTimeout: '1m' }]),
+    top: (_, { runChildren }) => runChildren('c', [{ name: 'middle' }]),
+  };
+  const serve = (handlers: Record<string, Run> = {}) =>
+    cluster.startWorker({ handlers: { ...common, ...handlers } as Handlers, capacity: { slots } });
+  const stateOf = async (id: string, after = '1s'): Promise<string> => {
+    await cluster.advance(after);
+    return (await client.getTask(id)).state;
+  };
+  return { cluster, client, effects, note, serve, stateOf };
+}
+
+t.test('coalesce does not replace a task between two of its steps', async (t) => {
+  const { cluster, client, effects, note, serve, stateOf } = await start(t);
+  await serve({
+    async transfer(name: string, { step, attempt }) {
+      await step('debit', note(`debit ${name}`));
+      if (attempt === 1) throw new Error('outside the steps');
+      await step('credit', note(`credit ${name}`));
+    },
+  });
+  const unique = { key: 'k', onConflict: 'coalesce' } as const;
+  for (const id of ['a', 'b', 'c']) {
+    await client.submit('transfer', id, { id, unique, backoff: { delay: '1m' } });
+    await cluster.advance('1s');
+  }
+  t.equal(await stateOf('b', '5m'), 'cancelled');
+  t.same(effects, ['debit a', 'credit a', 'debit c', 'credit c']);
+});
+
+t.test('an element keeps its place of maxParallel while it waits', async (t) => {
+  const { client, effects, note, serve, stateOf } = await start(t);
+  await serve({
+    async patch(_, { step, sleep, arrayIndex }) {
+      await step('down', note(`down ${arrayIndex}`));
+      await sleep('boot', '1m');
+      await step('up', note(`up ${arrayIndex}`));
+    },
+  });
+  await client.submit('patch', null, { id: 'hosts', array: { from: 1, to: 3, maxParallel: 1 } });
+  t.equal(await stateOf('hosts', '4m'), 'succeeded');
+  t.same(effects, ['down 1', 'up 1', 'down 2', 'up 2', 'down 3', 'up 3']);
+});
+
+t.test('the retry of a workflow waits for a sleeping rollback', async (t) => {
+  const { cluster, client, effects, note, serve, stateOf } = await start(t);
+  await serve({
+    deploy() {
+      if (effects.push('deploy') === 1) throw new NonRetryableError('broken');
+    },
+    async rollback(_, { step, sleep }) {
+      await step('drain', note('drain'));
+      await sleep('settle', '10m');
+      await step('restore', note('restore'));
+    },
+  });
+  const task = (name: string) => ({ id: name, run: { type: 'handler', name } }) as const;
+  await client.submitWorkflow({
+    id: 'w',
+    tasks: [task('deploy'), { ...task('rollback'), dependsOn: [{ id: 'deploy', on: 'failed' }] }],
+  });
+  await cluster.advance('1m');
+  await client.retry('w');
+  t.equal(await stateOf('w', '20m'), 'succeeded');
+  t.same(effects, ['deploy', 'drain', 'restore', 'deploy']);
+});
+
+t.test('what follows a cancelled task waits for its last descendant', async (t) => {
+  for (const force of [false, true]) {
+    const { cluster, client, effects, serve, stateOf } = await start(t);
+    await serve();
+    await client.updateQueue('q', { ordered: true });
+    const group = { queue: 'q', group: 'g' };
+    await client.submit('top', null, { id: 'top', ...group });
+    await client.submit('note', 'next', group);
+    await client.submit('note', 'next', { dependsOn: [{ id: 'top', on: 'always' }] });
+    await cluster.advance('1s');
+    await client.cancel('top', { force, reason: 'not needed' });
+    t.equal(await stateOf('top'), force ? 'cancelled' : 'pending');
+    t.equal((await client.getQueue('stubborn')).counts.running, force ? 0 : 1);
+    t.equal(await stateOf('top', '1m'), 'cancelled');
+    t.match((await client.getTask('top')).result, { error: containing('not needed') });
+    t.same(effects, ['next', 'next'].toSpliced(force ? 2 : 0, 0, 'descendant stopped'));
+  }
+});
+
+t.test('a task that ends before its children keeps its key and its result', async (t) => {
+  const value = 'x'.repeat(100_000);
+  for (const force of [false, true]) {
+    const { client, serve, stateOf } = await start(t);
+    await serve({
+      async race(_, { runChildren, sleep }) {
+        await Promise.race([runChildren('c', [{ name: 'middle' }]), sleep('limit', '2s')]);
+        return value;
+      },
+    });
+    const unique = { key: 'k', onConflict: 'reject' } as const;
+    await client.submit('race', null, { id: 'race', unique, deadline: 2e12 + 4000 });
+    t.equal(await stateOf('race', '5s'), 'pending');
+    t.match(await client.explain('race'), { summary: containing('finish as succeeded') });
+    await t.rejects(client.submit('race', null, { unique }), { code: 'uniqueConflict' });
+    await t.rejects(client.retry('race'), { code: 'taskNotFinished' });
+    await client.cancel('race', { force });
+    t.equal(await stateOf('race'), force ? 'succeeded' : 'pending');
+    t.equal(await stateOf('race', '1m'), 'succeeded');
+    t.match(await client.getTask('race'), { nodeId: 'worker-1', result: { value } });
+  }
+});
+
+t.test('a task that misses its deadline fails when its descendants have stopped', async (t) => {
+  const { client, serve, stateOf } = await start(t);
+  await serve();
+  await client.submit('top', null, { id: 'top', deadline: 2e12 + 5000 });
+  t.equal(await stateOf('top', '10s'), 'pending');
+  t.equal(await stateOf('top', '15s'), 'failed');
+});
+
+t.test('begun work and its children go before the backlog', async (t) => {
+  for (const options of [{ queue: 'q' }, { queue: 'q', group: 'g' }]) {
+    const { client, serve, stateOf } = await start(t, 1);
+    await client.submit('order', null, { id: 'order', ...options });
+    await Promise.all(Array.from({ length: 60 }, () => client.submit('busy', null, options)));
+    await serve({
+      async order(_, { sleep, runChildren }) {
+        for (const name of ['a', 'b', 'c']) await sleep(name, '1500ms');
+        await runChildren('d', [{ name: 'busy', ...options }]);
+      },
+    });
+    t.equal(await stateOf('order', '12s'), 'succeeded');
+  }
+});
+
+t.test('pollers do not starve what they wait for', async (t) => {
+  for (const [pollers, group] of [[1], [3, 'g'], [36]] as const) {
+    const { cluster, client, effects, serve } = await start(t, 1);
+    const options = { queue: 'q', ...(group && { group }) };
+    await client.updateQueue('q', { concurrency: 1 });
+    for (let count = 0; count < pollers; count++) await client.submit('poll', null, options);
+    // Tasks of other queues put a distance between the pollers and the awaited task.
+    await client.submit('nobody', null, { array: { from: 1, to: 100 } });
+    await client.submit('note', 'done', { ...options, delay: '1500ms' });
+    await serve({
+      async poll(_, { step, sleep }) {
+        await sleep('start', '1s');
+        const check = () => cluster.sleep('1s').then(() => effects.length > 0);
+        for (let turn = 0; !(await step(`check ${turn}`, check)); turn++)
+          await sleep(`s${turn}`, 1);
+      },
+    });
+    await cluster.advance(`${pollers * 8}s`);
+    t.same(effects, ['done'], `${pollers} pollers`);
+  }
+});
+
+t.test('children inherit the priority, unless they have their own', async (t) => {
+  const { cluster, client, serve } = await start(t);
+  await serve({
+    urgent: (_, { runChildren }) =>
+      runChildren('c', [{ name: 'nobody' }, { name: 'nobody', priority: 0 }]),
+  });
+  await client.submit('urgent', null, { priority: 7 });
+  await cluster.advance('1s');
+  const { tasks } = await client.listTasks({ queue: 'nobody' });
+  t.same(tasks.map(({ priority }) => priority).sort(), [0, 7]);
+});

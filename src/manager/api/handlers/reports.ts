@@ -7,7 +7,8 @@ import type { PreparedItem } from './workflows/children.js';
 import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES, type Progress } from '../../../model/model.js';
 import { measureJson } from '../../shared/json-size.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
-import { acceptValue, limitedBytes } from '../../../payload.js';
+import { MAX_EXPANDED_BYTES } from '../../../model/steps/checkpoints.js';
+import { measureValue } from './values.js';
 
 /** A report is split into commands of about this size. */
 const MAX_BATCH_BYTES = 1 << 20;
@@ -16,25 +17,33 @@ const ITEM_OVERHEAD = 64;
 /** Larger `errors` lose their frames and members. Quorate's own workers stay below it. */
 const MAX_ERRORS_BYTES = 128 << 10;
 
-/** Splits a report into commands. Unstorable values (too deep or large, 1e999) become errors. */
+/**
+ * Splits a report into commands. Unstorable values (too deep or large, 1e999) become errors.
+ * `refused` has the positions of the checkpoints that cannot be stored, which are in no command.
+ */
 export function splitReport(
   items: readonly PreparedItem[],
   maxValueBytes: number,
   allowed: (result: AttemptResult) => AttemptResult,
-): { items: ReportItem[]; bytes: number }[] {
+): { batches: { items: ReportItem[]; bytes: number }[]; refused: number[] } {
+  const refused: number[] = [];
   const batches: { items: ReportItem[]; bytes: number }[] = [];
   let batch: { items: ReportItem[]; bytes: number } = { items: [], bytes: 0 };
-  batches.push(batch);
-  for (const item of items) {
+  for (const [position, item] of items.entries()) {
     let bytes = ITEM_OVERHEAD;
     let stored: ReportItem;
     const id = toTaskId(item.taskId);
     const attemptEpoch = epoch(item.epoch);
     if (item.state === 'running' && item.checkpoint !== undefined) {
       const { kind, name, payload, seq } = item.checkpoint;
-      const checkpoint = { kind, name, payload, seq };
+      const measured = measureValue({ payload }, MAX_EXPANDED_BYTES);
+      if (measured.code !== 'ok') {
+        refused.push(position);
+        continue;
+      }
+      const checkpoint = { kind, name, payload: measured.payload, seq };
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, checkpoint };
-      bytes += measureJson(checkpoint, MAX_JSON_DEPTH);
+      bytes += name.length + measured.bytes;
     } else if (item.state === 'running' && item.stuck !== undefined) {
       const stuck = allowed(withoutValue(item.stuck));
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, stuck };
@@ -70,14 +79,13 @@ export function splitReport(
         (typeof result.payload === 'string' ? result.payload.length : recordBytes(result.payload));
       if (result.errors.length > 0) bytes += measureJson(result.errors, MAX_JSON_DEPTH);
     }
-    if (batch.items.length > 0 && batch.bytes + bytes > MAX_BATCH_BYTES) {
+    if (batch.items.length > 0 && batch.bytes + bytes > MAX_BATCH_BYTES)
       batch = { items: [], bytes: 0 };
-      batches.push(batch);
-    }
+    if (batch.items.length === 0) batches.push(batch);
     batch.items.push(stored);
     batch.bytes += bytes;
   }
-  return batches;
+  return { batches, refused };
 }
 
 /** Quorate's own workers check the data. For others, the message says why it is missing. */
@@ -110,15 +118,10 @@ function withValue(
   maxValueBytes: number,
 ): AttemptResult {
   if (payload === undefined && value === null) return result;
-  if (measureJson(value, MAX_JSON_DEPTH) < 0)
-    return dropValue(
-      result,
-      `nests deeper than ${MAX_JSON_DEPTH} levels or holds a number too large for JSON`,
-    );
-  const accepted = acceptValue(payload, value);
-  return limitedBytes(accepted) > maxValueBytes
-    ? dropValue(result, `is larger than ${maxValueBytes} bytes`)
-    : { ...result, payload: toStoredValue(accepted) };
+  const measured = measureValue({ payload, value }, maxValueBytes);
+  return measured.code === 'ok'
+    ? { ...result, payload: toStoredValue(measured.payload) }
+    : dropValue(result, measured.reason);
 }
 
 const dropValue = (result: AttemptResult, reason: string): AttemptResult => ({

@@ -1,5 +1,5 @@
 import { taskId as toTaskId } from '../../../model/ids.js';
-import { FINISHED, MAX_JSON_DEPTH } from '../../../model/model.js';
+import { FINISHED } from '../../../model/model.js';
 import { matchesPendingFilter, type PendingReason } from '../../../model/queue.js';
 import { toWallTime, toClusterTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
@@ -27,8 +27,8 @@ import type { Command } from '../../../model/command.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { findDenial } from '../../../model/permissions.js';
 import { checkpointViews } from '../../../cluster/queries/checkpoints.js';
-import { acceptValue, limitedBytes } from '../../../payload.js';
-import { measureJson } from '../../shared/json-size.js';
+import { MAX_EXPANDED_BYTES } from '../../../model/steps/checkpoints.js';
+import { measureValue } from './values.js';
 
 /** `2026-12-24 17:00:00` */
 const formatTime = (at: WallTime): string =>
@@ -170,17 +170,16 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       return dependents.length === 0 ? view : { ...view, dependents };
     },
 
-    signalTask: async ({ params, body: { name, value = null, payload: given } }, { caller }) => {
-      if (measureJson(value, MAX_JSON_DEPTH) < 0)
-        throw fieldError(['value'], 'it nests too deeply, or has a number too large for JSON');
-      const payload = acceptValue(given, value);
-      if (limitedBytes(payload) > config.limits.maxTaskBytes)
-        throw new QuorateError(
-          'bodyTooLarge',
-          `the signal is larger than ${config.limits.maxTaskBytes} bytes`,
-        );
+    signalTask: async ({ params, body: { name, ...given } }, { caller }) => {
+      const maxBytes = Math.min(config.limits.maxTaskBytes, MAX_EXPANDED_BYTES);
+      const measured = measureValue(given, maxBytes);
+      if (measured.code === 'invalidRequest') throw fieldError(['value'], `it ${measured.reason}`);
+      if (measured.code !== 'ok')
+        throw new QuorateError(measured.code, `the signal ${measured.reason}`);
+      if (typeof given.payload === 'object' && /[^\w+/=\r\n-]/.test(given.payload.data))
+        throw fieldError(['payload', 'data'], 'it is not base64');
+      const { payload, bytes } = measured;
       const command: Command = { type: 'signal', taskId: toTaskId(params.id), name, payload };
-      const bytes = measureJson(command, MAX_JSON_DEPTH);
       return { revision: (await proposeOrThrow(replica, command, caller, bytes)).revision };
     },
 

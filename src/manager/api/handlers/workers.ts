@@ -124,8 +124,9 @@ export function workerHandlers(options: HandlersOptions) {
       const prepared = body.items.some(suspends)
         ? await prepareSuspensions(submitDeps, node, body.items)
         : (body.items as PreparedItem[]);
+      const { batches, refused } = splitReport(prepared, maxTaskBytes, allowedResult);
       const outcomes = await Promise.all(
-        splitReport(prepared, maxTaskBytes, allowedResult).map(async ({ items, bytes }) => {
+        batches.map(async ({ items, bytes }) => {
           const session = toSession(body.session);
           const command: Command = { type: 'report', nodeId: node.id, session, items };
           const [outcome] = await replica.propose([command], bytes, 'worker');
@@ -134,13 +135,14 @@ export function workerHandlers(options: HandlersOptions) {
       );
       const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
       const decisions: ReportDecision[] = [];
-      let revision = 0;
+      let { revision } = replica.state;
       for (const outcome of outcomes) {
         if (outcome.code !== 'reported') throw unexpected(outcome);
         for (const verdict of outcome.verdicts) verdicts.push(verdict);
         if (outcome.decisions !== undefined) decisions.push(...outcome.decisions);
         revision = outcome.revision;
       }
+      for (const position of refused) verdicts.splice(position, 0, 'tooLarge');
       return decisions.length === 0 ? { verdicts, revision } : { verdicts, decisions, revision };
     },
 

@@ -47,6 +47,11 @@ export type RaftEvent =
    * pre-votes without waiting for the election timeout. A wrong report is safe.
    */
   | { readonly type: 'down'; readonly server: ServerId }
+  /**
+   * More bytes of a long message from a peer have arrived. If the peer is the leader, they count
+   * like the heartbeats that wait behind that message. A wrong report only delays an election.
+   */
+  | { readonly type: 'receiving'; readonly server: ServerId }
   /** The transport lost its connection to a peer, so messages may be lost. */
   | { readonly type: 'unreachable'; readonly server: ServerId };
 

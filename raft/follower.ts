@@ -27,7 +27,7 @@ import {
 } from './write-queue.js';
 import { areConsecutive } from './log.js';
 import { validateConfiguration, sameConfiguration } from './membership.js';
-import type { AppendRequest, Heartbeat, InstallSnapshot } from './message.js';
+import { type AppendRequest, type Heartbeat, type InstallSnapshot, NO_ROUND } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { beginRepair, endRepair, requestRepairBound, sendTailLost } from './repair.js';
 import { becomeFollower, restartTimer } from './roles.js';
@@ -155,6 +155,21 @@ export function onHeartbeat(state: RaftState, message: Heartbeat): StepResult {
     round: message.round,
   });
   requestRepairBound(state, message.from);
+  return OK;
+}
+
+/** Keeps both ends from timing out while a long message from the leader arrives. */
+export function onReceiving(state: RaftState, server: ServerId): StepResult {
+  const { role, id, term } = state;
+  if (role.name !== 'follower' || role.leader !== server) return ignored('it is not the leader');
+  restartTimer(state);
+  sendWhenDurable(state, {
+    type: 'heartbeatResponse',
+    from: id,
+    to: server,
+    term,
+    round: NO_ROUND,
+  });
   return OK;
 }
 

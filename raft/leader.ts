@@ -17,7 +17,7 @@ import { getLastContact, sendHeartbeat, startRound } from './heartbeat.js';
 import { oldestWriteTicks } from './write-queue.js';
 import { areConsecutive, entryCost, NO_DATA } from './log.js';
 import { isQuorum, isVoter, reachedByQuorum } from './membership.js';
-import type { AppendResponse, HeartbeatResponse, TailLost } from './message.js';
+import { type AppendResponse, type HeartbeatResponse, NO_ROUND, type TailLost } from './message.js';
 import { BUSY, ignored, OK } from './outcome.js';
 import {
   advanceMatch,
@@ -113,6 +113,11 @@ export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse
   const { role } = state;
   if (role.name !== 'leader') return ignored('only a leader sends heartbeats');
   const peer = findPeer(role, message.from);
+  if (peer !== null && message.round === NO_ROUND) {
+    // An append is still arriving, so it is not lost, and a second copy would only delay it.
+    peer.lastContactAt = state.tick;
+    return OK;
+  }
   if (peer === null || message.round > role.round) return ignored('no such heartbeat was sent');
   peer.lastContactAt = state.tick;
   peer.probeSent = false;

@@ -170,3 +170,9 @@ export type Message =
   | RemovalNotice
   | RepairRequest
   | RepairResponse;
+
+/**
+ * The round of a HeartbeatResponse that answers no heartbeat, and so confirms no read. Its sender
+ * is in the middle of receiving a long message from the leader.
+ */
+export const NO_ROUND = Number.MAX_SAFE_INTEGER;

@@ -10,7 +10,13 @@ import type { Effects } from './effects.js';
 import { changeMembership } from './change.js';
 import type { Configuration, Entry, SnapshotMeta } from './entry.js';
 import type { RaftEvent, StepResult } from './event.js';
-import { onAppendRequest, onDown, onHeartbeat, onInstallSnapshot } from './follower.js';
+import {
+  onAppendRequest,
+  onDown,
+  onHeartbeat,
+  onInstallSnapshot,
+  onReceiving,
+} from './follower.js';
 import { getLastContact } from './heartbeat.js';
 import { configurationAt, mayCampaign, rebaseConfigurations } from './history.js';
 import {
@@ -224,6 +230,8 @@ function handle(state: RaftState, event: RaftEvent): StepResult {
       return onSnapshotSent(state, event.to, event.ok);
     case 'down':
       return onDown(state, event.server);
+    case 'receiving':
+      return onReceiving(state, event.server);
     case 'unreachable':
       return onUnreachable(state, event.server);
     default:

@@ -11,6 +11,8 @@ import {
 
 export interface PeerConnectionEvents {
   frame(type: FrameType, payload: Uint8Array): void;
+  /** More of a frame has arrived, but not all. `bytes` counts from the start of its payload. */
+  partial?(bytes: number): void;
   /** The received bytes are not valid frames. The listener must close the connection. */
   fault(fault: FrameFault): void;
   /** Called exactly once, with a FrameFault, 'closed', 'silent', an errno or `close`'s reason. */
@@ -143,6 +145,7 @@ export class PeerConnection {
     this.#idleTicks = 0;
     const fault = this.#reader.push(bytes, this.#frame);
     if (fault !== null) this.#events.fault(fault);
+    else if (this.#reader.partialBytes > 0) this.#events.partial?.(this.#reader.partialBytes);
   }
 
   readonly #frame = (type: FrameType, payload: Uint8Array): void => {

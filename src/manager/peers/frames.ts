@@ -79,6 +79,11 @@ export class FrameReader {
     this.maxBytes = maxBytes;
   }
 
+  /** How many bytes of an incomplete payload have arrived. 0 between two frames. */
+  get partialBytes(): number {
+    return this.#payload === null ? 0 : this.#payloadSeen;
+  }
+
   /** Calls `onFrame` no more, not even for bytes that were already pushed. */
   stop(): void {
     this.#stopped = true;

@@ -5,6 +5,7 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import { decodeHandoff, decodeMachineStatus, decodeWorkerHeartbeats } from './handoff.js';
 import { PeerConnection } from './connection.js';
+import { FrameProgress } from './frame-progress.js';
 import type { FrameType } from './frames.js';
 import { checkCertificate, type PeerKeys, MIN_TLS_VERSION } from './tls.js';
 import {
@@ -129,8 +130,14 @@ export class PeerServer {
     let hello: Hello | null = null;
     let release: (() => void) | null = null;
     let receiver: SnapshotReceiver | null = null;
+    const progress = new FrameProgress();
     const connection: PeerConnection = new PeerConnection(socket, {
+      partial: (bytes) => {
+        if (hello?.purpose === 'messages' && progress.advance(bytes, context.clock.nowMs()))
+          context.events.receiving(hello.serverId);
+      },
       frame: (type, payload) => {
+        progress.finish();
         if (hello === null) {
           hello = this.#onHello(connection, socket, type, payload);
           if (hello === null) return;

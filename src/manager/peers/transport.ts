@@ -64,6 +64,8 @@ export interface MachineStatus {
 /** Events from other managers. Never called from within `send`. */
 export interface TransportEvents {
   message(message: Message): void;
+  /** A long message from `server` is still arriving, and its later messages wait behind it. */
+  receiving(server: ServerId): void;
   /** The connection broke or a message was dropped. The Raft core must probe `server` again. */
   unreachable(server: ServerId): void;
   /** Nothing listens on the peer's port, so its process has probably ended. */

@@ -20,6 +20,7 @@ export class HeartbeatDelay {
   #term = 0;
   #peakTicks = 0;
   #peakAt = 0;
+  #transferAt = Number.NEGATIVE_INFINITY;
 
   constructor(timing: Timing) {
     this.#timing = timing;
@@ -45,12 +46,34 @@ export class HeartbeatDelay {
     const maxTicks = MAX_GRACE_TIMEOUTS * electionTicks;
     const ticks = Math.min(SAFETY_FACTOR * lateTicks, maxTicks);
     const wasOutage = lateTicks > maxTicks + electionTicks;
-    if (wasOutage || ticks <= this.getGraceTicks(nowMs)) return;
+    if (wasOutage || ticks <= this.#getLagTicks(nowMs)) return;
     this.#peakTicks = ticks;
     this.#peakAt = nowMs;
   }
 
+  /**
+   * Records that a long message is on its way between the leader and a follower. That explains why
+   * the next heartbeat is late, so the timeout is back to normal soon after the message.
+   */
+  recordTransfer(peer: ServerId, nowMs: number): void {
+    this.#receivedAt.delete(peer);
+    this.#transferAt = nowMs;
+  }
+
+  /** Whether heartbeats may be waiting behind a long message. */
+  #isTransferring(nowMs: number): boolean {
+    const { tickMs, electionTicks } = this.#timing;
+    return nowMs - this.#transferAt < (MAX_GRACE_TIMEOUTS + 1) * electionTicks * tickMs;
+  }
+
   getGraceTicks(nowMs: number): number {
+    // A saturated link drops packets, and TCP delivers nothing until it has sent them again.
+    return this.#isTransferring(nowMs)
+      ? MAX_GRACE_TIMEOUTS * this.#timing.electionTicks
+      : this.#getLagTicks(nowMs);
+  }
+
+  #getLagTicks(nowMs: number): number {
     return Math.floor(this.#peakTicks * 2 ** ((this.#peakAt - nowMs) / HALF_LIFE_MS));
   }
 }

@@ -1,5 +1,5 @@
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
-import type { InstallSnapshot } from '../../../raft/message.js';
+import { type InstallSnapshot, NO_ROUND } from '../../../raft/message.js';
 import { DEFAULT_OPTIONS, Raft, type RaftOptions } from '../../../raft/index.js';
 import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
@@ -322,12 +322,19 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
   const transportEvents: TransportEvents = {
     message: (message) => {
       ticker.catchUp();
-      if (message.type === 'heartbeat' || message.type === 'heartbeatResponse')
+      if (message.type === 'heartbeatResponse' && message.round === NO_ROUND)
+        heartbeatDelay.recordTransfer(message.from, clock.nowMs());
+      else if (message.type === 'heartbeat' || message.type === 'heartbeatResponse')
         heartbeatDelay.record(message, clock.nowMs());
       if (message.type === 'appendRequest' && message.entries.length > 0 && monitor.dropsEntries)
         return;
       // A stopping manager must not take over leadership.
       if (message.type !== 'timeoutNow' || isRunning()) step({ type: 'message', message });
+    },
+    receiving: (server) => {
+      ticker.catchUp();
+      if (step({ type: 'receiving', server }).code === 'ok')
+        heartbeatDelay.recordTransfer(server, clock.nowMs());
     },
     unreachable: (server) => {
       step({ type: 'unreachable', server });

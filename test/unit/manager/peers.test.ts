@@ -42,6 +42,7 @@ const noEvents: TransportEvents = {
   message() {},
   unreachable() {},
   refused() {},
+  receiving() {},
   handoff() {},
   machineStatus() {},
   workerHeartbeats() {},
@@ -655,3 +656,18 @@ t.test(
     });
   },
 );
+
+t.test('a long message is reported while it arrives', async (t) => {
+  const clock = new ManualClock();
+  const senders: ServerId[] = [];
+  const { transport } = await server({ clock }, { receiving: (from) => senders.push(from) });
+  t.teardown(() => transport.close());
+  const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
+  raw.socket.write(encodeFrameHeader('message', [new Uint8Array(32 << 20)]));
+  await until(() => {
+    clock.set(clock.nowMs() + 50);
+    raw.socket.write(new Uint8Array(4000));
+    return senders.length > 0;
+  }, 'a report');
+  t.equal(senders[0], B);
+});

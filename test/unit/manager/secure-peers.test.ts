@@ -73,6 +73,7 @@ async function tryConnect(
       message: (message) => void received.push(message),
       unreachable() {},
       refused() {},
+      receiving() {},
       handoff() {},
       machineStatus() {},
       workerHeartbeats() {},

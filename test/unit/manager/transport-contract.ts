@@ -89,6 +89,7 @@ class Inbox implements TransportEvents {
 
   readonly refusedBy = new Set<ServerId>();
 
+  receiving(): void {}
   refused(server: ServerId): void {
     this.refusedBy.add(server);
   }

@@ -1,5 +1,4 @@
 /** What an agent does without being asked, and `quorate manager` leaves to its operator. */
-import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { createDirectory, openFailed } from '../../storage/directory.js';
 import { readIdentity } from '../../storage/peek.js';
@@ -16,6 +15,7 @@ import { isPermanent, QuorateError } from '../protocol/errors.js';
 import { formatToken, parseToken } from '../protocol/token.js';
 import { randomString, systemRandom } from '../random.js';
 import { type FolderLock, lockFolder } from '../worker/shared/folder-lock.js';
+import { createOwnDirectory } from '../worker/shared/root-directory.js';
 import { getAgentFolder, readAccess } from './files.js';
 
 /** A file watcher may start the next process while the previous one is still ending. */
@@ -29,7 +29,8 @@ export async function lockDirectory(directory: string): Promise<FolderLock> {
   const folder = getAgentFolder(directory);
   try {
     await createDirectory(directory);
-    mkdirSync(folder, { recursive: true, mode: 0o700 });
+    createOwnDirectory(directory, 0o700);
+    createOwnDirectory(folder, 0o700);
     for (let waitedMs = 0; waitedMs < LOCK_WAIT_MS; waitedMs += RETRY_MS) {
       const lock = await lockFolder(join(folder, 'lock'));
       if (lock !== null) return lock;

@@ -1,7 +1,6 @@
 import {
   chmodSync,
   existsSync,
-  mkdirSync,
   readFileSync,
   realpathSync,
   renameSync,
@@ -9,9 +8,10 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { homedir, hostname, tmpdir } from 'node:os';
-import { basename, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { v4 } from 'uuid';
 import { type FolderLock, lockFolder } from './shared/folder-lock.js';
+import { createOwnDirectory } from './shared/root-directory.js';
 import { findOwnInstance } from './own-instance.js';
 import type { Logger } from '../logger.js';
 import { type Random, uuidBytes } from '../random.js';
@@ -85,7 +85,7 @@ export async function openIdentity(
   for (let copy = 1; copy <= MAX_COPIES; copy += 1) {
     const nodeId = copy === 1 ? name : `${name}-${copy}`;
     const directory = join(parent, nodeId.replaceAll(':', '_'));
-    mkdirSync(directory, { recursive: true });
+    createOwnDirectory(directory, 0o700);
     // Restrict only this directory: its parents may hold the data of a manager run by another user.
     chmodSync(directory, 0o700);
     const lock = await lockFolder(join(directory, 'lock'));
@@ -116,7 +116,8 @@ function openClusterDirectory(dataDir: string, managers: readonly string[]): str
     );
   const directory = paths.find((path) => existsSync(path)) ?? (paths[0] as string);
   // Programs run as another user, who must pass the data directory to reach a volume.
-  mkdirSync(directory, { recursive: true, mode: 0o711 });
+  createOwnDirectory(dirname(directory), 0o711);
+  createOwnDirectory(directory, 0o711);
   for (const path of paths)
     try {
       symlinkSync(basename(realpathSync(directory)), path);

@@ -380,7 +380,7 @@ export class Worker {
       await this.#volumes.open(source, isolation !== 'group');
     } catch (cause) {
       const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
-      if (volumes === undefined) this.#logger.log('info', message);
+      if (volumes === undefined) this.#logger.log('warn', message);
       else throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
     }
   }

@@ -23,7 +23,8 @@ async function startCluster(t: Test, workerArgs: string[] = []) {
     cluster,
     client,
     at,
-    start: (node: string) => local.startWorker(node, ['--volumes', at(node)]).ready,
+    start: (node: string, ...args: string[]) =>
+      local.startWorker(node, ['--volumes', at(node), ...args]).ready,
     stop: (node: string, signal: NodeJS.Signals) =>
       local.stopOne(local.workers.get(node) as Child, 120_000, signal),
     untilLog: (node: string, expected: string) =>
@@ -194,3 +195,49 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   t.match(fs.statSync(at('w1', 'db', 'data')), { uid: 1000, gid: 1001 }, 'the first owner stays');
   await client.waitFor(writer, LIMIT);
 });
+
+t.test(
+  'neither an image nor an adoption gives a container rights',
+  { skip: PrivateEngine.missing() ?? false, timeout: 0 },
+  async (t) => {
+    const engine = await PrivateEngine.start();
+    t.teardown(() => engine.close());
+    const { client, start, stop, untilLog } = await startCluster(t, [
+      '--docker-host',
+      engine.socket,
+    ]);
+    engine.docker('create', '--name', 'plain', IMAGE);
+    engine.docker('commit', '--change', 'LABEL quorate.writes=other', 'plain', 'labelled');
+    engine.docker('create', '--name', 'foreign', 'labelled');
+    await start('w1');
+    const container = { image: 'labelled', network: 'none' };
+    await client.upsertService('idle', {
+      ...container,
+      command: ['sleep', '1000'],
+      update: { minHealthyTime: 0 },
+    });
+    await client.waitForService('idle', LIMIT);
+    await client.upsertService('db', { ...DB, ...container });
+    await untilLog('w1', 'start');
+
+    const { id } = await client.submit({
+      run: { type: 'container', ...container, command: ['cat', '/proc/self/status'] },
+    });
+    const { result } = await client.waitFor(id, LIMIT);
+    const capabilities = BigInt(`0x${/CapBnd:\s+(\w+)/.exec(result?.output ?? '')?.[1]}`);
+    t.equal(capabilities & (1n << 27n), 0n, 'it lacks CAP_MKNOD');
+
+    await client.waitForService('db', LIMIT);
+    const listIds = () => engine.docker('ps', '--quiet').split('\n').filter(Boolean);
+    await stop('w1', 'SIGTERM');
+    const asRoot = listIds();
+    t.equal(asRoot.length, 2);
+    await start('w1', '--allow-user', '1000');
+    t.same(
+      listIds().filter((each) => asRoot.includes(each)),
+      [],
+      'no container of root is left',
+    );
+    await untilLog('w1', 'start stop');
+  },
+);

@@ -1,9 +1,12 @@
+import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
+import { promisify } from 'node:util';
 import type { Logger } from '../../logger.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { VOLUME_ID_PATTERN, type VolumeRef } from '../../model/volumes/volume.js';
+import { requireRootOwner } from '../shared/root-directory.js';
 import { withParents } from './directories.js';
 
 /** Where a worker keeps volumes. The methods that change something throw the system's errors. */
@@ -80,10 +83,25 @@ export class VolumeDirectory implements VolumeStore {
   }
 
   #remove(path: string): void {
-    rm(path, { recursive: true, force: true }).catch(({ message }: Error) =>
+    removeTree(resolve(path)).catch(({ message }: Error) =>
       this.#logger.log('warn', `${path} could not be removed: remove it by hand`, { message }),
     );
   }
+}
+
+/**
+ * A program that is still inside can swap a directory for a link, and Node.js would then delete the
+ * files behind it. So root uses find, which walks by descriptors, and enters no mount.
+ */
+async function removeTree(path: string): Promise<void> {
+  if (process.getuid?.() !== 0) await rm(path, { recursive: true, force: true });
+  else if (fs.existsSync(path)) await promisify(execFile)('find', [path, '-xdev', '-delete']);
+}
+
+/** Throws if another user could choose what root mounts or gives away as this data directory. */
+export function checkOwner(path: string): void {
+  requireRootOwner(dirname(path));
+  if (fs.lstatSync(path).isSymbolicLink()) requireRootOwner(path);
 }
 
 function syncDirectory(path: string): void {
@@ -114,7 +132,7 @@ export async function setOwnerOnce(
   getOwner: () => Promise<{ readonly uid: number; readonly gid: number }>,
 ): Promise<void> {
   const marker = join(dirname(path), 'owned');
-  if (fs.existsSync(marker)) return;
+  if (fs.lstatSync(marker, { throwIfNoEntry: false })) return;
   const { uid, gid } = await getOwner();
   try {
     fs.chownSync(path, uid, gid);

@@ -21,7 +21,13 @@ import {
 import { type FolderLock, lockFolder } from '../shared/folder-lock.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { findOrphanedVariables } from '../resources/processes.js';
-import { openTo, setOwnerOnce, VolumeDirectory, type VolumeStore } from '../resources/volumes.js';
+import {
+  checkOwner,
+  openTo,
+  setOwnerOnce,
+  VolumeDirectory,
+  type VolumeStore,
+} from '../resources/volumes.js';
 import { DirectoryLocks } from './directory-locks.js';
 
 /** How often the worker looks for volumes that were copied here, or have disappeared. */
@@ -138,14 +144,19 @@ export class Volumes {
     let leftover: Promise<void> | null = null;
     const runToEnd = async (): Promise<ExecutionOutcome> => {
       const { signal } = waiting;
-      let volumes: AttemptResources['volumes'] | string = [];
       if (isRunning) this.#writers.keep(writer);
       else {
         const onWaiting = hooks.onWaiting ?? ((reason) => hooks.progress(null, reason));
         await this.#writers.acquire(writer, signal, onWaiting);
         await this.#waitForOrphans(written, signal, onWaiting);
-        volumes = await this.#prepare(assignment);
       }
+      const volumes = this.#locate(assignment);
+      const user = assignment.run.type === 'exec' ? this.#options.execUser : null;
+      if (user !== null && typeof volumes !== 'string')
+        for (const { path, readOnly } of volumes) {
+          openTo(path, user);
+          if (!readOnly) await setOwnerOnce(path, async () => user);
+        }
       if (signal.aborted) return stoppedBeforeStart(signal.reason, assignment.timeout);
       if (typeof volumes === 'string') return codedFailure('volumeMissing', volumes);
       run = executor.start(assignment, hooks, { ...resources, volumes });
@@ -186,8 +197,7 @@ export class Volumes {
   }
 
   /** Returns the volumes with their paths, or else which is missing. */
-  async #prepare({ volumes = [], run }: Assignment) {
-    const user = run.type === 'exec' ? this.#options.execUser : null;
+  #locate({ volumes = [] }: Assignment) {
     const found = [];
     for (const volume of volumes) {
       const path = this.#store?.find(volume) ?? null;
@@ -195,10 +205,8 @@ export class Volumes {
         if (this.#store !== null) this.#scan(false);
         return `volume ${volume.name} is not on this node any more`;
       }
+      if (this.#store instanceof VolumeDirectory) checkOwner(path);
       found.push({ ...volume, path });
-      if (user === null) continue;
-      openTo(path, user);
-      if (!volume.readOnly) await setOwnerOnce(path, async () => user);
     }
     return found;
   }

@@ -1,9 +1,10 @@
 import { once } from 'node:events';
-import { mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
+import { lstatSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { basename, dirname, join } from 'node:path';
 import { openShortPath } from '../../client/unix-socket.js';
 import { randomString, systemRandom } from '../../random.js';
+import { createOwnDirectory } from './root-directory.js';
 
 /** Exclusive use of a folder until `release` or the end of the process. */
 export interface FolderLock {
@@ -19,7 +20,10 @@ export interface FolderLock {
  */
 export async function lockFolder(path: string): Promise<FolderLock | null> {
   // Other users may pass the parents, as programs do to reach a volume, but not list them.
-  mkdirSync(path, { recursive: true, mode: 0o711 });
+  createOwnDirectory(dirname(path), 0o711);
+  createOwnDirectory(path, 0o711);
+  // The files behind a link would be taken for dead sockets, and deleted.
+  if (lstatSync(path).isSymbolicLink()) throw new Error(`${path} is a link: remove it`);
   const name = randomString(systemRandom, 12);
   const parent = openShortPath(dirname(path));
   const lock = join(parent.path, basename(path));

@@ -109,3 +109,16 @@ for (const isolation of ISOLATION_MODES) {
     },
   );
 }
+
+for (const isolation of ISOLATION_MODES)
+  t.test(
+    `${isolation}: a program of another user gains no privileges from files`,
+    { skip: !isRoot && 'needs root' },
+    async (t) => {
+      const results = await runAll(t, isolation, { user: '65534' }, [
+        { argv: ['grep', 'NoNewPrivs', '/proc/self/status'] },
+        { argv: ['printenv', 'LD_LIBRARY_PATH'], env: { LD_LIBRARY_PATH: '/opt/lib' } },
+      ]);
+      if (results !== null) t.same(results, ['NoNewPrivs:\t1\n', '/opt/lib\n']);
+    },
+  );

@@ -424,9 +424,10 @@ export class ContainerAttempt implements RunningAttempt {
       ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
       // The worker checks an instance itself.
       ...(instance && { Healthcheck: { Test: ['NONE'] } }),
+      // A container inherits the labels of its image, so each one that is read back is always set.
       Labels: {
         ...this.#context.labels,
-        ...(writes.length > 0 && { [WRITES_LABEL]: JSON.stringify(writes) }),
+        [WRITES_LABEL]: JSON.stringify(writes),
       },
       HostConfig: {
         // Without an init, the program is process 1, and signals without a handler do not end it.
@@ -454,6 +455,9 @@ export class ContainerAttempt implements RunningAttempt {
         ...(run.network == null ? {} : { NetworkMode: run.network }),
         PortBindings: bindings,
         SecurityOpt: ['no-new-privileges'],
+        // The engine keeps the container from opening a device file, but not the programs of the
+        // node, which would find it in a volume.
+        CapDrop: ['MKNOD'],
         LogConfig: this.#logConfig,
       },
     };

@@ -43,6 +43,8 @@ export interface ContainerState {
 }
 export interface ContainerSummary {
   readonly Id: string;
+  /** Each begins with a slash. */
+  readonly Names: readonly string[];
   readonly State: ContainerState['Status'];
   /** Unix time in seconds. */
   readonly Created: number;
@@ -116,13 +118,17 @@ export class DockerClient {
     this.#agent.destroy();
   }
 
-  /** Lists the containers with this label, in any state. */
-  list(label: string, timeoutMs = TIMEOUT_MS): Promise<ContainerSummary[]> {
-    return this.#request(
+  /**
+   * Lists the containers of workers that have this label, in any state. Any other container could
+   * have the label from its image, but an image cannot choose a name.
+   */
+  async list(label: string, timeoutMs = TIMEOUT_MS): Promise<ContainerSummary[]> {
+    const listed = await (this.#request(
       (docker, abortSignal) =>
         docker.listContainers({ all: true, filters: { label: [label] }, abortSignal }),
       timeoutMs,
-    ) as Promise<ContainerSummary[]>;
+    ) as Promise<ContainerSummary[]>);
+    return listed.filter(({ Names }) => Names.some((name) => /^\/quorate-\d+\./.test(name)));
   }
 
   async create(name: string, body: object): Promise<string> {

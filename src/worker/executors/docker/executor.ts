@@ -27,7 +27,7 @@ import {
 import { findDigest } from './image.js';
 import { fetchValueFile } from './results-archive.js';
 import { ContainerReaper } from './reaper.js';
-import type { ContainerPolicy } from './policy.js';
+import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
 import { waitAtMost } from '../../../client/retry.js';
 
 export interface ContainerExecutorOptions {
@@ -72,6 +72,8 @@ const LIST_TIMEOUT_MS = 5000;
 /** Longer, because the cluster gives up what is not adopted before the worker registers. */
 const FIRST_LIST_TIMEOUT_MS = 20_000;
 const LAST_SWEEP_MS = 10_000;
+/** The time between the stop signal and SIGKILL for a container that may not be adopted. */
+const REFUSED_STOP_SECONDS = 10;
 
 /**
  * Runs attempts in containers. It lists the containers of this worker at intervals, and removes
@@ -193,6 +195,7 @@ export class ContainerExecutor implements Executor {
   ): Record<string, string> {
     const { key, cluster, nodeId } = this.#options.worker;
     const { config } = assignment;
+    const { type, image, mounts, user, network } = run;
     return {
       [WORKER]: key,
       'quorate.cluster': cluster?.id ?? '',
@@ -205,8 +208,8 @@ export class ContainerExecutor implements Executor {
           ...config,
           files: config.files?.map(({ content: _, ...file }) => file),
         },
-        // Only an instance may be started again from this.
-        run: instance === undefined ? { type: run.type, image: run.image } : run,
+        // Only an instance may be started again from this. A job keeps what the policy checks.
+        run: instance === undefined ? { type, image, mounts, user, network } : run,
       }),
       [RESOURCES]: JSON.stringify({ devices, instance }),
     };
@@ -291,6 +294,10 @@ export class ContainerExecutor implements Executor {
       await this.#docker.rename(Id, this.#containerName(assignment)).catch(() => {});
       const { Config, Image } = await this.#docker.inspect(Id);
       const { instance, run, config } = assignment as Assignment & { run: ContainerRun };
+      // The worker may allow less than its predecessor did.
+      const { user } = await applyPolicy(run, this.#options.policy, Boolean(config?.files?.length));
+      if (user != null && user !== Config.User)
+        throw new PolicyError('userNotAllowed', `it must now run as user ${user}`);
       // A restart in place must run the same image, wherever its tag points by then.
       const imageDigest =
         instance?.imageDigest ?? findDigest(run.image, await this.#docker.inspectImage(Image));
@@ -323,6 +330,11 @@ export class ContainerExecutor implements Executor {
       };
     } catch (error) {
       if (error instanceof DockerUnavailableError) throw error;
+      if (error instanceof PolicyError) {
+        const message = `the container of ${Labels['quorate.task']} is not adopted: ${error.message}`;
+        this.#options.logger.log('warn', message, { code: error.code });
+        await this.#docker.stop(Id, REFUSED_STOP_SECONDS).catch(() => {});
+      }
       return null;
     }
   }

@@ -7,6 +7,7 @@ import { maskDescriptors } from './descriptors.js';
 import type { ProcessReaper } from './reaper.js';
 import type { Program, ProgramEvents, ProcessLauncher } from './launcher.js';
 import { OutputPipes, type WriteEnds } from './output-pipes.js';
+import { withNoNewPrivileges } from './no-new-privileges.js';
 import { parseStartFailure, toStartCommand } from './start-script.js';
 
 /** How often to check whether the group has processes left after its program has ended. */
@@ -41,7 +42,7 @@ export class ProcessGroup implements ProcessLauncher {
   }
 
   run(program: Program, events: ProgramEvents): void {
-    const { environment, user, mergeOutput } = program;
+    const { user, mergeOutput } = program;
     this.#events = events;
     const ends = this.#ends as WriteEnds;
     this.#pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
@@ -56,8 +57,11 @@ export class ProcessGroup implements ProcessLauncher {
     try {
       const stderr = mergeOutput ? ends.stdout : ends.stderr;
       const { stdio, masked } = maskDescriptors(['pipe', ends.stdout, 'ignore', 'pipe', stderr]);
-      const [shell, ...args] = toStartCommand(program, masked);
-      const child = spawn(shell as string, args, {
+      const { command, environment } = withNoNewPrivileges(
+        toStartCommand(program, masked),
+        program,
+      );
+      const child = spawn(command[0] as string, command.slice(1), {
         env: environment,
         // The worker's directory can be below one that the user may not enter.
         cwd: user === null ? undefined : '/',

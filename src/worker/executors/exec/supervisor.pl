@@ -208,6 +208,8 @@ sub join_group {
 # Switches to the attempt's user. The next exec also replaces the saved ids. Returns success.
 sub switch_user {
   return 1 unless defined $uid;
+  # PR_SET_NO_NEW_PRIVS (38): a setuid file, which a container can leave in a volume, has no effect.
+  return 0 if $prctl && syscall($prctl + 0, 38, 1, 0, 0, 0) != 0;
   $) = "$gid @gids";
   $( = $gid;
   ($<, $>) = ($uid, $uid);

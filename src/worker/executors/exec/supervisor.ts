@@ -259,7 +259,7 @@ export class Supervisor implements ProcessLauncher {
 
 function buildCommand({ namespace, maxOpenFiles }: SupervisorOptions): string[] {
   const linux = process.platform === 'linux';
-  const prctl = namespace || !linux ? 0 : SYSCALLS[process.arch]?.[0];
+  const prctl = linux ? SYSCALLS[process.arch]?.[0] : 0;
   if (prctl === undefined)
     throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
   const wrapper = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;

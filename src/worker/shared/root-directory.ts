@@ -1,0 +1,70 @@
+/** Root follows links and deletes files in its directories, so no other user may have prepared them. */
+import * as fs from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
+
+const WRITABLE_BY_ALL = 0o002;
+const WRITABLE_BY_OTHERS = 0o022;
+const STICKY = 0o1000;
+
+const isRoot = (): boolean => process.getuid?.() === 0;
+
+const foreignError = (path: string, problem: string): Error =>
+  Object.assign(
+    new Error(
+      `${path} ${problem}, and root uses only directories of its own: choose another directory, or check this one for links and give it to root`,
+    ),
+    { code: 'invalidConfig' },
+  );
+
+/** If this process is root, throws `invalidConfig` unless root owns `path`. Follows no link. */
+export function requireRootOwner(path: string): void {
+  const { uid } = fs.lstatSync(path);
+  if (isRoot() && uid !== 0) throw foreignError(path, `belongs to user ${uid}`);
+}
+
+/**
+ * Checks what exists of the way to an absolute path. Another user may own a directory on it, such as
+ * a home, but no link, and no directory that anybody could have created.
+ */
+function checkWay(path: string, isParent: boolean): void {
+  const parent = dirname(path);
+  if (parent === path) return;
+  checkWay(parent, true);
+  const stats = fs.lstatSync(path, { throwIfNoEntry: false });
+  if (stats === undefined) return;
+  if (stats.isSymbolicLink()) {
+    requireRootOwner(path);
+    // This throws for a loop of links.
+    fs.statSync(path);
+    checkWay(resolve(fs.realpathSync(parent), fs.readlinkSync(path)), isParent);
+  } else if (isParent && (fs.statSync(parent).mode & WRITABLE_BY_ALL) !== 0) requireRootOwner(path);
+}
+
+/**
+ * Creates a directory and its parents with `mode`. If this process is root, only root can write to
+ * the directory afterwards. One that others could write to, such as a new mount, is taken over if
+ * they have put nothing there. Throws `invalidConfig` otherwise, or the system's error.
+ */
+export function createOwnDirectory(location: string, mode: number): void {
+  const path = resolve(location);
+  if (isRoot()) checkWay(path, false);
+  fs.mkdirSync(path, { recursive: true, mode });
+  if (!isRoot()) return;
+  const real = fs.realpathSync(path);
+  // Each check is repeated after the change that it guards, because another user may have been faster.
+  checkWay(path, false);
+  const descriptor = fs.openSync(real, fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
+  try {
+    const stats = fs.fstatSync(descriptor);
+    if (stats.uid === 0 && (stats.mode & WRITABLE_BY_OTHERS) === 0) return;
+    const names = fs.readdirSync(real);
+    if ((stats.mode & STICKY) !== 0 && names.length > 0)
+      throw foreignError(path, 'is shared by all users');
+    for (const name of names) requireRootOwner(join(real, name));
+    fs.fchownSync(descriptor, 0, stats.gid);
+    fs.fchmodSync(descriptor, stats.mode & ~(WRITABLE_BY_OTHERS | STICKY));
+    for (const name of fs.readdirSync(real)) requireRootOwner(join(real, name));
+  } finally {
+    fs.closeSync(descriptor);
+  }
+}

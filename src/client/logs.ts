@@ -11,7 +11,7 @@ export interface LogOptions {
   readonly follow?: boolean;
   /**
    * Where to begin: the `next` of a chunk, or `{ epoch: 0, from: 0 }` for the first attempt.
-   * Default: the beginning of the latest attempt.
+   * Default: the beginning of the latest attempt. A handler with steps has one log for all its runs.
    */
   readonly after?: LogOffset;
   /** Without `after`: begin this many bytes before the end of the current output. */
@@ -32,6 +32,8 @@ export interface LogChunk {
   readonly epoch: number;
   /** The node of the attempt, or null if the task has had none. */
   readonly nodeId: string | null;
+  /** Set if the same attempt has written output before a wait, under an earlier epoch. */
+  readonly continues?: true;
   /** How many bytes before these are lost, because this reader was too slow or started too late. */
   readonly skipped: number;
   /** Why a part of the output may be missing, or null. */
@@ -63,8 +65,8 @@ export async function* readLog(
       ...(follow ? { wait: WAIT_MS } : {}),
     };
     const page = await fetchPage(query, signal);
-    const { attempt, epoch, nodeId, missing, next } = page;
-    const source = { attempt, epoch, nodeId };
+    const { attempt, epoch, nodeId, continues, missing, next } = page;
+    const source = { attempt, epoch, nodeId, ...(continues && { continues }) };
     let { from } = page;
     if (missing !== null && missing !== reported)
       yield {

@@ -359,6 +359,18 @@ export const NEW_ATTEMPT = {
 
 export type Attempt = Readonly<typeof NEW_ATTEMPT>;
 
+/** The output of an attempt that has ended while its task was in progress, and went on. */
+export interface AttemptLog extends Pick<Attempt, 'attempt' | 'epoch' | 'nodeId'> {
+  /** Counts the logs of the task, from 0. */
+  readonly index: number;
+  /** The end of the output, or null if only the node has any of it. */
+  readonly tail: OutputTail | null;
+}
+export type OutputTail = Pick<
+  AttemptResult,
+  'output' | 'outputOffset' | 'outputSegments' | 'outputBase64'
+>;
+
 export interface Progress {
   readonly fraction: number | null;
   readonly message: string | null;
@@ -434,6 +446,8 @@ export const NEW_STATUS = {
   /** The last 10 attempts. */
   attempts: [] as readonly Attempt[],
   progress: null as Progress | null,
+  /** Only a finished task has them here. Until then they are records of their own. */
+  logs: [] as readonly AttemptLog[],
   /** In the order of their creation. */
   checkpoints: [] as readonly Checkpoint[],
   /** Set from an attempt that suspends the task until the next one. */

@@ -199,7 +199,7 @@ export function createLinePrinter(
 /** What a reader must be told before `chunk`, if `last` came before it. */
 export function describeGaps(chunk: LogChunk, last: Pick<LogChunk, 'epoch'> | null): string[] {
   const { attempt, epoch, nodeId, skipped } = chunk;
-  const isNewAttempt = last !== null && last.epoch !== epoch;
+  const isNewAttempt = last !== null && last.epoch !== epoch && !chunk.continues;
   return [
     ...(isNewAttempt ? [`attempt ${attempt}, on ${nodeId}`] : []),
     ...(skipped > 0 ? [`${formatCount(skipped)} bytes before this are missing`] : []),

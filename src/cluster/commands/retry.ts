@@ -245,6 +245,7 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh
     : all.filter((each) => each.kind !== 'wait' || !failed.includes(each));
   markRetried(context, finished);
   state.graph.onRetried(finished);
+  for (const log of fresh ? [] : finished.status.logs) state.attemptLogs.add(finished.id, log);
   if (workflow !== undefined) state.graph.openWorkflow(finished.id, workflow, getTally(finished));
   const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
   const spec = withOptions(finished, {

@@ -52,7 +52,7 @@ import {
   type ApplyContext,
 } from '../state/state.js';
 import { createTask } from '../../model/spec.js';
-import { checkSpace } from '../state/usage.js';
+import { checkSpace, mayOverdraw } from '../state/usage.js';
 import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
 import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
 import { isBeforeRollout, isJob } from '../../model/kind.js';
@@ -408,6 +408,7 @@ export function endAttempt(
       outcome,
       reason: attempt.reason,
     });
+  if (task.status.inProgress) keepLog(state, task, attempt, result);
   const why = attempt.reason ?? outcome;
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
   else if (task.status.cancelRequested || outcome === 'skipped')
@@ -428,6 +429,25 @@ export function endAttempt(
     retry(context, task, delayMs ?? computeBackoff(task, failures));
   }
 }
+
+/** Keeps the output of an attempt. A full state only notes the node that has it, while that fits. */
+function keepLog(
+  state: ClusterState,
+  { id }: TaskEntry,
+  { attempt, epoch, nodeId, outcome }: Attempt,
+  result: AttemptResult | null,
+): void {
+  const { output, outputOffset, outputSegments, outputBase64 } = result ?? NO_RESULT;
+  if (outcome === 'succeeded' || result?.output === '' || !mayOverdraw(state, 0, LOG_OVERDRAFT))
+    return;
+  const hasText = result !== null && checkSpace(state, output.length) === null;
+  const tail = hasText ? { output, outputOffset, outputSegments, outputBase64 } : null;
+  const index = (state.attemptLogs.get(id).at(-1)?.index ?? -1) + 1;
+  state.attemptLogs.add(id, { index, attempt, epoch, nodeId, tail });
+}
+
+/** Logs leave most of what a full state may grow by to the steps. */
+const LOG_OVERDRAFT = 0.01;
 
 /** Whether another attempt may follow. Losses and failures have separate budgets. */
 const hasBudget = (task: TaskEntry, outcome: AttemptOutcome): boolean =>
@@ -546,6 +566,7 @@ export function finishTask(
     nodeId,
     closing: null,
     begunPlace: 0,
+    logs: state.attemptLogs.take(task.id),
     result,
   });
   removeEntry(context, task);

@@ -94,6 +94,7 @@ const {
   begunPlace: _begunPlace,
   inProgress: _inProgress,
   closing: _closing,
+  logs: _logs,
   debouncedSince: _debouncedSince,
   revision: _revision,
   attempts: _attempts,

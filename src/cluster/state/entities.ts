@@ -5,6 +5,7 @@ import { invariant } from '../../model/invariant.js';
 import { type Submission, type Node, type RetainedKey, NODE_SPEC } from '../../model/model.js';
 import { completeSchedule, type Schedule } from '../../model/schedule.js';
 import { createTask } from '../../model/spec.js';
+import type { AttemptLogRecord } from './history/attempt-logs.js';
 import { createEntry } from './change-task.js';
 import { createNodeEntry } from './entries.js';
 import { restoreFinished, takeFinished } from './finished.js';
@@ -253,6 +254,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     dirty: ({ uniqueKeys }) => uniqueKeys.dirtyHistories,
     entries: ({ uniqueKeys }) => uniqueKeys.histories,
     load: ({ uniqueKeys }, history) => uniqueKeys.histories.set(history.id, history),
+  }),
+  collection<AttemptLogRecord>({
+    prefix: 'tl',
+    dirty: ({ attemptLogs }) => attemptLogs.dirty,
+    entries: ({ attemptLogs }) => attemptLogs.records(),
+    load: ({ attemptLogs }, [id, log]) => attemptLogs.add(id, log),
   }),
   collection<Service>({
     prefix: 'v',

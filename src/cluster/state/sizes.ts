@@ -1,6 +1,7 @@
 import {
   NEW_STATUS,
   type Node,
+  type AttemptLog,
   type NodeSpec,
   OWN_OPTIONS,
   PLACEMENT_OPTIONS,
@@ -240,6 +241,11 @@ function errorsBytes(errors: readonly SerializedError[]): number {
   }
   return bytes;
 }
+
+export const attemptLogBytes = ({ nodeId, tail }: AttemptLog): number =>
+  ATTEMPT_BYTES +
+  nodeId.length +
+  valueBytes(tail && [tail.output, tail.outputSegments, tail.outputBase64]);
 
 export const taskBytes = (task: Task): number => specBytes(task) + statusBytes(task.status);
 

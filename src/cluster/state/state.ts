@@ -4,6 +4,7 @@ import { NodeHealth } from './health.js';
 import type { StopCause } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import type { Retention } from './event-log.js';
+import { AttemptLogs } from './history/attempt-logs.js';
 import { Deadlines } from './deadlines.js';
 import type { ClockSegment } from '../../model/dates.js';
 import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
@@ -74,6 +75,7 @@ export interface ClusterState {
   /** Unfinished jobs, and finished ones that are not purged. */
   readonly counts: TaskCounts;
   readonly queues: Queues;
+  readonly attemptLogs: AttemptLogs;
   readonly deadlines: Deadlines;
   readonly uniqueKeys: UniqueKeys;
   readonly graph: TaskGraph;
@@ -213,6 +215,7 @@ export function createState(retention?: Retention): ClusterState {
     access: { tokens: new Map(), nodeOwners: new Map(), cas: [], recoveryKey: null },
     counts: { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 },
     queues: createQueues(),
+    attemptLogs: new AttemptLogs(),
     deadlines: new Deadlines(),
     uniqueKeys: new UniqueKeys(),
     graph: new TaskGraph(),

@@ -28,11 +28,13 @@ export const stateBytes = ({
   services,
   uniqueKeys,
   graph,
+  attemptLogs,
 }: ClusterState): number =>
   usage.taskBytes +
   graph.reservedBytes +
   graph.earlyEndBytes +
   optionPool.bytes +
+  attemptLogs.bytes +
   queues.bytes +
   schedules.bytes +
   services.bytes +

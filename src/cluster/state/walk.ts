@@ -53,7 +53,7 @@ export function firstUngrouped({ priorityQueues: [top] }: SchedulingClass): Task
     : listed;
 }
 
-function* tasksInList(first: TaskEntry | null): Generator<Task, void, undefined> {
+export function* tasksInList(first: TaskEntry | null): Generator<Task, void, undefined> {
   for (let task = first; task !== null; task = task.next) yield task;
 }
 

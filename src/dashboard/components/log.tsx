@@ -65,7 +65,7 @@ async function read(
     if (page !== null) {
       const { attempt, epoch, nodeId, from, output, missing, next } = page;
       const skipped = from - (epoch === position.epoch ? position.from : 0);
-      if (epoch !== last && (output !== '' || skipped > 0)) {
+      if (epoch !== last && !page.continues && (output !== '' || skipped > 0)) {
         if (last !== 0) add('\n');
         if (last !== 0 || attempt > 1) add(`--- attempt ${attempt}, on ${nodeId}\n`);
         last = epoch;

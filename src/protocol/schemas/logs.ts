@@ -20,6 +20,11 @@ export const LogPageSchema = Type.Object({
   attempt: Type.Integer(),
   epoch: Type.Integer(),
   nodeId: Type.Union([Type.String(), Type.Null()]),
+  continues: Type.Optional(
+    Type.Literal(true, {
+      description: 'The same attempt has written output before a wait, under an earlier epoch',
+    }),
+  ),
   from: Type.Integer({
     description:
       'The position of the first byte. If it is larger than requested, the bytes in between are lost',
@@ -53,7 +58,7 @@ export const LogQuerySchema = Query({
     minimum: 0,
     maximum: Number.MAX_SAFE_INTEGER,
     description:
-      'The epoch of an attempt. 0 begins with the first one. Default: the latest attempt',
+      'The epoch of an attempt. 0 begins with the first one. Default: the latest attempt, or for a handler with steps the first',
   }),
   from: Type.Integer({
     minimum: -Number.MAX_SAFE_INTEGER,

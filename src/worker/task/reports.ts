@@ -111,9 +111,22 @@ export class Outbox {
     onDecided = this.#outcomes.get(item.epoch)?.onDecided ?? null,
   ): void {
     const entry = { item, bytes, onDecided };
+    if (item.suspend !== undefined) this.#keepProgress(item.epoch);
     this.#pending.set(item.epoch, entry);
     this.#outcomes.set(item.epoch, entry);
     this.onItem(true);
+  }
+
+  /** A suspended task keeps its progress, so an unsent one goes before the outcome. */
+  #keepProgress(epoch: number): void {
+    const hasProgress = ({ item }: Entry): boolean =>
+      item.epoch === epoch && item.state === 'running' && item.progress != null;
+    const pending = this.#pending.get(epoch);
+    const last = pending && hasProgress(pending) ? pending : this.#inFlight.find(hasProgress);
+    if (last === undefined) return;
+    const key = --this.#lastWriteKey;
+    this.#pending.delete(epoch);
+    this.#pending.set(key, { ...last, write: { key, resolve: () => {} } });
   }
 
   /** Removes the items of an attempt that does not count any more. */

@@ -172,7 +172,7 @@ t.test('pollers do not starve what they wait for', async (t) => {
           await sleep(`s${turn}`, 1);
       },
     });
-    await cluster.advance(`${pollers * 8}s`);
+    await cluster.advance(`${pollers * 4}s`);
     t.same(effects, ['done'], `${pollers} pollers`);
   }
 });
@@ -187,4 +187,44 @@ t.test('children inherit the priority, unless they have their own', async (t) =>
   await cluster.advance('1s');
   const { tasks } = await client.listTasks({ queue: 'nobody' });
   t.same(tasks.map(({ priority }) => priority).sort(), [0, 7]);
+});
+
+t.test('log and progress continue through waits, nodes and a retry', async (t) => {
+  const { cluster, client, serve, stateOf } = await start(t);
+  let isBroken = true;
+  const handlers: Record<string, Run> = {
+    async count(_, { step, sleep, log, progress }) {
+      for (let turn = 1; turn <= 15; turn++) {
+        await step(`step ${turn}`, () => {
+          if (turn === 14 && isBroken) throw new NonRetryableError('broken');
+          log(`in ${turn}`);
+          log(`after ${turn}`);
+        });
+        progress(turn / 20);
+        await sleep(`sleep ${turn}`, '1m');
+      }
+    },
+  };
+  const lines = (turns: number): string =>
+    Array.from({ length: turns }, (_, index) => `in ${index + 1}\nafter ${index + 1}\n`).join('');
+  const read = async (options = {}): Promise<string> => {
+    let text = '';
+    for await (const { bytes, missing } of client.logs('count', options)) text += missing ?? bytes;
+    return text;
+  };
+  const first = await serve(handlers);
+  await client.submit('count', null, { id: 'count' });
+  const followed = read({ follow: true });
+  await cluster.advance('270s');
+  t.match((await client.getTask('count')).progress, { fraction: 0.25 });
+  await first.close();
+  t.equal(await read(), lines(5));
+  await serve(handlers);
+  t.equal(await stateOf('count', '10m'), 'failed');
+  t.equal(await followed, lines(13));
+  isBroken = false;
+  await client.retry('count');
+  t.equal(await stateOf('count', '3m'), 'succeeded');
+  t.equal(await read(), lines(15));
+  t.equal(await read({ last: 40 }), lines(15).slice(-40));
 });

@@ -50,5 +50,11 @@ export const command = (): Command =>
     )
     .option(
       '--fresh',
-      'forget the steps and signals of a handler, so that it starts from its beginning',
-    );
+      'forget the steps and signals of a handler, so that it starts from its beginning with new idempotency keys: its effects repeat',
+    )
+    .hook('preAction', (retry) => {
+      if (retry.opts()['fresh'] === true)
+        printStderr(
+          'warning: with --fresh all steps run again with new idempotency keys, so their effects, such as payments, repeat',
+        );
+    });

@@ -1,7 +1,13 @@
 import { decodeOutput, type EncodedOutput, skipOutput } from '../../../client/output.js';
 import { findTask } from '../../../cluster/queries/views.js';
 import { taskId } from '../../../model/ids.js';
-import { type Attempt, type AttemptResult, FINISHED, type Task } from '../../../model/model.js';
+import {
+  type Attempt,
+  type AttemptLog,
+  type OutputTail,
+  FINISHED,
+  type Task,
+} from '../../../model/model.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { LogResponse, LogPage, LogOffset } from '../../../protocol/schemas/logs.js';
 import { hasJoined } from '../../members/address-book.js';
@@ -28,6 +34,53 @@ interface Chunk {
   readonly to: number | null;
   readonly missing: string | null;
 }
+
+/** An attempt whose output can be read. `log` is what the state has kept of it, if anything. */
+type Source = Pick<Attempt, 'attempt' | 'epoch' | 'nodeId' | 'outcome' | 'startedAt'> & {
+  readonly log?: AttemptLog;
+};
+
+const getLogs = ({ replica }: HandlersOptions, { id, status }: Task): readonly AttemptLog[] =>
+  status.finishedAt === null ? replica.state.attemptLogs.get(id) : status.logs;
+
+/** The first attempt from this epoch on that may have output. */
+function findSource(
+  { status }: Task,
+  logs: readonly AttemptLog[],
+  from: number,
+): Source | undefined {
+  const log = logs.find(({ epoch }) => epoch >= from);
+  // A suspended attempt without a log has written nothing, so its node is not needed.
+  const attempt = status.attempts.find(
+    ({ epoch, outcome }) => epoch >= from && outcome !== 'suspended',
+  );
+  if (log === undefined || (attempt !== undefined && attempt.epoch < log.epoch)) return attempt;
+  return { ...log, outcome: 'suspended', startedAt: null, log };
+}
+
+/**
+ * Where a reader begins that names no attempt: in the latest one, or in the first whose lines a
+ * replay has not repeated. A negative `from` counts back through the output that the state has.
+ */
+async function findStart(
+  options: HandlersOptions,
+  task: Task,
+  from: number,
+  context: CallContext,
+): Promise<LogOffset> {
+  const logs = getLogs(options, task);
+  const { epoch } = task.status;
+  if (from >= 0 || logs.length === 0) return { epoch: logs[0]?.epoch ?? epoch, from };
+  const latest = findSource(task, logs, epoch);
+  const last = latest && (await readChunk(options, task, latest, -1, 0, context));
+  let start = { epoch, from: from + (last ? last.from + decodeOutput(last.written).length : 0) };
+  for (const log of logs.toReversed())
+    if (start.from < 0 && log.epoch < epoch)
+      start = { epoch: log.epoch, from: start.from + (log.tail ? endOf(log.tail) : 0) };
+  return { epoch: start.epoch, from: Math.max(0, start.from) };
+}
+
+const endOf = (tail: OutputTail): number => tail.outputOffset + decodeOutput(tail).length;
 
 /**
  * Serves the output of tasks. The last part of the last attempt's output is in the state. The
@@ -69,7 +122,8 @@ export function logHandlers(options: HandlersOptions) {
     let position = first;
     for (;;) {
       const task = await loadTask(id, position, context);
-      const attempt = task.status.attempts.find(({ epoch }) => epoch >= position.epoch);
+      const logs = getLogs(options, task);
+      const attempt = findSource(task, logs, position.epoch);
       if (attempt === undefined) position = { epoch: position.epoch, from: 0 };
       if (attempt === undefined && FINISHED.has(task.status.state))
         return toPage(task, null, { written: NO_OUTPUT, from: 0, to: null, missing: null }, null);
@@ -84,6 +138,7 @@ export function logHandlers(options: HandlersOptions) {
           remainingMs(),
           context,
         );
+        const continues = logs.findLast((log) => log.epoch < epoch)?.attempt === attempt.attempt;
         const isLast = FINISHED.has(task.status.state) && epoch === task.status.epoch;
         const next =
           chunk.to !== null
@@ -92,7 +147,7 @@ export function logHandlers(options: HandlersOptions) {
               ? null
               : { epoch: epoch + 1, from: 0 };
         if (chunk.written.output !== '' || chunk.missing !== null || next === null)
-          return toPage(task, attempt, chunk, next);
+          return { ...toPage(task, attempt, chunk, next), ...(continues && { continues }) };
         position = next;
         if (chunk.to === null) continue;
       }
@@ -121,8 +176,9 @@ export function logHandlers(options: HandlersOptions) {
         await untilConsistent(replica, query.consistency);
         const { epoch, from = 0 } = query;
         const waitMs = requireDuration('wait', query.wait);
-        const latest = epoch ?? (await loadTask(id, { epoch: 0, from: 0 }, context)).status.epoch;
-        return await read(id, { epoch: latest, from }, waitMs, context);
+        if (epoch !== undefined) return await read(id, { epoch, from }, waitMs, context);
+        const task = await loadTask(id, { epoch: 0, from: 0 }, context);
+        return await read(id, await findStart(options, task, from, context), waitMs, context);
       } finally {
         readers -= 1;
       }
@@ -132,7 +188,7 @@ export function logHandlers(options: HandlersOptions) {
 
 const toPage = (
   task: Task,
-  attempt: Attempt | null,
+  attempt: Source | null,
   { written, from, missing }: Chunk,
   next: LogOffset | null,
 ): LogPage => ({
@@ -149,18 +205,17 @@ const toPage = (
 async function readChunk(
   options: HandlersOptions,
   task: Task,
-  attempt: Attempt,
+  attempt: Source,
   position: number,
   waitMs: number,
   context: CallContext,
 ): Promise<Chunk> {
   const { outcome, nodeId, startedAt } = attempt;
   const result = findResult(task, attempt);
-  const from =
-    result !== null && position < 0
-      ? Math.max(0, result.outputOffset + decodeOutput(result).length + position)
-      : position;
-  if (result !== null && from >= result.outputOffset) return readStoredTail(result, from, null);
+  const from = result !== null && position < 0 ? Math.max(0, endOf(result) + position) : position;
+  const dropped = from === 0 && attempt.log === getLogs(options, task)[0] && attempt.log?.index;
+  const gap = dropped ? `the output of ${dropped} earlier runs was dropped` : null;
+  if (result !== null && from >= result.outputOffset) return readStoredTail(result, from, gap);
   const start = Math.max(0, from);
   const empty = { written: NO_OUTPUT, from: start, to: start, missing: null };
   // The worker may not know the attempt yet.
@@ -183,12 +238,16 @@ async function readChunk(
   if (response !== null && response.to > response.from) {
     const { from: offset, to, finished, ...written } = response;
     // The worker's stored log may be truncated, and end before the output in the result does.
-    const hasMore =
-      !finished || (result !== null && to < result.outputOffset + decodeOutput(result).length);
-    return { written, from: offset, to: hasMore ? to : null, missing: null };
+    const hasMore = !finished || (result !== null && to < endOf(result));
+    return {
+      written,
+      from: offset,
+      to: hasMore ? to : null,
+      missing: context.forwarded ? null : gap,
+    };
   }
   if (result !== null) return readStoredTail(result, from, null);
-  if (response === null && outcome !== null && task.run.type !== 'handler')
+  if (response === null && outcome !== null && (task.run.type !== 'handler' || attempt.log))
     return {
       ...empty,
       to: null,
@@ -197,8 +256,9 @@ async function readChunk(
   return { ...empty, to: outcome !== null || response?.finished === true ? null : start };
 }
 
-/** The stored result, if this attempt finished the task and has output; otherwise null. */
-function findResult(task: Task, { epoch }: Attempt): AttemptResult | null {
+/** The output that the state has of this attempt, or null. */
+function findResult(task: Task, { epoch, log }: Source): OutputTail | null {
+  if (log?.tail) return log.tail;
   const { result, state } = task.status;
   if (result === null || epoch !== task.status.epoch) return null;
   return state === 'succeeded' ||
@@ -210,7 +270,7 @@ function findResult(task: Task, { epoch }: Attempt): AttemptResult | null {
 }
 
 function readStoredTail(
-  { outputOffset, output, outputSegments, outputBase64 }: AttemptResult,
+  { outputOffset, output, outputSegments, outputBase64 }: OutputTail,
   from: number,
   missing: string | null,
 ): Chunk {
@@ -227,7 +287,7 @@ function readStoredTail(
 async function fetchOutput(
   { workerRequests, replica, config, call, clock }: HandlersOptions,
   id: string,
-  { nodeId, epoch }: Attempt,
+  { nodeId, epoch }: Source,
   from: number,
   waitMs: number,
   { forwarded, caller, signal }: CallContext,

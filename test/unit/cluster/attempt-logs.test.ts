@@ -1,0 +1,29 @@
+import t from '../../exact-tap.js';
+import { AttemptLogs } from '../../../src/cluster/state/history/attempt-logs.js';
+import { epoch, nodeId, taskId } from '../../../src/model/ids.js';
+
+t.test('the logs of a task are bounded, and adding one writes few records', async (t) => {
+  const [logs, restored] = [new AttemptLogs(), new AttemptLogs()];
+  const id = taskId('a');
+  const tail = {
+    output: 'x'.repeat(1024),
+    outputOffset: 0,
+    outputSegments: [],
+    outputBase64: null,
+  };
+  for (let index = 0; index < 1100; index++) {
+    logs.dirty.clear();
+    logs.add(id, { index, attempt: 1, epoch: epoch(index + 1), nodeId: nodeId('n'), tail });
+  }
+  t.equal(logs.dirty.size, 3);
+  t.equal(logs.get(id).length, 1000);
+  t.equal(
+    logs.get(id).findIndex((log) => log.tail !== null),
+    1000 - 64,
+  );
+  for (const [, record] of [...logs.records()].sort(([a], [b]) => (a < b ? -1 : 1)))
+    restored.add(...record);
+  t.equal(restored.bytes, logs.bytes);
+  t.equal(JSON.stringify(restored.get(id)), JSON.stringify(logs.take(id)));
+  t.equal(logs.bytes, 0);
+});

@@ -1,6 +1,6 @@
 import { scopedKey } from '../src/cluster/state/unique-keys.js';
 import { isFree } from '../src/model/attempts.js';
-import { listOpenChildren } from '../src/cluster/queries/checkpoints.js';
+import { listOpenChildren } from '../src/cluster/queries/history.js';
 import { ungroupedTasks } from '../src/cluster/state/walk.js';
 import { placeOf, FINISHED, NEW_STATUS, SHARED_OPTIONS, type Task } from '../src/model/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
@@ -13,8 +13,13 @@ import { invariant } from '../src/model/invariant.js';
 import { checkNamedQueues } from './queue-invariants.js';
 import { indexedPairs } from '../src/cluster/state/labels.js';
 import { dueAt, sameRequirements } from '../src/cluster/state/queue.js';
-import { payloadBytes } from '../src/cluster/codec/payload.js';
-import { groupStart, decodePack, payloadKey, PAYLOAD_RANGE } from '../src/cluster/codec/records.js';
+import {
+  groupStart,
+  decodePack,
+  decodeRecord,
+  payloadKey,
+  PAYLOAD_RANGE,
+} from '../src/cluster/codec/records.js';
 import {
   MAX_RETAINED_ATTEMPTS,
   type ClusterState,
@@ -27,12 +32,16 @@ import {
   optionsBytes,
   optionsText,
   scheduleBytes,
+  diskBytes,
+  waitBytes,
   taskBytes,
 } from '../src/cluster/state/sizes.js';
 import { sumOutcomes } from '../src/cluster/state/finished.js';
 import { checkGraph } from './graph-invariants.js';
 import { checkKinds } from './kind-invariants.js';
 import { payloadsOf } from '../src/cluster/state/payloads.js';
+import type { DroppedHistory } from '../src/cluster/state/history/histories.js';
+import { groupBy } from '../src/model/maps/multimap.js';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
@@ -48,18 +57,43 @@ export function checkInvariants(state: ClusterState): void {
   checkSchedules(state);
   checkGraph(state);
   checkUsage(state);
+  checkWaits(state);
 }
 
 /** Checks that stored payloads and the references of stored tasks match one to one. */
 export function checkPayloads(records: ReadonlyMap<string, Uint8Array>): void {
   const unused = new Set([...records.keys()].filter((key) => key.startsWith(PAYLOAD_RANGE.gte)));
+  const byOwner = groupBy(unused, (key) => key.slice(0, payloadKey(0).length));
+  const claim = ({ id, length, counts }: DroppedHistory): void => {
+    const found = byOwner.get(payloadKey(id))?.filter((key) => unused.delete(key)).length ?? 0;
+    const expected = Object.values(counts).reduce((sum, rows) => sum + 2 * rows, length);
+    invariant(found === expected, 'no record of a history is lost or shared', id, found, expected);
+  };
   for (const [key, value] of records) {
+    if (key.startsWith('wd/')) claim(decodeRecord(value, key));
     if (!key.startsWith('t/') && !key.startsWith('f/')) continue;
-    for (const task of decodePack(value))
+    for (const task of decodePack(value)) {
+      if (task.status.history !== null) claim(task.status.history);
       for (const { id } of payloadsOf(task))
         invariant(unused.delete(payloadKey(id)), 'no payload is lost or shared', task.id);
+    }
   }
   invariant(unused.size === 0, 'no payload is left behind', [...unused].join());
+}
+
+function checkWaits({ histories, tasks, nowMs }: ClusterState): void {
+  for (const [id, { taskId, workflowId }] of histories.waits()) {
+    const status = tasks.get(taskId)?.status;
+    invariant(status?.closing === null, 'an open wait belongs to a task that can run', id);
+    invariant(
+      workflowId === null || tasks.has(workflowId) || status.history?.retriesChildren === true,
+      'a wait ends with its children',
+      id,
+    );
+  }
+  for (const { id, status } of tasks.values())
+    if (status.closing === null && (status.suspension?.until ?? 0) > nowMs)
+      invariant(histories.countWaits(id) > 0, 'a suspended task waits for something', id);
 }
 
 function checkUsage(state: ClusterState): void {
@@ -75,7 +109,8 @@ function checkUsage(state: ClusterState): void {
   };
   const { usage, nodes, schedules, uniqueKeys, finished } = state;
   check('tasks', usage.taskBytes, state.tasks.values(), taskBytes);
-  check('payloads', usage.payloadBytes, state.tasks.values(), (task) => payloadBytes(task));
+  check('payloads', usage.payloadBytes, state.tasks.values(), diskBytes);
+  check('waits', state.histories.bytes, state.histories.waits(), ([, wait]) => waitBytes(wait));
   check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
   check('schedules', schedules.bytes, schedules.values(), scheduleBytes);
   check('unique keys', uniqueKeys.retainedBytes, uniqueKeys.retained, retainedKeyBytes);

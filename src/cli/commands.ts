@@ -115,6 +115,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/tasks/signal.js'),
     },
     {
+      name: 'wake',
+      summary: "end a handler's sleep",
+      load: () => import('./commands/tasks/wake.js'),
+    },
+    {
       name: 'update',
       summary: 'change the priority or start time of pending tasks',
       load: () => import('./commands/tasks/update.js'),

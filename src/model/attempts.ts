@@ -28,7 +28,7 @@ export const hasBegun = ({ startedAt, outcome }: Pick<Attempt, 'startedAt' | 'ou
 
 /** Whether a handler has stored work from which it would continue, even from before a manual retry. */
 export const hasHistory = ({ status }: Task): boolean =>
-  status.checkpoints.some(({ kind }) => kind !== 'signal');
+  status.history !== null && status.history.length > 0;
 
 /** Whether an attempt with this outcome is not counted at all. */
 export const isFree = (outcome: AttemptOutcome | null): boolean =>

@@ -1,7 +1,7 @@
 import type { InstanceStatus, InstanceTemplate, ServiceSettings, ServiceStep } from './service.js';
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { RetryHints } from './attempts.js';
-import type { CheckpointWrite, Wait } from './steps/checkpoints.js';
+import type { HistoryWrite } from './steps/history.js';
 import type { SerializedValue } from './payload.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { ClusterTime } from './time.js';
@@ -44,7 +44,7 @@ type CommandBody =
   /**
    * Retries a task that failed or was cancelled, or ends the backoff of a pending one. With
    * `dependents`, the members that have succeeded behind an allowed failure run again too. With
-   * `fresh`, the task loses its checkpoints.
+   * `fresh`, the task loses its history.
    */
   | {
       readonly type: 'retry';
@@ -57,7 +57,11 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly name: string;
       readonly payload: SerializedValue;
+      /** A repeat with the same id and name changes nothing. */
+      readonly requestId?: string;
     }
+  /** Ends the sleep with this name now. */
+  | { readonly type: 'wake'; readonly taskId: TaskId; readonly name: string }
   /** Stops or allows new starts of this queue; null means all tasks. Running tasks continue. */
   | { readonly type: 'pause'; readonly queue: string | null }
   | { readonly type: 'resume'; readonly queue: string | null }
@@ -250,23 +254,34 @@ export type ReportItem =
       /** For an instance of a service. Ignored beside `stuck`. */
       readonly instance?: InstanceStatus;
       /** Comes without the other fields. */
-      readonly checkpoint?: CheckpointWrite;
+      readonly write?: HistoryWrite<TaskTemplate>;
     }
   | ({
       readonly taskId: TaskId;
       readonly epoch: Epoch;
       readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
       readonly result: AttemptResult;
-      /** With `released`: the task is suspended until one of these has ended. */
-      readonly suspend?: readonly Wait<TaskTemplate>[];
+      /** With `released`: the task is suspended until its history is longer than this. */
+      readonly suspend?: { readonly length: number };
       /** With `suspend`: its next place in its queue, as the leader chose it. Default: the last. */
       readonly place?: number;
     } & RetryHints);
 
 /** superseded: the worker must stop the attempt. unknown: the node never had it. */
-export type ReportVerdict = 'accepted' | 'superseded' | 'unknown' | CheckpointRefusal;
-/** Why a checkpoint was not stored: the limits of its task, or that of the state. */
-export type CheckpointRefusal = 'tooLarge' | 'stateFull';
+export type ReportVerdict = 'accepted' | 'unknown' | WriteRefusal['verdict'];
+/** Why a write to a history was not stored. After stateFull, the attempt sends it again. */
+export interface WriteRefusal {
+  readonly verdict: 'superseded' | 'stateFull' | 'tooLarge' | 'childRefused';
+  readonly error?: string;
+}
+/** The length of a history after a write, and the `error` of its refusal. */
+export interface WriteReceipt {
+  readonly epoch: number;
+  readonly length: number;
+  readonly error?: string;
+}
+/** tooLarge: for the task's history. tooMany: for its unused signals. */
+export type SignalRefusal = 'noHandler' | 'tooLarge' | 'tooMany' | 'stateFull';
 
 /** The state in which an accepted outcome has left its task. pending: it runs again. */
 export interface ReportDecision {
@@ -316,6 +331,7 @@ export type Outcome =
       readonly verdicts: readonly ReportVerdict[];
       /** Without the tasks that succeeded. Absent if there are no others. */
       readonly decisions?: readonly ReportDecision[];
+      readonly writes?: readonly WriteReceipt[];
       readonly revision: Revision;
     }
   | { readonly code: 'sessionSuperseded'; readonly nodeId: NodeId }
@@ -332,8 +348,9 @@ export type Outcome =
   | {
       readonly code: 'signalRejected';
       readonly taskId: TaskId;
-      readonly reason: CheckpointRefusal | 'noHandler';
+      readonly reason: SignalRefusal;
     }
+  | { readonly code: 'notSleeping'; readonly taskId: TaskId; readonly name: string }
   /** The queue cannot become `ordered` while that many of its grouped tasks wait for others. */
   | { readonly code: 'orderConflict'; readonly queue: string; readonly waiting: number }
   | { readonly code: 'tooManyPauses' }

@@ -1,4 +1,4 @@
-import type { Checkpoint, Suspension } from './steps/checkpoints.js';
+import type { HistoryHead, Suspension } from './steps/stored.js';
 import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
 import { defaultsOf, having, type Values } from './options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
@@ -191,6 +191,10 @@ export interface TaskLinks extends LinkState {
   readonly isElement?: true;
   /** For the workflow of a handler's children: the task of that handler. */
   readonly owner?: TaskId;
+  /** With `owner`: what the step keys of its members begin with. */
+  readonly stepKey?: string;
+  /** With `owner`: it was admitted although the state was full. */
+  readonly isOverdraft?: true;
   /** Only a task of the kind `workflow` has it. */
   readonly workflow?: WorkflowSpec;
   /** Only in a submit or schedule: the queues in which its dependencies must be. */
@@ -448,8 +452,10 @@ export const NEW_STATUS = {
   progress: null as Progress | null,
   /** Only a finished task has them here. Until then they are records of their own. */
   logs: [] as readonly AttemptLog[],
-  /** In the order of their creation. */
-  checkpoints: [] as readonly Checkpoint[],
+  /** Its steps, waits, checkpoints and signals, or null if it has none. */
+  history: null as HistoryHead | null,
+  /** How often it has started afresh after it had begun. Part of the keys of its steps. */
+  generation: 0,
   /** Set from an attempt that suspends the task until the next one. */
   suspension: null as Suspension | null,
   /** The result of the attempt that finished or is closing the task, or the output of a stuck attempt. */

@@ -31,6 +31,7 @@ export const API_ERRORS = {
   taskFinished: { status: 409, title: 'The task is already finished' },
   taskNotFinished: { status: 409, title: 'The task is not finished' },
   taskNotPending: { status: 409, title: 'The task is not pending' },
+  notSleeping: { status: 409, title: 'The task is not in that sleep' },
   uniqueConflict: { status: 409, title: 'Another task has the unique key' },
   tooManyPauses: { status: 409, title: 'Too many queues are paused' },
   tooManyQueues: { status: 409, title: 'The cluster has too many queues' },

@@ -135,7 +135,11 @@ const ROWS = {
   deleteTask: { response: RevisionSchema },
   getLog: { query: logs.LogQuerySchema, response: logs.LogPageSchema },
   signalTask: { body: tasks.SignalBodySchema, response: RevisionSchema },
-  listCheckpoints: { response: tasks.CheckpointsSchema },
+  wakeTask: { body: Closed({ name: tasks.CheckpointName }), response: RevisionSchema },
+  listCheckpoints: {
+    query: Query({ limit: Limit, cursor: Cursor }),
+    response: tasks.CheckpointsSchema,
+  },
   explainTask: { response: tasks.ExplanationSchema },
   purgeTasks: { body: tasks.PurgeBodySchema, response: tasks.PurgeResponseSchema },
   submitWorkflow: {
@@ -284,6 +288,15 @@ const ROWS = {
       cursor: Cursor,
     }),
     response: workflows.ResultsResponseSchema,
+  },
+  readHistory: {
+    query: Closed({
+      task: Id,
+      epoch: Session,
+      from: workers.HistoryIndex,
+      valuesFrom: Type.Optional(workers.HistoryIndex),
+    }),
+    response: workers.HistoryPageSchema,
   },
   leaveNode: { body: bySession, response: RevisionSchema },
   watchAssignments: { query: bySession, response: null },

@@ -1,26 +1,18 @@
-import { listOpenChildren } from '../cluster/queries/checkpoints.js';
+import { listOpenChildren } from '../cluster/queries/history.js';
 import type { ClusterState } from '../cluster/state/state.js';
-import {
-  type Checkpoint,
-  describeWaits,
-  FOREVER,
-  type Suspension,
-} from '../model/steps/checkpoints.js';
 import type { Task } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
+import { describeWaits, FOREVER } from '../model/steps/history.js';
+import type { OpenWait } from '../model/steps/stored.js';
 
 const MAX_LISTED = 10;
 
 /** A sentence about the finished steps of a task, if it has any. */
 export function describeSteps({ status }: Task): string[] {
-  const names = status.checkpoints.flatMap(({ kind, name }) =>
-    kind === 'step' ? JSON.stringify(name) : [],
-  );
-  const earlier = names.length > MAX_LISTED ? `${names.length - MAX_LISTED} earlier ones, ` : '';
-  return names.length === 0
-    ? []
-    : [`Finished steps: ${earlier}${names.slice(-MAX_LISTED).join(', ')}.`];
+  if (!status.history?.steps) return [];
+  const { steps, lastStep } = status.history;
+  return [`Finished steps: ${steps}, most recently ${JSON.stringify(lastStep)}.`];
 }
 
 /** What a suspended task waits for, and how to end that. */
@@ -30,15 +22,17 @@ export function explainSuspension(
   { time }: { time(at: ClusterTime): string },
 ): Pick<Explanation, 'summary' | 'unblock' | 'waitsFor'> {
   if (task.status.closing !== null) return explainClosing(state, task);
-  const { until, waitsFor } = task.status.suspension as Suspension;
-  const waits = waitsFor.map((index) => task.status.checkpoints[index] as Checkpoint);
+  const waits = state.histories.listWaits(task.id);
+  const until = waits.reduce((first, wait) => Math.min(first, wait.until), FOREVER);
   const limit = until === FOREVER ? '' : `, at most until ${time(until)}`;
-  const toAdvice = ({ kind, name, workflowId }: Checkpoint): string => {
+  const toAdvice = ({ kind, name, workflowId }: OpenWait): string => {
     if (kind === 'wait')
       return `Send the signal: quorate signal ${task.id} ${JSON.stringify(name)}.`;
     if (kind === 'children')
       return `See what its children wait for: quorate explain ${workflowId}.`;
-    return `Wait for ${describeWaits([{ kind, name }])}.`;
+    if (kind === 'sleep')
+      return `Wait, or end the sleep: quorate wake ${task.id} ${JSON.stringify(name)}.`;
+    return `Wait, or try step ${JSON.stringify(name)} again now: quorate retry ${task.id}.`;
   };
   return {
     summary: `Suspended, without a slot. It waits for ${describeWaits(waits)}${limit}.`,

@@ -4,13 +4,20 @@ import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
 /** When time alone next changes which tasks wait, or where they may run; Infinity if never. */
-export function nextChangeAt({ queues, deadlines, health, graph }: ClusterState): ClusterTime {
+export function nextChangeAt({
+  queues,
+  deadlines,
+  health,
+  graph,
+  histories,
+}: ClusterState): ClusterTime {
   const delayed = queues.delayed.first;
   return Math.min(
     delayed === undefined ? Number.POSITIVE_INFINITY : dueAt(delayed),
     queues.quarantined.first?.status.quarantinedUntil ?? Number.POSITIVE_INFINITY,
     health.dueAt,
     graph.dueAt,
+    histories.dueAt,
     deadlines.first?.at ?? Number.POSITIVE_INFINITY,
   );
 }
@@ -19,6 +26,7 @@ export function nextChangeAt({ queues, deadlines, health, graph }: ClusterState)
 export function nextDueMs(state: ClusterState): ClusterTime | null {
   const at = Math.min(
     nextChangeAt(state),
+    state.histories.dropped.first === undefined ? Number.POSITIVE_INFINITY : state.nowMs,
     nextLimitOpensAt(state.queues),
     state.queues.idleGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY,
   );

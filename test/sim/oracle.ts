@@ -157,8 +157,10 @@ export class Oracle {
     if (isHistory(key)) {
       // Changes are counted one by one, because disks may split packs differently.
     } else if (key.startsWith(PAYLOAD_RANGE.gte)) {
-      // Payloads are on disk only.
-      this.#all.add(key, value ?? (this.records.get(key) as Uint8Array), value === null ? -1 : 1);
+      // Payloads and histories are on disk only.
+      const before = this.records.get(key);
+      if (before !== undefined) this.#all.add(key, before, -1);
+      if (value !== null) this.#all.add(key, value, 1);
     } else if (key.startsWith('f/')) {
       // Slots are counted one by one, for the same reason.
       for (const [record, sign] of [

@@ -22,6 +22,7 @@ import { TaskWaiter, type WaitOptions } from '../wait.js';
 import { ScheduleClient } from './schedules.js';
 import { encodeValue } from '../../payload.js';
 import { checkJsonInput } from '../check-input.js';
+import { randomString } from '../../random.js';
 
 /** The options of `getTask` and `getWorkflow`. */
 export interface GetTaskOptions {
@@ -342,24 +343,53 @@ export abstract class TaskClient<
 
   /**
    * Sends a JSON value or a Uint8Array to a handler's `waitForSignal`. A signal that comes early is
-   * kept. Only the first with this name counts, so it is safe to repeat.
+   * kept, and each wait takes the oldest unused one of its name. Each call sends one signal, unless
+   * an earlier call for this task and name had the same `requestId`.
    *
    * @throws QuorateError taskNotFound; taskFinished if it has ended without this signal;
-   * invalidRequest if it runs no handler, or has no room for the value.
+   * invalidRequest if it runs no handler, or has no room for the value; stateFull.
    */
-  async signal(id: string, name: string, value: unknown = null): Promise<void> {
+  async signal(
+    id: string,
+    name: string,
+    value: unknown = null,
+    options: { readonly requestId?: string } = {},
+  ): Promise<void> {
+    checkOptions('signal', options, { requestId: true });
+    const { requestId = randomString(this.context.random, 16) } = options;
     checkJsonInput(name, value);
-    const body = { name, payload: encodeValue(value) ?? 'null' };
+    const body = { name, requestId, payload: encodeValue(value) ?? 'null' };
     await this.request('signalTask', { params: { id }, body });
   }
 
   /**
-   * The steps, waits, signals and values of a handler's task, oldest first.
+   * Ends the `sleep` with this name now.
+   *
+   * @throws QuorateError taskNotFound; notSleeping if that sleep has not begun, or has ended.
+   */
+  async wake(id: string, name: string): Promise<void> {
+    const result = await this.execute('wakeTask', { params: { id }, body: { name } });
+    // An earlier attempt of this call may have ended the sleep.
+    if (result.kind !== 'ok' && !(result.ambiguous && result.problem.code === 'notSleeping'))
+      throw fromProblem(result.problem);
+  }
+
+  /**
+   * The steps and waits of a handler's task, oldest first, then its values and unused signals.
    *
    * @throws QuorateError taskNotFound.
    */
   async checkpoints(id: string): Promise<CheckpointView[]> {
-    return (await this.request('listCheckpoints', { params: { id } })).checkpoints;
+    const pages: CheckpointView[][] = [];
+    for (let query: QueryOf<'listCheckpoints'> = {}; ; ) {
+      const { checkpoints, cursor } = await this.request('listCheckpoints', {
+        params: { id },
+        query,
+      });
+      pages.unshift(checkpoints);
+      if (cursor === null) return pages.flat();
+      query = { cursor };
+    }
   }
 
   /**

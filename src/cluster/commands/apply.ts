@@ -9,6 +9,8 @@ import { settleQueues } from '../state/queues/queue-table.js';
 import type { ApplyResult, ClusterState, RecordLookup, ApplyContext } from '../state/state.js';
 import { advanceGraph } from './workflows.js';
 import { getRule, checkPermission } from './table.js';
+import { endDueWaits } from './history/waits.js';
+import { deleteDroppedHistories } from '../state/history/records.js';
 
 export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js';
 
@@ -41,6 +43,7 @@ export function applyBatch(
   const { recorder } = state;
   recorder.begin(index, state.nowMs, state.queuedSeq, lookup);
   failOverdueTasks(context);
+  endDueWaits(context);
   advanceNodes(context);
   state.uniqueKeys.purgeExpired(state.nowMs, MAX_EXPIRED_KEYS_PER_BATCH);
   if (releaseDue(state.queues, state.nowMs)) context.placeable = true;
@@ -51,6 +54,7 @@ export function applyBatch(
   }
   progress.position += 1;
   advanceGraph(context);
+  deleteDroppedHistories(context);
   if (settleQueues(state.queues, state.nowMs)) context.placeable = true;
   if (context.placeable && anyPlaceable(state.queues)) context.events.push({ type: 'placeable' });
   releaseStatuses(context);

@@ -19,8 +19,8 @@ import {
 import { isCommandType } from './table.js';
 import { toBytes } from '../codec/payload.js';
 import type { Payload } from '../../model/payload.js';
-import type { Progress } from '../../model/model.js';
-import type { CheckpointWrite } from '../../model/steps/checkpoints.js';
+import type { Progress, TaskTemplate } from '../../model/model.js';
+import type { HistoryWrite } from '../../model/steps/history.js';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;
@@ -139,7 +139,7 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
 }
 
 /** In place of the letter of a state. */
-const CHECKPOINT_TAG = '+';
+const WRITE_TAG = '+';
 
 function packItem(item: ReportItem): unknown[] {
   const { taskId, epoch } = item;
@@ -152,7 +152,7 @@ function packItem(item: ReportItem): unknown[] {
         : { suspend: item.suspend, ...(item.place && { place: item.place }) };
     return hints === null ? packed : [...packed, hints];
   }
-  if (item.checkpoint !== undefined) return [taskId, epoch, CHECKPOINT_TAG, item.checkpoint];
+  if (item.write !== undefined) return [taskId, epoch, WRITE_TAG, item.write];
   if (item.stuck !== undefined) return [taskId, epoch, state, packResult(item.stuck)];
   if (item.instance !== undefined) return [taskId, epoch, state, null, null, item.instance];
   if (item.progress === null) return [taskId, epoch, state];
@@ -163,13 +163,13 @@ function packItem(item: ReportItem): unknown[] {
 function unpackItem(packed: readonly unknown[]): ReportItem {
   const taskId = packed[0] as TaskId;
   const epoch = packed[1] as Epoch;
-  if (packed[2] === CHECKPOINT_TAG)
+  if (packed[2] === WRITE_TAG)
     return {
       taskId,
       epoch,
       state: 'running',
       progress: null,
-      checkpoint: packed[3] as CheckpointWrite,
+      write: packed[3] as HistoryWrite<TaskTemplate>,
     };
   const state = stateFromLetter(packed[2]) as ReportItem['state'];
   if (state !== 'running') {

@@ -25,6 +25,7 @@ import { type CheckContext, checkTaskSpace, mayOverdraw } from '../state/usage.j
 import { withQueueDefaults } from './queue-defaults.js';
 import { isJob } from '../../model/kind.js';
 import { toTemplateInput } from '../codec/payload.js';
+import { getStateLimit } from '../../model/settings.js';
 
 export const toTemplate = (spec: TaskSpec): TaskTemplate => ({
   id: spec.id,
@@ -149,7 +150,7 @@ function checkDependencies(
   return null;
 }
 
-/** Children may take half of what checkpoints may add to a full state. */
+/** Children may take half of what begun tasks may add to a full state. */
 const CHILDREN_OVERDRAFT = 0.05;
 
 function checkRoom({ state }: ApplyContext, specs: readonly TaskSpec[]): Outcome | null {
@@ -177,6 +178,10 @@ function checkRoom({ state }: ApplyContext, specs: readonly TaskSpec[]): Outcome
     if (error !== null && !(areChildren && error.code === 'queueFull')) return error;
     if (!state.queues.byName.has(queue)) newQueues++;
   }
+  const { settings } = state;
+  const fitsAlone =
+    bytes <= getStateLimit(settings) && payloadBytes <= settings.maxPayloadStorageBytes;
+  if (specs[0]?.own.links?.isOverdraft && fitsAlone) return null;
   const fits = areChildren && mayOverdraw(state, bytes, CHILDREN_OVERDRAFT);
   return checkTaskSpace(state, fits ? 0 : bytes, payloadBytes);
 }

@@ -24,7 +24,7 @@ import {
 } from '../state/finished.js';
 import { hashString } from '../state/id-hash.js';
 import { getSlot } from '../state/pack-header.js';
-import { payloadsOf } from '../state/payloads.js';
+import { deletePayload, payloadsOf } from '../state/payloads.js';
 import { getEventQueues } from '../state/event-recorder.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { EVENT_KINDS, isJob } from '../../model/kind.js';
@@ -81,7 +81,7 @@ export function markRetried(context: ApplyContext, task: Task): void {
   const { pack, offset, isDeleted } = slot as Slot;
   if (!isDeleted && isJob(task.options)) state.counts[outcome]--;
   if (typeof task.status.result?.payload === 'object')
-    state.payloads.delete(task.status.result.payload.id);
+    deletePayload(state, task.status.result.payload.id);
   const tombstone: Tombstone = {
     state: 'retried',
     heldUntil: state.nowMs + MAX_LIST_MS,
@@ -138,7 +138,9 @@ function clearSlots(
     if (pack.header.states[offset] === 'retried') continue;
     const kept = task === null ? [] : payloadsOf(task).map(({ id }) => id);
     for (const { id } of payloadsOf(pack.getTask(offset)))
-      if (!kept.includes(id)) cluster.payloads.delete(id);
+      if (!kept.includes(id)) deletePayload(cluster, id);
+    const { history } = pack.getTask(offset).status;
+    if (history !== null && !task?.status.history) cluster.histories.drop(history);
   }
   replaceSlots(finished, pack, tombstones);
 }
@@ -195,17 +197,17 @@ export class Needs {
     const task = pack.getTask(offset);
     const hasUnusedResult =
       typeof task.status.result?.payload === 'object' && !this.isDependency(task.id);
-    const hasInput = typeof task.input !== 'string';
+    const hasInput = typeof task.input !== 'string' || task.status.history !== null;
     return (hasInput || hasUnusedResult) && this.#findNeededParent(task) === null;
   }
 
   /** Whether it is the workflow of children whose parent is unfinished, or can be retried. */
-  #isNeededByOwner({ id, own: { links } }: Task): boolean {
+  #isNeededByOwner({ submitted, own: { links } }: Task): boolean {
     const { state } = this.#context;
     const owner =
       links?.owner && (state.tasks.get(links.owner) ?? findRemains(this.#context, links.owner));
     if (!owner || owner.status.state === 'succeeded') return false;
-    return owner.status.checkpoints.some(({ workflowId }) => workflowId === id);
+    return owner.status.history !== null && submitted.revision >= owner.status.history.since;
   }
 
   #findNeededParent(task: Task): NeededWorkflow | null {
@@ -265,7 +267,7 @@ export function digestSpec(spec: TaskSpec): TaskSpec {
 }
 
 const digestTask = (task: Task): Task =>
-  createTask(digestSpec(task), task.submitted, task.queuedSeq, { ...task.status, checkpoints: [] });
+  createTask(digestSpec(task), task.submitted, task.queuedSeq, { ...task.status, history: null });
 
 /** What recognizes a repeated submit. No task can come to depend on it. */
 function withoutOutcome(digest: Task): Task {

@@ -2,13 +2,17 @@ import { isJob } from '../../model/kind.js';
 import { onInstanceReleased, reportInstance } from './instances.js';
 import { changeTask } from '../state/change-task.js';
 import { hasUntriedNode, variantOf } from '../queries/avoid.js';
-import { holdGroup } from '../state/queues/groups.js';
 import { sameJson } from '../codec/json.js';
-import { holdQueue } from '../state/queues/queue-table.js';
 import { withStatus } from '../../model/spec.js';
-import { getStopCause, type Postponement } from '../../model/attempts.js';
+import { getStopCause } from '../../model/attempts.js';
 import { recordFailure, recordSuccess } from './health.js';
-import type { Outcome, ReportDecision, ReportItem, ReportVerdict } from '../../model/command.js';
+import type {
+  Outcome,
+  ReportDecision,
+  ReportItem,
+  ReportVerdict,
+  WriteReceipt,
+} from '../../model/command.js';
 import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
@@ -26,9 +30,16 @@ import {
   type TaskEntry,
   type ApplyContext,
 } from '../state/state.js';
-import { abandonAttempt, endAttempt, lastAttempt, markStuck, withLastAttempt } from './tasks.js';
-import { suspend } from './checkpoints/suspend.js';
-import { writeCheckpoint } from './checkpoints/write.js';
+import {
+  abandonAttempt,
+  applyDelay,
+  endAttempt,
+  lastAttempt,
+  markStuck,
+  withLastAttempt,
+} from './tasks.js';
+import { suspend, writeHistory } from './history/write.js';
+import { retryChildren } from './retry.js';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
 
@@ -58,9 +69,11 @@ export function report(
     return { code: 'sessionSuperseded', nodeId };
   const verdicts: ReportVerdict[] = [];
   const decisions: ReportDecision[] = [];
-  for (const item of items) verdicts.push(reportItem(context, node, item, decisions));
+  const writes: WriteReceipt[] = [];
+  for (const item of items) verdicts.push(reportItem(context, node, item, decisions, writes));
   const outcome = { code: 'reported', verdicts, revision: context.index } as const;
-  return decisions.length === 0 ? outcome : { ...outcome, decisions };
+  const decided = decisions.length === 0 ? outcome : { ...outcome, decisions };
+  return writes.length === 0 ? decided : { ...decided, writes };
 }
 
 function reportItem(
@@ -68,13 +81,19 @@ function reportItem(
   node: NodeEntry,
   item: ReportItem,
   decisions: ReportDecision[],
+  writes: WriteReceipt[],
 ): ReportVerdict {
   const task = node.assigned.get(item.taskId);
   if (task !== undefined && task.status.epoch === item.epoch) {
+    if (task.status.history?.retriesChildren && (item.state === 'running' || item.suspend))
+      retryChildren(context, task);
     applyToCurrent(context, node, task, item);
     addDecision(decisions, task, item);
-    if (item.state !== 'running' || item.checkpoint === undefined) return 'accepted';
-    return writeCheckpoint(context, task, item.checkpoint) ?? 'accepted';
+    if (item.state !== 'running' || item.write === undefined) return 'accepted';
+    const refusal = writeHistory(context, node, task, item.write);
+    const length = task.status.history?.length ?? 0;
+    writes.push({ epoch: item.epoch, length, ...(refusal?.error && { error: refusal.error }) });
+    return refusal?.verdict ?? 'accepted';
   }
   const existing =
     context.state.tasks.get(item.taskId) ??
@@ -121,7 +140,6 @@ function applyToCurrent(
       applyFailure(context, node, task, item);
       break;
     case 'released':
-      // A task that is about to end must not get children.
       if (item.suspend === undefined || task.status.cancelRequested || task.status.deadlineMissed)
         applyRelease(context, task, item);
       else suspend(context, task, item.suspend, item.result, item.place);
@@ -154,22 +172,6 @@ function applyFailure(
   const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
   const outcome = moves ? 'rejected' : state;
   endAttempt(context, task, outcome, formatReason(result), result, isFinal, delayMs);
-}
-
-/**
- * Holds the task's queue or group, if its handler asks for that. Returns the task's own delay. Under
- * a hold it needs none, so `resume` frees it too.
- */
-function applyDelay(
-  { state: { queues, nowMs } }: ApplyContext,
-  { schedulingClass, lane }: TaskEntry,
-  { delay, queue, group }: Postponement,
-): number {
-  if (queue) holdQueue(queues, schedulingClass.queueEntry, nowMs + delay);
-  else if (group && lane !== null)
-    holdGroup(queues, lane.group, Math.max(lane.group.heldUntil, nowMs + delay));
-  else return delay;
-  return 0;
 }
 
 /** The result with the code `skipped`, if its error or exit code asks for a skip; else null. */

@@ -15,10 +15,9 @@ import { findAwaited } from '../queries/waits.js';
 import { recheckJoins } from './members/keys.js';
 import { EDGES_PER_STEP, getSearchCost } from './members/steps.js';
 import { addTask, cancelChildren, requeue } from './tasks.js';
-import { taskBytes } from '../state/sizes.js';
+import { diskBytes, taskBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { checkTaskSpace } from '../state/usage.js';
-import { payloadBytes } from '../codec/payload.js';
 import { markRetried } from './purge.js';
 import {
   dependencyId,
@@ -33,9 +32,11 @@ import {
   type WorkflowRetry,
   workflowSize,
 } from '../../model/workflow.js';
-import { type Checkpoint, findCheckpoint } from '../../model/steps/checkpoints.js';
-import { findChildren, findEnd, listOpenChildren } from '../queries/checkpoints.js';
+import { findChildren, listOpenChildren } from '../queries/history.js';
 import { findTask } from '../queries/views.js';
+import { changeHead } from '../state/history/records.js';
+import { dropHistory, findRetryObstacle, reopenHistory } from './history/reopen.js';
+import { endChildren, endWait, isCancelled } from './history/waits.js';
 
 /** A retry writes a pack of finished tasks again. */
 const STEPS_PER_RETRY = 4;
@@ -66,7 +67,7 @@ export function retryTask(
     // A repeat of the request finds the task retried, and perhaps with its first checkpoints.
     const isRepeat =
       state.nowMs - unfinished.status.retriedAt < RETRY_GRACE_MS && unfinished.status.retriedAt > 0;
-    if (fresh && unfinished.status.checkpoints.length > 0 && !isRepeat)
+    if (fresh && unfinished.status.history !== null && !isRepeat)
       return rejected(id, 'it is unfinished, and keeps its checkpoints: cancel it first');
     if (state.graph.workflows.get(id)?.record.stop != null)
       return rejected(id, 'it is stopping its tasks: wait until it has finished');
@@ -152,7 +153,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
   const mustWait =
     (isOutdated && node?.isActive === true) || ((isOutdated || wantsFailed) && isStopping);
   if (!mustWait) next++;
-  if (node !== undefined && !mustWait && isOutdated) dropCheckpoints(context, member as TaskEntry);
+  if (node !== undefined && !mustWait && isOutdated) startAfresh(context, member as TaskEntry);
   if (node?.joined && !mustWait && isOutdated)
     changeLinks(context, member as TaskEntry, { joined: undefined });
   if (node !== undefined && !mustWait && (isOutdated || wantsFailed))
@@ -168,8 +169,8 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
           own.links?.parent !== record.id && (state === 'failed' || state === 'cancelled'),
       );
       const retriedSeq = needsGrace ? context.state.finishedSeq : undefined;
-      if (checkRetry(context, member, cost) === null) {
-        reopen(context, member, { retriedSeq, keepsFollowers }, isOutdated);
+      if (checkRetry(context, member, cost, isOutdated) === null) {
+        cost.steps += reopen(context, member, { retriedSeq, keepsFollowers }, isOutdated);
         retryMembers(context, id, isOutdated ? 'all' : selectMembers(member), retry.dependents);
       } else notRetried++;
     }
@@ -205,7 +206,7 @@ function reopenOnRequest(
   const rejection =
     checkKey(state, task) ??
     checkOverlap(state, task) ??
-    checkRetry(context, task, { steps: 0 }) ??
+    checkRetry(context, task, { steps: 0 }, fresh) ??
     reopenParent(context, task, dependents);
   if (rejection !== null) return rejection;
   const parent = task.own.links?.parent;
@@ -226,23 +227,12 @@ function reopenOnRequest(
   return null;
 }
 
-/** Makes a finished task pending again. Its workflow must be unfinished. */
-function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh: boolean): void {
+/** Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in steps. */
+function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh: boolean): number {
   const { state } = context;
-  const { epoch, attempts, original } = finished.status;
+  const { epoch, attempts, original, history, generation } = finished.status;
   const { links, unique } = finished.own;
   const workflow = workflowOf(finished);
-  const { checkpoints: all } = finished.status;
-  // A wait or children whose failure the handler has not caught get another chance.
-  const failed = all.filter(
-    (each) =>
-      !fresh &&
-      findEnd(context, finished, each)?.error &&
-      findCheckpoint(all, 'failure', each.name) < 0,
-  );
-  const checkpoints = fresh
-    ? []
-    : all.filter((each) => each.kind !== 'wait' || !failed.includes(each));
   markRetried(context, finished);
   state.graph.onRetried(finished);
   for (const log of fresh ? [] : finished.status.logs) state.attemptLogs.add(finished.id, log);
@@ -252,28 +242,44 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh
     links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
   });
   addTask(context, spec, {
-    status: { epoch, attempts, retriedAt: state.nowMs, original, checkpoints },
+    status: { epoch, attempts, retriedAt: state.nowMs, original, history, generation },
     submitted: finished.submitted,
     previousState: finished.status.state,
   });
-  for (const { workflowId } of failed)
-    if (workflowId && findChildren(context, finished.id, workflowId))
-      retryTask(context, workflowId, false);
+  const task = state.tasks.get(finished.id) as TaskEntry;
+  if (fresh) dropHistory(context, task);
+  return reopenHistory(context, task);
+}
+
+/**
+ * Retries the children for which a retried task waits. That happens only when the task runs again,
+ * or they would bypass its unique key, its group and the `maxParallel` of its array.
+ */
+export function retryChildren(context: ApplyContext, task: TaskEntry): void {
+  const { histories, tasks } = context.state;
+  changeHead(context, task, { retriesChildren: false });
+  for (const wait of histories.listWaits(task.id)) {
+    const { workflowId: id } = wait;
+    if (id === null) continue;
+    const workflow = findChildren(context, task, id);
+    if (workflow !== null && workflow.status.state !== 'succeeded' && !isCancelled(task, wait)) {
+      // Unlike `retryTask`, this also reopens a workflow that is kept only for its owner.
+      if (!tasks.has(id)) reopenOnRequest(context, workflow, false);
+      if (!tasks.get(id)?.status.cancelRequested) retryMembers(context, id, 'failed', false);
+    }
+    if (workflow === null || !tasks.has(id)) endChildren(context, id, workflow);
+  }
 }
 
 /** Lets a pending task begin again, because its steps have used results that are outdated. */
-function dropCheckpoints(context: ApplyContext, task: TaskEntry): void {
-  if (task.status.checkpoints.every(isSignal)) return;
+function startAfresh(context: ApplyContext, task: TaskEntry): void {
+  if (task.status.history === null) return;
   cancelChildren(context, task, 'starts afresh');
   dequeue(context.state.queues, task);
-  changeTask(context, task, {
-    checkpoints: task.status.checkpoints.filter(isSignal),
-    suspension: null,
-  });
+  dropHistory(context, task);
+  changeTask(context, task, { suspension: null });
   requeue(context, task);
 }
-
-const isSignal = ({ kind }: Checkpoint): boolean => kind === 'signal';
 
 const rejected = (taskId: TaskId, reason: string): Outcome => ({
   code: 'retryRejected',
@@ -372,7 +378,12 @@ function waitsInOrderedGroup(state: ClusterState, ids: TaskId[], cost: Cost): bo
   return awaited === null || [...awaited.ends].some((id) => isBehind(tasks.get(id)));
 }
 
-function checkRetry(context: ApplyContext, finished: Task, cost: Cost): Outcome | null {
+function checkRetry(
+  context: ApplyContext,
+  finished: Task,
+  cost: Cost,
+  fresh: boolean,
+): Outcome | null {
   const { state } = context;
   const { id } = finished;
   const { kind, serviceId } = finished.options;
@@ -382,6 +393,8 @@ function checkRetry(context: ApplyContext, finished: Task, cost: Cost): Outcome 
     return rejected(id, `it was the beforeRollout of service ${serviceId}: apply that again`);
   if (listOpenChildren(state, finished).some(({ status }) => status.cancelRequested))
     return rejected(id, 'its children are still being cancelled: wait for their end');
+  const obstacle = fresh ? null : findRetryObstacle(context, finished);
+  if (obstacle !== null) return rejected(id, obstacle);
   const retried = withStatus(finished, { state: 'pending', finishedAt: null, result: null });
   if (isOverdue(retried, state.nowMs))
     return {
@@ -391,13 +404,18 @@ function checkRetry(context: ApplyContext, finished: Task, cost: Cost): Outcome 
     };
   const bytes = taskBytes(finished) + state.optionPool.getAddedBytes(finished.options);
   const spaceError =
-    checkTaskSpace(state, bytes, payloadBytes(finished)) ??
-    (kind === 'job' ? checkQueueSpace(state.queues, queueOf(finished)) : null);
+    checkTaskSpace(
+      state,
+      bytes,
+      diskBytes(fresh ? withStatus(finished, { history: null }) : finished),
+    ) ?? (kind === 'job' ? checkQueueSpace(state.queues, queueOf(finished)) : null);
   return spaceError ?? checkLinks(context, finished, cost);
 }
 
 function endBackoff(context: ApplyContext, task: TaskEntry): void {
   const { state } = context;
+  for (const wait of state.histories.listWaits(task.id))
+    if (wait.kind === 'backoff') endWait(context, task, wait, {});
   if (task.status.state !== 'pending' || task.status.backoffUntil <= state.nowMs) return;
   dequeue(state.queues, task);
   changeTask(context, task, { backoffUntil: 0 });

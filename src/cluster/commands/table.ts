@@ -45,7 +45,7 @@ import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/ev
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
 import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes/volumes.js';
-import { signal } from './checkpoints/write.js';
+import { signal, wake } from './history/signals.js';
 import type { Reader } from '../queries/workflows.js';
 
 /** All that the managers need to know about one type of command. */
@@ -103,6 +103,7 @@ const COMMANDS: {
     grows: true,
   },
   signal: { apply: signal, subject: task, permit: checkTask, grows: true },
+  wake: { apply: wake, subject: task, permit: checkTask },
   updateTask: { apply: updateTask, subject: task, permit: checkTask },
   deleteTask: {
     apply: (context, { taskId, retryWindowMs }) => deleteTask(context, taskId, retryWindowMs),

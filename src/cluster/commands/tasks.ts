@@ -14,6 +14,7 @@ import {
   getStopCause,
   hasHistory,
   isFree,
+  type Postponement,
   type StopCause,
 } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
@@ -21,11 +22,16 @@ import { isOverdue } from '../state/deadlines.js';
 import { addFinished, findFinished } from '../state/finished.js';
 import { canColocate, canPlace, addUsage } from '../state/fit.js';
 import { storeInput, storeResult } from '../state/payloads.js';
-import { FOREVER } from '../../model/steps/checkpoints.js';
+import { FOREVER } from '../../model/steps/history.js';
 import { hashString } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
-import { addQueueUsage, chargeRateLimits, getQueueSettings } from '../state/queues/queue-table.js';
+import {
+  addQueueUsage,
+  chargeRateLimits,
+  getQueueSettings,
+  holdQueue,
+} from '../state/queues/queue-table.js';
 import { invariant } from '../../model/invariant.js';
 import {
   type Attempt,
@@ -56,7 +62,9 @@ import { checkSpace, mayOverdraw } from '../state/usage.js';
 import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
 import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
 import { isBeforeRollout, isJob } from '../../model/kind.js';
-import { listOpenChildren, withEndsSeen } from '../queries/checkpoints.js';
+import { listOpenChildren } from '../queries/history.js';
+import { endChildren, parkWaits } from './history/waits.js';
+import { holdGroup } from '../state/queues/groups.js';
 
 /** What a task takes over from the one that it replaces, or from its own life before a retry. */
 export interface CarriedOver {
@@ -97,15 +105,20 @@ export function requeue(context: ApplyContext, task: TaskEntry): void {
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
 
-/** Makes a suspended task due, if it waits for the checkpoint at this index. */
-export function resume(context: ApplyContext, task: TaskEntry, index: number): void {
-  const { queues, nowMs } = context.state;
-  const { suspension } = task.status;
-  if (suspension === null || suspension.until <= nowMs || !suspension.waitsFor.includes(index))
-    return;
-  dequeue(queues, task);
-  changeTask(context, task, { suspension: { ...suspension, until: nowMs } });
-  requeue(context, task);
+/**
+ * Holds the task's queue or group, if its handler asks for that. Returns the task's own delay. Under
+ * a hold it needs none, so `resume` frees it too.
+ */
+export function applyDelay(
+  { state: { queues, nowMs } }: ApplyContext,
+  { schedulingClass, lane }: TaskEntry,
+  { delay, queue, group }: Postponement,
+): number {
+  if (queue) holdQueue(queues, schedulingClass.queueEntry, nowMs + delay);
+  else if (group && lane !== null)
+    holdGroup(queues, lane.group, Math.max(lane.group.heldUntil, nowMs + delay));
+  else return delay;
+  return 0;
 }
 
 /** Called when the current attempt uses a step, a wait or children, or continues from stored ones. */
@@ -278,8 +291,6 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
     attempts:
       attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
   });
-  if (task.status.checkpoints.length > 0)
-    changeTask(context, task, { checkpoints: withEndsSeen(context, task, state.epoch) });
   if (hasHistory(task)) markInProgress(context, task);
   // PERF: a new Map lets old tasks be collected sooner (see state/transient-map.ts).
   if (node.assigned.size === 0) node.assigned = new Map();
@@ -420,10 +431,11 @@ export function endAttempt(
     retry(context, task, delayMs ?? 0);
   } else if (last || !hasBudget(task, outcome)) finishTask(context, task, 'failed', result, why);
   else if (outcome === 'lost') {
+    const isRepeat = wasLostBefore(task);
     changeTask(context, task, { lostAttempts: task.status.lostAttempts + 1 });
     // Back off after repeated losses, or two workers that keep taking one node from each other
     // would quickly use up the task's budget of lost attempts.
-    retry(context, task, wasLostBefore(task) ? computeBackoff(task, task.status.lostAttempts) : 0);
+    retry(context, task, isRepeat ? computeBackoff(task, countLosses(task)) : 0);
   } else {
     const failures = task.status.attempt - task.status.lostAttempts;
     retry(context, task, delayMs ?? computeBackoff(task, failures));
@@ -449,17 +461,22 @@ function keepLog(
 /** Logs leave most of what a full state may grow by to the steps. */
 const LOG_OVERDRAFT = 0.01;
 
+/** The lost attempts that count: each newly finished step renews the budget. */
+const countLosses = ({ status }: TaskEntry): number =>
+  status.lostAttempts - (status.history?.lostBefore ?? 0);
+
 /** Whether another attempt may follow. Losses and failures have separate budgets. */
 const hasBudget = (task: TaskEntry, outcome: AttemptOutcome): boolean =>
   outcome === 'lost'
     ? (task.options.maxAttempts > 1 || isBeforeRollout(task.options)) &&
-      task.status.lostAttempts < task.options.maxLostAttempts
+      countLosses(task) < task.options.maxLostAttempts
     : task.status.attempt < attemptLimit(task);
 
-/** Whether the attempt before the latest one was lost, since the last manual retry. */
-export function wasLostBefore({ status: { attempts, retriedAt } }: TaskEntry): boolean {
+/** Whether the attempt before the latest one was lost, since the last manual retry or step. */
+export function wasLostBefore(task: TaskEntry): boolean {
+  const { attempts, retriedAt } = task.status;
   const before = attempts.at(-2);
-  return before?.outcome === 'lost' && before.assignedAt >= retriedAt;
+  return before?.outcome === 'lost' && before.assignedAt >= retriedAt && countLosses(task) > 0;
 }
 
 /** The delay in milliseconds before the next attempt. */
@@ -540,9 +557,12 @@ export function finishTask(
   );
   if (task.status.state === 'pending') dequeue(state.queues, task);
   else releaseUsage(context, task);
-  if (hasHistory(task)) cancelChildren(context, task, 'has ended');
+  if (hasHistory(task)) {
+    parkWaits(context, task);
+    cancelChildren(context, task, 'has ended');
+  }
   if (waitsForChildren(state, task)) {
-    const suspension = { until: FOREVER, waitsFor: [] };
+    const suspension = { until: FOREVER };
     changeTask(context, task, {
       state: 'pending',
       nodeId: null,
@@ -595,8 +615,7 @@ export function finishTask(
   });
   const owner = links?.owner && state.tasks.get(links.owner);
   if (!owner) return;
-  const index = owner.status.checkpoints.findIndex(({ workflowId }) => workflowId === task.id);
-  resume(context, owner, index);
+  endChildren(context, task.id, task);
   finishClosing(context, owner);
 }
 

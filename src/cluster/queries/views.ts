@@ -99,7 +99,8 @@ const {
   revision: _revision,
   attempts: _attempts,
   result: _result,
-  checkpoints: _checkpoints,
+  history: _history,
+  generation: _generation,
   suspension: _suspension,
   ...VIEW_FIELDS
 } = NEW_STATUS;

@@ -2,7 +2,7 @@ import type { TaskId } from '../../model/ids.js';
 import type { GraphNode } from '../state/graph.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ClusterState } from '../state/state.js';
-import { listOpenChildren } from './checkpoints.js';
+import { listOpenChildren } from './history.js';
 
 /** More than the edges and elements of the largest workflow. */
 const MAX_VISITS = 250_000;

@@ -186,7 +186,7 @@ export function* listResults(reader: Reader, spec: TaskSpec, [first = 0, ...rest
   }
 }
 
-export function* resultsOf(
+function* resultsOf(
   reader: Reader,
   id: TaskId,
   task: Task | null,
@@ -199,7 +199,7 @@ export function* resultsOf(
       yield* resultsOf(reader, id, member, [...position, index], index === first ? rest : []);
 }
 
-function resultView(id: TaskId, task: Task | null) {
+export function resultView(id: TaskId, task: Task | null) {
   const { value, payload, exitCode, output, error }: AttemptResult =
     (task?.status.finishedAt != null && task.status.result) || NO_RESULT;
   return {

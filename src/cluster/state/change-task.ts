@@ -12,14 +12,14 @@ import {
 import { type OptionChanges, withOptions } from '../../model/spec.js';
 import { withLinkState } from '../../model/workflow.js';
 import { hasDefaults } from '../codec/fields.js';
-import { payloadBytes } from '../codec/payload.js';
 import { TaskEntry } from './entries.js';
 import { findRemains } from './finished.js';
 import type { TaskId } from '../../model/ids.js';
 import { joinClass, leaveClass } from './queue.js';
 import { countStateChange, joinQueue } from './queues/queue-table.js';
-import { specBytes, statusBytes, taskBytes } from './sizes.js';
+import { diskBytes, specBytes, statusBytes, taskBytes } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
+import { historyBytes } from '../../model/steps/stored.js';
 
 /*
  * The only code that creates, changes and removes unfinished tasks. It keeps up to date what follows
@@ -38,7 +38,8 @@ export function createEntry(state: ClusterState, task: Task): TaskEntry {
   state.schedules.onAdded(entry);
   state.uniqueKeys.acquire(entry);
   state.usage.taskBytes += taskBytes(entry);
-  state.usage.payloadBytes += payloadBytes(entry);
+  state.usage.payloadBytes += diskBytes(entry);
+  state.histories.onAdded(entry);
   return entry;
 }
 
@@ -56,6 +57,8 @@ export function changeTask(
 ): void {
   const before = task.status.state;
   state.usage.taskBytes -= statusBytes(task.status);
+  if (changes.history !== undefined)
+    state.usage.payloadBytes += historyBytes(changes.history) - historyBytes(task.status.history);
   if (task.status === NEW_STATUS) (task as Writable<Task>).status = { ...NEW_STATUS };
   const status: Writable<TaskStatus> = Object.assign(task.status, changes);
   status.revision = index;
@@ -103,7 +106,8 @@ export function removeEntry({ state, removed }: ApplyContext, task: TaskEntry): 
   leaveClass(state.queues, task.schedulingClass);
   state.optionPool.release(task.options);
   state.usage.taskBytes -= taskBytes(task);
-  state.usage.payloadBytes -= payloadBytes(task);
+  state.usage.payloadBytes -= diskBytes(task);
+  state.histories.onRemoved(task);
   state.tasks.delete(task);
 }
 

@@ -32,6 +32,8 @@ import {
   toCanonicalJson,
 } from './logical.js';
 import type { Volume } from '../../model/volumes/volume.js';
+import type { OpenWait } from '../../model/steps/stored.js';
+import type { DroppedHistory } from './history/histories.js';
 
 /** How one kind of entity is written, restored and compared. */
 export interface EntityKind {
@@ -282,6 +284,18 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       const node = nodes.get(volume.nodeId);
       if (node !== undefined) volumes.updateNode(node);
     },
+  }),
+  collection<OpenWait>({
+    prefix: 'w',
+    dirty: ({ histories }) => histories.dirtyWaits,
+    entries: ({ histories }) => histories.waits(),
+    load: ({ histories }, wait) => histories.addWait(wait),
+  }),
+  collection<DroppedHistory, number>({
+    prefix: 'wd',
+    dirty: ({ histories }) => histories.dirtyDropped,
+    entries: ({ histories }) => histories.dropped.items.map((rest) => [rest.id, rest]),
+    load: ({ histories }, rest) => histories.drop(rest),
   }),
 ];
 

@@ -75,9 +75,9 @@ export class FinishedPack {
     return this.#bytes.subarray(0, this.#length);
   }
 
-  /** False only if no input or result of its tasks is a payload. */
+  /** False only if no input or result of its tasks is a payload, and none has a history. */
   get hasPayloads(): boolean {
-    return [`\t${REFERENCE_MARK}`, `"payload":"${REFERENCE_MARK}`].some((mark) =>
+    return [`\t${REFERENCE_MARK}`, `"payload":"${REFERENCE_MARK}`, '"history":'].some((mark) =>
       this.lines.includes(mark),
     );
   }

@@ -12,36 +12,51 @@ interface PayloadState {
 }
 
 /**
- * The records of payloads. Each belongs to one task until that is purged, and is written
- * once. Memory holds a record only until it can be read on disk.
+ * The records of payloads and histories. Each belongs to one task until that is purged. Memory holds
+ * a record only until it can be read on disk. A record that was deleted must not be read.
  */
 export class PayloadStore {
   /** The size of the records in memory. */
   unflushedBytes = 0;
-  /** Records to write or, with null, to delete, by id. */
-  readonly #dirty = new Map<number, Uint8Array | null>();
-  /** In order of id. `writeSeq` is Infinity until the record is taken. */
-  readonly #unflushed = new Map<number, { readonly record: Uint8Array; writeSeq: number }>();
+  /** Records to write or, with null, to delete, by key. */
+  readonly #dirty = new Map<string, Uint8Array | null>();
+  /** The keys in `#dirty` that no write has had yet, so that deleting them needs none either. */
+  readonly #unwritten = new Set<string>();
+  /** `writeSeq` is Infinity until the record is taken. */
+  readonly #unflushed = new Map<string, { readonly record: Uint8Array; writeSeq: number }>();
 
-  add(id: number, record: Uint8Array): void {
-    this.#dirty.set(id, record);
-    this.#unflushed.set(id, { record, writeSeq: Number.POSITIVE_INFINITY });
+  /** The key must be new. */
+  add(key: string, record: Uint8Array): void {
+    this.#unwritten.add(key);
+    this.put(key, record);
+  }
+
+  put(key: string, record: Uint8Array): void {
+    this.#release(key);
+    this.#dirty.set(key, record);
+    this.#unflushed.set(key, { record, writeSeq: Number.POSITIVE_INFINITY });
     this.unflushedBytes += record.length;
   }
 
-  get(id: number, lookup: RecordLookup): Uint8Array | undefined {
-    return this.#unflushed.get(id)?.record ?? lookup(payloadKey(id));
+  get(key: string, lookup: RecordLookup): Uint8Array | undefined {
+    return this.#unflushed.get(key)?.record ?? lookup(key);
   }
 
-  delete(id: number): void {
-    const isUnwritten = this.#dirty.delete(id);
-    if (!isUnwritten) this.#dirty.set(id, null);
-    this.#release(id);
+  delete(key: string): void {
+    if (this.#unwritten.delete(key)) this.#dirty.delete(key);
+    else this.#dirty.set(key, null);
+    this.#release(key);
+  }
+
+  /** The number of records in the next write. */
+  get dirtyCount(): number {
+    return this.#dirty.size;
   }
 
   takeDirty(writeSeq: number): RecordChange[] {
-    const changes = Array.from(this.#dirty, ([id, value]) => ({ key: payloadKey(id), value }));
+    const changes = Array.from(this.#dirty, ([key, value]) => ({ key, value }));
     this.#dirty.clear();
+    this.#unwritten.clear();
     for (const entry of this.#unflushed.values())
       entry.writeSeq = Math.min(entry.writeSeq, writeSeq);
     return changes;
@@ -49,19 +64,22 @@ export class PayloadStore {
 
   /** Called when the writes up to `writeSeq` can be read on disk. */
   markDurable(writeSeq: number): void {
-    for (const [id, entry] of this.#unflushed) if (entry.writeSeq <= writeSeq) this.#release(id);
+    for (const [key, entry] of this.#unflushed) if (entry.writeSeq <= writeSeq) this.#release(key);
   }
 
-  #release(id: number): void {
-    this.unflushedBytes -= this.#unflushed.get(id)?.record.length ?? 0;
-    this.#unflushed.delete(id);
+  #release(key: string): void {
+    this.unflushedBytes -= this.#unflushed.get(key)?.record.length ?? 0;
+    this.#unflushed.delete(key);
   }
 }
+
+export const deletePayload = ({ payloads }: PayloadState, id: number): void =>
+  payloads.delete(payloadKey(id));
 
 /** Moves the data into a record. A payload that has one, as that of a retried task, keeps it. */
 function store(state: PayloadState, payload: Payload): Payload {
   if (payload.data === undefined) return payload;
-  state.payloads.add(++state.payloadSeq, toBytes(payload.data));
+  state.payloads.add(payloadKey(++state.payloadSeq), toBytes(payload.data));
   return toReference(payload, state.payloadSeq);
 }
 
@@ -80,7 +98,7 @@ export function copyResult(
   lookup: RecordLookup,
 ): AttemptResult | null {
   if (typeof result?.payload !== 'object') return result;
-  const data = payloads.get(result.payload.id, lookup);
+  const data = payloads.get(payloadKey(result.payload.id), lookup);
   invariant(data !== undefined, 'the payload of a task has a record', result.payload.id);
   return { ...result, payload: { ...result.payload, id: 0, data } };
 }
@@ -95,7 +113,7 @@ export function readPayload(
   payload: Payload,
   lookup: RecordLookup,
 ): EncodedPayload {
-  const data = payload.data ?? payloads.get(payload.id, lookup);
+  const data = payload.data ?? payloads.get(payloadKey(payload.id), lookup);
   invariant(data !== undefined, 'the payload of a task has a record', payload.id);
   return toEncodedPayload(payload, toBytes(data));
 }

@@ -23,6 +23,7 @@ import { payloadBytes, recordBytes } from '../codec/payload.js';
 import type { TaskId } from '../../model/ids.js';
 import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
 import type { QueueSettings } from '../../model/queue.js';
+import { historyBytes, type OpenWait } from '../../model/steps/stored.js';
 
 /*
  * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
@@ -40,8 +41,9 @@ const SHARED_OPTIONS_BYTES = 512;
 /** With its entry among the tasks of its node. */
 const STATUS_BYTES = 448;
 const ATTEMPT_BYTES = 192;
-/** With its place in a suspension. */
-const CHECKPOINT_BYTES = 320;
+const HISTORY_BYTES = 320;
+/** With its entries in the indexes. */
+const WAIT_BYTES = 448;
 const ERROR_BYTES = 256;
 const FRAME_BYTES = 128;
 /** A task may be the only one of its priority in its scheduling class. */
@@ -217,7 +219,7 @@ export function statusBytes(status: TaskStatus): number {
     bytes += ATTEMPT_BYTES + nodeId.length + valueBytes(reason) + errorsBytes(errors);
   if (progress !== null)
     bytes += PROPERTY_BYTES + valueBytes(progress.message) + valueBytes(progress.data);
-  for (const checkpoint of status.checkpoints) bytes += CHECKPOINT_BYTES + 2 * checkpoint.bytes;
+  if (status.history !== null) bytes += HISTORY_BYTES + textBytes(status.history.lastStep);
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
   if (status.closing !== null && result !== null)
     bytes +=
@@ -246,6 +248,13 @@ export const attemptLogBytes = ({ nodeId, tail }: AttemptLog): number =>
   ATTEMPT_BYTES +
   nodeId.length +
   valueBytes(tail && [tail.output, tail.outputSegments, tail.outputBase64]);
+
+export const waitBytes = ({ taskId, name }: OpenWait): number =>
+  WAIT_BYTES + taskId.length + textBytes(name);
+
+/** What a task counts towards the limit of payloads: its input and its history. */
+export const diskBytes = (task: Task): number =>
+  payloadBytes(task) + historyBytes(task.status.history);
 
 export const taskBytes = (task: Task): number => specBytes(task) + statusBytes(task.status);
 

@@ -39,6 +39,7 @@ import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js'
 import { TaskGraph } from './graph.js';
 import type { TaskKind } from '../../model/kind.js';
 import { Volumes } from './services/volumes.js';
+import { Histories } from './history/histories.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
 export type { RecordLookup } from './finished.js';
@@ -68,6 +69,7 @@ export interface ClusterState {
   /** Attempts of an earlier timeline, which this state may not know, can still have a lease. */
   hasOldLeases: boolean;
   readonly payloads: PayloadStore;
+  readonly histories: Histories;
   readonly nodes: Map<NodeId, NodeEntry>;
   readonly labels: LabelIndex;
   readonly health: NodeHealth;
@@ -119,6 +121,8 @@ export type ClusterEvent =
   /** A task may be placed, or a node has free resources. At most one for each batch. */
   | { readonly type: 'placeable' }
   | { readonly type: 'progressed'; readonly taskId: TaskId }
+  /** The managers have appended to the history of a task that is on this node. */
+  | { readonly type: 'appended'; readonly nodeId: NodeId; readonly taskId: TaskId }
   | { readonly type: 'runsSkipped'; readonly reason: SkipReason; readonly count: number }
   | {
       readonly type: 'assigned';
@@ -209,6 +213,7 @@ export function createState(retention?: Retention): ClusterState {
     revoked: new Set(),
     hasOldLeases: false,
     payloads: new PayloadStore(),
+    histories: new Histories(),
     nodes: new Map(),
     labels: new Map(),
     health: new NodeHealth(),

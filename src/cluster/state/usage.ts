@@ -29,8 +29,10 @@ export const stateBytes = ({
   uniqueKeys,
   graph,
   attemptLogs,
+  histories,
 }: ClusterState): number =>
   usage.taskBytes +
+  histories.bytes +
   graph.reservedBytes +
   graph.earlyEndBytes +
   optionPool.bytes +
@@ -113,7 +115,7 @@ export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | 
     getNodeLimit(state),
   );
 
-/** Instances and checkpoints may exceed the limit by a tenth, so that a backlog cannot block them. */
+/** Instances and begun tasks may exceed the limit by a tenth, so that a backlog cannot block them. */
 export const mayOverdraw = (state: ClusterState, bytes: number, share = 0.1): boolean =>
   stateBytes(state) + bytes <= (1 + share) * getStateLimit(state.settings);
 

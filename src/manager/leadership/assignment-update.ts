@@ -7,7 +7,7 @@ import {
   type InstanceTemplate,
 } from '../../model/service.js';
 import type { Services } from '../../cluster/state/services/services.js';
-import { MAX_JSON_DEPTH } from '../../model/model.js';
+import { MAX_JSON_DEPTH, TASK_OPTIONS } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Queues } from '../../cluster/state/entries.js';
 import type { Task, TaskSpec } from '../../model/model.js';
@@ -20,15 +20,15 @@ import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
 import { measureView } from '../shared/page-size.js';
 import { toWallTime } from '../../model/dates.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
-import { listReplay } from '../../cluster/queries/checkpoints.js';
+import { getStepKey, readHistory } from '../../cluster/queries/history.js';
+import { sameJson } from '../../cluster/codec/json.js';
 
 /** Adds what depends on more than the task: its date, its rate limits, and its graph or service. May change `given`. */
 export function withContext(given: Assignment, spec: Task, { state, lookup }: Reader): Assignment {
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
-  let limited = withRateLimits(withSubmit(assignment, spec, state), spec, state.queues);
-  if (spec.status.checkpoints.length > 0)
-    limited = { ...limited, replay: listReplay({ state, lookup }, spec) };
+  const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state.queues);
+  if (spec.run.type === 'handler') addHistory(limited, spec, { state, lookup });
   if (spec.options.serviceId !== null) {
     const service = state.services.byId.get(spec.options.serviceId) as Service;
     const version = service.versions.find(({ hold }) => hold?.taskId === spec.id);
@@ -44,6 +44,23 @@ export function withContext(given: Assignment, spec: Task, { state, lookup }: Re
     ...(hasResults(state, spec) ? { hasResults: true } : null),
     ...(dependencyTraces && { dependencyTraces }),
   };
+}
+
+/** A worker reads the rest of a longer history itself, so that an update stays small. */
+const FIRST_PAGE_BYTES = 32 << 10;
+
+/** Adds what the steps of a handler need. PERF: changes the assignment, as `withSubmit` does. */
+function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
+  const { backoff } = task.options;
+  const stepKey = getStepKey(reader.state, task);
+  if (stepKey !== task.id) Object.assign(assignment, { stepKey });
+  if (!sameJson(backoff, TASK_OPTIONS.backoff)) Object.assign(assignment, { backoff });
+  const { history: head, state } = task.status;
+  if (head === null || head.length + head.counts.value === 0) return;
+  // The worker of a running attempt has its history already.
+  const maxBytes = state === 'running' ? 0 : FIRST_PAGE_BYTES;
+  const history = readHistory(reader, task, { from: 0, valuesFrom: 0 }, maxBytes);
+  Object.assign(assignment, { history });
 }
 
 /** A volume is neither moved nor deleted while a task is assigned to it. */
@@ -155,9 +172,9 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues):
 
 /** The approximate size of an assignment as JSON. */
 export function assignmentBytes(assignment: Assignment): number {
-  const { run, headers, labels, rateLimits, parameters, replay, config } = assignment;
+  const { run, headers, labels, rateLimits, parameters, history, config } = assignment;
   let bytes = OVERHEAD_BYTES + measureView(run);
-  for (const part of [headers, labels, rateLimits, parameters, replay, config])
+  for (const part of [headers, labels, rateLimits, parameters, history, config])
     if (part !== undefined) bytes += measureJson(part, MAX_JSON_DEPTH);
   return bytes;
 }

@@ -166,6 +166,9 @@ export class Leadership implements ControllerContext {
         this.host.counts.assigned(event.waitedMs);
         this.activity.started(event.queue, event.waitedMs, this.host.state.nowMs);
         return;
+      case 'appended':
+        this.watches.appended(event.nodeId, event.taskId);
+        return;
       case 'stop':
         this.watches.stop(event.nodeId, {
           taskId: event.taskId,

@@ -6,7 +6,12 @@ import type { Task } from '../../model/model.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { toAssignment } from '../../cluster/queries/views.js';
-import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/schemas/workers.js';
+import type {
+  Assignment,
+  AssignmentUpdate,
+  HistoryLength,
+  StopRequest,
+} from '../../protocol/schemas/workers.js';
 import { assignmentBytes, withContext } from './assignment-update.js';
 import { getVolumeChanges } from '../../cluster/queries/volumes.js';
 
@@ -46,6 +51,8 @@ export class Watch
   readonly #onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
   readonly #starts = new TransientMap<TaskId, Epoch>();
   readonly #stops: StopRequest[] = [];
+  /** The tasks whose histories have grown. */
+  readonly #appended = new Set<TaskId>();
   #setDue = true;
   #heartbeatDue = false;
   #last: AssignmentUpdate | null = null;
@@ -136,6 +143,12 @@ export class Watch
     this.#enforceLimit();
   }
 
+  appended(taskId: TaskId): void {
+    if (this.#setDue) return;
+    this.#appended.add(taskId);
+    this.#enforceLimit();
+  }
+
   /** Makes the next update a whole set, because changes were dropped. */
   restart(): void {
     this.#clearPending();
@@ -158,11 +171,12 @@ export class Watch
   }
 
   #enforceLimit(): void {
-    if (this.#starts.size + this.#stops.length > MAX_PENDING) this.restart();
+    if (this.#starts.size + this.#stops.length + this.#appended.size > MAX_PENDING) this.restart();
   }
 
   #clearPending(): void {
     this.#starts.clear();
+    this.#appended.clear();
     this.#stops.length = 0;
     this.#setDue = false;
     this.#heartbeatDue = false;
@@ -190,11 +204,12 @@ export class Watch
         term,
         revision: state.revision,
         ...this.#wholeSet(state.nodes.get(this.nodeId)),
+        ...this.#listHistories(state.nodes.get(this.nodeId)?.assigned.keys() ?? []),
         ...(this.isQuiet ? { quiet: true } : {}),
         ...(volumes && { volumes }),
       };
     }
-    if (this.#starts.size > 0 || this.#stops.length > 0) {
+    if (this.#starts.size > 0 || this.#stops.length > 0 || this.#appended.size > 0) {
       const start: Assignment[] = [];
       let bytes = 0;
       for (const [taskId, epoch] of this.#starts) {
@@ -215,12 +230,25 @@ export class Watch
       const stop = this.#stops.slice();
       this.#stops.length = 0;
       this.#heartbeatDue = false;
-      if (start.length > 0 || stop.length > 0)
-        return { type: 'change', term, revision: state.revision, start, stop };
+      const grown = this.#appended.size === 0 ? null : this.#listHistories(this.#appended);
+      if (this.#appended.size > 0) this.#appended.clear();
+      if (start.length > 0 || stop.length > 0 || grown !== null)
+        return { type: 'change', term, revision: state.revision, start, stop, ...grown };
     }
     if (!this.#heartbeatDue) return null;
     this.#heartbeatDue = false;
     return { type: 'heartbeat', term, revision: state.revision };
+  }
+
+  /** Returns null if none of these tasks is on the node and has a history. */
+  #listHistories(ids: Iterable<TaskId>): { histories: HistoryLength[] } | null {
+    const assigned = this.#source.state.nodes.get(this.nodeId)?.assigned;
+    const histories: HistoryLength[] = [];
+    for (const id of ids) {
+      const status = assigned?.get(id)?.status;
+      if (status?.history) histories.push({ epoch: status.epoch, length: status.history.length });
+    }
+    return histories.length === 0 ? null : { histories };
   }
 
   #toAssignment(task: Task): Assignment {
@@ -317,6 +345,13 @@ export class Watches {
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;
     watch.stop(request);
+    this.#dirty.add(watch);
+  }
+
+  appended(nodeId: NodeId, taskId: TaskId): void {
+    const watch = this.#byNode.get(nodeId);
+    if (watch === undefined) return;
+    watch.appended(taskId);
     this.#dirty.add(watch);
   }
 

@@ -20,6 +20,7 @@ const MAX_DIRTY = 30_000;
 const MAX_BACKLOG = 6000;
 /** The same for payloads, which stay in memory until they are written. */
 const MAX_UNWRITTEN_BYTES = 4 << 20;
+const MAX_UNWRITTEN_RECORDS = 10_000;
 const PACKS_PER_STEP = 4;
 
 /** A random factor between 2/3 and 1. */
@@ -170,6 +171,7 @@ export class StateWriter {
     const { unfinished, finished } = dirtyCount(state);
     return (
       state.payloads.unflushedBytes > MAX_UNWRITTEN_BYTES * this.#share ||
+      state.payloads.dirtyCount > MAX_UNWRITTEN_RECORDS * this.#share ||
       unfinished + finished > MAX_DIRTY * this.#share ||
       (unfinished > MAX_BACKLOG * this.#share && finished * 2 < unfinished)
     );

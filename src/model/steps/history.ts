@@ -1,9 +1,27 @@
 import type { SerializedValue } from '../payload.js';
+import type { ClusterTime } from '../time.js';
 
 /* The history of a task, from which its handler continues. See docs/decisions/steps.md. */
 
 /** How many steps and waits a handler may call. */
 export const MAX_STEPS = 10_000;
+/** A step or wait takes several entries, and each failed try takes two more. */
+export const MAX_ENTRIES = 100_000;
+/** The values and errors of one task together, after and before compression. */
+export const MAX_HISTORY_BYTES = 16 << 20;
+export const MAX_EXPANDED_BYTES = 64 << 20;
+export const HISTORY_LIMITS = `a task stores at most ${MAX_ENTRIES} history entries and ${MAX_STEPS} checkpoints, with ${MAX_HISTORY_BYTES} bytes of values together (${MAX_EXPANDED_BYTES} before compression)`;
+/** The signals of one task that no wait has taken. They do not count towards its history. */
+export const MAX_UNUSED_SIGNALS = 1000;
+export const MAX_UNUSED_SIGNAL_BYTES = 16 << 20;
+export const MAX_CHECKPOINT_NAME_CHARS = 128;
+export const MAX_ENTRY_ERROR_CHARS = 1000;
+export const MAX_WRITE_ENTRIES = 1000;
+/** The most children in one call. */
+export const MAX_CHILDREN = 10_000;
+export const MAX_WAIT_MS = 36_500 * 86_400_000;
+/** The end of a wait without a time limit. */
+export const FOREVER: ClusterTime = Number.MAX_SAFE_INTEGER;
 
 /**
  * What an attempt appends.
@@ -89,3 +107,39 @@ export interface HistoryPage {
   readonly entries: readonly HistoryEntry[];
   readonly values: readonly CheckpointValue[];
 }
+
+const WAIT_NOUNS = {
+  backoff: 'the next try of step',
+  sleep: 'the end of sleep',
+  wait: 'signal',
+  children: 'children',
+} as const;
+/** The kinds of entries that begin a wait. */
+export type WaitKind = keyof typeof WAIT_NOUNS;
+export const isWait = (kind: EntryKind): kind is WaitKind => kind in WAIT_NOUNS;
+
+const MAX_DESCRIBED = 3;
+
+/** Such as `signal "packed", children "labels"`. */
+export function describeWaits(
+  waits: readonly { readonly kind: WaitKind; readonly name: string }[],
+): string {
+  const texts = waits
+    .slice(0, MAX_DESCRIBED)
+    .map(({ kind, name }) => `${WAIT_NOUNS[kind]} ${JSON.stringify(name)}`);
+  const more = waits.length - texts.length;
+  return texts.join(', ') + (more === 0 ? '' : ` and ${more} more`);
+}
+
+/** The kinds of rows in which the API shows a history. */
+export const VIEW_KINDS = [
+  'step',
+  'failure',
+  'backoff',
+  'sleep',
+  'wait',
+  'children',
+  'cancel',
+  'value',
+  'signal',
+] as const;

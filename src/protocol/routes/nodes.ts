@@ -69,6 +69,12 @@ export const nodeRoutes = {
     summary:
       'A worker reads the results of the dependencies of one of its attempts, or of its `children` with this name, a page at a time',
   },
+  readHistory: {
+    ...WORKER,
+    method: 'GET',
+    path: '/v1/nodes/:id/history',
+    summary: "A worker reads the history of an attempt's task, a page at a time",
+  },
   leaveNode: {
     ...WORKER,
     method: 'POST',

@@ -44,12 +44,19 @@ export const taskRoutes = {
     method: 'POST',
     path: '/v1/tasks/:id/signal',
     summary:
-      'Send a signal to an unfinished handler task. It is kept if it comes early, and only the first with its name counts',
+      'Send a signal to an unfinished handler task. It is kept if it comes early, and each wait takes the oldest unused one of its name',
+  },
+  wakeTask: {
+    ...SUBMIT,
+    method: 'POST',
+    path: '/v1/tasks/:id/wake',
+    summary: "End a handler's sleep with this name now",
   },
   listCheckpoints: {
     ...READ,
     path: '/v1/tasks/:id/checkpoints',
-    summary: 'The steps, waits, signals and values of a handler task, oldest first',
+    summary:
+      'The steps and waits of a handler task, oldest first, then its values and unused signals. The last page comes first',
   },
   updateTask: {
     ...SUBMIT,

@@ -91,3 +91,8 @@ export const TargetsResponseSchema = Type.Array(
     labels: Type.Record(Type.String(), Type.String()),
   }),
 );
+
+export const RequestId = Type.Optional({
+  ...Id,
+  description: 'A repeated request with the same id changes nothing',
+} as typeof Id);

@@ -14,7 +14,7 @@ import { MAX_IMAGE_CHARS } from '../image-name.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
 import { VARIABLE_PATTERN } from '../../model/options/run.js';
-import { Id, Label, Nullable, SecretName, closed, Closed, Query } from './common.js';
+import { Id, Label, Nullable, SecretName, closed, Closed, Query, RequestId } from './common.js';
 import {
   BEFORE_ROLLOUT_ROWS,
   CHECK_ROWS,
@@ -349,10 +349,6 @@ export const TraefikConfigSchema = Type.Object({
   ),
 });
 
-const RequestId = Type.Optional({
-  ...Id,
-  description: 'A repeated request with the same id changes nothing',
-} as typeof Id);
 export const ScaleServiceBodySchema = Closed({
   replicas: Count(0, MAX_REPLICAS, 'How many instances'),
 });

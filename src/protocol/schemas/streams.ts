@@ -4,11 +4,10 @@ import { AuditEventSchema } from './events.js';
 import { Nullable, ResourcesSchema } from './common.js';
 import { RunSchema } from './run.js';
 import { TaskViewFields } from './tasks.js';
-import type { Assignment } from './workers.js';
+import { type Assignment, HistoryPageSchema } from './workers.js';
 import { viewFields } from './options.js';
 import { WORKER_ROWS } from '../../model/options/task.js';
 import { VolumeRefSchema } from './volumes.js';
-import { PayloadSchema } from './run.js';
 
 const task = TaskViewFields;
 const [program, container, handler] = RunSchema.anyOf;
@@ -52,15 +51,9 @@ const OptionalFields = {
   }),
   arrayIndex: Type.Integer(),
   arraySize: Type.Integer(),
-  replay: Type.Array(
-    Type.Object({
-      kind: Type.String({ description: 'step, failure, value, sleep, wait or children' }),
-      name: Type.String(),
-      payload: Type.Optional(PayloadSchema),
-      error: Type.Optional(Type.String({ description: 'Why a wait or children have failed' })),
-    }),
-    { description: 'The checkpoints of a handler that have ended, oldest first' },
-  ),
+  history: HistoryPageSchema,
+  stepKey: Type.String({ description: 'What the keys of its steps begin with. Default: taskId' }),
+  backoff: task.backoff,
   hasResults: Type.Boolean({
     description: 'The results of its dependencies are at /v1/nodes/{id}/results',
   }),
@@ -121,6 +114,11 @@ export const StopRequestSchema = Type.Object({
 const version = { term: Type.Integer(), revision: Type.Integer() };
 const assignments = Type.Array(AssignmentSchema);
 const stop = Type.Array(StopRequestSchema);
+const histories = Type.Optional(
+  Type.Array(Type.Object({ epoch: Type.Integer(), length: Type.Integer() }), {
+    description: 'Attempts whose history may have grown, with its length',
+  }),
+);
 
 export const AssignmentUpdateSchema = Type.Union([
   Type.Object({
@@ -128,12 +126,13 @@ export const AssignmentUpdateSchema = Type.Union([
     ...version,
     assignments,
     stop,
+    histories,
     later: Type.Optional(Type.Array(Type.Integer())),
     volumes: Type.Optional(
       Type.Object({ create: Type.Array(VolumeRefSchema), delete: Type.Array(VolumeRefSchema) }),
     ),
   }),
-  Type.Object({ type: Type.Literal('change'), ...version, start: assignments, stop }),
+  Type.Object({ type: Type.Literal('change'), ...version, start: assignments, stop, histories }),
   Type.Object({ type: Type.Literal('heartbeat'), ...version }),
   Type.Object({
     type: Type.Literal('end'),

@@ -9,12 +9,21 @@ import {
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
-import { Duration, Id, Nullable, Time, closed, FieldProblemFields, Closed } from './common.js';
+import {
+  Duration,
+  Id,
+  Nullable,
+  Time,
+  closed,
+  FieldProblemFields,
+  Closed,
+  RequestId,
+} from './common.js';
 import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
 import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
-import { CHECKPOINT_KINDS, MAX_CHECKPOINT_NAME_CHARS } from '../../model/steps/checkpoints.js';
+import { VIEW_KINDS, MAX_CHECKPOINT_NAME_CHARS } from '../../model/steps/history.js';
 
 /** Exported so that OpenAPI has it as a named schema. */
 export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);
@@ -312,24 +321,33 @@ export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
 
 export const CheckpointName = Type.String({ minLength: 1, maxLength: MAX_CHECKPOINT_NAME_CHARS });
 const CheckpointViewSchema = Type.Object({
-  kind: Type.Enum(CHECKPOINT_KINDS, {
+  kind: Type.Enum(VIEW_KINDS, {
     description:
-      'failure: an error that the handler has caught. value: set by `setCheckpoint`. wait: for the signal with this name',
+      'failure: a step that has failed for good. backoff: a failed try of a step, and the wait for the next. wait: for the signal with this name. value: set by `setCheckpoint`. signal: one that no wait has taken',
   }),
   name: Type.String(),
   createdAt: Type.Number(),
   until: Nullable(Type.Number({ description: 'When a sleep or wait ends at the latest' })),
   endedAt: Nullable(Type.Number({ description: 'null while it is awaited' })),
   workflowId: Nullable(Type.String({ description: 'The workflow that holds the children' })),
-  error: Nullable(Type.String({ description: 'Why a wait or the children have failed' })),
+  tries: Nullable(Type.Integer({ description: 'How often a step has been tried so far' })),
+  error: Nullable(Type.String({ description: 'Why a step, a wait or the children have failed' })),
   value: Type.Unknown(),
   ...PAYLOAD_FIELDS,
 });
 /** A step, wait, signal or value of a handler's task. Times are milliseconds since 1970. */
 export type CheckpointView = Static<typeof CheckpointViewSchema>;
-export const CheckpointsSchema = Type.Object({ checkpoints: Type.Array(CheckpointViewSchema) });
+export const CheckpointsSchema = Type.Object({
+  checkpoints: Type.Array(CheckpointViewSchema),
+  open: Type.Array(CheckpointViewSchema, {
+    description: 'The newest 100 waits that have not ended',
+  }),
+  steps: Type.Integer({ description: 'How many steps have finished' }),
+  cursor: Nullable(Type.String({ description: 'For the page before this one' })),
+});
 export const SignalBodySchema = Closed({
   name: CheckpointName,
+  requestId: RequestId,
   value: Type.Optional(Type.Unknown()),
   ...PAYLOAD_FIELDS,
 });

@@ -9,6 +9,7 @@ import type {
   ExecRun,
   Resources,
   RunOptions,
+  TaskSpecOptions,
 } from '../../model/model.js';
 import type { KeyedRateLimit } from '../../model/queue.js';
 import { CapabilitiesSchema } from './nodes.js';
@@ -24,15 +25,18 @@ import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } 
 import type { SerializedValue } from '../../model/payload.js';
 import type { VolumeChanges, VolumeRef, VolumeUse } from '../../model/volumes/volume.js';
 import { VolumeRefSchema } from './volumes.js';
-import {
-  MAX_CHECKPOINTS,
-  MAX_CHILDREN,
-  MAX_WAIT_MS,
-  type ReplayEntry,
-  WAIT_KINDS,
-  WRITTEN_KINDS,
-} from '../../model/steps/checkpoints.js';
 import { PayloadSchema } from './run.js';
+import {
+  APPENDED_KINDS,
+  type HistoryPage,
+  type HistoryWrite,
+  MAX_CHECKPOINT_NAME_CHARS,
+  MAX_CHILDREN,
+  MAX_ENTRY_ERROR_CHARS,
+  MAX_STEPS,
+  MAX_WAIT_MS,
+  MAX_WRITE_ENTRIES,
+} from '../../model/steps/history.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
@@ -116,12 +120,54 @@ const ChildSchema = Type.Unsafe<ChildRequest>(
   Type.Omit(TaskRequestSchema, [...NOT_FOR_CHILDREN], closed),
 );
 
-const WaitSchema = Type.Object({
-  kind: Type.Enum(WAIT_KINDS),
-  name: CheckpointName,
-  delay: Type.Optional(Type.Integer({ minimum: 1, maximum: MAX_WAIT_MS })),
-  children: Type.Optional(Type.Array(ChildSchema, { maxItems: MAX_CHILDREN })),
-});
+export const HistoryIndex = Type.Integer({ minimum: 0, maximum: 2 ** 31 });
+/** src/model/steps/history.ts describes the fields. */
+const ENTRY_FIELDS = {
+  name: Type.String({ maxLength: MAX_CHECKPOINT_NAME_CHARS }),
+  seen: Type.Optional(HistoryIndex),
+  payload: Type.Optional(PayloadSchema),
+  error: Type.Optional(Type.String({ maxLength: MAX_ENTRY_ERROR_CHARS })),
+  tries: Type.Optional(HistoryIndex),
+  fingerprint: Type.Optional(Type.String({ maxLength: 128 })),
+  nonCancellable: Type.Optional(Type.Boolean()),
+};
+const ValuesSchema = Type.Array(
+  Type.Object({ name: CheckpointName, payload: PayloadSchema, seen: HistoryIndex }),
+  { maxItems: MAX_STEPS },
+);
+
+const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
+  Type.Object({
+    seq: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
+    entries: Type.Array(
+      Type.Object({
+        kind: Type.Enum(APPENDED_KINDS),
+        ...ENTRY_FIELDS,
+        delay: Type.Optional(Type.Integer({ minimum: 0, maximum: MAX_WAIT_MS })),
+        postpone: Type.Optional(Type.Enum(['queue', 'group'])),
+        children: Type.Optional(Type.Array(ChildSchema, { maxItems: MAX_CHILDREN })),
+      }),
+      { maxItems: MAX_WRITE_ENTRIES, description: 'Only the last may be of the kind `children`' },
+    ),
+    values: ValuesSchema,
+  }),
+);
+
+export const HistoryPageSchema = Type.Unsafe<HistoryPage>(
+  Type.Object({
+    length: Type.Integer({ description: 'How many entries the task has' }),
+    valueCount: Type.Integer({ description: 'How many checkpoint values the task has' }),
+    entries: Type.Array(
+      Type.Object({
+        kind: Type.Enum([...APPENDED_KINDS, 'end', 'cancel', 'reopen']),
+        ...ENTRY_FIELDS,
+        ref: Type.Optional(HistoryIndex),
+        code: Type.Optional(Type.Enum(['signalTimeout', 'childFailed', 'cancelled'])),
+      }),
+    ),
+    values: ValuesSchema,
+  }),
+);
 
 export const ReportItemSchema = Type.Union([
   Type.Object({
@@ -132,15 +178,8 @@ export const ReportItemSchema = Type.Union([
     stuck: Type.Optional(ReportedResultSchema),
     /** For an instance of a service, whenever it changes. It replaces `progress`. */
     instance: Type.Optional(InstanceStatusSchema),
-    /** A handler's checkpoint to store. `seq` counts the writes of the attempt, from 1. */
-    checkpoint: Type.Optional(
-      Type.Object({
-        kind: Type.Enum(WRITTEN_KINDS),
-        name: CheckpointName,
-        payload: PayloadSchema,
-        seq: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
-      }),
-    ),
+    /** What a handler adds to its history. It replaces `progress`. */
+    write: Type.Optional(HistoryWriteSchema),
   }),
   Type.Object({
     ...HeldAttemptSchema.properties,
@@ -151,8 +190,8 @@ export const ReportItemSchema = Type.Union([
     rejected: Type.Optional(Type.Boolean()),
     /** For an exclusive attempt. expired: stopped for want of a lease. held: it may still run. */
     lease: Type.Optional(Type.Enum(['expired', 'held'])),
-    /** With `released`: a handler's task is suspended until one of these has ended. */
-    suspend: Type.Optional(Type.Array(WaitSchema, { minItems: 1, maxItems: MAX_CHECKPOINTS })),
+    /** With `released`: a handler's task is suspended until its history is longer than this. */
+    suspend: Type.Optional(Type.Object({ length: HistoryIndex })),
     /** With `released` or `failed`: the task, its queue or its group waits `delay` milliseconds. */
     postpone: Type.Optional(
       Type.Object({
@@ -170,8 +209,20 @@ export const ReportsBodySchema = Type.Object({
 export type ReportsBody = Static<typeof ReportsBodySchema>;
 /** `verdicts[i]` belongs to `items[i]`. A report without items is a heartbeat. */
 export const ReportsResponseSchema = Type.Object({
-  /** tooLarge, stateFull: a checkpoint was not stored, and the attempt goes on. */
-  verdicts: Type.Array(Type.Enum(['accepted', 'superseded', 'unknown', 'tooLarge', 'stateFull'])),
+  /** tooLarge, childRefused: a write cannot be stored. stateFull: it must be sent again later. */
+  verdicts: Type.Array(
+    Type.Enum(['accepted', 'superseded', 'unknown', 'tooLarge', 'childRefused', 'stateFull']),
+  ),
+  /** For each write of a current attempt: the length of its history, and why it was refused. */
+  writes: Type.Optional(
+    Type.Array(
+      Type.Object({
+        epoch: Type.Integer(),
+        length: Type.Integer(),
+        error: Type.Optional(Type.String()),
+      }),
+    ),
+  ),
   /** The task's state after each accepted outcome, unless it succeeded. pending: it runs again. */
   decisions: Type.Optional(
     Type.Array(
@@ -231,8 +282,12 @@ export interface Assignment extends RunOptions {
   /** It has dependencies, whose results are at GET /v1/nodes/{id}/results. */
   readonly hasResults?: boolean;
   readonly dependencyTraces?: DependencyTraces;
-  /** The checkpoints of a handler that have ended, oldest first. */
-  readonly replay?: readonly ReplayEntry[];
+  /** The beginning of a handler's history, if any. The rest is at GET /v1/nodes/{id}/history. */
+  readonly history?: HistoryPage;
+  /** What the idempotency keys of its steps begin with, unless that is `taskId`. */
+  readonly stepKey?: string;
+  /** For the steps of a handler, unless it is the default. */
+  readonly backoff?: TaskSpecOptions['backoff'];
   /** Missing unless it is an instance of a service. */
   readonly instance?: InstanceOptions;
   /** Missing unless its run is that of a service, whose references the worker resolves. */
@@ -255,6 +310,7 @@ export type AssignmentUpdate =
       readonly revision: number;
       readonly assignments: readonly Assignment[];
       readonly stop: readonly StopRequest[];
+      readonly histories?: readonly HistoryLength[];
       readonly later?: readonly number[];
       /** No `heartbeat` lines will follow. Only over the WebSockets of a large fleet. */
       readonly quiet?: boolean;
@@ -267,6 +323,7 @@ export type AssignmentUpdate =
       readonly revision: number;
       readonly start: readonly Assignment[];
       readonly stop: readonly StopRequest[];
+      readonly histories?: readonly HistoryLength[];
     }
   | { readonly type: 'heartbeat'; readonly term: number; readonly revision: number }
   /** The last line. `leader` is the address of the next leader, or null. */
@@ -280,4 +337,9 @@ export interface StopRequest {
   readonly taskId: string;
   readonly epoch: number;
   readonly reason: StopCause | 'superseded';
+}
+/** The history of this attempt's task has grown to `length` entries. */
+export interface HistoryLength {
+  readonly epoch: number;
+  readonly length: number;
 }

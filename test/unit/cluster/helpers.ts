@@ -1,5 +1,5 @@
 import { createSpec } from '../../../src/model/spec.js';
-import type { Wait } from '../../../src/model/steps/checkpoints.js';
+import type { Wait } from '../../../src/model/steps/history.js';
 import assert from 'node:assert/strict';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';

@@ -10,7 +10,7 @@ import { replacesOthers, scopedKey } from '../../state/unique-keys.js';
 import { BYTES_PER_STEP, endTask, getSearchCost } from './steps.js';
 import { finishTask, setKeyClaim, stopWorkflow } from '../tasks.js';
 import { checkRival, findRival, replace, replaceRival, type Rival } from '../unique-keys.js';
-import { listOpenChildren } from '../../queries/checkpoints.js';
+import { listOpenChildren } from '../../queries/history.js';
 
 /* A member of a workflow looks at its unique key when its dependencies are met. */
 

@@ -45,3 +45,10 @@ export const invalidCursor = (cursor: string): QuorateError =>
     `${JSON.stringify(cursor.slice(0, 64))} is not a valid cursor: begin again without one`,
     'query',
   );
+
+/** The numbers of a position such as `3.17`. */
+export function parsePosition(position: string | null): number[] {
+  if (position === null) return [];
+  if (!/^\d{1,9}(\.\d{1,9})*$/.test(position)) throw invalidCursor(position);
+  return position.split('.').map(Number);
+}

@@ -15,7 +15,11 @@ import {
   superseded,
   taskNotFound,
 } from './errors.js';
-import { CHECKPOINT_LIMITS } from '../../../model/steps/checkpoints.js';
+import {
+  HISTORY_LIMITS,
+  MAX_UNUSED_SIGNAL_BYTES,
+  MAX_UNUSED_SIGNALS,
+} from '../../../model/steps/history.js';
 
 /** A command, and who has proposed it where. */
 export interface Proposal {
@@ -36,7 +40,8 @@ const QUEUE_FULL_RETRY_MS = 1000;
 
 const SIGNAL_REASONS = {
   noHandler: 'only handlers wait for signals',
-  tooLarge: CHECKPOINT_LIMITS,
+  tooLarge: HISTORY_LIMITS,
+  tooMany: `a task keeps at most ${MAX_UNUSED_SIGNALS} unused signals, with ${MAX_UNUSED_SIGNAL_BYTES} bytes together. Send it when the handler has taken some`,
   stateFull: 'the state of the cluster is full. Try again when tasks have finished',
 };
 
@@ -79,6 +84,10 @@ const REJECTIONS: {
   signalRejected: ({ taskId, reason }) => ({
     code: reason === 'stateFull' ? reason : 'invalidRequest',
     message: `task ${taskId} cannot get the signal: ${SIGNAL_REASONS[reason]}`,
+  }),
+  notSleeping: ({ code, taskId, name }) => ({
+    code,
+    message: `task ${taskId} is not in a sleep named ${JSON.stringify(name)}: see what it waits for with quorate explain ${taskId}`,
   }),
   uniqueConflict: ({ code, taskId, key, holder }) => ({
     code,

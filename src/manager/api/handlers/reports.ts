@@ -3,11 +3,10 @@ import { pickHints } from '../../../model/attempts.js';
 import { epoch, taskId as toTaskId } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
-import type { PreparedItem } from './workflows/children.js';
+import type { PreparedItem } from './workflows/history.js';
 import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES, type Progress } from '../../../model/model.js';
 import { measureJson } from '../../shared/json-size.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
-import { MAX_EXPANDED_BYTES } from '../../../model/steps/checkpoints.js';
 import { measureValue } from './values.js';
 
 /** A report is split into commands of about this size. */
@@ -17,33 +16,23 @@ const ITEM_OVERHEAD = 64;
 /** Larger `errors` lose their frames and members. Quorate's own workers stay below it. */
 const MAX_ERRORS_BYTES = 128 << 10;
 
-/**
- * Splits a report into commands. Unstorable values (too deep or large, 1e999) become errors.
- * `refused` has the positions of the checkpoints that cannot be stored, which are in no command.
- */
+/** Splits a report into commands. Unstorable values (too deep or large, 1e999) become errors. */
 export function splitReport(
   items: readonly PreparedItem[],
   maxValueBytes: number,
   allowed: (result: AttemptResult) => AttemptResult,
-): { batches: { items: ReportItem[]; bytes: number }[]; refused: number[] } {
-  const refused: number[] = [];
+): { items: ReportItem[]; bytes: number }[] {
   const batches: { items: ReportItem[]; bytes: number }[] = [];
   let batch: { items: ReportItem[]; bytes: number } = { items: [], bytes: 0 };
-  for (const [position, item] of items.entries()) {
+  for (const item of items) {
     let bytes = ITEM_OVERHEAD;
     let stored: ReportItem;
     const id = toTaskId(item.taskId);
     const attemptEpoch = epoch(item.epoch);
-    if (item.state === 'running' && item.checkpoint !== undefined) {
-      const { kind, name, payload, seq } = item.checkpoint;
-      const measured = measureValue({ payload }, MAX_EXPANDED_BYTES);
-      if (measured.code !== 'ok') {
-        refused.push(position);
-        continue;
-      }
-      const checkpoint = { kind, name, payload: measured.payload, seq };
-      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, checkpoint };
-      bytes += name.length + measured.bytes;
+    if (item.state === 'running' && item.write !== undefined) {
+      const { write } = item;
+      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, write };
+      bytes += Buffer.byteLength(JSON.stringify(write));
     } else if (item.state === 'running' && item.stuck !== undefined) {
       const stuck = allowed(withoutValue(item.stuck));
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, stuck };
@@ -74,7 +63,6 @@ export function splitReport(
         item.suspend === undefined
           ? pickHints(item)
           : { suspend: item.suspend, ...(item.place && { place: item.place }) };
-      if (item.suspend !== undefined) bytes += measureJson(item.suspend, MAX_JSON_DEPTH);
       if (hints !== null) stored = { ...stored, ...hints };
       bytes +=
         result.output.length +
@@ -88,7 +76,7 @@ export function splitReport(
     batch.items.push(stored);
     batch.bytes += bytes;
   }
-  return { batches, refused };
+  return batches;
 }
 
 /** Quorate's own workers check the data. For others, the message says why it is missing. */

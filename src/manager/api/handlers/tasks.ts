@@ -26,9 +26,12 @@ import { visitDependents } from './workflows/cascades.js';
 import type { Command } from '../../../model/command.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { findDenial } from '../../../model/permissions.js';
-import { checkpointViews } from '../../../cluster/queries/checkpoints.js';
-import { MAX_EXPANDED_BYTES } from '../../../model/steps/checkpoints.js';
+import { checkpointViews } from '../../../cluster/queries/history-views.js';
+import { MAX_HISTORY_BYTES } from '../../../model/steps/history.js';
 import { measureValue } from './values.js';
+import { parsePosition } from './cursors.js';
+
+const MAX_CHECKPOINT_ROWS = 1000;
 
 /** `2026-12-24 17:00:00` */
 const formatTime = (at: WallTime): string =>
@@ -170,8 +173,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       return dependents.length === 0 ? view : { ...view, dependents };
     },
 
-    signalTask: async ({ params, body: { name, ...given } }, { caller }) => {
-      const maxBytes = Math.min(config.limits.maxTaskBytes, MAX_EXPANDED_BYTES);
+    signalTask: async ({ params, body: { name, requestId, ...given } }, { caller }) => {
+      const maxBytes = Math.min(config.limits.maxTaskBytes, MAX_HISTORY_BYTES);
       const measured = measureValue(given, maxBytes);
       if (measured.code === 'invalidRequest') throw fieldError(['value'], `it ${measured.reason}`);
       if (measured.code !== 'ok')
@@ -179,14 +182,30 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (typeof given.payload === 'object' && /[^\w+/=\r\n-]/.test(given.payload.data))
         throw fieldError(['payload', 'data'], 'it is not base64');
       const { payload, bytes } = measured;
-      const command: Command = { type: 'signal', taskId: toTaskId(params.id), name, payload };
+      const command: Command = {
+        type: 'signal',
+        taskId: toTaskId(params.id),
+        name,
+        payload,
+        ...(requestId !== undefined && { requestId }),
+      };
       return { revision: (await proposeOrThrow(replica, command, caller, bytes)).revision };
     },
 
-    listCheckpoints: async ({ params }, { caller }) => {
+    wakeTask: async ({ params, body: { name } }, { caller }) => {
+      const command: Command = { type: 'wake', taskId: toTaskId(params.id), name };
+      return { revision: (await proposeOrThrow(replica, command, caller)).revision };
+    },
+
+    listCheckpoints: async (
+      { params, query: { limit = MAX_CHECKPOINT_ROWS, cursor = null } },
+      { caller },
+    ) => {
       await replica.read();
       const reader = { state: replica.state, lookup: replica.finished };
-      return { checkpoints: checkpointViews(reader, requireTask(replica, params.id, caller)) };
+      const task = requireTask(replica, params.id, caller);
+      const { next, ...page } = checkpointViews(reader, task, limit, parsePosition(cursor));
+      return { ...page, cursor: next?.join('.') ?? null };
     },
 
     updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {

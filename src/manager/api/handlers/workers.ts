@@ -1,5 +1,11 @@
 import { formatWorkerActor } from '../../../model/event.js';
-import type { Command, HeldAttempt, Outcome, ReportDecision } from '../../../model/command.js';
+import type {
+  Command,
+  HeldAttempt,
+  Outcome,
+  ReportDecision,
+  WriteReceipt,
+} from '../../../model/command.js';
 import {
   epoch,
   nodeId as toNodeId,
@@ -12,7 +18,7 @@ import { checkClaim, ownsNode } from '../../../cluster/commands/node-owners.js';
 import { resumeSession } from '../../../cluster/commands/nodes.js';
 import { resetGatedFields } from '../../../cluster/commands/versions.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
-import type { NodeEntry } from '../../../cluster/state/state.js';
+import type { NodeEntry, TaskEntry } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ResponseOf } from '../../../protocol/http.js';
 import { stoppingError } from '../../replica/errors.js';
@@ -30,7 +36,10 @@ import { getClusterRef, requireLeadership, requireNode } from './reads.js';
 import { superseded } from './errors.js';
 import { splitReport } from './reports.js';
 import { TaskIds } from './task-ids.js';
-import { type PreparedItem, prepareSuspensions, suspends } from './workflows/children.js';
+import { prepareItems, usesHistory, type PreparedItem } from './workflows/history.js';
+import { readHistory } from '../../../cluster/queries/history.js';
+
+const HISTORY_PAGE_BYTES = 1 << 20;
 
 /** The routes for workers. The leader handles them. */
 export function workerHandlers(options: HandlersOptions) {
@@ -121,10 +130,10 @@ export function workerHandlers(options: HandlersOptions) {
       const node = requireSession(replica, params.id, body.session, caller);
       leadership.recordHeartbeat(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
-      const prepared = body.items.some(suspends)
-        ? await prepareSuspensions(submitDeps, node, body.items)
-        : (body.items as PreparedItem[]);
-      const { batches, refused } = splitReport(prepared, maxTaskBytes, allowedResult);
+      const { prepared, refused } = body.items.some(usesHistory)
+        ? await prepareItems(submitDeps, node, body.items)
+        : { prepared: body.items as PreparedItem[], refused: [] };
+      const batches = splitReport(prepared, maxTaskBytes, allowedResult);
       const outcomes = await Promise.all(
         batches.map(async ({ items, bytes }) => {
           const session = toSession(body.session);
@@ -135,15 +144,30 @@ export function workerHandlers(options: HandlersOptions) {
       );
       const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
       const decisions: ReportDecision[] = [];
+      const writes: WriteReceipt[] = [];
       let { revision } = replica.state;
       for (const outcome of outcomes) {
         if (outcome.code !== 'reported') throw unexpected(outcome);
         for (const verdict of outcome.verdicts) verdicts.push(verdict);
         if (outcome.decisions !== undefined) decisions.push(...outcome.decisions);
+        if (outcome.writes !== undefined) writes.push(...outcome.writes);
         revision = outcome.revision;
       }
-      for (const position of refused) verdicts.splice(position, 0, 'tooLarge');
-      return decisions.length === 0 ? { verdicts, revision } : { verdicts, decisions, revision };
+      for (const { position, verdict, ...receipt } of refused) {
+        verdicts.splice(position, 0, verdict);
+        writes.push(receipt);
+      }
+      const response =
+        decisions.length === 0 ? { verdicts, revision } : { verdicts, decisions, revision };
+      return writes.length === 0 ? response : { ...response, writes };
+    },
+
+    readHistory: async ({ params, query }, { caller }) => {
+      requireOwnNode(caller, params.id);
+      if (replica.leadership === null) await replica.read('worker');
+      const task = requireAttempt(replica, params.id, query, caller);
+      const reader = { state: replica.state, lookup: replica.finished };
+      return readHistory(reader, task, query, HISTORY_PAGE_BYTES);
     },
 
     renewLeases: async ({ params, body }, { caller }) => {
@@ -228,6 +252,23 @@ function requireSession(
   const node = requireOwnedNode(replica, id, caller);
   if (node.session !== session || node.state === 'lost') throw superseded(id, session, node);
   return node;
+}
+
+/** The task of an attempt that the caller's node is running. */
+export function requireAttempt(
+  replica: Replica,
+  nodeId: string,
+  query: { readonly task: string; readonly epoch: number },
+  caller: Caller | null | undefined,
+): TaskEntry {
+  const node = requireOwnedNode(replica, nodeId, caller);
+  const task = node.assigned.get(toTaskId(query.task));
+  if (task?.status.epoch !== query.epoch)
+    throw new QuorateError(
+      'taskNotFound',
+      `node ${node.id} does not run task ${query.task} under epoch ${query.epoch}: the attempt is over`,
+    );
+  return task;
 }
 
 export function requireOwnedNode(

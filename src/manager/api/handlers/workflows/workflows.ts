@@ -8,7 +8,7 @@ import {
   workflowView,
 } from '../../../../cluster/queries/workflows.js';
 import { toWallTime } from '../../../../model/dates.js';
-import { type TaskId, taskId } from '../../../../model/ids.js';
+import { taskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/model.js';
 import { canSee } from '../../../../model/scope.js';
 import { getCombination } from '../../../../model/parameters.js';
@@ -19,7 +19,7 @@ import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { measureView } from '../../../shared/page-size.js';
 import { type Caller, requireOwnNode } from '../../access/roles.js';
 import { implement } from '../../api.js';
-import { formatCursor, invalidCursor, parseCursor } from '../cursors.js';
+import { formatCursor, parsePosition, parseCursor } from '../cursors.js';
 import { createListSource, readTaskPage } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { DEFAULT_PAGE_SIZE, untilConsistent } from '../reads.js';
@@ -27,11 +27,11 @@ import { submitSpec } from '../submit.js';
 import { taskFilter } from '../task-filter.js';
 import { TaskIds } from '../task-ids.js';
 import { requireDuration } from '../task-options.js';
-import { requireOwnedNode } from '../workers.js';
+import { requireAttempt } from '../workers.js';
 import { WorkflowGraphs } from './graphs.js';
 import { toWorkflowSpec, locateRejection } from './workflow-spec.js';
 import { findDenial } from '../../../../model/permissions.js';
-import { listChildResults } from '../../../../cluster/queries/checkpoints.js';
+import { listChildResults } from '../../../../cluster/queries/history.js';
 
 const MAX_RESULTS = 1000;
 const MAX_PAGE_BYTES = 1 << 20;
@@ -188,13 +188,7 @@ export function workflowHandlers(options: HandlersOptions) {
     listResults: async ({ params, query }, { caller }) => {
       requireOwnNode(caller, params.id);
       if (replica.leadership === null) await replica.read('worker');
-      const node = requireOwnedNode(replica, params.id, caller);
-      const task = node.assigned.get(query.task as TaskId);
-      if (task?.status.epoch !== query.epoch)
-        throw new QuorateError(
-          'taskNotFound',
-          `node ${node.id} does not run task ${query.task} under epoch ${query.epoch}: the attempt is over`,
-        );
+      const task = requireAttempt(replica, params.id, query, caller);
       const position = parsePosition(query.cursor ?? null);
       const { views, next } = takePage(
         query.children === undefined
@@ -209,10 +203,4 @@ export function workflowHandlers(options: HandlersOptions) {
       return { results: views, cursor: next?.position.join('.') ?? null };
     },
   });
-}
-
-function parsePosition(position: string | null): number[] {
-  if (position === null) return [];
-  if (!/^\d{1,9}(\.\d{1,9})*$/.test(position)) throw invalidCursor(position);
-  return position.split('.').map(Number);
 }

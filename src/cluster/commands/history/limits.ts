@@ -1,0 +1,71 @@
+import type { TaskId } from '../../../model/ids.js';
+import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/steps/history.js';
+import type { HistoryHead } from '../../../model/steps/stored.js';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
+import { mayOverdraw, payloadStorageBytes } from '../../state/usage.js';
+
+/* What a history may add, also to a full cluster: docs/internals/history.md#a-full-cluster. */
+
+/** Beyond this share above its limit, the state takes no children and no parallel waits. */
+const MAX_OVERDRAFT = 0.5;
+/** A task may always have this many open waits, just as it may always have its attempts. */
+const GUARANTEED_WAITS = 2;
+
+export const fitsHistory = (head: HistoryHead, bytes: number, expandedBytes: number): boolean =>
+  head.bytes + bytes <= MAX_HISTORY_BYTES &&
+  head.expandedBytes + expandedBytes <= MAX_EXPANDED_BYTES;
+
+/** Histories may exceed the limit of payloads by a tenth, so that a backlog cannot block them. */
+const hasRoomOnDisk = (state: ClusterState, bytes: number): boolean =>
+  payloadStorageBytes(state) + bytes <= 1.1 * state.settings.maxPayloadStorageBytes;
+
+export const hasRoomForSignal = (state: ClusterState, task: TaskEntry, bytes: number): boolean =>
+  hasRoomOnDisk(state, bytes) && (task.status.history !== null || mayOverdraw(state, 0));
+
+/** Whether a task may write its first entry. A full cluster first finishes what it has begun. */
+export const mayBegin = (state: ClusterState): boolean =>
+  (hasRoomOnDisk(state, 0) && mayOverdraw(state, 0)) || !hasOtherWork(state);
+
+/** Whether a task in progress is on a node. Suspended ones may wait for the task that asks. */
+function hasOtherWork({ nodes }: ClusterState): boolean {
+  for (const { assigned } of nodes.values())
+    for (const { status } of assigned.values()) if (status.inProgress) return true;
+  return false;
+}
+
+/** Without room, only the oldest attempt with a history on each node goes on. It needs no slot. */
+export function mayWrite(
+  state: ClusterState,
+  node: NodeEntry,
+  task: TaskEntry,
+  bytes: number,
+): boolean {
+  if (bytes <= 0 || hasRoomOnDisk(state, bytes)) return true;
+  for (const other of node.assigned.values()) {
+    if (other === task) break;
+    if (other.status.inProgress && other.status.stuckAt === 0) return false;
+  }
+  return true;
+}
+
+export const hasRoomForWaits = (state: ClusterState, task: TaskEntry, count: number): boolean =>
+  count === 0 ||
+  state.histories.countWaits(task.id) + count <= GUARANTEED_WAITS ||
+  mayOverdraw(state, 0, MAX_OVERDRAFT);
+
+/**
+ * Whether the task may start children that do not fit. Only one line of descent does so at a time.
+ * A tree of tasks is then finished depth first, which needs the least room.
+ */
+export function mayOverdrawForChildren(state: ClusterState, task: TaskEntry): boolean {
+  const lineage = new Set<TaskId | undefined>();
+  for (let next: TaskEntry | undefined = task; next !== undefined && !lineage.has(next.id); ) {
+    lineage.add(next.id);
+    const above: TaskId | undefined = next.own.links?.parent ?? next.own.links?.owner;
+    next = above && state.tasks.get(above);
+  }
+  return (
+    mayOverdraw(state, 0, MAX_OVERDRAFT) &&
+    [...state.histories.overdrafts].every(({ id }) => lineage.has(id))
+  );
+}

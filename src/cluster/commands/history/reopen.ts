@@ -1,0 +1,122 @@
+import type { TaskId } from '../../../model/ids.js';
+import type { Task } from '../../../model/model.js';
+import type { HistoryEntry } from '../../../model/steps/history.js';
+import type { HistoryHead } from '../../../model/steps/stored.js';
+import { getCause } from '../../../model/workflow.js';
+import { findChildren } from '../../queries/history.js';
+import { changeTask } from '../../state/change-task.js';
+import { findRemains } from '../../state/finished.js';
+import {
+  changeHead,
+  findRow,
+  headOf,
+  putEntry,
+  putRow,
+  readEntry,
+} from '../../state/history/records.js';
+import type { ApplyContext, TaskEntry } from '../../state/state.js';
+import { deliver, openWait } from './waits.js';
+
+/* What a manual retry does to a history: docs/internals/history.md#retries. */
+
+interface StoredError extends HistoryEntry {
+  readonly index: number;
+}
+
+/** These failures are not replayed from the history, so a deploy can repair them. */
+const REPAIRABLE_CODES: ReadonlySet<unknown> = new Set([
+  'duplicateStep',
+  'nestedStep',
+  'invalidStep',
+  'stepMismatch',
+  'secretInResult',
+  'childRefused',
+  'checkpointsTooLarge',
+  'invalidInput',
+]);
+/** How many generations of children a retry checks in advance. */
+const MAX_CHECKED_DEPTH = 16;
+
+/**
+ * `withdrawn` has the errors after which the handler has begun no step or children, oldest first.
+ * `lastError` is the index of the newest error before those, or -1.
+ */
+function findErrors(context: ApplyContext, head: HistoryHead) {
+  const errors: StoredError[] = [];
+  let { lastError } = head;
+  while (lastError >= head.actedOn) {
+    const { entry, previousError = -1 } = readEntry(context, head, lastError);
+    const { payload: _, ...fields } = entry;
+    errors.push({ ...fields, index: lastError });
+    lastError = previousError;
+  }
+  const isCancelled = head.isCancelled && !errors.some(({ kind }) => kind === 'cancel');
+  const withdrawn = errors.reverse().filter(({ code }) => !isCancelled || code !== 'cancelled');
+  return { withdrawn, lastError, isCancelled };
+}
+
+/** Why a plain retry of this finished task could only replay its end, or null if it can do more. */
+export function findRetryObstacle(context: ApplyContext, task: Task, depth = 0): string | null {
+  const { history: head, state, result } = task.status;
+  if (head === null || depth > MAX_CHECKED_DEPTH) return null;
+  const isStored = result?.nonRetryable === true && !REPAIRABLE_CODES.has(result.errors[0]?.code);
+  const { withdrawn, lastError, isCancelled } = findErrors(context, head);
+  const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
+  if (withdrawn.length === 0 && isCancelled && state === 'cancelled')
+    return `its handler has acted on the cancel, so it would only be cancelled again. ${advice}`;
+  if (!isStored || state !== 'failed') return null;
+  const [first, second] = withdrawn;
+  if (first?.code === 'childFailed' && second === undefined) {
+    const { workflowId } = readEntry(context, head, first.ref as number);
+    const workflow = findChildren(context, task, workflowId as TaskId);
+    if (workflow === null) return `its children were deleted. ${advice}`;
+    const cause = workflow.status.finishedAt === null ? null : getCause(workflow);
+    const child = cause && findRemains(context, cause);
+    const obstacle = child && findRetryObstacle(context, child, depth + 1);
+    return obstacle && `its child ${cause} must be retried first, and ${obstacle}`;
+  }
+  if (first !== undefined || lastError < 0) return null;
+  const { entry } = readEntry(context, head, lastError);
+  const { name } = entry.ref === undefined ? entry : readEntry(context, head, entry.ref).entry;
+  const what = name === '' ? 'the cancel' : `the failure of ${JSON.stringify(name)}`;
+  return `its handler has begun other work after ${what}, so it would only fail again. ${advice}`;
+}
+
+/**
+ * Withdraws the errors on which the handler has not acted, and opens the waits of a retried task
+ * again. A sleep keeps its date, the timeout of a signal begins anew, and a backoff is over.
+ * Returns the number of entries that it has visited.
+ */
+export function reopenHistory(context: ApplyContext, task: TaskEntry): number {
+  const head = task.status.history;
+  if (head === null) return 0;
+  const { nowMs } = context.state;
+  const { withdrawn, lastError, isCancelled } = findErrors(context, head);
+  changeHead(context, task, { lastError, isCancelled, lostBefore: 0 });
+  for (const { index } of withdrawn)
+    deliver(context, task, { kind: 'reopen', name: '', ref: index });
+  const parked = findRow(context, head, 'parked', '') ?? [];
+  if (parked.length > 0) putRow(context, task, 'parked', '', []);
+  const waits = [...parked, ...withdrawn.flatMap(({ ref }) => ref ?? [])].sort((a, b) => a - b);
+  for (const index of waits) {
+    const { end: _, ...record } = readEntry(context, head, index);
+    const { kind } = record.entry;
+    if (kind === 'backoff') record.until = nowMs;
+    if (kind === 'wait' && record.delay !== undefined) record.until = nowMs + record.delay;
+    if (kind === 'children') changeHead(context, task, { retriesChildren: true });
+    putEntry(context, head, index, record);
+    openWait(context, task, index, record);
+  }
+  return withdrawn.length + waits.length;
+}
+
+/** Forgets the steps, checkpoints and signals of a task. If it had begun, its steps get new keys. */
+export function dropHistory(context: ApplyContext, task: TaskEntry): void {
+  const { histories } = context.state;
+  const { history, generation } = task.status;
+  if (history === null) return;
+  for (const wait of histories.listWaits(task.id)) histories.removeWait(wait);
+  histories.drop(history);
+  const hasBegun = headOf(task).length > 0;
+  changeTask(context, task, { history: null, generation: generation + (hasBegun ? 1 : 0) });
+}

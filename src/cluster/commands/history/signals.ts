@@ -1,0 +1,70 @@
+import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.js';
+import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/steps/history.js';
+import { compressedBytes, plainBytes, signalKey } from '../../../model/steps/stored.js';
+import { findTask } from '../../queries/views.js';
+import { changeHead, findRow, headOf, putRow } from '../../state/history/records.js';
+import type { ApplyContext, TaskEntry } from '../../state/state.js';
+import { fitsHistory, hasRoomForSignal } from './limits.js';
+import { endWait } from './waits.js';
+
+/** Passes a signal to the oldest wait for its name, or keeps it for the next one. */
+export function signal(context: ApplyContext, command: CommandOf<'signal'>): Outcome {
+  const { state, lookup, index: revision } = context;
+  const { taskId, name, requestId } = command;
+  const found = findTask(state, taskId, lookup);
+  if (found === null) return { code: 'taskNotFound', taskId };
+  const { history, closing } = found.status;
+  const request = requestId && `${requestId} ${name}`;
+  if (request && findRow(context, history, 'request', request)) return { code: 'ok', revision };
+  if (found.run.type !== 'handler') return { code: 'signalRejected', taskId, reason: 'noHandler' };
+  const task = state.tasks.get(taskId);
+  if (task === undefined || closing !== null)
+    return { code: 'taskFinished', taskId, state: (closing ?? found.status).state };
+  const reason = accept(context, task, command);
+  if (reason !== null) return { code: 'signalRejected', taskId, reason };
+  if (request) putRow(context, task, 'request', request, true);
+  state.recorder.recordTask(task);
+  return { code: 'ok', revision };
+}
+
+function accept(
+  context: ApplyContext,
+  task: TaskEntry,
+  { name, payload }: CommandOf<'signal'>,
+): SignalRefusal | null {
+  const { state } = context;
+  const head = headOf(task);
+  const bytes = plainBytes(payload);
+  const wait = findWait(context, task, 'wait', name);
+  // Neither unused signals nor a full state keep a task from getting the one that it waits for.
+  if (wait !== undefined) {
+    if (!fitsHistory(head, compressedBytes(payload), bytes)) return 'tooLarge';
+    endWait(context, task, wait, { payload });
+    return null;
+  }
+  const unusedSignals = head.unusedSignals + 1;
+  const unusedSignalBytes = head.unusedSignalBytes + bytes;
+  if (unusedSignals > MAX_UNUSED_SIGNALS || unusedSignalBytes > MAX_UNUSED_SIGNAL_BYTES)
+    return 'tooMany';
+  if (!hasRoomForSignal(state, task, bytes)) return 'stateFull';
+  const { sent, taken } = findRow(context, head, 'inbox', name) ?? { sent: 0, taken: 0 };
+  changeHead(context, task, { unusedSignals, unusedSignalBytes });
+  putRow(context, task, 'signal', signalKey(name, sent), { name, at: state.nowMs, payload });
+  putRow(context, task, 'inbox', name, { sent: sent + 1, taken });
+  return null;
+}
+
+const findWait = ({ state }: ApplyContext, task: TaskEntry, kind: 'wait' | 'sleep', name: string) =>
+  state.histories.listWaits(task.id).find((wait) => wait.kind === kind && wait.name === name);
+
+/** Ends a sleep before its time. */
+export function wake(context: ApplyContext, { taskId, name }: CommandOf<'wake'>): Outcome {
+  const { state, lookup, index: revision } = context;
+  if (findTask(state, taskId, lookup) === null) return { code: 'taskNotFound', taskId };
+  const task = state.tasks.get(taskId);
+  const sleep = task && findWait(context, task, 'sleep', name);
+  if (task === undefined || sleep === undefined) return { code: 'notSleeping', taskId, name };
+  endWait(context, task, sleep, {});
+  state.recorder.recordTask(task);
+  return { code: 'ok', revision };
+}

@@ -1,0 +1,182 @@
+import type { TaskId } from '../../../model/ids.js';
+import type { Task } from '../../../model/model.js';
+import type { SerializedValue } from '../../../model/payload.js';
+import {
+  FOREVER,
+  type HistoryEntry,
+  MAX_ENTRY_ERROR_CHARS,
+  type WaitKind,
+} from '../../../model/steps/history.js';
+import {
+  compressedBytes,
+  type EntryRecord,
+  type HistoryTables,
+  type OpenWait,
+  plainBytes,
+  signalKey,
+} from '../../../model/steps/stored.js';
+import { getCause } from '../../../model/workflow.js';
+import { changeTask } from '../../state/change-task.js';
+import { findRemains } from '../../state/finished.js';
+import {
+  changeHead,
+  findRow,
+  headOf,
+  putEntry,
+  putRow,
+  readEntry,
+} from '../../state/history/records.js';
+import { dequeue } from '../../state/queue.js';
+import type { ApplyContext, TaskEntry } from '../../state/state.js';
+import { enqueueUnlessBlocked } from '../../state/unique-keys.js';
+
+type End = Pick<HistoryEntry, 'payload' | 'code' | 'error'>;
+
+const TIMED_OUT: End = { code: 'signalTimeout', error: 'it did not come in time' };
+const CANCELLED: End = { code: 'cancelled', error: 'the task was cancelled' };
+/** Limits the work of one batch. If more waits are due, the leader proposes another `tick`. */
+const MAX_ENDS_PER_BATCH = 1000;
+
+/** Appends an entry without checking any limit, and returns its index. */
+export function append(context: ApplyContext, task: TaskEntry, record: EntryRecord): number {
+  const { kind, code, payload, error } = record.entry;
+  const { length, bytes, expandedBytes, lastError } = headOf(task);
+  const isError = kind === 'failure' || kind === 'cancel' || code !== undefined;
+  changeHead(context, task, {
+    length: length + 1,
+    bytes: bytes + compressedBytes(payload) + compressedBytes(error),
+    expandedBytes: expandedBytes + plainBytes(payload),
+    lastError: isError ? length : lastError,
+  });
+  const linked = isError ? { ...record, previousError: lastError } : record;
+  putEntry(context, headOf(task), length, linked);
+  return length;
+}
+
+/** Appends an entry of the managers. It reaches the current attempt, or resumes a suspended task. */
+export function deliver(context: ApplyContext, task: TaskEntry, entry: HistoryEntry): number {
+  const { state, events } = context;
+  const index = append(context, task, { entry, at: state.nowMs });
+  const { nodeId, suspension } = task.status;
+  if (nodeId !== null) events.push({ type: 'appended', nodeId, taskId: task.id });
+  else if (suspension !== null && suspension.until > state.nowMs) {
+    dequeue(state.queues, task);
+    changeTask(context, task, { suspension: { until: state.nowMs } });
+    if (enqueueUnlessBlocked(state, task)) context.placeable = true;
+  }
+  return index;
+}
+
+/** Whether a cancel of the task applies to this wait. */
+export const isCancelled = (task: Task, { nonCancellable }: OpenWait): boolean =>
+  headOf(task).isCancelled && !nonCancellable;
+
+/** Opens the wait that the entry at `index` has begun. Unless it is for children, it may end at once. */
+export function openWait(
+  context: ApplyContext,
+  task: TaskEntry,
+  index: number,
+  { entry, until = FOREVER, workflowId }: EntryRecord,
+): OpenWait {
+  const wait: OpenWait = {
+    taskId: task.id,
+    index,
+    kind: entry.kind as WaitKind,
+    name: entry.name,
+    until,
+    workflowId: workflowId ?? null,
+    nonCancellable: entry.nonCancellable === true,
+  };
+  context.state.histories.addWait(wait);
+  if (wait.kind === 'children') return wait;
+  if (isCancelled(task, wait)) endWait(context, task, wait, CANCELLED);
+  else if (wait.kind === 'wait') {
+    const payload = takeSignal(context, task, wait.name);
+    if (payload !== undefined) endWait(context, task, wait, { payload });
+  }
+  return wait;
+}
+
+/** Returns the value of the oldest unused signal with this name, if there is one. */
+function takeSignal(
+  context: ApplyContext,
+  task: TaskEntry,
+  name: string,
+): SerializedValue | undefined {
+  const head = headOf(task);
+  const inbox = findRow(context, head, 'inbox', name);
+  if (inbox === undefined || inbox.taken === inbox.sent) return undefined;
+  const key = signalKey(name, inbox.taken);
+  const { payload, ...taken } = findRow(context, head, 'signal', key) as HistoryTables['signal'];
+  putRow(context, task, 'signal', key, taken);
+  putRow(context, task, 'inbox', name, { ...inbox, taken: inbox.taken + 1 });
+  changeHead(context, task, {
+    unusedSignals: head.unusedSignals - 1,
+    unusedSignalBytes: head.unusedSignalBytes - plainBytes(payload),
+  });
+  return payload;
+}
+
+export function endWait(context: ApplyContext, task: TaskEntry, wait: OpenWait, how: End): void {
+  const { index } = wait;
+  context.state.histories.removeWait(wait);
+  const end = deliver(context, task, { kind: 'end', name: '', ref: index, ...how });
+  putEntry(context, headOf(task), index, { ...readEntry(context, headOf(task), index), end });
+}
+
+/** Ends the sleeps, backoffs and waits for signals whose time is over, the earliest first. */
+export function endDueWaits(context: ApplyContext): void {
+  const { histories, tasks, nowMs } = context.state;
+  for (let left = MAX_ENDS_PER_BATCH; left > 0 && histories.dueAt <= nowMs; left--) {
+    const wait = histories.next as OpenWait;
+    const task = tasks.get(wait.taskId) as TaskEntry;
+    endWait(context, task, wait, wait.kind === 'wait' ? TIMED_OUT : {});
+  }
+}
+
+/** Ends the wait for the children in this workflow, if any. It has finished, or is null if deleted. */
+export function endChildren(
+  context: ApplyContext,
+  workflowId: TaskId,
+  workflow: Task | null,
+): void {
+  const { histories, tasks, finishedSeq } = context.state;
+  const wait = histories.findByWorkflow(workflowId);
+  if (wait === undefined) return;
+  const task = tasks.get(wait.taskId) as TaskEntry;
+  if (workflow?.status.state === 'succeeded') {
+    putRow(context, task, 'children', wait.name, { workflowId, finishedSeq });
+    endWait(context, task, wait, {});
+  } else if (isCancelled(task, wait)) endWait(context, task, wait, CANCELLED);
+  else
+    endWait(context, task, wait, { code: 'childFailed', error: describeCause(context, workflow) });
+}
+
+function describeCause(context: ApplyContext, workflow: Task | null): string {
+  if (workflow === null) return 'they were deleted';
+  const { id, status } = findRemains(context, getCause(workflow) ?? workflow.id) ?? workflow;
+  return `task ${id}: ${status.result?.error ?? status.state}`.slice(0, MAX_ENTRY_ERROR_CHARS);
+}
+
+/**
+ * Appends a cancel, and ends the waits to which it applies. Returns the workflows of children that
+ * the caller must cancel. The wait for them ends when they have stopped.
+ */
+export function cancelHistory(context: ApplyContext, task: TaskEntry): TaskId[] {
+  if (headOf(task).isCancelled) return [];
+  changeHead(context, task, { isCancelled: true });
+  deliver(context, task, { kind: 'cancel', name: '' });
+  const waits = context.state.histories.listWaits(task.id).filter((wait) => !wait.nonCancellable);
+  for (const wait of waits) if (wait.workflowId === null) endWait(context, task, wait, CANCELLED);
+  return waits.flatMap(({ workflowId }) => workflowId ?? []);
+}
+
+/** Removes the open waits of a task that runs no more. A retry opens them again. */
+export function parkWaits(context: ApplyContext, task: TaskEntry): void {
+  const { histories } = context.state;
+  const waits = histories.listWaits(task.id);
+  if (waits.length === 0) return;
+  for (const wait of waits) histories.removeWait(wait);
+  const indexes = waits.map(({ index }) => index);
+  putRow(context, task, 'parked', '', indexes);
+}

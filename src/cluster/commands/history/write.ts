@@ -1,0 +1,158 @@
+import type { WriteRefusal } from '../../../model/command.js';
+import type { AttemptResult, TaskTemplate } from '../../../model/model.js';
+import {
+  type CheckpointValue,
+  describeWaits,
+  type EntryWrite,
+  FOREVER,
+  HISTORY_LIMITS,
+  type HistoryWrite,
+  isWait,
+  MAX_ENTRIES,
+  MAX_STEPS,
+} from '../../../model/steps/history.js';
+import {
+  compressedBytes,
+  type EntryRecord,
+  HISTORY_RECORD_BYTES,
+  plainBytes,
+} from '../../../model/steps/stored.js';
+import { changeTask } from '../../state/change-task.js';
+import { changeHead, findRow, headOf, putRow } from '../../state/history/records.js';
+import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.js';
+import { abandonAttempt, applyDelay, cancel, endAttempt, markInProgress } from '../tasks.js';
+import { submitChildren } from './children.js';
+import { fitsHistory, hasRoomForWaits, mayBegin, mayWrite } from './limits.js';
+import { append, isCancelled, openWait } from './waits.js';
+
+type Write = HistoryWrite<TaskTemplate>;
+
+/** When a task tries again that has found no room. */
+const NO_ROOM_DELAY_MS = 5000;
+
+/** Stores a write of the task's current attempt. Returns null, also for a repeat, or why not. */
+export function writeHistory(
+  context: ApplyContext,
+  node: NodeEntry,
+  task: TaskEntry,
+  write: Write,
+): WriteRefusal | null {
+  const { state } = context;
+  const { seq, entries } = write;
+  const { epoch } = task.status;
+  const head = headOf(task);
+  if (head.epoch === epoch && head.seq >= seq) return null;
+  const bytes = measureGrowth(context, task, write);
+  if (bytes === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
+  if (head.length === 0 && entries.length > 0 && !mayBegin(state)) return postpone(context, task);
+  if (!mayWrite(state, node, task, bytes)) return { verdict: 'stateFull' };
+  if (entries.length > 0) markInProgress(context, task);
+  const waits = entries.filter(({ kind }) => isWait(kind)).length;
+  const children = entries.at(-1)?.children;
+  const refusal = hasRoomForWaits(state, task, waits)
+    ? children && submitChildren(context, task, children)
+    : ({ verdict: 'stateFull' } as const);
+  if (refusal?.verdict === 'childRefused') return refusal;
+  changeHead(context, task, { epoch, seq });
+  // If the waits find no room, the rest is still stored, so that no finished step runs again.
+  store(context, task, refusal ? entries.filter(({ kind }) => !isWait(kind)) : entries);
+  for (const value of write.values) storeValue(context, task, value);
+  return refusal ? postpone(context, task) : null;
+}
+
+/** The bytes that a write adds on disk, or null if it exceeds the limits of its task. */
+function measureGrowth(context: ApplyContext, task: TaskEntry, write: Write): number | null {
+  const head = headOf(task);
+  let [bytes, expandedBytes, newValues] = [0, 0, 0];
+  for (const { payload, error } of write.entries) {
+    bytes += compressedBytes(payload) + compressedBytes(error);
+    expandedBytes += plainBytes(payload);
+  }
+  for (const [name, payload] of new Map(write.values.map((each) => [each.name, each.payload]))) {
+    const before = findRow(context, head, 'value', name)?.payload;
+    if (before === undefined) newValues++;
+    bytes += compressedBytes(payload) - compressedBytes(before);
+    expandedBytes += plainBytes(payload) - plainBytes(before);
+  }
+  const fits =
+    head.length + write.entries.length <= MAX_ENTRIES &&
+    head.counts.value + newValues <= MAX_STEPS &&
+    fitsHistory(head, bytes, expandedBytes);
+  return fits ? bytes + (write.entries.length + newValues) * HISTORY_RECORD_BYTES : null;
+}
+
+/** The entries of a write are consecutive. The ends of waits that are over at once follow them. */
+function store(context: ApplyContext, task: TaskEntry, entries: Write['entries']): void {
+  const first = headOf(task).length;
+  const records = entries.map((entry) => storeEntry(context, task, entry));
+  for (const [offset, record] of records.entries()) {
+    if (!isWait(record.entry.kind)) continue;
+    const wait = openWait(context, task, first + offset, record);
+    // These children never start, but they exist, so that a retry can run them.
+    if (wait.workflowId !== null && (isCancelled(task, wait) || task.status.deadlineMissed))
+      cancel(context, wait.workflowId, `its parent ${task.id} is stopping`);
+  }
+}
+
+function storeEntry(
+  context: ApplyContext,
+  task: TaskEntry,
+  { delay, postpone: held, children, ...entry }: EntryWrite<TaskTemplate>,
+): EntryRecord {
+  const at = context.state.nowMs;
+  const { kind, name, seen = 0 } = entry;
+  const { actedOn, steps, length } = headOf(task);
+  const end = children
+    ? { workflowId: children.id }
+    : delay !== undefined && { delay, until: at + delay };
+  const record = { entry, at, ...end };
+  append(context, task, record);
+  if (kind === 'begin' || kind === 'children')
+    changeHead(context, task, { actedOn: Math.max(actedOn, Math.min(seen, length)) });
+  else if (kind === 'step' || kind === 'failure') {
+    const lostBefore = task.status.lostAttempts;
+    changeHead(context, task, { steps: steps + 1, lastStep: name, lostBefore });
+  } else if (held !== undefined && delay !== undefined)
+    applyDelay(context, task, { delay, queue: held === 'queue', group: held === 'group' });
+  return record;
+}
+
+function storeValue(context: ApplyContext, task: TaskEntry, value: CheckpointValue): void {
+  const head = headOf(task);
+  const before = findRow(context, head, 'value', value.name)?.payload;
+  putRow(context, task, 'value', value.name, { ...value, at: context.state.nowMs });
+  changeHead(context, task, {
+    bytes: head.bytes + compressedBytes(value.payload) - compressedBytes(before),
+    expandedBytes: head.expandedBytes + plainBytes(value.payload) - plainBytes(before),
+  });
+}
+
+/** Ends the attempt at no cost. The tasks that can make room may need its slot. */
+function postpone(context: ApplyContext, task: TaskEntry): WriteRefusal {
+  const reason = 'the state of the cluster is full';
+  if (task.options.exclusive) abandonAttempt(context, task, 'postponed', reason);
+  else endAttempt(context, task, 'postponed', reason, null, false, NO_ROOM_DELAY_MS);
+  return { verdict: 'superseded' };
+}
+
+/**
+ * Ends the current attempt at no cost. The task is due again when its history is longer than
+ * `length`, which is what the attempt has seen.
+ */
+export function suspend(
+  context: ApplyContext,
+  task: TaskEntry,
+  { length }: { readonly length: number },
+  result: AttemptResult,
+  place = Number.POSITIVE_INFINITY,
+): void {
+  const { state } = context;
+  const waits = state.histories.listWaits(task.id);
+  const isDue = waits.length === 0 || headOf(task).length > length;
+  changeTask(context, task, {
+    begunPlace: Math.min(place, ++state.queuedSeq),
+    suspension: { until: isDue ? state.nowMs : FOREVER },
+  });
+  const reason = waits.length === 0 ? 'its wait has ended' : `it waits for ${describeWaits(waits)}`;
+  endAttempt(context, task, 'suspended', reason, result);
+}

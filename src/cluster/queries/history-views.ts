@@ -1,0 +1,97 @@
+import { toWallTime } from '../../model/dates.js';
+import type { Task } from '../../model/model.js';
+import type { SerializedValue } from '../../model/payload.js';
+import { isWait, type VIEW_KINDS } from '../../model/steps/history.js';
+import { type HistoryHead, plainBytes } from '../../model/steps/stored.js';
+import type { ClusterTime } from '../../model/time.js';
+import { headOf, readEntry, readRow } from '../state/history/records.js';
+import type { Reader } from './workflows.js';
+
+/** A CheckpointView (src/protocol) in cluster time, without its empty fields. */
+interface Row {
+  readonly kind: (typeof VIEW_KINDS)[number];
+  readonly name: string;
+  readonly at: ClusterTime;
+  readonly endedAt?: ClusterTime | undefined;
+  readonly until?: ClusterTime | undefined;
+  readonly workflowId?: string | undefined;
+  readonly tries?: number | undefined;
+  readonly error?: string | undefined;
+  readonly payload?: SerializedValue | undefined;
+}
+
+/** The limits of one page, beside its number of rows. */
+const MAX_VISITED = 4000;
+const MAX_BYTES = 4 << 20;
+const MAX_OPEN = 100;
+
+/**
+ * The CheckpointViews (src/protocol) of a task: its entries, then its checkpoint values, then its
+ * unused signals. A page has the last `limit` rows before a position in each of the three lists.
+ * `next` is the position for the page before it, or null.
+ */
+export function checkpointViews(reader: Reader, task: Task, limit: number, before: number[]) {
+  const head = headOf(task);
+  const lists = [
+    { size: head.length, read: entryRow },
+    { size: head.counts.value, read: valueRow },
+    { size: head.unusedSignals > 0 ? head.counts.signal : 0, read: signalRow },
+  ].map(({ size, read }, list) => ({ read, position: Math.min(size, before[list] ?? size) }));
+  const rows: Row[] = [];
+  let [visited, bytes] = [0, 0];
+  for (const list of lists.toReversed())
+    while (list.position > 0 && rows.length < limit && bytes < MAX_BYTES && visited < MAX_VISITED) {
+      const row = list.read(reader, head, --list.position);
+      if (row !== null) rows.push(row);
+      visited++;
+      bytes += plainBytes(row?.payload);
+    }
+  const open = reader.state.histories.listWaits(task.id).slice(-MAX_OPEN);
+  return {
+    checkpoints: rows.reverse().map((row) => toView(reader, row)),
+    open: open.map(({ index }) => toView(reader, entryRow(reader, head, index) as Row)),
+    steps: head.steps,
+    next: lists.some(({ position }) => position > 0) ? lists.map(({ position }) => position) : null,
+  };
+}
+
+/** A wait and its end are one row. Returns null for the entries that only a replay needs. */
+function entryRow(reader: Reader, head: HistoryHead, index: number): Row | null {
+  const { entry, at, until, workflowId, end } = readEntry(reader, head, index);
+  const { kind, name, tries, error, payload } = entry;
+  if (kind === 'step') return { kind, name, at, endedAt: at, tries, payload };
+  if (kind === 'failure' || kind === 'cancel') return { kind, name, at, endedAt: at, tries, error };
+  if (!isWait(kind)) return null;
+  const row = { kind, name, at, until, workflowId, tries, error };
+  if (end === undefined) return row;
+  const { entry: last, at: endedAt } = readEntry(reader, head, end);
+  return { ...row, endedAt, error: error ?? last.error, payload: last.payload };
+}
+
+function valueRow(reader: Reader, head: HistoryHead, position: number): Row {
+  const { name, at, payload } = readRow(reader, head, 'value', position);
+  return { kind: 'value', name, at, endedAt: at, payload };
+}
+
+function signalRow(reader: Reader, head: HistoryHead, position: number): Row | null {
+  const signal = readRow(reader, head, 'signal', position);
+  return signal.payload === undefined ? null : { kind: 'signal', ...signal };
+}
+
+function toView({ state }: Reader, row: Row) {
+  const { kind, name, workflowId = null, tries = null, error = null, payload } = row;
+  const toDate = (at?: ClusterTime) =>
+    at === undefined ? null : toWallTime(state.clockSegments, at);
+  return {
+    kind,
+    name,
+    createdAt: toDate(row.at) as number,
+    until: toDate(row.until),
+    endedAt: toDate(row.endedAt),
+    workflowId,
+    tries,
+    error,
+    value: null,
+    ...(payload !== undefined && { payload }),
+  };
+}

@@ -1,0 +1,71 @@
+import type { TaskId } from '../../model/ids.js';
+import type { Task } from '../../model/model.js';
+import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../model/steps/history.js';
+import { compressedBytes } from '../../model/steps/stored.js';
+import { findRemains } from '../state/finished.js';
+import { findRow, headOf, readEntry, readRow } from '../state/history/records.js';
+import type { ClusterState, TaskEntry } from '../state/state.js';
+import { listMembers, type Reader, resultView } from './workflows.js';
+
+/** The unfinished workflows of a task's children. Older ones belong to a former task with its id. */
+export const listOpenChildren = ({ histories }: ClusterState, task: Task): TaskEntry[] =>
+  [...(histories.children.get(task.id) ?? [])].filter(
+    ({ submitted }) => submitted.revision >= task.submitted.revision,
+  );
+
+/** The workflow of these children, or null if it is gone. */
+export function findChildren(reader: Reader, owner: Task, id: TaskId): Task | null {
+  const workflow = reader.state.tasks.get(id) ?? findRemains(reader, id);
+  return workflow?.own.links?.owner === owner.id ? workflow : null;
+}
+
+/**
+ * Like `listResults`, for the children with this name. The values never change: a child that had
+ * not succeeded when the wait ended has none, even if it was retried since.
+ */
+export function* listChildResults(reader: Reader, task: Task, name: string, [from = 0]: number[]) {
+  const ended = findRow(reader, task.status.history, 'children', name);
+  const workflow = ended && findChildren(reader, task, ended.workflowId);
+  if (!ended || !workflow) return;
+  for (const { index, id, task: child } of listMembers(reader, workflow, from)) {
+    const counts =
+      child?.status.state === 'succeeded' && child.status.finishedSeq <= ended.finishedSeq;
+    yield { position: [index], result: resultView(id, counts ? child : null) };
+  }
+}
+
+/** What the idempotency keys of an unfinished task's steps begin with. No task id has a `~`. */
+export function getStepKey({ tasks }: ClusterState, { id, own, status }: Task): string {
+  const workflow = own.links?.parent && tasks.get(own.links.parent);
+  const inherited = workflow?.own.links?.stepKey;
+  const key = workflow && inherited ? inherited + id.slice(workflow.id.length) : id;
+  return status.generation === 0 ? key : `${key}~${status.generation}`;
+}
+
+/** What reading one record counts towards the size of a page. */
+const READ_BYTES = 1024;
+
+/** Entries from index `from` on, then values. The page ends with the record that reaches `maxBytes`. */
+export function readHistory(
+  reader: Reader,
+  task: Task,
+  { from, valuesFrom }: { readonly from: number; readonly valuesFrom?: number },
+  maxBytes: number,
+): HistoryPage {
+  const head = headOf(task);
+  const valueCount = head.counts.value;
+  const entries: HistoryEntry[] = [];
+  const values: CheckpointValue[] = [];
+  let bytes = 0;
+  for (let index = from; index < head.length && bytes < maxBytes; index++) {
+    const { entry } = readEntry(reader, head, index);
+    entries.push(entry);
+    bytes += READ_BYTES + compressedBytes(entry.payload);
+  }
+  for (let index = valuesFrom ?? valueCount; index < valueCount && bytes < maxBytes; index++) {
+    const { at: _, ...value } = readRow(reader, head, 'value', index);
+    values.push(value);
+    bytes += READ_BYTES + compressedBytes(value.payload);
+  }
+  return { length: head.length, valueCount, entries, values };
+}

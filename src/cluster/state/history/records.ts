@@ -1,0 +1,120 @@
+import { invariant } from '../../../model/invariant.js';
+import {
+  type EntryRecord,
+  type HistoryHead,
+  type HistoryTable,
+  type HistoryTables,
+  NEW_HISTORY,
+} from '../../../model/steps/stored.js';
+import { decodeRecord, encodeRecord, payloadKey } from '../../codec/records.js';
+import { changeTask } from '../change-task.js';
+import type { ApplyContext, TaskEntry } from '../state.js';
+
+/*
+ * The records of a history, which are on disk only. None is deleted while a task has the history,
+ * so what a read finds does not depend on when its replica last wrote to disk.
+ */
+
+type Source = Pick<ApplyContext, 'state' | 'lookup'>;
+type Ref = Pick<HistoryHead, 'id'>;
+
+const entryKey = ({ id }: Ref, index: number): string => `${payloadKey(id)}/${index}`;
+/** This record holds the name of a table's row, so that the rows can be listed without a scan. */
+const positionKey = ({ id }: Ref, table: HistoryTable, position: number): string =>
+  `${payloadKey(id)}/${table}/${position}`;
+/** Keys are ASCII. JSON keeps names apart that differ in half of a surrogate pair. */
+const rowKey = ({ id }: Ref, table: HistoryTable, name: string): string =>
+  `${payloadKey(id)}/${table}:${Buffer.from(JSON.stringify(name)).toString('base64url')}`;
+
+function find<Value>({ state, lookup }: Source, key: string): Value | undefined {
+  const record = state.payloads.get(key, lookup);
+  return record && decodeRecord<Value>(record, key);
+}
+
+function read<Value>(source: Source, key: string): Value {
+  const value = find<Value>(source, key);
+  invariant(value !== undefined, 'a history has all its records', key);
+  return value;
+}
+
+/** 0 <= index < head.length. */
+export const readEntry = (source: Source, head: Ref, index: number): EntryRecord =>
+  read(source, entryKey(head, index));
+
+export const findRow = <Table extends HistoryTable>(
+  source: Source,
+  head: HistoryHead | null,
+  table: Table,
+  name: string,
+): HistoryTables[Table] | undefined =>
+  head === null || head.counts[table] === 0 ? undefined : find(source, rowKey(head, table, name));
+
+/** Rows are in the order of their creation: 0 <= position < head.counts[table]. */
+export const readRow = <Table extends HistoryTable>(
+  source: Source,
+  head: Ref,
+  table: Table,
+  position: number,
+): HistoryTables[Table] =>
+  read(source, rowKey(head, table, read(source, positionKey(head, table, position))));
+
+/** The head of the task's history, which is empty if it has none. */
+export const headOf = ({ status }: Pick<TaskEntry, 'status'>): HistoryHead =>
+  status.history ?? NEW_HISTORY;
+
+/** Changes the head, and creates the history if the task has none. */
+export function changeHead(
+  context: ApplyContext,
+  task: TaskEntry,
+  changes: Partial<HistoryHead>,
+): void {
+  const before = task.status.history ?? {
+    ...NEW_HISTORY,
+    id: ++context.state.payloadSeq,
+    since: context.index,
+  };
+  changeTask(context, task, { history: { ...before, ...changes } });
+}
+
+export function putEntry({ state }: Source, head: Ref, index: number, record: EntryRecord): void {
+  state.payloads.put(entryKey(head, index), encodeRecord(record));
+}
+
+/** Adds a row, or replaces the one with this name. */
+export function putRow<Table extends HistoryTable>(
+  context: ApplyContext,
+  task: TaskEntry,
+  table: Table,
+  name: string,
+  row: HistoryTables[Table],
+): void {
+  const { payloads } = context.state;
+  if (findRow(context, task.status.history, table, name) === undefined) {
+    const { counts } = headOf(task);
+    changeHead(context, task, { counts: { ...counts, [table]: counts[table] + 1 } });
+    payloads.put(positionKey(headOf(task), table, counts[table]), encodeRecord(name));
+  }
+  payloads.put(rowKey(headOf(task), table, name), encodeRecord(row));
+}
+
+const TABLES = Object.keys(NEW_HISTORY.counts) as HistoryTable[];
+/** Limits the work of one batch. If more is left, the leader proposes another `tick`. */
+const MAX_DELETED_PER_BATCH = 2000;
+
+/** Deletes some records of the histories that were dropped. */
+export function deleteDroppedHistories(source: Source): void {
+  const { histories, payloads } = source.state;
+  for (let budget = MAX_DELETED_PER_BATCH; budget > 0 && histories.dropped.first !== undefined; ) {
+    const head = { ...histories.dropped.first, counts: { ...histories.dropped.first.counts } };
+    histories.dropped.remove();
+    for (; budget > 0 && head.length > 0; budget--) payloads.delete(entryKey(head, --head.length));
+    for (const table of TABLES)
+      for (; budget > 0 && head.counts[table] > 0; budget--) {
+        const key = positionKey(head, table, --head.counts[table]);
+        payloads.delete(rowKey(head, table, read(source, key)));
+        payloads.delete(key);
+      }
+    if (budget === 0) histories.drop(head);
+    else histories.dirtyDropped.set(head.id, null);
+  }
+}

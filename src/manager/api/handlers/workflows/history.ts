@@ -1,0 +1,103 @@
+import type { NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
+import type { WriteReceipt, WriteRefusal } from '../../../../model/command.js';
+import { taskId } from '../../../../model/ids.js';
+import type { TaskTemplate } from '../../../../model/model.js';
+import type { SerializedValue } from '../../../../model/payload.js';
+import {
+  type EntryWrite,
+  HISTORY_LIMITS,
+  type HistoryWrite,
+  MAX_HISTORY_BYTES,
+} from '../../../../model/steps/history.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
+import { findNextPlace } from '../../../../scheduler/begun-work.js';
+import type { SubmitDeps } from '../submit.js';
+import { measureValue } from '../values.js';
+import { toChildren } from './children.js';
+
+type Item = ReportsBody['items'][number];
+type Running = Extract<Item, { readonly state: 'running' }>;
+type Write = HistoryWrite<ChildRequest[]>;
+/** An item of a report whose write has the form in which it is stored. */
+export type PreparedItem =
+  | (Omit<Running, 'write'> & { readonly write?: HistoryWrite<TaskTemplate> })
+  | (Exclude<Item, Running> & { readonly place?: number });
+
+export const usesHistory = (item: Item): boolean =>
+  (item.state === 'running' ? item.write : item.suspend) !== undefined;
+
+/** Prepares writes and suspensions for the log. `refused` has the writes that do not enter it. */
+export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: readonly Item[]) {
+  const prepared: PreparedItem[] = [];
+  const refused: (WriteRefusal & WriteReceipt & { readonly position: number })[] = [];
+  for (const [position, item] of items.entries()) {
+    const { epoch } = item;
+    const found = node.assigned.get(taskId(item.taskId));
+    // Only the current attempt of a handler has a history.
+    const task = found?.status.epoch === epoch && found.run.type === 'handler' ? found : null;
+    if (item.state !== 'running') {
+      const { suspend, ...outcome } = item;
+      if (suspend === undefined || !task?.status.inProgress) prepared.push(outcome);
+      else {
+        const place = findNextPlace(task, deps.replica.state.queuedSeq);
+        prepared.push({ ...outcome, suspend: { length: suspend.length }, place });
+      }
+      continue;
+    }
+    const { write: given, ...running } = item;
+    const write = given && (task ? await prepareWrite(deps, node, task, given) : SUPERSEDED);
+    if (write === undefined) prepared.push(running);
+    else if ('seq' in write) prepared.push({ ...running, write });
+    else refused.push({ ...write, position, epoch, length: task?.status.history?.length ?? 0 });
+  }
+  return { prepared, refused };
+}
+
+const SUPERSEDED: WriteRefusal = { verdict: 'superseded' };
+
+async function prepareWrite(
+  deps: SubmitDeps,
+  node: NodeEntry,
+  task: TaskEntry,
+  given: Write,
+): Promise<HistoryWrite<TaskTemplate> | WriteRefusal> {
+  const { history, epoch } = task.status;
+  // A repeat is not validated again, because the deadline of a child may have passed since.
+  if (history?.epoch === epoch && history.seq >= given.seq)
+    return { seq: given.seq, entries: [], values: [] };
+  const write = toStoredWrite(given);
+  if (write === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
+  const index = given.entries.findIndex(({ kind }) => kind === 'children');
+  const entry = write.entries[index];
+  if (entry === undefined) return write;
+  if (index < given.entries.length - 1)
+    return { verdict: 'childRefused', error: 'children must be the last entry of their write' };
+  try {
+    const requests = given.entries[index]?.children ?? [];
+    const children = await toChildren(deps, node, task, entry.name, requests);
+    return { ...write, entries: write.entries.with(index, { ...entry, children }) };
+  } catch (error) {
+    if (!(error instanceof QuorateError) || error.code === 'overloaded') throw error;
+    return { verdict: 'childRefused', error: error.message };
+  }
+}
+
+/** The write without its children, or null if a value is too large for any history. */
+function toStoredWrite({ seq, entries, values }: Write): HistoryWrite<TaskTemplate> | null {
+  let fits = true;
+  const toStored = (payload: SerializedValue): SerializedValue => {
+    const measured = measureValue({ payload }, MAX_HISTORY_BYTES);
+    fits &&= measured.code === 'ok';
+    return measured.code === 'ok' ? measured.payload : payload;
+  };
+  const write = {
+    seq,
+    entries: entries.map(
+      ({ children: _, payload, ...entry }): EntryWrite<TaskTemplate> =>
+        payload === undefined ? entry : { ...entry, payload: toStored(payload) },
+    ),
+    values: values.map(({ name, payload, seen }) => ({ name, payload: toStored(payload), seen })),
+  };
+  return fits ? write : null;
+}

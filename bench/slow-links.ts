@@ -1,7 +1,7 @@
 /**
  * Large inputs while the kernel limits the bandwidth between real managers. All their connections
  * share one queue, which drops packets when it is full. It needs root, for a network namespace.
- * Exits with 1 if a slow link causes an election.
+ * Exits with 1 if a slow link causes an election, or a submit fails.
  * `node dist/bench/slow-links.js [--base FOLDER] [--mbits 10,5,2]`
  */
 import { execFileSync, spawnSync } from 'node:child_process';
@@ -72,7 +72,7 @@ for (const mbits of values.mbits.split(','))
   for (const [name, build] of Object.entries({ this: '.', base: values.base })) {
     if (build === undefined) continue;
     const { seconds, failed, terms } = await measure(build, mbits);
-    if (name === 'this' && terms > 0) process.exitCode = 1;
+    if (name === 'this' && terms + failed > 0) process.exitCode = 1;
     rows.push([mbits, name, seconds.toFixed(1), String(failed), String(terms)]);
   }
 printTable('Three inputs of 900 kB', ['Mbit/s', 'build', 'seconds', 'failed', 'new terms'], rows);

@@ -20,6 +20,11 @@ export interface Submission {
 
 const MAX_BATCH_TASKS = 1000;
 const MAX_BYTES = 4 << 20;
+/**
+ * An attempt gets the time that its bytes need at this rate (512 kbit/s) in addition. On a slow link
+ * between the managers, a second copy would queue behind the first, and take even longer.
+ */
+const SLOW_BYTES_PER_MS = 64;
 /** With fewer tasks in flight a request does not wait, which keeps single submits fast. */
 const BATCHING_THRESHOLD = 4;
 /** How long a request waits for results. Longer tasks are polled, which costs them little. */
@@ -136,6 +141,8 @@ export class SubmitBatcher {
     this.stats.tasks += batch.length;
     try {
       const { context, attemptMs } = this.#options;
+      const bytes = batch.reduce((sum, submission) => sum + submission.bytes, 0);
+      const transferMs = Math.floor(bytes / SLOW_BYTES_PER_MS);
       const result = await execute(
         context,
         'submitTasks',
@@ -144,7 +151,7 @@ export class SubmitBatcher {
           query: waitMs === 0 ? {} : { wait: waitMs },
           body: batch.map((submission) => submission.task),
         },
-        { timeoutMs: timeoutMs + waitMs, attemptMs: attemptMs + waitMs },
+        { timeoutMs: timeoutMs + waitMs, attemptMs: attemptMs + waitMs + transferMs },
       );
       if (result.kind === 'ok') {
         const results = 'results' in result.response ? result.response.results : [result.response];

@@ -61,14 +61,14 @@ export class HeartbeatDelay {
   }
 
   /** Whether heartbeats may be waiting behind a long message. */
-  #isTransferring(nowMs: number): boolean {
+  isTransferring(nowMs: number): boolean {
     const { tickMs, electionTicks } = this.#timing;
     return nowMs - this.#transferAt < (MAX_GRACE_TIMEOUTS + 1) * electionTicks * tickMs;
   }
 
   getGraceTicks(nowMs: number): number {
     // A saturated link drops packets, and TCP delivers nothing until it has sent them again.
-    return this.#isTransferring(nowMs)
+    return this.isTransferring(nowMs)
       ? MAX_GRACE_TIMEOUTS * this.#timing.electionTicks
       : this.#getLagTicks(nowMs);
   }

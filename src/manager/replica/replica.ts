@@ -561,7 +561,8 @@ export class Replica {
     }
     this.membership.tick();
     this.role.verifyIfDue(nowMs);
-    this.#parts.proposals.expire(nowMs);
+    // A caller would send its commands again, behind the copy that is still on its way.
+    if (!this.#parts.heartbeatDelay.isTransferring(nowMs)) this.#parts.proposals.expire(nowMs);
     this.#parts.reads.expire(nowMs);
     // Heartbeats must not wait for another pass over the sockets.
     this.#iterate();

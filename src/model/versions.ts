@@ -21,7 +21,7 @@ export interface Versions {
 }
 
 export const VERSIONS: Versions = {
-  releases: ['0.3.0'],
+  releases: ['0.4.0'],
   options: {
     ...versionsOf(TASK_ROWS),
     ...versionsOf(PROGRAM_ROWS, 'run.'),

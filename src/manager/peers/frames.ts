@@ -8,7 +8,7 @@ import { crc32 } from 'node:zlib';
  * Numbers are big-endian. The length is checked before memory is allocated. The payload is copied
  * once, so that decoded values never alias a socket's buffer (docs/internals/raft-traps.md, A51).
  */
-export const PROTOCOL_VERSION = 3;
+export const PROTOCOL_VERSION = 4;
 const MAGIC = 'QUORATE';
 export const PREAMBLE: Uint8Array = Uint8Array.from([
   ...Buffer.from(MAGIC, 'latin1'),

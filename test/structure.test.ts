@@ -422,3 +422,25 @@ t.test('no code is generated, and no flag of V8 is set', async (t) => {
     .map(({ path }) => path);
   t.same(offenders, []);
 });
+
+/** What shows how a replica has packed its records, or whether it has written them. */
+const PACKING =
+  /\b(?:packs?|\w*Pack(?:s|Cache|Summary)?|\w*Heads?|heads|headBytes|unflushed\w*|dirtyCount|writeSeq|writtenSeq|takenRevision|finishedKey|packKey)\b|\bfinished\.(?:index|open|dirty)\b|\brecorder\.(?:all|users)\b|\blookup\(/;
+
+t.test('commands and their queries do not see packs, which differ between replicas', async (t) => {
+  const reached = new Set(sources.filter(({ path }) => path.startsWith('src/cluster/commands/')));
+  const broken: string[] = [];
+  for (const source of reached) {
+    const name = PACKING.exec(source.code)?.[0];
+    if (name !== undefined) broken.push(`${source.path} uses ${name}`);
+    for (const { from } of source.imports) {
+      const file = target(source, from) ?? '';
+      if (/\/(finished-pack|finished-index|pack-header|event-log)\.ts$/.test(file))
+        broken.push(`${source.path} imports ${file}`);
+      if (file.startsWith('src/cluster/queries/'))
+        reached.add(sources.find(({ path }) => path === file) as Source);
+    }
+  }
+  t.ok([...reached].some(({ path }) => path.includes('/queries/')));
+  t.same(broken, [], 'use Slot (src/cluster/state/finished.ts)');
+});

@@ -14,8 +14,8 @@ export const ASKED: readonly Mutant[] = [
     'deleted-id-is-free',
     'a repeated submit runs a deleted task again',
     'src/cluster/commands/purge.ts',
-    'if (heldUntil <= nowMs) continue;',
-    'if (heldUntil >= 0) continue;',
+    'if (heldUntil <= nowMs) return EMPTY;',
+    'if (heldUntil >= 0) return EMPTY;',
     unit('the original submit is recognized after updates'),
   ),
   mutant(

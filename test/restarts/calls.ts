@@ -53,6 +53,7 @@ export class Draw {
   /** How many of the optional fields a request has. It differs between seeds. */
   readonly #density: number;
   #newIds = 0;
+  readonly #parents: string[] = [];
 
   constructor(scene: Scene) {
     this.#scene = scene;
@@ -98,6 +99,9 @@ export class Draw {
       `new${Math.max(0, this.#newIds - this.one(0, 1, 2, 5))}`,
       this.one(...TASKS, ...Array.from(this.#scene.attempts.values(), ({ taskId }) => taskId)),
     );
+
+  /** The id of a task that has asked for children, if there is one. */
+  parentId = (): string => this.#parents.pop() ?? this.taskId();
 
   newId = (): string => `new${++this.#newIds}`;
 
@@ -195,7 +199,7 @@ export class Draw {
       ? { task: this.template() }
       : { workflow: { tasks: this.steps() } }),
     overlap: this.one('allow', 'skip', 'replace'),
-    catchUp: this.one('latest', 'all'),
+    catchUp: this.one('latest', 'all', 'all'),
     ...this.some({ startWithin: this.duration }),
   });
 
@@ -244,6 +248,12 @@ export class Draw {
       { kind: 'children', children: this.many(1, this.#child) },
     ),
   });
+
+  /** Remembers the tasks that ask for children in these reports. */
+  noteParents(items: BodyOf<'reportNode'>['items']): void {
+    for (const item of items)
+      if (JSON.stringify(item).includes('"children"')) this.#parents.push(item.taskId);
+  }
 
   /** A report about the attempt. Forgets it if that is its end. */
   report({ taskId, epoch, instance }: Assignment): BodyOf<'reportNode'>['items'][number] {
@@ -319,7 +329,10 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
   },
   cancelTask: {
     weight: 6,
-    request: (_, { taskId, flag }) => ({ ...byId(taskId()), body: { force: flag() } }),
+    request: (_, { taskId, parentId, one, flag }) => ({
+      ...byId(one(taskId, parentId)()),
+      body: { force: flag() },
+    }),
   },
   retryTask: {
     weight: 8,
@@ -463,6 +476,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       const items = attemptsOf(scene, id)
         .filter(draw.flag)
         .map((attempt) => draw.report(attempt));
+      draw.noteParents(items);
       return { ...byId(id), body: { session, items } };
     },
   },

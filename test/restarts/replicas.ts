@@ -1,12 +1,15 @@
 import assert from 'node:assert/strict';
 import type { Entry } from '../../raft/entry.js';
 import { asBuffer } from '../../src/cluster/codec/bytes.js';
+import { finishedKey } from '../../src/cluster/codec/records.js';
 import { EventTail } from '../../src/cluster/queries/events.js';
 import { liveRecords } from '../../src/cluster/state/dirty-set.js';
 import { COMPARED_RANGES, kindOfKey } from '../../src/cluster/state/logical.js';
 import { payloadStorageBytes, stateBytes } from '../../src/cluster/state/usage.js';
 import { DigestBuilder } from '../../src/manager/replica/digest.js';
 import { StateMachine } from '../../src/manager/replica/state-machine.js';
+import type { StateWrite } from '../../src/manager/replica/group-commit.js';
+import type { Outcome } from '../../src/model/command.js';
 import type { Event } from '../../src/model/event.js';
 import type { Storage } from '../../storage/storage.js';
 import { checkInvariants } from '../invariants.js';
@@ -21,6 +24,8 @@ class Follower {
   readonly records = new Map<string, Uint8Array>();
   #machine: StateMachine;
   #applied: Storage['recovered']['applied'];
+  /** A write that has begun, and whose records cannot be read yet. */
+  #writing: StateWrite | null = null;
   readonly #random: SimRandom;
 
   constructor(recovered: Storage['recovered'], random: SimRandom) {
@@ -41,7 +46,7 @@ class Follower {
   }
 
   /** Returns what callers and the leader's controllers get, and the sizes that limits compare. */
-  apply(entry: Entry): unknown {
+  apply(entry: Entry) {
     const { outcomes, events } = this.#machine.apply(entry, null);
     const { state } = this.#machine;
     return {
@@ -54,22 +59,53 @@ class Follower {
     };
   }
 
+  get index(): number {
+    return this.#machine.index;
+  }
+
   write(): void {
+    this.beginWrite();
+    this.finishWrite();
+  }
+
+  beginWrite(): void {
+    this.finishWrite();
     const { writer, state, index, term } = this.#machine;
     writer.requestCheckpoint();
     while (writer.needsCheckpoint) writer.takeCheckpoint(state, index, term);
-    const write = this.#machine.takeWrite();
-    assert.ok(write !== null);
+    this.#writing = this.#machine.takeWrite();
+    assert.ok(this.#writing !== null);
+  }
+
+  /** Encodes a part of the next write in advance, as a manager does between two entries. */
+  encodeAhead(): void {
+    this.#machine.state.tasks.encodeDirty(1);
+  }
+
+  finishWrite(): void {
+    const write = this.#writing;
+    if (write === null) return;
+    this.#writing = null;
     for (const { key, value } of write.changes) {
       if (value === null) this.records.delete(key);
       else this.records.set(key, value);
     }
-    writer.written(write);
+    this.#machine.writer.written(write);
     this.#applied = write.applied;
   }
 
-  /** Forgets the memory, and loads the records. */
+  /** Replaces its records and its memory by what `source` has on its disk. */
+  async installSnapshot(source: Follower): Promise<void> {
+    this.finishWrite();
+    this.records.clear();
+    for (const [key, value] of source.records) this.records.set(key, value);
+    this.#applied = source.#applied;
+    await this.#machine.replace(this.#applied);
+  }
+
+  /** Forgets the memory and an unfinished write, and loads the records. */
   async load(): Promise<void> {
+    this.#writing = null;
     this.#machine = this.#createMachine();
     await this.#machine.restore();
   }
@@ -81,6 +117,17 @@ class Follower {
   /** The records that the memory would give if all of it were written. */
   get memory(): Records {
     return liveRecords(this.#machine.state).map(({ key, value }) => [key, value as Uint8Array]);
+  }
+
+  /** The packs of finished tasks, whether they are written or not. */
+  get finished(): Records {
+    const { heads, unflushed } = this.#machine.state.finished;
+    return heads
+      .filter(({ groups }) => groups.length > 0)
+      .map(({ first }) => {
+        const key = finishedKey(first);
+        return [key, unflushed.get(first)?.encode() ?? (this.records.get(key) as Uint8Array)];
+      });
   }
 
   get clusterVersion(): number {
@@ -96,17 +143,25 @@ class Follower {
   }
 }
 
-/** Applies one log to replicas that differ only in when they restart. Throws if one can tell. */
+/** What an irregular replica does after an entry, with its weight. */
+const ACTIONS = { beginWrite: 3, finishWrite: 3, encodeAhead: 2, write: 2, crash: 1, snapshot: 1 };
+
+/**
+ * Applies one log to replicas that differ only in when they write, restart and install snapshots.
+ * Throws if one can tell.
+ */
 export class Replicas {
   /** The kinds of records that were ever stored. */
   readonly kinds = new Set<string>();
   readonly #random: SimRandom;
-  /** Never restarts. */
+  /** Writes after every entry, so its packs are the smallest. Never restarts. */
   readonly #steady: Follower;
   /** Restarts after every entry. */
   readonly #restarting: Follower;
-  /** Writes many entries at once, and runs for a while on what it has loaded. */
-  readonly #occasional: Follower;
+  /** Each takes one of `ACTIONS` after an entry, with its own chance. */
+  readonly #irregular: Map<Follower, number>;
+  /** With the results of the steady replica. */
+  readonly #log: { readonly entry: Entry; readonly expected: unknown }[] = [];
   /** PERF: most records stay the same from one entry to the next. */
   readonly #entities = new Map<string, string[]>();
 
@@ -115,33 +170,58 @@ export class Replicas {
     this.#random = random;
     this.#steady = new Follower(recovered, random);
     this.#restarting = new Follower(recovered, random);
-    this.#occasional = new Follower(recovered, random);
+    this.#irregular = new Map(
+      [0.3, 0.03].map((chance) => [new Follower(recovered, random), chance]),
+    );
   }
 
-  async apply(entry: Entry): Promise<void> {
+  async apply(entry: Entry): Promise<Outcome[]> {
     const expected = this.#steady.apply(entry);
+    this.#log.push({ entry, expected });
     this.#steady.write();
     for (const key of this.#steady.records.keys()) this.kinds.add(kindOfKey(key));
-    for (const follower of [this.#restarting, this.#occasional]) {
-      assert.deepEqual(follower.apply(entry), expected);
-      if (follower === this.#occasional && !this.#random.chance(0.1)) continue;
-      follower.write();
-      this.#compare('the stored records differ', follower.records, this.#steady.records);
-      if (follower === this.#occasional && this.#random.chance(0.5)) continue;
-      await follower.load();
-      // PERF: these checks cost more than all the others.
-      if (follower === this.#occasional) follower.checkInvariants();
-      this.#compare('the loaded state differs', follower.memory, this.#steady.memory);
-      follower.write();
-      this.#compare('loading has changed a record', follower.records, this.#steady.records);
+    const restarting = this.#restarting;
+    this.#catchUp(restarting);
+    this.#writeAndCompare('the stored records differ', restarting);
+    await restarting.load();
+    this.#compare('the loaded state differs', restarting.memory, this.#steady.memory);
+    this.#writeAndCompare('loading has changed a record', restarting);
+    for (const [follower, chance] of this.#irregular) {
+      this.#catchUp(follower);
+      if (this.#random.chance(chance)) await this.#act(follower, this.#random.weighted(ACTIONS));
+      // A write would end its open pack, and a difference may be purged before the next one.
+      this.#compare('the finished tasks differ', follower.finished, this.#steady.finished);
     }
+    return expected.outcomes;
+  }
+
+  async #act(follower: Follower, action: keyof typeof ACTIONS): Promise<void> {
+    if (action === 'write') return this.#writeAndCompare('the stored records differ', follower);
+    if (action !== 'crash' && action !== 'snapshot') return follower[action]();
+    const others = [this.#steady, ...this.#irregular.keys()].filter((each) => each !== follower);
+    if (action === 'crash') await follower.load();
+    else await follower.installSnapshot(this.#random.pick(others));
+    // PERF: these checks cost more than all the others.
+    follower.checkInvariants();
+    this.#catchUp(follower);
+    this.#compare(`the state differs after a ${action}`, follower.memory, this.#steady.memory);
+  }
+
+  #catchUp(follower: Follower): void {
+    for (const { entry, expected } of this.#log)
+      if (entry.index > follower.index) assert.deepEqual(follower.apply(entry), expected);
+  }
+
+  #writeAndCompare(problem: string, follower: Follower): void {
+    follower.write();
+    this.#compare(problem, follower.records, this.#steady.records);
   }
 
   /** Compares what `verify` and `events` would show. `stored` is the disk of the log's leader. */
   finish(stored: Records): void {
     this.#compare("the leader's records differ", stored, this.#steady.records);
     const digest = this.#digest(stored);
-    for (const follower of [this.#steady, this.#restarting, this.#occasional]) {
+    for (const follower of [this.#steady, this.#restarting, ...this.#irregular.keys()]) {
       follower.checkInvariants();
       follower.write();
       assert.deepEqual(this.#digest(follower.records), digest);

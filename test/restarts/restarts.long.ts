@@ -11,5 +11,7 @@ t.test(`no restart shows in the state, with SEEDS=${SEEDS} STEPS=${STEPS}`, asyn
   const coverage = new Coverage();
   for (const seed of getSeeds(SEEDS))
     await t.resolves(runSeed(seed, STEPS, coverage), `seed ${seed}`);
+  // A replay of a few seeds cannot reach everything.
+  if (coverage.entries > 3000) t.same(coverage.missingCommands, [], 'every command was applied');
   t.comment(`${coverage.entries} entries`);
 });

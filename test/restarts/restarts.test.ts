@@ -7,9 +7,44 @@ t.setTimeout(300_000);
 
 t.test('after random calls, replicas that restart equal one that does not', async (t) => {
   const coverage = new Coverage();
-  for (const seed of [1, 2]) await t.resolves(runSeed(seed, 100, coverage), `seed ${seed}`);
+  // Every change of the calls changes what a seed reaches, so their number is not fixed.
+  for (let seed = 1; seed <= 2 || (seed <= 20 && coverage.missingCommands.length > 0); seed++)
+    await t.resolves(runSeed(seed, 100, coverage), `seed ${seed}`);
+  t.same(coverage.missingCommands, [], 'every command was applied');
   t.ok(coverage.routes.size > Object.keys(CALLS).length / 2, 'most routes have accepted a call');
 });
+
+t.test(
+  'cancelled parents and their children are purged alike, however they are packed',
+  async (t) => {
+    const run = await Run.open(1);
+    const { cluster } = run;
+    const { leader } = cluster;
+    const { session } = await cluster.wait(cluster.register(leader, 'n1', { reads: false }));
+    run.watch('n1', session);
+    const report = async (epoch: number, fields: object) => {
+      await cluster.until(() => run.attempts.has(epoch), 'the task is assigned');
+      const item = { taskId: run.attempts.get(epoch)?.taskId, epoch, ...fields };
+      await cluster.wait(cluster.report(leader, 'n1', session, [item]));
+    };
+    const children = [{ run: { type: 'handler', name: 'child' } }];
+    for (const epoch of [1, 3, 5]) {
+      const id = `parent${epoch}`;
+      await cluster.wait(cluster.submit(leader, { id }));
+      await report(epoch, {
+        state: 'released',
+        suspend: [{ kind: 'children', name: 'c', children }],
+      });
+      await report(epoch + 1, { state: 'running', progress: null });
+      await cluster.wait(cluster.call(leader, 'cancelTask', { params: { id }, body: {} }));
+      await report(epoch + 1, { state: 'cancelled' });
+    }
+    const { replica } = leader;
+    t.equal(replica.state.finishedSeq, 9);
+    await cluster.wait(replica.propose([{ type: 'purge', upTo: 9 }], 0));
+    await t.resolves(run.finish());
+  },
+);
 
 t.test('loading keeps an expired hold of a queue whose rate limit is still closed', async (t) => {
   const run = await Run.open(1);

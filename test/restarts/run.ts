@@ -8,6 +8,9 @@ import { SimRandom } from '../sim/random.js';
 import { requestViolation } from '../sim/validation.js';
 import { VirtualCluster, type VirtualManager } from '../unit/manager/helpers.js';
 import { CALLS, type Call, Draw, type Scene } from './calls.js';
+import { PROPOSALS } from './proposals.js';
+import { COMMAND_TYPES } from '../../src/cluster/commands/table.js';
+import type { Command, Outcome } from '../../src/model/command.js';
 import { Replicas } from './replicas.js';
 import { allows } from '../../src/model/permissions.js';
 import type { VolumeRef } from '../../src/model/volumes/volume.js';
@@ -16,9 +19,14 @@ import type { VolumeRef } from '../../src/model/volumes/volume.js';
 export class Coverage {
   /** The routes that have accepted a call. */
   readonly routes = new Set<string>();
+  /** The types of the commands that were applied, and not rejected. */
   readonly commands = new Set<string>();
   readonly recordKinds = new Set<string>();
   entries = 0;
+
+  get missingCommands(): string[] {
+    return COMMAND_TYPES.filter((type) => !this.commands.has(type));
+  }
 }
 
 /** A real manager on virtual time, whose log is also applied by `Replicas`. */
@@ -28,6 +36,8 @@ export class Run implements Scene {
   readonly sessions: Scene['sessions'] = new Map();
   readonly attempts: Scene['attempts'] = new Map();
   readonly tokens: Scene['tokens'] = [];
+  /** The routes that have accepted a call of this run. */
+  readonly accepted = new Set<JsonRoute>();
   readonly cluster: VirtualCluster;
   readonly #manager: VirtualManager;
   readonly #replicas: Replicas;
@@ -99,11 +109,20 @@ export class Run implements Scene {
     const caller = this.random.pick([null, null, ...callers.slice(-2)]);
     try {
       const response = await this.cluster.call(this.#manager, name, input, { caller });
+      this.accepted.add(name);
       this.#coverage.routes.add(name);
       call.onResponse?.(this, response);
     } catch (error) {
       ignoreRejection(error);
     }
+  }
+
+  /** Proposes a command of `PROPOSALS`. */
+  async propose(draw: Draw): Promise<void> {
+    const { replica } = this.#manager;
+    const type = this.random.pick(Object.keys(PROPOSALS) as Command['type'][]);
+    const fields = PROPOSALS[type]?.(replica.state, draw);
+    if (fields) await replica.propose([{ type, ...fields } as Command], 0).catch(ignoreRejection);
   }
 
   /** Restarts the manager, so that its controllers also work on a loaded state. */
@@ -127,13 +146,16 @@ export class Run implements Scene {
         : [];
     for (const entry of entries) {
       const commands = entry.kind === 'command' ? decodeBatch(entry.data).commands : [];
-      for (const { type } of commands) this.#coverage.commands.add(type);
       this.#coverage.entries += 1;
       this.#comparedIndex = entry.index;
-      await this.#replicas.apply(entry).catch((error: Error) => {
+      const outcomes = await this.#replicas.apply(entry).catch((error: Error) => {
         const text = JSON.stringify(commands).slice(0, 2000);
         throw new Error(`entry ${entry.index} ${text}\n${error.stack}`);
       });
+      for (const [position, { type }] of commands.entries()) {
+        const outcome = outcomes[position] as Outcome;
+        if ('revision' in outcome || outcome.code === 'assigned') this.#coverage.commands.add(type);
+      }
     }
     if (fatal !== null) throw fatal;
   }
@@ -170,10 +192,14 @@ export async function runSeed(seed: number, steps: number, coverage: Coverage): 
   for (let step = 0; step < steps; step++) {
     // Calls that are made together share an entry.
     const calls = draw.many(3, () => run.call(random.weighted(weights), draw));
+    if (random.chance(0.3)) calls.push(run.propose(draw));
+    // Some calls succeed only in rare states, so they are tried more often until they have.
+    const untried = (Object.keys(CALLS) as JsonRoute[]).filter((name) => !run.accepted.has(name));
+    if (untried.length > 0) calls.push(run.call(random.pick(untried), draw));
     await cluster.wait(Promise.all(calls));
     if (random.chance(0.3)) await cluster.elapse(random.pick([10, 300, 1000, 4000]));
     await run.compare();
-    if (random.chance(0.01)) await run.restart(random.pick([0, 20_000]));
+    if (random.chance(0.03)) await run.restart(random.pick([0, 20_000, 20_000]));
   }
   await run.finish();
 }

@@ -17,7 +17,7 @@ import {
 import { nonDefaultFields } from '../codec/fields.js';
 import { NO_INPUT, OWN_OPTIONS, SHARED_OPTIONS } from '../../model/model.js';
 import { withOptions } from '../../model/spec.js';
-import { findSlot, getPackCache } from '../state/finished.js';
+import { findCachedSlot, findSlot } from '../state/finished.js';
 import { checkQueueSpace } from '../state/queues/queue-table.js';
 import { elementBytes, expandedPayloadBytes, optionsText, specBytes } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
@@ -127,20 +127,18 @@ function checkDependencies(
   specs: readonly TaskSpec[],
   scope: TaskLinks['scope'],
 ): Extract<Outcome, { code: 'dependencyNotFound' }> | null {
-  const { state, lookup } = context;
+  const { state } = context;
   const known = new Set<TaskId>();
   for (const [index, spec] of specs.entries()) {
     for (const each of spec.own.links?.dependsOn ?? []) {
       const id = dependencyId(each);
       if (known.has(id)) continue;
-      const slot = state.tasks.has(id)
-        ? undefined
-        : findSlot(state.finished, id, lookup, getPackCache(context));
+      const slot = state.tasks.has(id) ? undefined : findCachedSlot(context, id);
       const isFound =
         slot !== null &&
         slot?.isDeleted !== true &&
         (scope === undefined ||
-          canSee(scope, (slot?.pack.getTask(slot.offset) ?? state.tasks.get(id)) as TaskSpec));
+          canSee(scope, (slot?.getTask() ?? state.tasks.get(id)) as TaskSpec));
       if (!isFound) return { code: 'dependencyNotFound', taskId: spec.id, dependency: id };
       known.add(id);
     }

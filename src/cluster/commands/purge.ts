@@ -8,22 +8,20 @@ import {
   type TaskLinks,
   type TaskSpec,
 } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
 import { createTask, withOptions } from '../../model/spec.js';
 import { isComplete, workflowOf } from '../../model/workflow.js';
 import { sortedStrings } from '../codec/json.js';
 import { holdsTask } from '../codec/records.js';
-import type { FinishedPack, Tombstone } from '../state/finished-pack.js';
 import {
-  findHead,
+  findCachedSlot,
   findRemains,
   findSlot,
-  getPackCache,
-  readPack,
-  replaceSlots,
-  type Slot,
+  listSlots,
+  Slot,
+  type Tombstone,
 } from '../state/finished.js';
 import { hashString } from '../state/id-hash.js';
-import { getSlot } from '../state/pack-header.js';
 import { payloadsOf } from '../state/payloads.js';
 import { getEventQueues } from '../state/event-recorder.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
@@ -38,20 +36,8 @@ export function purgeTasks(
   context: ApplyContext,
   { upTo, seqs = [], retryWindowMs = 0 }: Extract<Command, { type: 'purge' }>,
 ): Outcome {
-  const { state, index, lookup } = context;
-  const needs = new Needs(context);
-  const listed = new Set(seqs);
-  for (let next: number | undefined = upTo > 0 ? 1 : seqs[0]; next !== undefined; ) {
-    const head = findHead(state.finished, next, 1);
-    if (head === null) break;
-    const { first, last } = head;
-    const offsets: number[] = [];
-    for (let seq = first; seq <= last; seq++)
-      if (seq <= upTo || listed.has(seq)) offsets.push(seq - first);
-    clearSlots(state, readPack(state.finished, first, lookup), offsets, retryWindowMs, needs);
-    next = last < upTo ? last + 1 : seqs.find((seq) => seq > last);
-  }
-  return { code: 'ok', revision: index };
+  clearSlots(context.state, listSlots(context, upTo, seqs), retryWindowMs, new Needs(context));
+  return { code: 'ok', revision: context.index };
 }
 
 export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: number): Outcome {
@@ -61,7 +47,7 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
     return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
   const slot = findSlot(state.finished, id, lookup);
   if (slot === null || slot.isDeleted) return { code: 'taskNotFound', taskId: id };
-  const task = slot.pack.getTask(slot.offset);
+  const task = slot.getTask();
   state.recorder.record(
     EVENT_KINDS[task.options.kind],
     id,
@@ -69,17 +55,16 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
     null,
     getEventQueues(task),
   );
-  clearSlots(state, slot.pack, [slot.offset], retryWindowMs, new Needs(context, false));
+  clearSlots(state, [slot], retryWindowMs, new Needs(context, false));
   return { code: 'ok', revision: index };
 }
 
 /** Removes the record of a finished task that is about to run again. */
 export function markRetried(context: ApplyContext, task: Task): void {
   const { state: outcome } = task.status;
-  const { state, lookup } = context;
-  const slot = findSlot(state.finished, task.id, lookup, getPackCache(context));
-  const { pack, offset, isDeleted } = slot as Slot;
-  if (!isDeleted && isJob(task.options)) state.counts[outcome]--;
+  const { state } = context;
+  const slot = findCachedSlot(context, task.id) as Slot;
+  if (!slot.isDeleted && isJob(task.options)) state.counts[outcome]--;
   if (typeof task.status.result?.payload === 'object')
     state.payloads.delete(task.status.result.payload.id);
   const tombstone: Tombstone = {
@@ -87,60 +72,57 @@ export function markRetried(context: ApplyContext, task: Task): void {
     heldUntil: state.nowMs + MAX_LIST_MS,
     task: null,
   };
-  replaceSlots(state.finished, pack, new Map([[offset, tombstone]]));
+  Slot.replace(state.finished, [[slot, tombstone]]);
 }
 
+/** Decides about every slot before it changes any, because one task can need another. */
 function clearSlots(
-  cluster: ClusterState,
-  pack: FinishedPack,
-  offsets: readonly number[],
+  state: ClusterState,
+  slots: readonly Slot[],
   retryWindowMs: number,
   needs: Needs,
 ): void {
-  const { finished, counts, graph, nowMs } = cluster;
-  const tombstones = new Map<number, Tombstone>();
-  for (const offset of offsets) {
-    const slot = getSlot(pack.header, offset);
-    if (!holdsTask(slot.state)) {
-      if (slot.state !== 'empty' && slot.heldUntil <= nowMs)
-        tombstones.set(offset, needs.keep(pack, offset, 0) ?? EMPTY);
-      else if (needs.hasUnusedPayload(pack, offset)) {
-        const kept = pack.getTask(offset);
-        // Only a member's tombstone can have the whole spec. A second digest would change the hash.
-        const task = kept.own.links && !kept.own.links.isDigest ? digestTask(kept) : kept;
-        const rest = needs.isDependency(task.id) ? task : withoutOutcome(task);
-        tombstones.set(offset, { state: 'deleted', heldUntil: slot.heldUntil, task: rest });
-      }
-      continue;
-    }
-    if (isJob(slot)) counts[slot.state]--;
-    const remains = needs.keep(pack, offset, retryWindowMs);
-    tombstones.set(offset, remains ?? EMPTY);
-    if (remains !== null) continue;
-    // PERF: old tasks need no decoding.
-    if (slot.finishedAt + retryWindowMs <= nowMs) continue;
-    const purged = pack.getTask(offset);
-    const heldUntil = purged.submitted.at + retryWindowMs;
-    if (heldUntil <= nowMs) continue;
-    tombstones.set(offset, {
-      state: 'deleted',
-      heldUntil,
-      task: withoutOutcome(digestTask(purged)),
-    });
+  const { counts, graph, nowMs } = state;
+  const tombstones: [Slot, Tombstone][] = [];
+  for (const slot of slots) {
+    const tombstone = holdsTask(slot.state)
+      ? (needs.keep(slot, retryWindowMs) ?? rememberSubmit(slot, retryWindowMs, nowMs))
+      : reviseTombstone(slot, needs, nowMs);
+    if (tombstone !== null) tombstones.push([slot, tombstone]);
   }
-  if (tombstones.size === 0) return;
-  // No task can come to depend on one whose outcome is forgotten.
-  for (const [offset, { task }] of graph.earlyEnds.size > 0 ? tombstones : [])
-    if (pack.header.states[offset] !== 'retried' && !task?.status.finishedSeq)
-      graph.removeEarlyEnd(pack.header.ids[offset] as TaskId);
-  // Delete payloads, except those of retried tasks and those that a tombstone keeps.
-  for (const [offset, { task }] of pack.hasPayloads ? tombstones : []) {
-    if (pack.header.states[offset] === 'retried') continue;
+  for (const [slot, { task }] of tombstones) {
+    // Everything of a retried task belongs to its next run.
+    if (slot.state === 'retried') continue;
+    if (holdsTask(slot.state) && isJob(slot)) counts[slot.state]--;
+    // No task can come to depend on one whose outcome is forgotten.
+    if (graph.earlyEnds.size > 0 && !task?.status.finishedSeq) graph.removeEarlyEnd(slot.id);
+    if (!slot.mayHavePayloads) continue;
     const kept = task === null ? [] : payloadsOf(task).map(({ id }) => id);
-    for (const { id } of payloadsOf(pack.getTask(offset)))
-      if (!kept.includes(id)) cluster.payloads.delete(id);
+    for (const { id } of payloadsOf(slot.getTask()))
+      if (!kept.includes(id)) state.payloads.delete(id);
   }
-  replaceSlots(finished, pack, tombstones);
+  Slot.replace(state.finished, tombstones);
+}
+
+/** The tombstone of a task that nothing needs. Within the retry window, it recognizes a repeat. */
+function rememberSubmit(slot: Slot, retryWindowMs: number, nowMs: ClusterTime): Tombstone {
+  // PERF: old tasks need no decoding.
+  if (slot.finishedAt + retryWindowMs <= nowMs) return EMPTY;
+  const purged = slot.getTask();
+  const heldUntil = purged.submitted.at + retryWindowMs;
+  if (heldUntil <= nowMs) return EMPTY;
+  return { state: 'deleted', heldUntil, task: withoutOutcome(digestTask(purged)) };
+}
+
+/** The next tombstone of a slot that has one, or null if it stays as it is. */
+function reviseTombstone(slot: Slot, needs: Needs, nowMs: ClusterTime): Tombstone | null {
+  if (slot.heldUntil <= nowMs) return needs.keep(slot, 0) ?? EMPTY;
+  if (!needs.hasUnusedPayload(slot)) return null;
+  const kept = slot.getTask();
+  // Only a member's tombstone can have the whole spec. A second digest would change the hash.
+  const task = kept.own.links && !kept.own.links.isDigest ? digestTask(kept) : kept;
+  const rest = needs.isDependency(task.id) ? task : withoutOutcome(task);
+  return { state: 'deleted', heldUntil: slot.heldUntil, task: rest };
 }
 
 /** Bounds on the time until a kept tombstone is checked again, which grows with its age. */
@@ -163,19 +145,17 @@ export class Needs {
   }
 
   /** The tombstone that keeps the task's outcome and result, or null if nothing needs them. */
-  keep(pack: FinishedPack, offset: number, retryWindowMs: number): Tombstone | null {
+  keep(slot: Slot, retryWindowMs: number): Tombstone | null {
     const { nowMs } = this.#context.state;
-    const { ids, states, members } = pack.header;
-    const isDependency = this.isDependency(ids[offset] as TaskId);
+    const isDependency = this.isDependency(slot.id);
     // PERF: other tasks need no decoding.
-    if (states[offset] === 'retried' || (!isDependency && !members.includes(offset))) return null;
-    const task = pack.getTask(offset);
+    if (slot.state === 'retried' || (!isDependency && !slot.isMember)) return null;
+    const task = slot.getTask();
     const workflow = this.#findNeededParent(task);
     const isNeeded = isDependency || workflow !== null || this.#isNeededByOwner(task);
     if (task.status.finishedAt === null || !isNeeded) return null;
     const mayRerun = task.status.state !== 'succeeded' || workflow?.rerunsSuccesses === true;
-    const isKept =
-      states[offset] === 'deleted' || (workflow !== null && this.#keepsInputs && mayRerun);
+    const isKept = slot.isDeleted || (workflow !== null && this.#keepsInputs && mayRerun);
     const holdMs = Math.min(Math.max(nowMs - task.status.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
     return {
       state: 'deleted',
@@ -190,9 +170,9 @@ export class Needs {
   }
 
   /** Whether the tombstone has kept an input or result as a payload, which nothing needs any more. */
-  hasUnusedPayload(pack: FinishedPack, offset: number): boolean {
-    if (pack.header.states[offset] !== 'deleted' || !pack.hasPayloads) return false;
-    const task = pack.getTask(offset);
+  hasUnusedPayload(slot: Slot): boolean {
+    if (!slot.isDeleted || !slot.mayHavePayloads) return false;
+    const task = slot.getTask();
     const hasUnusedResult =
       typeof task.status.result?.payload === 'object' && !this.isDependency(task.id);
     const hasInput = typeof task.input !== 'string';
@@ -221,7 +201,7 @@ export class Needs {
   #findNeeded(id: TaskId): NeededWorkflow | null {
     const { state, lookup } = this.#context;
     const slot = findSlot(state.finished, id, lookup);
-    const task = state.tasks.get(id) ?? slot?.pack.getTask(slot.offset);
+    const task = state.tasks.get(id) ?? slot?.getTask();
     if (task?.options.kind !== 'workflow') return null;
     const parent = this.#findNeededParent(task);
     const isNeeded =

@@ -25,7 +25,7 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
   const spec = withQueueDefaults(state.queues, requested);
   const unfinished = state.tasks.get(spec.id);
   const slot = unfinished === undefined ? findSlot(state.finished, spec.id, context.lookup) : null;
-  const existing = unfinished ?? slot?.pack.getTask(slot.offset);
+  const existing = unfinished ?? slot?.getTask();
   if (existing !== undefined) {
     const isDeleted = slot?.isDeleted === true;
     const submitted = withOptions(existing, existing.status.original ?? {});

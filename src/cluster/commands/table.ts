@@ -217,6 +217,8 @@ const COMMANDS: {
   tick: { apply: ok, subject: cluster, silent: true },
 };
 
+export const COMMAND_TYPES = Object.keys(COMMANDS) as readonly Command['type'][];
+
 export const getRule = ({ type }: Command): CommandRule => COMMANDS[type];
 
 export const isCommandType = (type: unknown): type is Command['type'] =>

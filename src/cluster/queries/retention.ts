@@ -5,10 +5,10 @@ import {
   type OutcomeCounts,
   readPack,
   type RecordLookup,
+  Slot,
   sumOutcomes,
 } from '../state/finished.js';
-import type { FinishedPack } from '../state/finished-pack.js';
-import { getSlot, type SlotGroup } from '../state/pack-header.js';
+import type { SlotGroup } from '../state/pack-header.js';
 import type { ClusterState } from '../state/state.js';
 
 /** Limits for one command, because selecting and applying block the event loop. */
@@ -36,7 +36,7 @@ export function selectPurge(
   lookup: RecordLookup,
   from: number,
   isDue: (slot: SlotGroup) => boolean,
-  accept: (slot: SlotGroup, pack: FinishedPack, offset: number) => boolean = () => true,
+  accept: (slot: Slot) => boolean = () => true,
 ): PurgeStep {
   const step: PurgeStep = { upTo: 0, seqs: [], slots: 0, next: null };
   let head = findHead(finished, from, 1);
@@ -52,9 +52,9 @@ export function selectPurge(
     packs++;
     const pack = readPack(finished, head.first, lookup);
     for (let seq = head.first; seq <= head.last; seq++) {
-      const slot = getSlot(pack.header, seq - head.first);
+      const slot = new Slot(pack, seq - head.first);
       if (slot.state === 'empty') continue;
-      if (!isDue(slot) || !accept(slot, pack, seq - head.first)) {
+      if (!isDue(slot) || !accept(slot)) {
         isPrefix = false;
         continue;
       }

@@ -23,15 +23,12 @@ import {
   workflowOf,
   workflowSize,
 } from '../../model/workflow.js';
-import { findHead, findRemains, type PackCache, readPack } from '../state/finished.js';
-import { causeHash, hasHash } from '../state/pack-header.js';
-import type { ClusterState, RecordLookup } from '../state/state.js';
+import { type FinishedReader, findRemains } from '../state/finished.js';
+import type { ClusterState } from '../state/state.js';
 
 /** For one response. It must not be used after an await. */
-export interface Reader {
+export interface Reader extends FinishedReader {
   readonly state: ClusterState;
-  readonly lookup: RecordLookup;
-  packs?: PackCache;
 }
 
 const toDate = ({ clockSegments }: ClusterState, at: ClusterTime | null | undefined) =>
@@ -211,25 +208,4 @@ function resultView(id: TaskId, task: Task | null) {
     output,
     error,
   };
-}
-
-const MAX_READ_PACKS = 16;
-
-/** Some of the tasks with this root cause, from finishedSeq `from` on. `next` is null at the end. */
-export function findEndedBy(
-  { state: { finished }, lookup }: Reader,
-  cause: TaskId,
-  from: number,
-): { tasks: Task[]; next: number | null } {
-  const hash = causeHash(cause);
-  const tasks: Task[] = [];
-  const start = findHead(finished, from, 1)?.first ?? Number.POSITIVE_INFINITY;
-  let packs = 0;
-  for (const head of finished.heads) {
-    if (head.first < start || !hasHash(head, hash) || head.groups.length === 0) continue;
-    if (packs++ === MAX_READ_PACKS) return { tasks, next: head.first };
-    for (const task of readPack(finished, head.first, lookup).getTasks())
-      if (task !== null && getCause(task) === cause) tasks.push(task);
-  }
-  return { tasks, next: null };
 }

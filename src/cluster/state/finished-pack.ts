@@ -36,6 +36,8 @@ export class FinishedPack {
   /** The first `#length` bytes are the lines of the slots, separated by line feeds. */
   #bytes: Buffer;
   #length: number;
+  /** Whether any line has the mark of a reference, or null if that is not known. */
+  #hasMark: boolean | null = null;
 
   constructor(header: FinishedHeader, bytes: Buffer, length: number) {
     this.header = header;
@@ -75,11 +77,17 @@ export class FinishedPack {
     return this.#bytes.subarray(0, this.#length);
   }
 
-  /** False only if no input or result of its tasks is a payload. */
+  /** False only if none of its tasks refers to a payload. */
   get hasPayloads(): boolean {
-    return [`\t${REFERENCE_MARK}`, `"payload":"${REFERENCE_MARK}`].some((mark) =>
-      this.lines.includes(mark),
-    );
+    this.#hasMark ??= this.lines.includes(REFERENCE_MARK);
+    return this.#hasMark;
+  }
+
+  /** The same for one slot, whatever its neighbours hold. */
+  mayHavePayloads(offset: number): boolean {
+    if (!this.hasPayloads) return false;
+    const start = this.#findLineStart(offset);
+    return this.#bytes.subarray(start, this.#findLineEnd(start)).includes(REFERENCE_MARK);
   }
 
   add(task: Task, queue: string, heldUntil: ClusterTime): void {
@@ -90,6 +98,7 @@ export class FinishedPack {
       const needed = this.#length + Buffer.byteLength(line);
       if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
     }
+    this.#hasMark = null;
     this.#length += this.#bytes.write(line, this.#length);
     if (task.own.links?.parent ?? task.own.links?.owner) header.members.push(header.ids.length);
     header.ids.push(task.id);
@@ -106,8 +115,7 @@ export class FinishedPack {
 
   /** The slot must hold a task, or be `deleted`. */
   getTask(offset: number): Task {
-    let start = 0;
-    for (let line = 0; line < offset; line++) start = this.#findLineEnd(start) + 1;
+    const start = this.#findLineStart(offset);
     return decodeTask(this.#bytes, start, this.#findLineEnd(start));
   }
 
@@ -138,6 +146,7 @@ export class FinishedPack {
       lines[offset] = task === null ? NO_BYTES : Buffer.from(encodeTask(task));
     this.#bytes = Buffer.concat(lines.flatMap((line) => [line, SEPARATOR]));
     this.#length = this.#bytes.length - 1;
+    this.#hasMark = null;
   }
 
   encode(): Uint8Array {
@@ -151,6 +160,12 @@ export class FinishedPack {
       start += line.length + 1;
       return line;
     });
+  }
+
+  #findLineStart(offset: number): number {
+    let start = 0;
+    for (let line = 0; line < offset; line++) start = this.#findLineEnd(start) + 1;
+    return start;
   }
 
   #findLineEnd(start: number): number {

@@ -52,10 +52,81 @@ export const sumOutcomes = ({ succeeded, failed, cancelled }: OutcomeCounts): nu
 /** Reads a stored record by its key. It need not know records that are not written yet. */
 export type RecordLookup = (key: string) => Uint8Array | undefined;
 
-export interface Slot {
-  readonly pack: FinishedPack;
-  readonly offset: number;
-  readonly isDeleted: boolean;
+export type { Tombstone } from './finished-pack.js';
+
+/**
+ * The place of one finished task, and all that commands see of the packs. It shows nothing of its
+ * neighbours, because those differ between replicas. It is valid until the next `Slot.replace`.
+ */
+export class Slot {
+  readonly id: TaskId;
+  readonly state: SlotState;
+  readonly kind: TaskKind;
+  readonly queue: string;
+  readonly finishedAt: ClusterTime;
+  readonly heldUntil: ClusterTime;
+  readonly #pack: FinishedPack;
+  readonly #offset: number;
+
+  constructor(pack: FinishedPack, offset: number) {
+    const { header } = pack;
+    this.id = header.ids[offset] as TaskId;
+    this.state = header.states[offset] as SlotState;
+    this.kind = header.kinds[offset] as TaskKind;
+    this.queue = header.queues[offset] as string;
+    this.finishedAt = header.finishedAt[offset] as ClusterTime;
+    this.heldUntil = header.heldUntil[offset] as ClusterTime;
+    this.#pack = pack;
+    this.#offset = offset;
+  }
+
+  get isDeleted(): boolean {
+    return this.state === 'deleted';
+  }
+
+  /** Whether its task is or was a member of a workflow, or stands for children. */
+  get isMember(): boolean {
+    return this.#pack.header.members.includes(this.#offset);
+  }
+
+  /** False only if its task refers to no payload. PERF: this does not decode the task. */
+  get mayHavePayloads(): boolean {
+    return this.#pack.mayHavePayloads(this.#offset);
+  }
+
+  /** The slot must hold a task, or be `deleted`. */
+  getTask(): Task {
+    return this.#pack.getTask(this.#offset);
+  }
+
+  /** Replaces all these slots at once. Several must come from one call of `listSlots`. */
+  static replace(finished: FinishedTasks, tombstones: Iterable<readonly [Slot, Tombstone]>): void {
+    const byPack = new Map<FinishedPack, Map<number, Tombstone>>();
+    for (const [slot, tombstone] of tombstones)
+      byPack.set(slot.#pack, (byPack.get(slot.#pack) ?? new Map()).set(slot.#offset, tombstone));
+    for (const [pack, byOffset] of byPack) replaceSlots(finished, pack, byOffset);
+  }
+}
+
+/** The slots up to finishedSeq `upTo` and those in the ascending `seqs`, except for empty ones. */
+export function listSlots(
+  { state: { finished }, lookup }: FinishedReader,
+  upTo: number,
+  seqs: readonly number[],
+): Slot[] {
+  const slots: Slot[] = [];
+  const listed = new Set(seqs);
+  for (let next: number | undefined = upTo > 0 ? 1 : seqs[0]; next !== undefined; ) {
+    const head = findHead(finished, next, 1);
+    if (head === null) break;
+    const { first, last } = head;
+    const pack = readPack(finished, first, lookup);
+    for (let seq = first; seq <= last; seq++)
+      if ((seq <= upTo || listed.has(seq)) && pack.header.states[seq - first] !== 'empty')
+        slots.push(new Slot(pack, seq - first));
+    next = last < upTo ? last + 1 : seqs.find((seq) => seq > last);
+  }
+  return slots;
 }
 
 export const createFinishedTasks = (): FinishedTasks => ({
@@ -94,7 +165,7 @@ export function addFinished(finished: FinishedTasks, task: Task, keepUntil: Clus
 }
 
 /** Replaces slots of a pack from `readPack`, by offset. Deletes the pack if nothing is left. */
-export function replaceSlots(
+function replaceSlots(
   finished: FinishedTasks,
   pack: FinishedPack,
   tombstones: ReadonlyMap<number, Tombstone>,
@@ -168,8 +239,7 @@ export function findSlot(
     const pack = readPack(finished, first, lookup, cache);
     const offset = pack.header.ids.lastIndexOf(id);
     const state = pack.header.states[offset];
-    const isDeleted = state === 'deleted';
-    return isDeleted || holdsTask(state) ? { pack, offset, isDeleted } : null;
+    return state === 'deleted' || holdsTask(state) ? new Slot(pack, offset) : null;
   });
 }
 
@@ -180,7 +250,7 @@ export function findFinished(
   lookup: RecordLookup,
 ): Task | null {
   const slot = findSlot(finished, id, lookup);
-  return slot === null || slot.isDeleted ? null : slot.pack.getTask(slot.offset);
+  return slot === null || slot.isDeleted ? null : slot.getTask();
 }
 
 /** Decoded packs, for many lookups in a row. Valid only until the code yields or the batch ends. */
@@ -193,15 +263,16 @@ export interface FinishedReader {
   packs?: PackCache;
 }
 
-export function getPackCache(reader: FinishedReader): PackCache {
+/** Like `findSlot`, for many lookups in a row. */
+export function findCachedSlot(reader: FinishedReader, id: TaskId): Slot | null {
   reader.packs ??= new Map();
-  return reader.packs;
+  return findSlot(reader.state.finished, id, reader.lookup, reader.packs);
 }
 
 /** The finished task, or what is kept of a deleted one for other tasks (commands/purge.ts). */
 export function findRemains(reader: FinishedReader, id: TaskId): Task | null {
-  const slot = findSlot(reader.state.finished, id, reader.lookup, getPackCache(reader));
-  const task = slot?.pack.getTask(slot.offset);
+  const slot = findCachedSlot(reader, id);
+  const task = slot?.getTask();
   return task === undefined || task.status.finishedSeq === 0 ? null : task;
 }
 

@@ -182,7 +182,7 @@ export interface ApplyContext {
   placeable: boolean;
   /** The tasks that this batch has finished. */
   readonly removed: TaskEntry[];
-  /** Use `getPackCache` (finished.ts). */
+  /** Only for `findCachedSlot` (finished.ts). */
   packs?: PackCache;
 }
 

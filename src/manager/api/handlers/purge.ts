@@ -45,7 +45,7 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
           lookup,
           from,
           (slot) => slot.state === 'deleted',
-          (_, pack, offset) => needs.hasUnusedPayload(pack, offset),
+          (slot) => needs.hasUnusedPayload(slot),
         );
       };
       let purged = 0;

@@ -8,7 +8,7 @@ import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES, type Progress } from '../../../mode
 import { measureJson } from '../../shared/json-size.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
 import { MAX_EXPANDED_BYTES } from '../../../model/steps/checkpoints.js';
-import { measureValue } from './values.js';
+import { measureValue } from '../../shared/value-size.js';
 
 /** A report is split into commands of about this size. */
 const MAX_BATCH_BYTES = 1 << 20;

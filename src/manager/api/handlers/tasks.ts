@@ -28,7 +28,7 @@ import { TIME_ADVICE } from '../../../model/options/types.js';
 import { findDenial } from '../../../model/permissions.js';
 import { checkpointViews } from '../../../cluster/queries/checkpoints.js';
 import { MAX_EXPANDED_BYTES } from '../../../model/steps/checkpoints.js';
-import { measureValue } from './values.js';
+import { measureValue } from '../../shared/value-size.js';
 
 /** `2026-12-24 17:00:00` */
 const formatTime = (at: WallTime): string =>

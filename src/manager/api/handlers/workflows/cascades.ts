@@ -1,4 +1,5 @@
-import { findEndedBy, listMembers } from '../../../../cluster/queries/workflows.js';
+import { findEndedBy } from '../../../../cluster/queries/ended-by.js';
+import { listMembers } from '../../../../cluster/queries/workflows.js';
 import { MAX_PURGED_TASKS } from '../../../../cluster/queries/retention.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { TaskId } from '../../../../model/ids.js';

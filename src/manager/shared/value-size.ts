@@ -1,7 +1,7 @@
-import { MAX_JSON_DEPTH } from '../../../model/model.js';
-import type { SerializedValue } from '../../../model/payload.js';
-import { acceptValue, limitedBytes } from '../../../payload.js';
-import { measureJson } from '../../shared/json-size.js';
+import { MAX_JSON_DEPTH } from '../../model/model.js';
+import type { SerializedValue } from '../../model/payload.js';
+import { acceptValue, limitedBytes } from '../../payload.js';
+import { measureJson } from './json-size.js';
 
 export type MeasuredValue =
   /** `bytes` is at least the size of `payload` in the log or a record, as JSON or as bytes. */

@@ -1,0 +1,27 @@
+import type { TaskId } from '../../model/ids.js';
+import type { Task } from '../../model/model.js';
+import { getCause } from '../../model/workflow.js';
+import { findHead, readPack } from '../state/finished.js';
+import { causeHash, hasHash } from '../state/pack-header.js';
+import type { Reader } from './workflows.js';
+
+const MAX_READ_PACKS = 16;
+
+/** Some of the tasks with this root cause, from finishedSeq `from` on. `next` is null at the end. */
+export function findEndedBy(
+  { state: { finished }, lookup }: Reader,
+  cause: TaskId,
+  from: number,
+): { tasks: Task[]; next: number | null } {
+  const hash = causeHash(cause);
+  const tasks: Task[] = [];
+  const start = findHead(finished, from, 1)?.first ?? Number.POSITIVE_INFINITY;
+  let packs = 0;
+  for (const head of finished.heads) {
+    if (head.first < start || !hasHash(head, hash) || head.groups.length === 0) continue;
+    if (packs++ === MAX_READ_PACKS) return { tasks, next: head.first };
+    for (const task of readPack(finished, head.first, lookup).getTasks())
+      if (task !== null && getCause(task) === cause) tasks.push(task);
+  }
+  return { tasks, next: null };
+}

@@ -1,0 +1,51 @@
+import type { ClusterState } from '../../src/cluster/state/state.js';
+import type { Command, CommandOf } from '../../src/model/command.js';
+import { nodeId } from '../../src/model/ids.js';
+import { createCa } from '../../src/manager/keys/certificates.js';
+import { SimRandom } from '../sim/random.js';
+import type { Draw } from './calls.js';
+
+type Propose<Type extends Command['type']> = (
+  state: ClusterState,
+  draw: Draw,
+) => Omit<CommandOf<Type>, 'type'> | null;
+
+const CAS = [1, 2].map((seed) => createCa(new SimRandom(seed, 'ca'), 'test', 1.7e12, null));
+
+const pickToken = ({ access }: ClusterState, { one }: Draw) => one('none', ...access.tokens.keys());
+
+/**
+ * Commands that the test proposes itself, because their causes need TLS, peers, a restore or a long
+ * wait. A row returns null if the state offers no occasion.
+ */
+export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } = {
+  timeoutAttempt({ nodes }, { node }) {
+    const [task] = nodes.get(nodeId(node()))?.assigned.values() ?? [];
+    return task === undefined ? null : { taskId: task.id, epoch: task.status.epoch };
+  },
+  beginTimeline: () => ({ actor: 'console' }),
+  expireOldLeases: () => ({}),
+  setClock: (_, { one }) => ({ downtimeMs: one(0, 1000), aheadMs: 0 }),
+  planVersion: ({ version }, { one, date }) => ({
+    next: one(null, { number: version.number + 1, at: date() }),
+  }),
+  setVersion: ({ version: { number, release } }) => ({ number, release }),
+  login: (state, draw) => ({
+    tokenId: pickToken(state, draw),
+    login: { hash: draw.one('h1', 'h2'), expiresAt: draw.date() },
+  }),
+  logout: (state, draw) => ({ tokenId: pickToken(state, draw), hash: draw.one('h1', 'h2') }),
+  issueCertificate(state, draw) {
+    const credential = { tokenId: pickToken(state, draw), key: draw.one('k1', 'k2') };
+    const worker = { ...credential, nodeId: nodeId('n4'), renewsKey: draw.one(null, 'k1') };
+    return { id: `worker/n4/${draw.newId()}`, ...(draw.flag() && { worker }) };
+  },
+  addCa: ({ access }, { one }) => ({
+    ca: one(...CAS),
+    after: access.cas.at(-1)?.certificate ?? null,
+  }),
+  pruneCa: () => ({}),
+  setRecoveryKey: (_, { newId }) => ({ publicKey: newId() }),
+  note: () => ({ action: 'removeManager', kind: 'manager', id: 'm2' }),
+  verify: () => ({}),
+};

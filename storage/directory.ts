@@ -13,6 +13,8 @@ import { StorageError } from './storage.js';
  *   joining    how this disk joins a cluster; exists until it has joined (src/manager/bootstrap/)
  *   reserve    space that is freed when the disk is full (src/manager/disk-watch.ts)
  *   agent/     the token and the worker of an agent (src/agent/files.ts)
+ *   volumes/   the volumes of an agent, if they cannot lie beside it (src/agent/volumes-dir.ts)
+ *   .gitignore keeps all of this out of Git (src/git-ignore.ts)
  *   retired.N  the data of this disk as server N, before it joined again
  *   creating   exists until first boot is finished; until then nothing was acknowledged
  *   damaged    why the database is damaged; exists until it was replaced, because LevelDB reports
@@ -33,12 +35,17 @@ export const JOINING = 'joining';
 export const RESERVE = 'reserve';
 /** A folder with private keys. */
 export const KEYS = 'keys';
+export const VOLUMES = 'volumes';
 export const RETIRED = 'retired.';
 /** Entries that do not show whether the directory is in use. */
 const IGNORED: readonly string[] = [
   'lost+found',
   'agent',
-  'volumes',
+  '.gitignore',
+  '.gitkeep',
+  '.keep',
+  '.DS_Store',
+  VOLUMES,
   KEYS,
   RESERVE,
   ...[PEERS, START, JOINING].flatMap((name) => [name, `${name}.next`]),

@@ -16,7 +16,7 @@ const CHECKSUM_BYTES = 4;
 const RESTART_ADVICE =
   'Start the manager again: it restores its data from the other managers if that is safe, and reports if it is not.';
 const REPLACE_ADVICE =
-  'Once the other managers have completed a write without it, move its data directory away, and start it on an empty one; it then gets the state from ' +
+  'Once the other managers have completed a write without it, run `quorate join ADDRESS --rejoin` on its data directory, and start it; it then gets the state from ' +
   'the leader. One manager at a time, and never while the others have no quorum.';
 const RESET_ADVICE =
   'Move its data directory away and keep it. On an empty one the cluster starts again without its data.';

@@ -10,9 +10,10 @@ import { systemRandom } from '../random.js';
 import { StoredIdentity } from '../worker/identity.js';
 import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
 import { Worker } from '../worker/worker.js';
-import { getAgentFolder, getVolumesDir } from './files.js';
+import { getAgentFolder } from './files.js';
 import type { ManagerInfo, ManagerMessage, ManagerSetup } from './messages.js';
 import { startManagerThread } from './start-thread.js';
+import { checkVolumesOption, prepareVolumesDir } from './volumes-dir.js';
 
 /** A manager that takes longer to stop is ended as if by a crash, which loses nothing. */
 export const MANAGER_STOP_MS = 15_000;
@@ -42,6 +43,9 @@ export class RunningAgent {
 
   /** Starts the manager. */
   constructor(setup: AgentSetup) {
+    const { dataDir } = setup.manager.flags;
+    if (dataDir !== undefined && setup.worker.volumes !== undefined)
+      checkVolumesOption(dataDir, setup.worker.volumes);
     this.#setup = setup;
     this.failed = new Promise((resolve) => {
       this.#settleFailed = resolve;
@@ -68,8 +72,9 @@ export class RunningAgent {
   async startWorker(): Promise<Worker> {
     try {
       const { name, directory, address, token } = await this.serving;
-      if (this.#closing !== null) throw this.#whyEnded;
       const { worker: options, logger } = this.#setup;
+      const volumesDir = options.volumes ?? (await prepareVolumesDir(directory, logger));
+      if (this.#closing !== null) throw this.#whyEnded;
       const { nodeId = name } = options;
       const worker = new Worker({
         ...(getSocketPath(address) === null ? {} : { advertise: '127.0.0.1' }),
@@ -83,7 +88,7 @@ export class RunningAgent {
           null,
           nodeId,
           systemRandom,
-          getVolumesDir(directory, options.exec === true),
+          volumesDir,
         ),
         logger,
       });

@@ -1,37 +1,19 @@
 /** What an agent keeps beside its manager's data. Short commands load this, so it imports little. */
 import {
-  existsSync,
-  readdirSync,
   readFileSync,
   readlinkSync,
   renameSync,
   rmSync,
-  statSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 
 /**
  * The folder that only the agent's user can enter. It has the lock, the worker's identity and logs,
  * the Unix socket, and a file for each field of `AgentAccess`. storage/directory.ts ignores it.
  */
 export const getAgentFolder = (dataDir: string): string => join(dataDir, 'agent');
-
-/**
- * The default directory for volumes, given an absolute `dataDir`. The programs of root run as
- * another user, who cannot enter the data directory, so their volumes are beside it. Once there are
- * volumes, they stay where they are.
- */
-export function getVolumesDir(dataDir: string, runsPrograms: boolean): string {
-  const inside = join(dataDir, 'volumes');
-  const beside = `${dataDir}-volumes`;
-  if (existsSync(inside) && readdirSync(inside).some((name) => name !== '.lock')) return inside;
-  if (existsSync(beside)) return beside;
-  // Beside a mount point may be a file system that does not last, such as that of a container.
-  const isMountPoint = statSync(dataDir).dev !== statSync(dirname(dataDir)).dev;
-  return runsPrograms && process.getuid?.() === 0 && !isMountPoint ? beside : inside;
-}
 
 /** How an agent's worker, its client and its owner's commands reach its manager. */
 export interface AgentAccess {

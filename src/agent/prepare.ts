@@ -17,6 +17,8 @@ import { randomString, systemRandom } from '../random.js';
 import { type FolderLock, lockFolder } from '../worker/shared/folder-lock.js';
 import { createOwnDirectory } from '../worker/shared/root-directory.js';
 import { getAgentFolder, readAccess } from './files.js';
+import { ignoreInGit } from '../git-ignore.js';
+import { releaseReserveForStartup } from '../manager/disk-watch.js';
 
 /** A file watcher may start the next process while the previous one is still ending. */
 const LOCK_WAIT_MS = 2000;
@@ -30,6 +32,9 @@ export async function lockDirectory(directory: string): Promise<FolderLock> {
   try {
     await createDirectory(directory);
     createOwnDirectory(directory, 0o700);
+    // The lock needs a block of the disk.
+    await releaseReserveForStartup(directory);
+    ignoreInGit(directory);
     createOwnDirectory(folder, 0o700);
     for (let waitedMs = 0; waitedMs < LOCK_WAIT_MS; waitedMs += RETRY_MS) {
       const lock = await lockFolder(join(folder, 'lock'));

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { readdir, stat, statfs, truncate, unlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { DATABASE, RESERVE } from '../../storage/directory.js';
+import { DATABASE, RESERVE, VOLUMES } from '../../storage/directory.js';
 import { atNextPeriod, type Clock, type Timer } from '../clock.js';
 import type { Logger } from '../logger.js';
 import {
@@ -106,14 +106,9 @@ export class DiskWatch {
     this.#timer?.cancel();
   }
 
-  /** The size of the data directory in bytes, without the reserve. */
-  async usedBytes(): Promise<number> {
-    let sum = 0;
-    for (const entry of await readdir(this.#directory, { withFileTypes: true, recursive: true })) {
-      if (!entry.isFile() || entry.name === RESERVE) continue;
-      sum += await getSize(join(entry.parentPath, entry.name));
-    }
-    return sum;
+  /** The size of the data directory in bytes, without the reserve and an agent's volumes. */
+  usedBytes(): Promise<number> {
+    return getTreeSize(this.#directory, [RESERVE, VOLUMES]);
   }
 
   async #check(): Promise<void> {
@@ -231,6 +226,18 @@ export class DiskWatch {
       if (name.endsWith('.log')) sum += await getSize(join(folder, name));
     return sum;
   }
+}
+
+/** Skips directories that have disappeared meanwhile or cannot be read, such as lost+found. */
+async function getTreeSize(directory: string, excluded: readonly string[] = []): Promise<number> {
+  let sum = 0;
+  for (const entry of await readdir(directory, { withFileTypes: true }).catch(() => [])) {
+    if (excluded.includes(entry.name)) continue;
+    const path = join(directory, entry.name);
+    if (entry.isDirectory()) sum += await getTreeSize(path);
+    else if (entry.isFile()) sum += await getSize(path);
+  }
+  return sum;
 }
 
 /** 0 for a missing file: LevelDB may have deleted it meanwhile. */

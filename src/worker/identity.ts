@@ -15,6 +15,7 @@ import { createOwnDirectory } from './shared/root-directory.js';
 import { findOwnInstance } from './own-instance.js';
 import type { Logger } from '../logger.js';
 import { type Random, uuidBytes } from '../random.js';
+import { ignoreInGit } from '../git-ignore.js';
 
 /** A restarted worker has the same key, and gets its node back. A second copy has its own. */
 export interface WorkerIdentity {
@@ -118,6 +119,8 @@ function openClusterDirectory(dataDir: string, managers: readonly string[]): str
   // Programs run as another user, who must pass the data directory to reach a volume.
   createOwnDirectory(dirname(directory), 0o711);
   createOwnDirectory(directory, 0o711);
+  // Not `dataDir`, which may hold the user's own files.
+  ignoreInGit(directory);
   for (const path of paths)
     try {
       symlinkSync(basename(realpathSync(directory)), path);
@@ -179,6 +182,10 @@ export class StoredIdentity implements WorkerIdentity {
     renameSync(`${path}.new`, path);
   }
 }
+
+/** The node of the identity in this directory, or null if there is none. */
+export const readNodeId = (directory: string): string | null =>
+  read(join(directory, FILE))?.nodeId ?? null;
 
 /** Returns null if there is no valid identity. */
 function read(path: string): IdentityFile | null {

@@ -51,6 +51,7 @@ import { findBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
 import { Volumes } from './services/volumes.js';
+import { ignoreInGit } from '../git-ignore.js';
 
 /**
  * Counts since the worker started: its attempts by outcome, its registrations and its reports.
@@ -372,12 +373,19 @@ export class Worker {
 
   /** Without volumes it can still run all other tasks, so only a given directory must work. */
   async #openVolumes(): Promise<void> {
-    const { volumeStore, volumes } = this.#options;
+    const { volumeStore, volumes, embedded } = this.#options;
     const source = volumeStore ?? volumes ?? this.#identity.volumesDir;
     if (source === null) return;
     const isolation = await this.isolation.catch(() => null);
     try {
-      await this.#volumes.open(source, isolation !== 'group');
+      const open = async (): Promise<void> => {
+        await this.#volumes.open(source, isolation !== 'group');
+        if (volumes === undefined && typeof source === 'string') ignoreInGit(source);
+      };
+      // Most applications have no volumes, and should not find a directory for them in their project.
+      if (embedded !== undefined && volumes === undefined && typeof source === 'string')
+        await this.#volumes.openOnDemand(source, open);
+      else await open();
     } catch (cause) {
       const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
       if (volumes === undefined) this.#logger.log('warn', message);

@@ -15,12 +15,14 @@ import { printStderr, print } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
 import { formatBackup, withProgress } from './backup.js';
 import { readRecoveryKey, recoveryKeyOption } from '../lib/recovery-key.js';
+import { findLeftVolumes, findVolumesDir } from '../../agent/volumes-dir.js';
 
 interface Flags {
   readonly dataDir: string;
   readonly name?: string;
   readonly recoveryKeyFile?: string;
   readonly takeOver?: boolean;
+  readonly replace?: boolean;
   readonly out?: string;
   readonly yes?: boolean;
   readonly json?: boolean;
@@ -33,6 +35,10 @@ export const command = (): Command =>
     )
     .argument('<file>', 'a backup')
     .requiredOption('--data-dir <directory>', 'the empty data directory of the manager')
+    .option(
+      '--replace',
+      'for the directory of a stopped manager or agent: move its data into a subdirectory first. An agent keeps its volumes',
+    )
     .option('--name <name>', 'the name of the manager (default: the name of this machine)')
     .option(
       '--out <file>',
@@ -53,7 +59,7 @@ export const command = (): Command =>
 
 async function run(
   file: string,
-  { dataDir, name, takeOver, out, recoveryKeyFile, yes, json }: Flags,
+  { dataDir, name, takeOver, replace, out, recoveryKeyFile, yes, json }: Flags,
 ): Promise<void> {
   if (takeOver === true && out !== undefined)
     throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
@@ -71,6 +77,9 @@ async function run(
         directory: dataDir,
         name: managerName,
         ...mode,
+        ...(replace === true && {
+          onReplaced: (path: string) => printStderr(`The previous data is in ${path}.`),
+        }),
         random: systemRandom,
         wallMs: systemClock.wallMs(),
       }),
@@ -106,6 +115,10 @@ async function run(
     if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
   }
   const { directory, timeline } = await restoreAs({ takeOver: { cas } });
+  for (const path of findLeftVolumes(directory, managerName))
+    printStderr(
+      `Agent ${managerName} has volumes in ${path}. To keep using them, run this before you start it: mv ${path} ${findVolumesDir(directory)}`,
+    );
   announce(
     json === true,
     { ...event, cluster: header.clusterId, timeline, data: directory },

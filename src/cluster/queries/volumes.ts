@@ -60,7 +60,7 @@ export function findVolumeProblem(state: ClusterState, { name, nodeId, state: ph
   if (node?.state === 'ready' && node.readyVolumes.includes(name)) return null;
   if (node?.state !== 'ready')
     return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, or move a copy of the volume (quorate volumes move)`;
-  return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
+  return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, name its directory with --volumes, move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
 }
 
 /** Why no node has all these volumes ready, and what to do; or null. */

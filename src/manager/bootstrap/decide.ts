@@ -43,7 +43,7 @@ export function decideBootstrap(
     }
   if (clusters.size > 1)
     return wait(
-      `the managers in --initial-cluster belong to different clusters (${[...clusters].join(', ')}): choose one, and give the managers of the others empty data directories`,
+      `the managers in --initial-cluster belong to different clusters (${[...clusters].join(', ')}): choose one, and run \`quorate join ADDRESS --rejoin\` for the managers of the others`,
     );
   if (via !== null) return { action: 'join', via };
 

@@ -26,6 +26,7 @@ import type { Transport } from '../../protocol/transport.js';
 import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import { createJoinIntent } from './join-intent.js';
 import { serveBootstrap } from './bootstrap-server.js';
+import { ignoreInGit } from '../../git-ignore.js';
 
 export interface EnterResult {
   readonly config: ManagerConfig;
@@ -93,6 +94,7 @@ export async function enterCluster(
   const inspected = await inspectDirectory(settings, options);
   if (inspected.config !== null) {
     const { config } = inspected;
+    ignoreInGit(settings.directory);
     if (config.name !== settings.name)
       options.logger.log(
         'warn',
@@ -107,6 +109,7 @@ export async function enterCluster(
   await createDirectory(settings.directory).catch((error: unknown) => {
     throw openFailed(settings.directory, error);
   });
+  ignoreInGit(settings.directory);
   options.onWait?.();
   const transport = createHttpTransport({
     clock: systemClock,

@@ -4,6 +4,7 @@ import { join, resolve } from 'node:path';
 import {
   isIgnored,
   createDirectory,
+  JOINING,
   KEYS,
   openFailed,
   PEERS,
@@ -17,6 +18,7 @@ import { type Random, randomString, systemRandom } from '../../random.js';
 import { ConfigError } from '../shared/config.js';
 import { readIntent, writeIntent } from './enter.js';
 import type { BootstrapIntent } from './bootstrapper.js';
+import { ignoreInGit } from '../../git-ignore.js';
 
 /** `quorate init` and `quorate join` record in an empty directory which cluster it is for. */
 
@@ -41,30 +43,41 @@ export async function ensureEmptyDirectory(path: string): Promise<string> {
   const identity = await readIdentity(directory);
   if (identity !== null)
     throw new ConfigError(
-      `${directory} belongs to a manager of cluster ${identity.clusterId}: start that manager. If it was removed, \`quorate join ADDRESS --rejoin\` moves its data aside`,
+      `${directory} belongs to a manager of cluster ${identity.clusterId}: start that manager. If it was removed, \`quorate join ADDRESS --rejoin\` moves its data aside, and so does \`quorate restore --replace\``,
     );
   if (existsSync(directory) && readIntent(directory) !== null)
     throw new ConfigError(
-      `${directory} was prepared before: start its manager, or remove the directory to start over`,
+      `${directory} was prepared before: start its manager, or remove ${JOINING} and ${KEYS} in it to start over`,
     );
   await createDirectory(directory).catch((error: unknown) => {
     throw openFailed(directory, error);
   });
+  ignoreInGit(directory);
   return directory;
 }
 
-/** Moves a server's data and keys to a subfolder. Returns it, or null without data. */
+const UNREADABLE: Partial<Record<StorageError['code'], string>> = {
+  storageDamaged: 'damaged',
+  formatVersion: 'other-version',
+};
+
+/**
+ * Moves a server's data and keys to a subfolder. Returns it, or null without data. The worker and
+ * the volumes of an agent stay in place.
+ */
 export async function retireDirectory(path: string): Promise<string | null> {
   const directory = resolve(path);
   const identity = await readIdentity(directory).catch((error: unknown) => {
     // Without a readable position file, the history of starts shows that this is a manager's data.
-    const isDamaged = error instanceof StorageError && error.code === 'storageDamaged';
-    if (!isDamaged || !existsSync(join(directory, START))) throw error;
-    return { serverId: `damaged-${randomString(systemRandom, 6)}` };
+    const reason = error instanceof StorageError ? UNREADABLE[error.code] : undefined;
+    if (reason === undefined || !existsSync(join(directory, START))) throw error;
+    return { serverId: `${reason}-${randomString(systemRandom, 6)}` };
   });
   if (identity === null) return null;
   await requireUnlocked(directory);
-  const retiredPath = join(directory, `${RETIRED}${identity.serverId}`);
+  let retiredPath = join(directory, `${RETIRED}${identity.serverId}`);
+  // Each restore of one backup gets the same server id.
+  if (existsSync(retiredPath)) retiredPath += `-${randomString(systemRandom, 6)}`;
   await fsp.mkdir(retiredPath);
   const names = (await fsp.readdir(directory)).filter(
     (name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name),

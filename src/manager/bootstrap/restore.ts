@@ -18,7 +18,7 @@ import { parseAddressBook, encodeAddressBook, type ManagerEntry } from '../membe
 import { createTimelineEntries } from './timeline.js';
 import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
-import { ensureEmptyDirectory } from './prepare.js';
+import { ensureEmptyDirectory, retireDirectory } from './prepare.js';
 import { findEntityKind, NODES, NODE_OWNERS } from '../../cluster/state/entities.js';
 
 /** Server ids to skip: some may have been assigned since the backup, and ids are never reused. */
@@ -41,8 +41,10 @@ export function decryptCas(
 }
 
 export interface RestoreOptions {
-  /** Must be empty or missing. */
+  /** Must be empty or missing, unless `onReplaced` is given. */
   readonly directory: string;
+  /** If given, the data of a stopped manager is first moved to a subfolder, which this receives. */
+  readonly onReplaced?: (retiredPath: string) => void;
   /** The name of the restored cluster's only manager. */
   readonly name: string;
   /**
@@ -64,7 +66,7 @@ export interface RestoreOptions {
  */
 export async function restore(
   backup: Backup,
-  { directory: path, name, takeOver, random, wallMs }: RestoreOptions,
+  { directory: path, name, takeOver, onReplaced, random, wallMs }: RestoreOptions,
 ): Promise<{ directory: string; clusterId: string; timeline: string }> {
   const { clusterId: originId, meta, tls } = backup.header;
   const { version, recordVersion, clusterVersion } = backup.header;
@@ -77,6 +79,8 @@ export async function restore(
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
   const clusterId = isIndependent ? randomString(random, 20) : originId;
   const cas = takeOver?.cas ?? null;
+  const retiredPath = onReplaced === undefined ? null : await retireDirectory(path);
+  if (retiredPath !== null) onReplaced?.(retiredPath);
   const directory = await ensureEmptyDirectory(path);
   const oldBook = parseAddressBook(meta.configuration);
   const self = serverId(oldBook.nextId + ID_STEP);

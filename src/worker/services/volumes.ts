@@ -53,6 +53,9 @@ export class Volumes {
   #store: VolumeStore | null = null;
   #lock: FolderLock | null = null;
   #timer: Timer | null = null;
+  /** Opens the directory, or null unless `openOnDemand` is waiting for that. */
+  #openDeferred: (() => Promise<void>) | null = null;
+  #opening: Promise<void> | null = null;
   /** Until then, programs of a killed worker may run that no supervisor shows. */
   #reapedAt = Number.NEGATIVE_INFINITY;
 
@@ -77,13 +80,38 @@ export class Volumes {
     this.#scan(false);
   }
 
+  /** Calls `open` as soon as the directory `path` exists, or a volume must be created in it. */
+  async openOnDemand(path: string, open: () => Promise<void>): Promise<void> {
+    if (existsSync(path)) return open();
+    const { clock, logger, onChange } = this.#options;
+    this.declared = [];
+    this.#openDeferred = () =>
+      (this.#opening ??= open()
+        .catch(({ message }: Error) => {
+          logger.log('error', `the directory for volumes ${path} cannot be used: ${message}`);
+          this.declared = null;
+          onChange();
+        })
+        .finally(() => {
+          this.#openDeferred = null;
+        }));
+    const poll = (): void => {
+      if (existsSync(path)) void this.#openDeferred?.();
+      else this.#timer = clock.after(SCAN_MS, poll);
+    };
+    poll();
+  }
+
   async close(): Promise<void> {
+    this.#openDeferred = null;
+    if (this.#opening !== null) await this.#opening;
     this.#store = null;
     this.#timer?.cancel();
     await this.#lock?.release();
   }
 
   change(changes: VolumeChanges): void {
+    if (changes.create.length > 0) void this.#openDeferred?.().then(() => this.change(changes));
     const store = this.#store;
     if (store === null) return;
     let hasFailed = false;

@@ -309,11 +309,16 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
     disk.space !== null && disk.space.freeBytes > 0 && disk.space.sizeBytes > disk.space.freeBytes,
     JSON.stringify(disk.space),
   );
-  t.equal(await disk.usedBytes(), 0);
+  for (const folder of ['db', 'volumes']) {
+    mkdirSync(join(directory, folder));
+    writeFileSync(join(directory, folder, 'file'), '123');
+  }
+  t.equal(await disk.usedBytes(), 3, 'volumes do not count');
   t.notOk(existsSync(join(directory, 'reserve')), 'a short-lived process keeps no reserve');
   const gone = new DiskWatch(join(directory, 'gone'), 0, systemClock, logger as never, data);
   await gone.start();
   gone.close();
+  t.equal(await gone.usedBytes(), 0);
   t.equal(gone.space, null);
   t.match(lines.at(-1), /the free space on the disk .*ENOENT/);
 });

@@ -14,6 +14,8 @@ export interface Device {
   readonly boot: number;
   /** Why the database was quarantined, or null. Only identity, slots and note survive that. */
   readonly damage: string | null;
+  /** Set if the device has dropped an unreadable last write, until `repaired` is called. */
+  readonly droppedTail?: DroppedTail | null;
   /** Records durably that the damage was repaired. */
   repaired(): Promise<void>;
   /** Stores the identity durably. First boot only, before any other write. */
@@ -35,6 +37,12 @@ export interface Device {
   /** A consistent view of the content. Deleted data keeps its space until it is closed. */
   readView(): ReadView;
   close(): Promise<void>;
+}
+
+export interface DroppedTail {
+  readonly description: string;
+  /** False if the write was certainly never finished. */
+  readonly isInDoubt: boolean;
 }
 
 export interface DeviceBatch {

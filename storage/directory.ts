@@ -17,8 +17,9 @@ import { StorageError } from './storage.js';
  *   .gitignore keeps all of this out of Git (src/git-ignore.ts)
  *   retired.N  the data of this disk as server N, before it joined again
  *   creating   exists until first boot is finished; until then nothing was acknowledged
- *   damaged    why the database is damaged; exists until it was replaced, because LevelDB reports
- *              damage only once
+ *   damaged    why the database is damaged; exists while it is replaced
+ *   db.tails/  the torn ends of LevelDB's files that were dropped (torn-tails.ts)
+ *   in-doubt   a dropped end may have been acknowledged; exists until the head records that
  *   db.damaged the damaged database, kept until the other managers have restored its data
  *   db.lock    exists while db/ is moved (prepareLockDirectory)
  */
@@ -27,8 +28,19 @@ export const DATABASE = 'db';
 export const CREATING = 'creating';
 const DAMAGED = 'damaged';
 const QUARANTINE = 'db.damaged';
+export const TAILS = 'db.tails';
+export const IN_DOUBT = 'in-doubt';
 const LOCK = 'db.lock';
-const STORAGE_FILES: readonly string[] = [POSITION, DATABASE, CREATING, DAMAGED, QUARANTINE, LOCK];
+const STORAGE_FILES: readonly string[] = [
+  POSITION,
+  DATABASE,
+  CREATING,
+  DAMAGED,
+  QUARANTINE,
+  LOCK,
+  TAILS,
+  IN_DOUBT,
+];
 export const PEERS = 'peers';
 export const START = 'start';
 export const JOINING = 'joining';
@@ -115,13 +127,13 @@ export const openFailed = (path: string, error: unknown): StorageError =>
     { cause: error },
   );
 
-/** Keeps the reason, because LevelDB reports damage only once. */
+/** Keeps the reason, in case the replacement of the database is interrupted. */
 export const markDamaged = (directory: DataDirectory, text: string): Promise<void> =>
   writeFileDurably(join(directory.path, DAMAGED), `${text}\n`);
 
-/** Called when the damaged database was replaced. */
+/** Called when the head records what was lost. */
 export async function unmarkDamaged(directory: DataDirectory): Promise<void> {
-  await fsp.rm(join(directory.path, DAMAGED), { force: true });
+  for (const name of [DAMAGED, IN_DOUBT]) await fsp.rm(join(directory.path, name), { force: true });
   await syncPath(directory.path);
 }
 

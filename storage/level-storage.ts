@@ -2,7 +2,14 @@ import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { Level } from 'level';
 import type { ServerId } from '../raft/ids.js';
-import type { Device, DeviceBatch, DeviceRecord, ScanRange, ReadView } from './device.js';
+import type {
+  Device,
+  DeviceBatch,
+  DeviceRecord,
+  DroppedTail,
+  ScanRange,
+  ReadView,
+} from './device.js';
 import {
   DATABASE,
   type DataDirectory,
@@ -17,7 +24,9 @@ import {
   unmarkDamaged,
 } from './directory.js';
 import { openStorage } from './engine.js';
-import { findTableDamage } from './leveldb-files.js';
+import { inspectFiles, type TornTail } from './leveldb-files.js';
+import { newestPosition } from './position.js';
+import { dropTails } from './torn-tails.js';
 import { readBootId, PositionFile } from './position-file.js';
 import { damaged, describeDamage } from './record.js';
 import { formatErrorChain } from './read.js';
@@ -36,6 +45,8 @@ export interface LevelStorageOptions extends EngineOptions {
 
 export interface LevelStorage extends Storage {
   readonly compactor: Compactor;
+  /** The torn write that this open has dropped, or null. */
+  readonly droppedTail: DroppedTail | null;
 }
 
 /**
@@ -48,7 +59,7 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
   try {
     const storage = await openStorage(device, options);
     if ((storage.recovered.hardState.repair ?? null) === null) await dropQuarantine(directory);
-    return Object.assign(storage, { compactor: device.compactor });
+    return Object.assign(storage, { compactor: device.compactor, droppedTail: device.droppedTail });
   } catch (error) {
     await device.close().catch(() => undefined);
     throw error instanceof StorageError ? error : openFailed(directory.path, error);
@@ -56,16 +67,27 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
 }
 
 /** Rejects with `storageLocked` while another process uses the directory, even a damaged one. */
-export async function requireUnlocked(path: string): Promise<void> {
-  const directory = { path, databasePath: join(path, DATABASE), isNew: false, damage: null };
+export const requireUnlocked = (path: string): Promise<void> =>
+  withLock(
+    { path, databasePath: join(path, DATABASE), isNew: false, damage: null },
+    async () => {},
+  );
+
+/** Holds the lock of the database without opening it. Rejects with a StorageError. */
+async function withLock<Result>(
+  directory: DataDirectory,
+  work: () => Promise<Result>,
+): Promise<Result> {
+  let lock: Database | null = null;
   try {
     const databasePath = await prepareLockDirectory(directory);
-    if (databasePath === null) return;
-    const lock = await openDatabase({ ...directory, databasePath }, 1 as ServerId, true);
-    await lock.close();
+    if (databasePath !== null)
+      lock = await openDatabase({ ...directory, databasePath }, 1 as ServerId, true);
+    return await work();
   } catch (error) {
-    throw error instanceof StorageError ? error : openFailed(path, error);
+    throw error instanceof StorageError ? error : openFailed(directory.path, error);
   } finally {
+    await lock?.close();
     await dropLock(directory);
   }
 }
@@ -98,20 +120,23 @@ async function openLevelDevice(
     if (position !== null) {
       // The identity is checked first, because LevelDB changes its files as soon as it is opened.
       verifyIdentity(position.identityBytes, options);
-      const opened = await openChecked(directory, options.serverId).catch((error: unknown) => {
-        if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
-        return error;
-      });
+      const opened = await openChecked(directory, position, options.serverId).catch(
+        (error: unknown) => {
+          if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
+          return error;
+        },
+      );
       const database =
         opened instanceof StorageError
           ? await replaceDatabase(directory, position, options, opened)
-          : opened;
+          : opened.database;
       return new LevelDevice(
         directory,
         database,
         position,
         options.onSynced ?? null,
         opened instanceof StorageError ? describeDamage(opened) : null,
+        opened instanceof StorageError ? null : opened.droppedTail,
       );
     }
     return new LevelDevice(
@@ -128,16 +153,20 @@ async function openLevelDevice(
 }
 
 /** Opens the database after checking its files. Rejects with `storageDamaged`. */
-async function openChecked(directory: DataDirectory, server: ServerId): Promise<Database> {
+async function openChecked(
+  directory: DataDirectory,
+  position: PositionFile,
+  server: ServerId,
+): Promise<{ readonly database: Database; readonly droppedTail: DroppedTail | null }> {
   if (directory.damage !== null) throw damaged(directory.damage);
-  await checkInfoLog(directory, ['LOG.old', 'LOG']);
-  await checkTables(directory);
-  const database = await openDatabase(directory, server, false);
-  await checkInfoLog(directory, ['LOG']).catch(async (error: unknown) => {
-    await database.close();
-    throw error;
-  });
-  return database;
+  const acknowledged = newestPosition(position)?.acknowledged.sequence ?? Number.POSITIVE_INFINITY;
+  const findTails = () => checkFiles(directory, acknowledged);
+  // Without the lock, a tail may be a write that another process is making.
+  const droppedTail =
+    (await findTails()).length === 0
+      ? await dropTails(directory, [])
+      : await withLock(directory, async () => dropTails(directory, await findTails()));
+  return { database: await openDatabase(directory, server, false), droppedTail };
 }
 
 /**
@@ -152,19 +181,11 @@ async function replaceDatabase(
 ): Promise<Database> {
   const failure = checkCanRebuild(position, cause, options);
   if (failure !== null) throw failure;
-  const path = await prepareLockDirectory(directory);
-  // Another process may still use the database: its lock must be taken first.
-  let lock: Database | null = null;
-  try {
-    if (path !== null)
-      lock = await openDatabase({ ...directory, databasePath: path }, options.serverId, true);
+  return withLock(directory, async () => {
     if (directory.damage === null) await markDamaged(directory, describeDamage(cause));
     await quarantineDatabase(directory);
-    return await openDatabase(directory, options.serverId, true);
-  } finally {
-    await lock?.close();
-    await dropLock(directory);
-  }
+    return openDatabase(directory, options.serverId, true);
+  });
 }
 
 /** Replaces a database that an interrupted first boot left corrupt; it acknowledged nothing. */
@@ -213,19 +234,19 @@ async function openDatabase(
   }
 }
 
-async function checkTables(directory: DataDirectory): Promise<void> {
+async function checkFiles(directory: DataDirectory, acknowledged: number): Promise<TornTail[]> {
   for (let before = await readManifestVersion(directory); ; ) {
-    const damage = await findTableDamage(directory.databasePath).catch(
+    const found = await inspectFiles(directory.databasePath, acknowledged).catch(
       (error: NodeJS.ErrnoException) => {
         if (error.code === 'ENOENT') return `${error.path ?? 'a file'} is missing`;
-        throw openFailed(directory.path, error);
+        throw error instanceof StorageError ? error : openFailed(directory.path, error);
       },
     );
-    if (damage === null) return;
+    if (typeof found !== 'string') return found;
     // The lock is not held yet. If another process changed the files meanwhile, check again;
     // opening will then fail with storageLocked.
     const after = await readManifestVersion(directory);
-    if (after === before) throw damaged(`The database in ${directory.path} is damaged: ${damage}`);
+    if (after === before) throw damaged(`The database in ${directory.path} is damaged: ${found}`);
     before = after;
   }
 }
@@ -246,33 +267,13 @@ async function readManifestVersion(directory: DataDirectory): Promise<string> {
   return names.map((name, index) => `${name} ${sizes[index]}`).join(', ');
 }
 
-/**
- * LevelDB skips damaged records of its write-ahead file and opens without an error. It reports them
- * only in its info log. In tests it reported all of 255 losses, and nothing after 60 power cuts
- * without losses.
- */
-async function checkInfoLog(directory: DataDirectory, names: readonly string[]): Promise<void> {
-  for (const name of names) {
-    const text = await fsp
-      .readFile(join(directory.databasePath, name), 'utf8')
-      .catch((error: NodeJS.ErrnoException) => {
-        if (error.code === 'ENOENT') return '';
-        throw openFailed(directory.path, error);
-      });
-    const line = text.split('\n').find((candidate) => /dropping \d|Corruption/.test(candidate));
-    if (line === undefined) continue;
-    const description = `LevelDB in ${directory.path} reports lost or damaged records (${name}: ${line.trim()})`;
-    await markDamaged(directory, description);
-    throw damaged(description);
-  }
-}
-
 /** LevelDB and the position file beside it, as one device. */
 class LevelDevice implements Device {
   readonly #directory: DataDirectory;
   readonly #database: Database;
   readonly #onSynced: (() => void) | null;
   readonly damage: string | null;
+  readonly droppedTail: DroppedTail | null;
   readonly boot = readBootId();
   #position: PositionFile | null;
   readonly compactor: Compactor;
@@ -283,7 +284,9 @@ class LevelDevice implements Device {
     position: PositionFile | null,
     onSynced: (() => void) | null,
     damage: string | null,
+    droppedTail: DroppedTail | null = null,
   ) {
+    this.droppedTail = droppedTail;
     this.#directory = directory;
     this.#database = database;
     this.compactor = new Compactor(database as Database & Compactable, directory.isNew);

@@ -151,7 +151,7 @@ export const withReach = (position: Position): Position => ({
 });
 
 /** Whether `newest` is certainly the last position written, so that no later note was lost. */
-function isExact(newest: Position, { note, boot }: Slots): boolean {
+export function isExact(newest: Position, { note, boot }: Slots): boolean {
   const damagedNote = note?.some((byte) => byte !== 0) === true && decodePosition(note) === null;
   if (!damagedNote && boot !== 0 && newest.boot === boot) return true;
   return newest.reach.sequence === newest.next.sequence && newest.reach.index === newest.lastIndex;

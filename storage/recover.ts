@@ -21,7 +21,7 @@ import {
   settledPosition,
   slotToOverwrite,
 } from './position.js';
-import { repairDevice } from './repair.js';
+import { recordDroppedTail, repairDevice } from './repair.js';
 import { type StorageIdentity, StorageError } from './storage.js';
 
 export interface EngineOptions {
@@ -59,6 +59,12 @@ export interface OpenResult {
  * dropped and marked (repair.ts). Rejects with a StorageError, and then changes nothing.
  */
 export async function openDevice(device: Device, options: EngineOptions): Promise<OpenResult> {
+  const opened = await openOrRepair(device, options);
+  if (device.droppedTail == null) return opened;
+  return { ...opened, ...(await recordDroppedTail(device, options, opened, device.droppedTail)) };
+}
+
+async function openOrRepair(device: Device, options: EngineOptions): Promise<OpenResult> {
   try {
     return await openIntact(device, options);
   } catch (error) {

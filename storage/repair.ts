@@ -1,6 +1,11 @@
-import type { Configuration, RepairMark, SnapshotMeta } from '../raft/entry.js';
+import type {
+  Configuration,
+  IndexedConfiguration,
+  RepairMark,
+  SnapshotMeta,
+} from '../raft/entry.js';
 import { logIndex, NO_INDEX, NO_TERM, type ServerId, term } from '../raft/ids.js';
-import { type Device, toRange } from './device.js';
+import { type Device, type DroppedTail, toRange } from './device.js';
 import {
   hashMeta,
   type Head,
@@ -13,7 +18,9 @@ import { HEAD_KEY, IDENTITY_KEY, LOG_END, parseLogIndex, logKey } from './keys.j
 import {
   decodePosition,
   encodePosition,
+  isExact,
   isHeadConsistent,
+  type Position,
   newestPosition,
   repairBoundsFromPosition,
   settledPosition,
@@ -22,6 +29,7 @@ import {
 } from './position.js';
 import { verifyState, newestGeneration, readPages } from './read.js';
 import {
+  damaged,
   describeDamage,
   HARD_STATE_UNKNOWN,
   encodeRecord,
@@ -113,7 +121,84 @@ export async function repairDevice(
     slotToOverwrite(device),
     encodePosition(settledPosition(head, headHash(encoded), slotSequence, device.boot)),
   );
+  // Otherwise `recordDroppedTail` follows.
+  if (device.droppedTail == null) await device.repaired();
+}
+
+/** The head of an open device, and where its next position goes. */
+interface OpenHead {
+  readonly head: Head;
+  readonly headHash: number;
+  readonly slotSequence: number;
+  readonly nextSlot: 0 | 1;
+  readonly damage: string | null;
+}
+
+/**
+ * Writes a head in place of a dropped batch. It has the term and vote of that batch, and a repair
+ * mark if entries in it may have been acknowledged (docs/decisions/disks.md#torn-writes).
+ */
+export async function recordDroppedTail(
+  device: Device,
+  { serverId }: RepairOptions,
+  opened: OpenHead & { readonly configurations: readonly IndexedConfiguration[] },
+  { description, isInDoubt }: DroppedTail,
+): Promise<OpenHead> {
+  const { head: old, slotSequence, nextSlot } = opened;
+  const newest = newestPosition(device) as Position;
+  const { hardState: given, lost } = repairBoundsFromPosition(newest, device);
+  const { voters, outgoing } = (opened.configurations.at(-1) ?? old.base).configuration;
+  // One or two voters elect nobody without this one, and each of them has every committed entry.
+  const isInEveryQuorum = outgoing === null && voters.length <= 2 && voters.includes(serverId);
+  const needsProof = isInDoubt && !isInEveryQuorum;
+  const problem = needsProof ? validateSlots(device) : null;
+  if (problem !== null) throw unrepairable(damaged(`The manager has ${description}`), problem);
+  // A batch is acknowledged only after its position was written.
+  const hasAllEntries =
+    isExact(newest, device) &&
+    (old.sequence >= newest.next.sequence || old.lastHash === newest.lastHash);
+  const own = repairBoundsFromHead(old).lost;
+  const mark =
+    needsProof && !hasAllEntries
+      ? {
+          index: logIndex(Math.max(lost.index, own.index)),
+          term: term(Math.max(lost.term, own.term)),
+        }
+      : null;
+  const head: Head = {
+    ...old,
+    sequence: old.sequence + 1,
+    previousHash: opened.headHash,
+    hardState: {
+      ...old.hardState,
+      ...(old.sequence < newest.next.sequence && { term: given.term, vote: given.vote }),
+      ...(mark && { repair: mark }),
+    },
+    damage: old.damage ?? (mark && description),
+  };
+  const encoded = encodeHead(head);
+  const hash = headHash(encoded);
+  // The slot comes first, because the old one may name another head with this sequence. With a
+  // mark it names another end of the log, so that an open after a crash here sets the mark too.
+  await device.writeSlot(
+    nextSlot,
+    encodePosition({
+      ...settledPosition(head, hash, slotSequence + 1, device.boot),
+      acknowledged: { sequence: old.sequence, hash: opened.headHash },
+      ...(mark && { lastHash: ~old.lastHash >>> 0 }),
+    }),
+  );
+  const batch = device.batch();
+  batch.put(HEAD_KEY, encoded);
+  await batch.write(true);
   await device.repaired();
+  return {
+    head,
+    headHash: hash,
+    slotSequence: slotSequence + 1,
+    nextSlot: nextSlot === 0 ? 1 : 0,
+    damage: opened.damage ?? head.damage ?? null,
+  };
 }
 
 /** Why the database cannot be rebuilt from the slots, or null. Called before it is moved. */

@@ -138,6 +138,9 @@ export async function startManager(
       bootstrap: first?.bootstrap ?? restartConfiguration(config.serverId, book.book),
       randomIncarnation: () => v4({ random: uuidBytes(random) }),
     });
+    const { droppedTail } = opened;
+    if (droppedTail !== null)
+      logger.log(droppedTail.isInDoubt ? 'error' : 'warn', droppedTail.description);
     const writeSeconds = createWriteHistogram();
     const storage: Storage = timedStorage(opened, clock, writeSeconds);
     // Once the replica runs, it closes the storage and the transport.

@@ -290,7 +290,7 @@ t.test(
 );
 
 t.test(
-  'a write-ahead file truncated after a clean stop is refused, as is a database whose LevelDB info file reports dropped data',
+  'a write-ahead file truncated after a clean stop is refused, as is one with a damaged batch',
   async (t) => {
     const path = folder(t);
     const directory = join(path, 'd');
@@ -325,19 +325,19 @@ t.test(
     const alone = { bootstrap: { ...OPTIONS.bootstrap, voters: [serverId(1)] } };
     await t.rejects(open(dropped, alone), {
       code: 'storageDamaged',
-      message: /LevelDB .* reports lost or damaged records.*alone in its cluster/,
+      message: /write-ahead file .* in a batch that was synced.*alone in its cluster/,
     });
     t.notOk(existsSync(join(dropped, 'db.damaged')));
     await t.rejects(
       open(dropped, alone),
-      { code: 'storageDamaged', message: /LevelDB/ },
+      { code: 'storageDamaged', message: /write-ahead file/ },
       'on the second try too',
     );
     const before = readdirSync(join(dropped, 'db'));
     let rebuilt = await open(dropped);
     const last = specimen.entries.length + 40;
     t.match(rebuilt.recovered, {
-      damage: /LevelDB .* reports lost or damaged records/,
+      damage: /write-ahead file .* in a batch that was synced/,
       lastIndex: 0,
       hardState: { term: 6, repair: { index: last, term: 5 } },
     });

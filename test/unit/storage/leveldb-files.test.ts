@@ -10,7 +10,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
 import t, { type Test } from '../../exact-tap.js';
-import { crc32c, findTableDamage } from '../../../storage/leveldb-files.js';
+import { crc32c } from '../../../storage/leveldb/bytes.js';
+import { inspectFiles } from '../../../storage/leveldb-files.js';
 import { flip, footerMeaning, makeSpecimen } from './rot.js';
 
 t.setTimeout(120_000);
@@ -71,7 +72,7 @@ for (const compression of [true, false])
       const path = await tablesWith(t, compression);
       const tables = tablesIn(path);
       t.ok(tables.length > 0, 'there are tables');
-      t.equal(await findTableDamage(path), null);
+      t.same(await inspectFiles(path, 0), []);
       for (const table of tables) {
         const bytes = readFileSync(table);
         const index = indexOf(table);
@@ -95,13 +96,13 @@ for (const compression of [true, false])
         for (const place of places) {
           flip(table, place, place % 8);
           t.match(
-            await findTableDamage(path),
+            await inspectFiles(path, 0),
             /^table file \d{6}\.ldb: /,
             `bit ${place % 8} of byte ${place} of ${bytes.length}`,
           );
           copyFileSync(`${table}.whole`, table);
         }
-        t.equal(await findTableDamage(path), null);
+        t.same(await inspectFiles(path, 0), []);
       }
     },
   );
@@ -117,7 +118,7 @@ t.test('an index with a valid checksum but invalid compressed data is detected',
   bytes.writeUInt32LE((((check >>> 15) | (check << 17)) + 0xa282ead8) >>> 0, offset + size + 1);
   writeFileSync(table, bytes);
   t.match(
-    await findTableDamage(path),
+    await inspectFiles(path, 0),
     new RegExp(`^table file \\d{6}\\.ldb: the block at byte ${offset} does not decompress$`),
   );
 });

@@ -1,0 +1,139 @@
+/** The numbers and checksums of LevelDB's files. */
+
+/** The place of a block in a table, without its trailer. */
+export interface Handle {
+  readonly offset: number;
+  readonly size: number;
+}
+
+/** One version of a key. The highest sequence is the newest, and a null value is a deletion. */
+export interface KeyVersion {
+  readonly key: Buffer;
+  readonly sequence: number;
+  readonly value: Buffer | null;
+}
+
+/** Splits a key of a table or manifest: key, type(1), sequence(7). Throws a RangeError. */
+export function parseInternalKey(bytes: Buffer, value: Buffer | null = null): KeyVersion {
+  const end = bytes.length - 8;
+  return {
+    key: bytes.subarray(0, end),
+    sequence: bytes.readUIntLE(end + 1, 6),
+    value: bytes.readUInt8(end) === 0 ? null : value,
+  };
+}
+
+/** Reads at <= offset < end. Throws a RangeError beyond. */
+export class Cursor {
+  readonly #bytes: Buffer;
+  readonly #end: number;
+  #offset: number;
+
+  constructor(bytes: Buffer, offset: number, end: number) {
+    if (end > bytes.byteLength || offset > end || offset < 0)
+      throw new RangeError('a length points beyond the end');
+    this.#bytes = bytes;
+    this.#offset = offset;
+    this.#end = end;
+  }
+
+  get done(): boolean {
+    return this.#offset >= this.#end;
+  }
+
+  /** Up to 2^53: file numbers, sizes and sequences stay far below. */
+  varint(): number {
+    let value = 0;
+    for (let scale = 1; ; scale *= 128) {
+      if (this.done) throw new RangeError('a number goes beyond the end');
+      const byte = this.#bytes[this.#offset++] as number;
+      value += (byte & 127) * scale;
+      if (byte < 128) return value;
+    }
+  }
+
+  /** Returns a view of the next bytes. By default their length precedes them. */
+  take(bytes = this.varint()): Buffer {
+    const from = this.#offset;
+    this.#offset += bytes;
+    if (this.#offset > this.#end) throw new RangeError('a length points beyond the end');
+    return this.#bytes.subarray(from, this.#offset);
+  }
+
+  handle(): Handle {
+    return { offset: this.varint(), size: this.varint() };
+  }
+}
+
+export function unmask(masked: number): number {
+  const rotated = (masked - 0xa282ead8) >>> 0;
+  return ((rotated >>> 17) | (rotated << 15)) >>> 0;
+}
+
+/** CRC-32C (Castagnoli), which zlib lacks. PERF: eight bytes a step, about 1 GB/s. */
+const TABLES = createTables();
+
+function createTables(): Int32Array {
+  const tables = new Int32Array(8 * 256);
+  for (let byte = 0; byte < 256; byte += 1) {
+    let crc = byte;
+    for (let bit = 0; bit < 8; bit += 1) crc = shiftBit(crc);
+    tables[byte] = crc;
+  }
+  for (let offset = 256; offset < tables.length; offset += 1) {
+    const crc = tables[offset - 256] as number;
+    tables[offset] = (crc >>> 8) ^ (tables[crc & 255] as number);
+  }
+  return tables;
+}
+
+/** `before` is the checksum of the bytes that precede `from`, to continue it. */
+export function crc32c(bytes: Uint8Array, from: number, to: number, before = 0): number {
+  const t = TABLES;
+  let crc = ~before;
+  let offset = from;
+  for (; offset + 8 <= to; offset += 8) {
+    const low =
+      crc ^
+      ((bytes[offset] as number) |
+        ((bytes[offset + 1] as number) << 8) |
+        ((bytes[offset + 2] as number) << 16) |
+        ((bytes[offset + 3] as number) << 24));
+    crc =
+      (t[1792 + (low & 255)] as number) ^
+      (t[1536 + ((low >>> 8) & 255)] as number) ^
+      (t[1280 + ((low >>> 16) & 255)] as number) ^
+      (t[1024 + (low >>> 24)] as number) ^
+      (t[768 + (bytes[offset + 4] as number)] as number) ^
+      (t[512 + (bytes[offset + 5] as number)] as number) ^
+      (t[256 + (bytes[offset + 6] as number)] as number) ^
+      (t[bytes[offset + 7] as number] as number);
+  }
+  for (; offset < to; offset += 1)
+    crc = (crc >>> 8) ^ (t[(crc ^ (bytes[offset] as number)) & 255] as number);
+  return (crc ^ -1) >>> 0;
+}
+
+function shiftBit(crc: number): number {
+  return (crc & 1) === 1 ? (crc >>> 1) ^ 0x82f63b78 : crc >>> 1;
+}
+
+/**
+ * Returns the bytes as they were written if at most one bit of them or of their masked checksum has
+ * flipped, else null. A CRC is linear, so the difference of the checksums identifies the bit. Other
+ * damage is mistaken for one bit with a chance of bits / 2^32, so verify the records in the result.
+ */
+export function correctBit(bytes: Buffer, masked: number): Buffer | null {
+  const actual = crc32c(bytes, 0, bytes.length);
+  const difference = actual ^ unmask(masked);
+  if (difference === 0) return bytes;
+  for (let bit = 0; bit < 32; bit++) if (unmask(masked ^ (1 << bit)) === actual) return bytes;
+  for (let bit = bytes.length * 8 - 1, effect = 1; bit >= 0; bit--) {
+    effect = shiftBit(effect);
+    if (effect !== difference) continue;
+    const corrected = Buffer.from(bytes);
+    corrected.writeUInt8(bytes.readUInt8(bit >>> 3) ^ (1 << (bit & 7)), bit >>> 3);
+    return corrected;
+  }
+  return null;
+}

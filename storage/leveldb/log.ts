@@ -1,0 +1,190 @@
+/**
+ * LevelDB's log format (its doc/log_format.md), which write-ahead files and the manifest use. A
+ * record consists of fragments, which do not cross blocks: checksum(4) length(2) type(1) data.
+ */
+import { correctBit, crc32c, Cursor, type KeyVersion, parseInternalKey, unmask } from './bytes.js';
+
+const BLOCK_BYTES = 32768;
+const HEADER_BYTES = 7;
+const SECTOR_BYTES = 512;
+const TYPE = { full: 1, first: 2, middle: 3, last: 4 } as const;
+
+export interface LogFile {
+  /** The records before the first fault. */
+  readonly records: Buffer[];
+  /** What follows them, or null if the file is intact. */
+  readonly tail: LogTail | null;
+  readonly correctedBits: number;
+}
+
+export interface LogTail {
+  readonly offset: number;
+  /** The first fault: the file ends early, has a sector of zeros, or has other wrong bytes. */
+  readonly fault: 'short' | 'unwritten' | 'garbled';
+  /** The whole records after the fault. */
+  readonly records: Buffer[];
+}
+
+/** Reads all whole records. With `corrects`, a fragment with one flipped bit counts as intact. */
+export function readLog(file: Buffer, corrects = false): LogFile {
+  const records: Buffer[] = [];
+  let tail = null as LogTail | null;
+  let parts: Buffer[] = [];
+  let intactBytes = 0;
+  let correctedBits = 0;
+  let isSearching = false;
+  for (let offset = 0; offset < file.length; ) {
+    if (getSpace(offset) < 0) {
+      offset++;
+      continue;
+    }
+    let fragment = readFragment(file, offset);
+    if (fragment === null && corrects && !isSearching) {
+      fragment = correctFragment(file, offset);
+      if (fragment !== null) correctedBits++;
+    }
+    const type = fragment?.[0];
+    const begins = type === TYPE.full || type === TYPE.first;
+    if (fragment === null || begins !== (parts.length === 0)) {
+      tail ??= { offset: intactBytes, fault: classifyFault(file, offset), records: [] };
+      parts = [];
+    }
+    isSearching = fragment === null;
+    offset += fragment === null ? 1 : HEADER_BYTES - 1 + fragment.length;
+    if (fragment === null || (!begins && parts.length === 0)) continue;
+    parts.push(fragment.subarray(1));
+    if (type !== TYPE.full && type !== TYPE.last) continue;
+    (tail?.records ?? records).push(begins ? fragment.subarray(1) : Buffer.concat(parts));
+    parts = [];
+    intactBytes = offset;
+  }
+  if (parts.length > 0) tail ??= { offset: intactBytes, fault: 'short', records: [] };
+  return { records, tail, correctedBits };
+}
+
+/** The most data of a fragment at this offset. Negative in the padding at the end of a block. */
+const getSpace = (offset: number): number => BLOCK_BYTES - (offset % BLOCK_BYTES) - HEADER_BYTES;
+
+function isPlausible(file: Buffer, offset: number, length: number): boolean {
+  const type = file[offset + 6];
+  if (type === TYPE.first || type === TYPE.middle) return length === getSpace(offset);
+  return (type === TYPE.full || type === TYPE.last) && length <= getSpace(offset);
+}
+
+/** Type and data of an intact fragment, or null. `lengthMask` flips bits of its length. */
+function readFragment(file: Buffer, offset: number, lengthMask = 0): Buffer | null {
+  if (offset + HEADER_BYTES > file.length) return null;
+  const length = file.readUInt16LE(offset + 4) ^ lengthMask;
+  const end = offset + HEADER_BYTES + length;
+  if (end > file.length || !isPlausible(file, offset, length)) return null;
+  const isIntact = unmask(file.readUInt32LE(offset)) === crc32c(file, offset + 6, end);
+  return isIntact ? file.subarray(offset + 6, end) : null;
+}
+
+function correctFragment(file: Buffer, offset: number): Buffer | null {
+  if (offset + HEADER_BYTES > file.length) return null;
+  // The checksum does not cover the length.
+  for (let bit = 0; bit < 16; bit++) {
+    const fragment = readFragment(file, offset, 1 << bit);
+    if (fragment !== null) return fragment;
+  }
+  const end = offset + HEADER_BYTES + file.readUInt16LE(offset + 4);
+  return correctBit(file.subarray(offset + 6, end), file.readUInt32LE(offset));
+}
+
+function classifyFault(file: Buffer, offset: number): LogTail['fault'] {
+  if (offset + HEADER_BYTES > file.length) return 'short';
+  // A flipped bit is no sign of a torn write, even in data that consists of zeros.
+  if (correctFragment(file, offset) !== null) return 'garbled';
+  const length = file.readUInt16LE(offset + 4);
+  const end = offset + HEADER_BYTES + (isPlausible(file, offset, length) ? length : 0);
+  if (end > file.length) return 'short';
+  const isZero = (from: number, to: number) => file.subarray(from, to).every((byte) => byte === 0);
+  for (let sector = offset - (offset % SECTOR_BYTES); sector < end; sector += SECTOR_BYTES)
+    if (isZero(Math.max(sector, offset), sector + SECTOR_BYTES)) return 'unwritten';
+  return isZero(end - 1, file.length) ? 'unwritten' : 'garbled';
+}
+
+/**
+ * A record of a write-ahead file: sequence(8) count(4), then type(1) key [value] for each change.
+ * Empty if the record is something else.
+ */
+export function parseBatch(record: Buffer): KeyVersion[] {
+  const versions: KeyVersion[] = [];
+  try {
+    const cursor = new Cursor(record, 12, record.length);
+    for (let sequence = record.readUIntLE(0, 6); !cursor.done; sequence++) {
+      const isPut = cursor.varint() === 1;
+      versions.push({ key: cursor.take(), sequence, value: isPut ? cursor.take() : null });
+    }
+    return versions.length === record.readUInt32LE(8) ? versions : [];
+  } catch (error) {
+    if (error instanceof RangeError) return [];
+    throw error;
+  }
+}
+
+export interface Manifest {
+  /** The live tables, by file name. */
+  readonly tables: Map<string, TableInfo>;
+  /** The number of the oldest write-ahead file that is not in a table yet. */
+  logNumber: number;
+}
+
+export interface TableInfo {
+  readonly bytes: number;
+  readonly smallest: KeyVersion;
+  readonly largest: KeyVersion;
+}
+
+const TAG = {
+  comparator: 1,
+  log: 2,
+  nextFile: 3,
+  lastSequence: 4,
+  compactPointer: 5,
+  deletedFile: 6,
+  newFile: 7,
+  previousLog: 9,
+} as const;
+
+export const toFileName = (number: number, extension: 'ldb' | 'log'): string =>
+  `${String(number).padStart(6, '0')}.${extension}`;
+
+/** The names of the write-ahead files from number `from` on, oldest first. */
+export const selectLogs = (names: readonly string[], from: number): string[] =>
+  names
+    .filter((name) => /^\d+\.log$/.test(name) && Number.parseInt(name, 10) >= from)
+    .sort((a, b) => Number.parseInt(a, 10) - Number.parseInt(b, 10));
+
+/** Applies the edits of a manifest. Returns null if one cannot be read. */
+export function parseManifest(records: readonly Buffer[]): Manifest | null {
+  const manifest: Manifest = { tables: new Map(), logNumber: 0 };
+  try {
+    for (const record of records) {
+      const cursor = new Cursor(record, 0, record.byteLength);
+      while (!cursor.done) {
+        const tag = cursor.varint();
+        // A length, a counter or a level.
+        const number = cursor.varint();
+        if (tag === TAG.comparator) cursor.take(number);
+        else if (tag === TAG.log) manifest.logNumber = number;
+        else if (tag === TAG.compactPointer) cursor.take();
+        else if (tag === TAG.deletedFile)
+          manifest.tables.delete(toFileName(cursor.varint(), 'ldb'));
+        else if (tag === TAG.newFile)
+          manifest.tables.set(toFileName(cursor.varint(), 'ldb'), {
+            bytes: cursor.varint(),
+            smallest: parseInternalKey(cursor.take()),
+            largest: parseInternalKey(cursor.take()),
+          });
+        else if (tag !== TAG.nextFile && tag !== TAG.lastSequence && tag !== TAG.previousLog)
+          return null;
+      }
+    }
+  } catch (error) {
+    if (error instanceof RangeError) return null;
+    throw error;
+  }
+  return manifest;
+}

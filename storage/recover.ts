@@ -21,7 +21,7 @@ import {
   settledPosition,
   slotToOverwrite,
 } from './position.js';
-import { repairDevice } from './repair.js';
+import { recordDroppedTail, repairDevice } from './repair.js';
 import { type StorageIdentity, StorageError } from './storage.js';
 
 export interface EngineOptions {
@@ -59,6 +59,12 @@ export interface OpenResult {
  * dropped and marked (repair.ts). Rejects with a StorageError, and then changes nothing.
  */
 export async function openDevice(device: Device, options: EngineOptions): Promise<OpenResult> {
+  const opened = await openOrRepair(device, options);
+  if (device.droppedTail == null) return opened;
+  return { ...opened, ...(await recordDroppedTail(device, options, opened, device.droppedTail)) };
+}
+
+async function openOrRepair(device: Device, options: EngineOptions): Promise<OpenResult> {
   try {
     return await openIntact(device, options);
   } catch (error) {
@@ -328,6 +334,6 @@ export function checkFormatVersion(version: unknown): void {
   const found = version === undefined ? 'an older format' : `format version ${version}`;
   throw new StorageError(
     'formatVersion',
-    `The data directory has ${found}; this version of Quorate reads ${FORMAT_VERSION}. Nothing was changed. Start the version that wrote it, or use an empty directory.`,
+    `The data directory has ${found}; this version of Quorate reads ${FORMAT_VERSION}. Nothing was changed. Start the version that wrote it. To move up from 0.3.0, stop the cluster, run quorate backup FILE --data-dir DIRECTORY with 0.3.0, and then quorate restore FILE --take-over --replace --data-dir DIRECTORY with this version (docs/operations/upgrade.md).`,
   );
 }

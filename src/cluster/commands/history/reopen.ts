@@ -69,7 +69,11 @@ export function findRetryObstacle(context: ApplyContext, task: Task, depth = 0):
   if (first?.code === 'childFailed' && second === undefined) {
     const { workflowId } = readEntry(context, head, first.ref as number);
     const workflow = findChildren(context, task, workflowId as TaskId);
-    if (workflow === null) return `its children were deleted. ${advice}`;
+    if (
+      workflow === null ||
+      (workflow.own.links?.isDigest && workflow.status.state !== 'succeeded')
+    )
+      return `its children were deleted. ${advice}`;
     const cause = workflow.status.finishedAt === null ? null : getCause(workflow);
     const child = cause && findRemains(context, cause);
     const obstacle = child && findRetryObstacle(context, child, depth + 1);

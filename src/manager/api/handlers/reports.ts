@@ -7,7 +7,7 @@ import type { PreparedItem } from './workflows/history.js';
 import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES, type Progress } from '../../../model/model.js';
 import { measureJson } from '../../shared/json-size.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
-import { measureValue } from './values.js';
+import { measureValue } from '../../shared/value-size.js';
 
 /** A report is split into commands of about this size. */
 const MAX_BATCH_BYTES = 1 << 20;

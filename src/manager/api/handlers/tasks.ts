@@ -28,7 +28,7 @@ import { TIME_ADVICE } from '../../../model/options/types.js';
 import { findDenial } from '../../../model/permissions.js';
 import { checkpointViews } from '../../../cluster/queries/history-views.js';
 import { MAX_HISTORY_BYTES } from '../../../model/steps/history.js';
-import { measureValue } from './values.js';
+import { measureValue } from '../../shared/value-size.js';
 import { parsePosition } from './cursors.js';
 
 const MAX_CHECKPOINT_ROWS = 1000;

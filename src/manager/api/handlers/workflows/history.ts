@@ -13,7 +13,7 @@ import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
 import { findNextPlace } from '../../../../scheduler/begun-work.js';
 import type { SubmitDeps } from '../submit.js';
-import { measureValue } from '../values.js';
+import { measureValue } from '../../../shared/value-size.js';
 import { toChildren } from './children.js';
 
 type Item = ReportsBody['items'][number];

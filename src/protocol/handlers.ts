@@ -21,9 +21,24 @@ export interface DependencyResult<Value = unknown> {
 
 /** The argument of a step's body. */
 export interface StepContext {
-  /** `TASK/STEP`, the same in every run of the body. Pass it to systems that drop repeats. */
+  /** The same in every run of the body, until the task starts afresh. For systems that drop repeats. */
   readonly idempotencyKey: string;
+  /** 1 for the first try of this step. A try whose worker was lost does not count. */
+  readonly attempt: number;
+  /** The handler's `signal`, except that a cancel does not abort it inside `nonCancellable`. */
+  readonly signal: AbortSignal;
 }
+
+/** How a step is retried. The defaults are the options of its task. */
+export interface StepOptions {
+  /** How many tries may fail before the handler gets the error. */
+  readonly maxAttempts?: number;
+  /** The waits between its tries: `delay`, `maxDelay` and `jitter`, as for a task. */
+  readonly backoff?: NonNullable<TaskRequest['backoff']>;
+}
+
+/** A class of errors. Stored errors refer to it by its name. */
+export type ErrorClass = abstract new (...args: never[]) => Error;
 
 /** A child for `runChildren`: a handler, its input, and the options of a task. */
 export type ChildTask = Omit<TaskRequest, 'id' | 'run' | 'dependsOn' | 'array' | 'failFast'> & {
@@ -88,16 +103,18 @@ export interface HandlerContext {
   readonly streamResults: <Value = unknown>() => AsyncIterable<DependencyResult<Value>>;
   /**
    * Runs `body` and stores its value, which later attempts get without running it. The body runs at
-   * least once. Each step, sleep, wait and call of `runChildren` needs a name of its own.
+   * least once, and is retried before the handler gets a copy of its error. Each step, sleep and
+   * call of `runChildren` needs a name of its own.
    */
   readonly step: <Value>(
     name: string,
     body: (context: StepContext) => Value,
+    options?: StepOptions,
   ) => Promise<AsReceived<Awaited<Value>>>;
-  /** Suspends the task for `'3d'`, or milliseconds. The handler then runs again from its start. */
+  /** Waits for `'3d'`, or milliseconds. While no step runs, a task that waits has no slot. */
   readonly sleep: (name: string, duration: number | string) => Promise<void>;
   /**
-   * Suspends the task until `client.signal` sends this name, and returns the value. After `timeout`
+   * Waits for the oldest unused signal with this name, and returns its value. After `timeout`
    * it throws an error with the code `signalTimeout`.
    */
   readonly waitForSignal: <Value = unknown>(
@@ -105,14 +122,22 @@ export interface HandlerContext {
     options?: { readonly timeout?: number | string },
   ) => Promise<Value>;
   /**
-   * Suspends the task until all children have ended, and returns their values in order. Throws an
+   * Starts children, waits until all have ended, and returns their values in order. Throws an
    * error with the code `childFailed` if one was cancelled, or failed without `allowFailure`.
    */
   readonly runChildren: <Value = unknown>(
     name: string,
     children: readonly ChildTask[],
   ) => Promise<Value[]>;
-  /** The value that `setCheckpoint` has stored last, in any attempt; or undefined. */
+  /**
+   * Calls `body`, whose steps, waits and children go on after a cancel that is not forced. All others
+   * then throw a StoppedError. Use it to undo work, or for steps that must not be separated.
+   */
+  readonly nonCancellable: <Value>(body: () => Value) => Promise<Awaited<Value>>;
+  /**
+   * The value that `setCheckpoint` has stored last, in any attempt; or undefined. Between steps, a
+   * handler that continues gets the answer that it got the first time.
+   */
   readonly getCheckpoint: <Value = unknown>(name: string) => Value | undefined;
   /** Stores a JSON value or a Uint8Array with the task. Rejects if a later attempt has begun. */
   readonly setCheckpoint: (name: string, value: unknown) => Promise<void>;
@@ -168,6 +193,8 @@ export interface CheckedHandler<Schema extends AnySchema = AnySchema> {
   readonly input?: Schema;
   /** The most attempts of this handler that one worker runs at once. Default: its slots. */
   readonly concurrency?: number;
+  /** The classes for which `instanceof` works on the error of a step, beside the built-in ones. */
+  readonly errors?: readonly ErrorClass[];
   /** The handler. It gets the parsed input; what it returns is stored as JSON, at most 1 MiB. */
   readonly run: (input: OutputOf<Schema>, context: HandlerContext) => unknown;
 }

@@ -65,8 +65,8 @@ export function connectInMemory(
     call: (_, route, input, { signal }) =>
       request(route, input, signal, (sent) => {
         const response = copy(sent);
-        // A worker decodes the results of dependencies where the attempt runs.
-        if (route !== 'listResults') decodeToValues(response);
+        // A worker decodes results and histories where the attempt runs.
+        if (route !== 'listResults' && route !== 'readHistory') decodeToValues(response);
         return { kind: 'ok', response: response as never };
       }),
     watch: (_, input, { signal }) =>

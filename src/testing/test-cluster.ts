@@ -5,9 +5,9 @@ import { sleep, systemClock } from '../clock.js';
 import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../logger.js';
 import { nodeId, session } from '../model/ids.js';
 import { QuorateError } from '../protocol/errors.js';
-import type { Handlers, NameOf } from '../protocol/handlers.js';
+import type { Handlers, NameOf, StepContext } from '../protocol/handlers.js';
 import { nextDueMs } from '../scheduler/timers.js';
-import { getCurrentOwner } from '../worker/executors/handler/code-owner.js';
+import { type CodeOwner, getCurrentOwner } from '../worker/executors/handler/code-owner.js';
 import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.js';
 import type { WorkerOptions } from '../worker/options.js';
 import { Worker } from '../worker/worker.js';
@@ -40,6 +40,9 @@ const STEP_SHARE = 0.25;
 const CLIENT_WATCH_MS = 500;
 /** The same on every machine. */
 const CAPACITY = { cpuMillis: 64_000, memoryMiB: 262_144 };
+
+/** How many of each are under way in one attempt. */
+type Activity = Record<'handlers' | 'steps' | 'sleeps', number>;
 
 /** Starts a cluster in this process: the real manager and workers, without ports or files. */
 export async function createTestCluster<HandlerMap extends Handlers = Handlers>(
@@ -78,6 +81,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   readonly #connections: MemoryConnection[] = [];
   /** The handlers that the clock waits for, by epoch. */
   readonly #busy = new Map<number, { readonly done: Promise<void>; resolve(): void }>();
+  readonly #activities = new WeakMap<CodeOwner, Activity>();
   /** The names of the handlers whose next success is lost. */
   readonly #faults: string[] = [];
   /** For each handler of `loseWorkerAtEachStep`: the idempotency keys of the steps that were lost. */
@@ -161,11 +165,8 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
 
   /** For a handler that should take some time: resolves when `advance` has moved that far. */
   async sleep(duration: number | string): Promise<void> {
-    const epoch = getCurrentOwner()?.epoch;
-    const slept = sleep(this.#clock, parseDurationOption('duration', duration));
-    if (epoch !== undefined) this.#markIdle(epoch);
-    await slept;
-    if (epoch !== undefined) this.#markBusy(epoch);
+    const ms = parseDurationOption('duration', duration);
+    await this.#track('sleeps', () => sleep(this.#clock, ms));
   }
 
   /**
@@ -253,34 +254,56 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   }
 
   #supervise(getWorker: () => Worker): Middleware {
-    return async (_input, { epoch, handler, step }, next) => {
+    return (_input, { handler, step }, next) => {
       const lost = this.#lostSteps.get(handler);
-      const faultyStep: typeof step = (name, body) =>
-        step(name, async (context) => {
-          const value = await body(context);
-          if (lost?.has(context.idempotencyKey) === false) {
-            lost.add(context.idempotencyKey);
-            await this.#lose(getWorker(), true);
-          }
-          return value;
-        }) as never;
-      this.#markBusy(epoch);
-      try {
-        const result = await next(lost && { step: faultyStep });
+      const runBody = async (body: (context: StepContext) => unknown, context: StepContext) => {
+        const value = await body(context);
+        if (lost?.has(context.idempotencyKey) === false) {
+          lost.add(context.idempotencyKey);
+          await this.#lose(getWorker(), true);
+        }
+        return value;
+      };
+      const trackedStep: typeof step = (name, body, options) =>
+        step(
+          name,
+          (context) => this.#track('steps', () => runBody(body, context)),
+          options,
+        ) as never;
+      return this.#track('handlers', async () => {
+        const result = await next({ step: trackedStep });
         const fault = this.#faults.indexOf(handler);
         if (fault >= 0) {
           this.#faults.splice(fault, 1);
           await this.loseWorker(getWorker());
         }
         return result;
-      } finally {
-        this.#markIdle(epoch);
-      }
+      });
     };
   }
 
+  /** The clock waits for an attempt, unless its handler or each of its running steps is in `sleep`. */
+  async #track<Value>(kind: keyof Activity, work: () => Promise<Value>): Promise<Value> {
+    const owner = getCurrentOwner();
+    if (owner === null) return work();
+    const activity = this.#activities.get(owner) ?? { handlers: 0, steps: 0, sleeps: 0 };
+    this.#activities.set(owner, activity);
+    const count = (change: 1 | -1): void => {
+      activity[kind] += change;
+      if (Math.max(activity.handlers, activity.steps) > activity.sleeps)
+        this.#markBusy(owner.epoch);
+      else this.#markIdle(owner.epoch);
+    };
+    count(1);
+    try {
+      return await work();
+    } finally {
+      count(-1);
+    }
+  }
+
   #markBusy(epoch: number): void {
-    this.#markIdle(epoch);
+    if (this.#busy.has(epoch)) return;
     let resolve = (): void => {};
     const done = new Promise<void>((settle) => {
       resolve = settle;
@@ -310,7 +333,8 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       this.#lastChange = { revision, at: clock.nowMs() };
       if (busy.length > 0)
         await clock.waitReally(Promise.all(busy.map(([, { done }]) => done)), this.#handlerWaitMs);
-      for (const [epoch] of busy) this.#markIdle(epoch);
+      for (const [epoch, waited] of busy)
+        if (this.#busy.get(epoch) === waited) this.#markIdle(epoch);
     }
   }
 

@@ -8,12 +8,14 @@ export {
   type ChildTask,
   type DependencyResult,
   type DependencyTraces,
+  type ErrorClass,
   type Handler,
   type HandlerContext,
   type Handlers,
   InvalidInputError,
   type StandardSchema,
   type StepContext,
+  type StepOptions,
 } from '../protocol/handlers.js';
 export type { Random } from '../random.js';
 export type { Executors } from './task/launch.js';
@@ -27,7 +29,7 @@ export type {
   StopReason,
 } from './executors/executor.js';
 export type { ContainerPolicy } from './executors/docker/policy.js';
-export { defineHandlers, StoppedError } from './executors/handler/handler.js';
+export { defineHandlers } from './executors/handler/handler.js';
 export {
   type Middleware,
   type MiddlewareChain,
@@ -40,6 +42,7 @@ export {
   PostponeError,
   RetryAfterError,
   SkipError,
+  StoppedError,
 } from './executors/errors.js';
 export { type Isolation, ISOLATION_MODES } from './executors/exec/launcher.js';
 export type { Resources } from '../model/model.js';

@@ -519,6 +519,7 @@ export class WorkerSession {
     for (const { epoch, reason } of plan.stop) attempts.stop(epoch, reason);
     for (const request of plan.neverStarted) attempts.neverStarted(request);
     for (const assignment of plan.start) attempts.start(assignment);
+    for (const { epoch, length } of update.histories ?? []) attempts.onHistoryGrown(epoch, length);
     finishedEpochs.pruneThrough(update.revision);
     if (update.type === 'set' && update.volumes) this.#options.volumes.change(update.volumes);
     if (update.type === 'set') for (const resolve of this.#specWaiters.sent.splice(0)) resolve();

@@ -11,7 +11,7 @@ import {
 } from '../../model/error-text.js';
 import { MAX_POSTPONE_MS, type Postponement } from '../../model/attempts.js';
 import { toMilliseconds } from '../../model/durations.js';
-import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
+import { type ExecutionOutcome, createOutcome, type StopReason, safeString } from './executor.js';
 import { parseStack } from '../../v8-stack.js';
 
 /**
@@ -104,6 +104,41 @@ export class RetryAfterError extends Error {
   }
 }
 
+/** The reason of a handler's aborted signal. After a cancel, steps and waits throw it. */
+export class StoppedError extends Error {
+  /** Why the attempt must stop. */
+  readonly reason: StopReason;
+  /** The worker creates it. `text` becomes the message. */
+  constructor(reason: StopReason, text: string) {
+    super(text);
+    this.name = 'StoppedError';
+    this.reason = reason;
+  }
+}
+
+// The worker creates these errors, and a handler may test them against its own copy of the class.
+for (const [name, shared] of Object.entries({
+  NonRetryableError,
+  SkipError,
+  RetryAfterError,
+  StoppedError,
+})) {
+  const brand = Symbol.for(`quorate.${name}`);
+  Object.defineProperty(shared.prototype, brand, { value: true });
+  Object.defineProperties(shared, {
+    name: { value: name },
+    [Symbol.hasInstance]: {
+      value(this: unknown, value: unknown): boolean {
+        return this === shared
+          ? readProperty(value, brand) === true
+          : Function.prototype[Symbol.hasInstance].call(this, value);
+      },
+    },
+  });
+}
+
+export const isPostponement = (error: unknown): boolean => readDelay(error, POSTPONE) !== null;
+
 /** The errors of input schemas. The same error from inside a handler is not a rejection. */
 export const schemaErrors = new WeakSet<object>();
 
@@ -123,8 +158,8 @@ const MAX_FRAMES = 32;
 const MAX_STACK_CHARS = 4096;
 const MAX_FRAME_CHARS = 1000;
 
-/** The outcome of an attempt whose handler threw `error`. */
-export function errorToOutcome(error: unknown): ExecutionOutcome {
+/** The outcome of an attempt whose handler threw `error`. With `isFinal` it is not retried. */
+export function errorToOutcome(error: unknown, isFinal = false): ExecutionOutcome {
   const postpone = readDelay(error, POSTPONE);
   if (postpone !== null)
     return {
@@ -133,7 +168,7 @@ export function errorToOutcome(error: unknown): ExecutionOutcome {
     };
   const outcome = createOutcome('failed', {
     ...describeThrown(error),
-    nonRetryable: isNonRetryable(error),
+    nonRetryable: isFinal || isNonRetryable(error),
   });
   const retryAfter = readDelay(error, RETRY_AFTER);
   if (retryAfter !== null) return { ...outcome, postpone: retryAfter };
@@ -141,7 +176,7 @@ export function errorToOutcome(error: unknown): ExecutionOutcome {
 }
 
 /** Under Jest, the errors of Node.js itself are not instances of the global Error. */
-const isError = (value: unknown): value is Error =>
+export const isError = (value: unknown): value is Error =>
   value instanceof Error || types.isNativeError(value);
 
 /**
@@ -290,7 +325,7 @@ function getMembers(error: unknown): unknown[] {
   return members.slice(0, MAX_MEMBERS).filter((member) => isAggregate || isError(member));
 }
 
-function readProperty(value: unknown, name: PropertyKey): unknown {
+export function readProperty(value: unknown, name: PropertyKey): unknown {
   try {
     return Reflect.get(Object(value), name);
   } catch {

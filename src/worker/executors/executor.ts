@@ -12,7 +12,7 @@ import type {
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { AttemptOutput } from './output.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import type { CheckpointWrite, Wait } from '../../model/steps/checkpoints.js';
+import type { HistoryPage, HistoryWrite } from '../../model/steps/history.js';
 import type { ReportVerdict } from '../../model/command.js';
 
 /** What an attempt has left: its exit code or signal, the end of its output, and its value or error. */
@@ -30,8 +30,8 @@ export interface ExecutionOutcome extends RetryHints {
   readonly result: AttemptResult;
   /** The approximate length of `result` as JSON, by which reports are split. */
   readonly bytes: number;
-  /** With `released`: what a handler waits for. */
-  readonly suspend?: Wait<ChildRequest[]>[];
+  /** With `released`: a handler waits until its history has more than `length` entries. */
+  readonly suspend?: { readonly length: number };
 }
 
 /** An attempt that an executor has started. */
@@ -59,11 +59,26 @@ export interface AdoptedAttempt {
   readonly resources: AttemptResources;
 }
 
-/**
- * Reads the page of results at `cursor`, or with null the first: those of the dependencies, or of the
- * `children` with this name. Rejects if the attempt is stopped.
- */
-export type ResultReader = (cursor: string | null, children?: string) => Promise<ResultsPage>;
+/** Reads the page of results at `cursor`, or with null the first. Rejects if the attempt is stopped. */
+export type ResultReader = (cursor: string | null) => Promise<ResultsPage>;
+
+/** The cluster's answer to a write. `length` is that of the history afterwards. */
+export interface WriteResult {
+  readonly verdict: ReportVerdict;
+  readonly length?: number;
+  readonly error?: string;
+}
+
+/** The history of a handler's task. Calls wait for a leader, and reject only if the attempt is over. */
+export interface HistoryPort {
+  write(write: HistoryWrite<ChildRequest[]>): Promise<WriteResult>;
+  /** Without `valuesFrom`, the page has no checkpoint values. */
+  read(from: number, valuesFrom?: number): Promise<HistoryPage>;
+  /** Reads a page of the results of the children with this name. */
+  readChildren(name: string, cursor: string | null): Promise<ResultsPage>;
+  /** Calls the one listener with the announced length of the history, now and whenever it grows. */
+  watch(listener: (length: number) => void): void;
+}
 
 /** Runs a health check beside an attempt. `error` is null if it has succeeded. */
 export type CommandRunner = (
@@ -90,10 +105,10 @@ export interface ExecutorHooks {
   progress(fraction: number | null, message: string | null, data?: unknown): void;
   /** Receives what the attempt writes. */
   readonly output: AttemptOutput;
-  /** Undefined if the task has neither dependencies nor checkpoints. */
+  /** Undefined if the task has no dependencies. */
   readonly readResults?: ResultReader | undefined;
-  /** Stores a handler's checkpoint. Waits for a leader, and never rejects. */
-  checkpoint?(write: CheckpointWrite): Promise<ReportVerdict>;
+  /** Returns the history of a handler's task. */
+  openHistory?(): HistoryPort;
 }
 
 /** Runs attempts of one task type. `start` must not throw: it returns a failed attempt instead. */

@@ -1,6 +1,7 @@
 import type { Timer } from '../../clock.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ExecutionOutcome, RunningAttempt, StopReason } from '../executors/executor.js';
+import type { RemoteHistory } from './history.js';
 import type { Lease } from './leases.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { SecretMask } from '../executors/mask.js';
@@ -34,6 +35,8 @@ export interface Attempt {
   stopWaiting: (() => void) | null;
   /** Ends its requests for the results of dependencies. */
   readonly reading: AbortController | null;
+  /** null until a handler uses it, or managers append to it. */
+  history: RemoteHistory | null;
 }
 
 export const isAdoptable = ({ run, reason }: Attempt): boolean =>

@@ -27,7 +27,7 @@ import { InstanceAttempt } from '../services/instance.js';
 import type { Outbox } from './reports.js';
 import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
 import { type Attempt, blameLease, isAdoptable, LEASE_EXPIRED } from './attempt.js';
-import { executorFailure, launch, type LaunchOptions } from './launch.js';
+import { executorFailure, launch, type LaunchOptions, openHistory } from './launch.js';
 
 /** Counters since the worker's start. */
 export interface AttemptStats {
@@ -171,7 +171,8 @@ export class Attempts {
       next: null,
       abandoned: false,
       stopWaiting: null,
-      reading: assignment.hasResults || assignment.replay ? new AbortController() : null,
+      reading: assignment.hasResults ? new AbortController() : null,
+      history: null,
     };
     this.#byEpoch.set(assignment.epoch, attempt);
     const earlier = this.#byTask.get(assignment.taskId);
@@ -216,6 +217,12 @@ export class Attempts {
       );
     if (before === attempt) this.#leaveDeviceQueue(attempt);
     this.#wakeIfIdle();
+  }
+
+  /** Managers have appended to the history of this attempt's task. */
+  onHistoryGrown(epoch: number, length: number): void {
+    const attempt = this.#byEpoch.get(epoch);
+    if (attempt !== undefined) openHistory(attempt, this.#options).onGrown(length);
   }
 
   /** Reports an attempt that was stopped before it arrived, because the cluster waits for it. */
@@ -338,7 +345,8 @@ export class Attempts {
     }
   }
 
-  #remove({ assignment, lease }: Attempt): void {
+  #remove({ assignment, lease, history }: Attempt): void {
+    history?.close();
     this.#byEpoch.delete(assignment.epoch);
     if (lease !== null) this.leases.remove(lease);
   }
@@ -425,7 +433,10 @@ export class Attempts {
     attempt.run = launch(attempt, ranMs, this.#options);
     // PERF: most tasks have no timeout, and need no timer.
     if (timeout > 0)
-      attempt.timeout = this.#clock.after(timeout - ranMs, () => this.stop(epoch, 'timeout'));
+      attempt.timeout = this.#clock.after(timeout - ranMs, () =>
+        // A task is not to blame for the time that it has waited for a full cluster.
+        this.stop(epoch, attempt.history?.hasWaitedForRoom ? 'drain' : 'timeout'),
+      );
     void attempt.run.done.then(
       (outcome) => this.#onFinished(attempt, outcome),
       (error) => this.#onFinished(attempt, executorFailure(attempt, error)),

@@ -10,6 +10,7 @@ import {
   safeString,
 } from '../executors/executor.js';
 import type { InstanceStatus } from '../../model/service.js';
+import { RemoteHistory } from './history.js';
 import type { TaskLogs } from './logs.js';
 import { SecretMask } from '../executors/mask.js';
 import type { Secrets } from '../resources/secrets.js';
@@ -65,10 +66,13 @@ export function launch(attempt: Attempt, ranMs: number, options: LaunchOptions):
   }
 }
 
-function createHooks(
-  attempt: Attempt,
-  { outbox, logs, resultSource }: LaunchOptions,
-): ExecutorHooks {
+export function openHistory(attempt: Attempt, options: LaunchOptions): RemoteHistory {
+  attempt.history ??= new RemoteHistory(attempt.assignment, options);
+  return attempt.history;
+}
+
+function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
+  const { outbox, logs, resultSource } = options;
   const { assignment, reading, mask } = attempt;
   const { taskId, epoch } = assignment;
   const output = logs.begin(assignment);
@@ -86,9 +90,8 @@ function createHooks(
     readResults:
       reading === null
         ? undefined
-        : (cursor, children) =>
-            fetchResults(resultSource(), assignment, cursor, reading.signal, children),
-    checkpoint: (write) => outbox.checkpoint(taskId, epoch, write),
+        : (cursor) => fetchResults(resultSource(), assignment, cursor, reading.signal),
+    openHistory: () => openHistory(attempt, options),
   };
 }
 

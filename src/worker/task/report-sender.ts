@@ -5,7 +5,7 @@ import type { RequestResult } from '../../protocol/transport.js';
 import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.js';
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from './attempts.js';
-import { codedFailure, createOutcome, toReportedResult } from '../executors/executor.js';
+import { createOutcome, toReportedResult } from '../executors/executor.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
 import type { FinishedEpochs } from './reconcile.js';
 import type { Outbox, PendingReport } from './reports.js';
@@ -181,11 +181,13 @@ export class ReportSender {
     const { taskId, epoch } = item;
     logger.log('error', 'a manager rejected the report of an attempt', { taskId, epoch, detail });
     const error = `the report of this attempt was rejected: ${detail}`.slice(0, 1000);
-    // Only managers validate the options of children.
-    const failed =
-      item.state !== 'running' && item.suspend?.some(({ children }) => children)
-        ? codedFailure('childRefused', error, { nonRetryable: true })
-        : createOutcome('failed', { error });
+    if (item.state === 'running' && item.write !== undefined) {
+      // Only managers validate the options of children.
+      const hasChildren = item.write.entries.some(({ kind }) => kind === 'children');
+      outbox.drop(epoch, { verdict: hasChildren ? 'childRefused' : 'tooLarge', error });
+      return;
+    }
+    const failed = createOutcome('failed', { error });
     const result = toReportedResult(failed.result);
     substitutes.add(result);
     if (item.state !== 'running' && !substitutes.has(item.result ?? {}))

@@ -1,11 +1,10 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
-import type { ReportedResult } from '../executors/executor.js';
-import type { ReportsBody, ReportsResponse } from '../../protocol/schemas/workers.js';
+import type { ReportedResult, WriteResult } from '../executors/executor.js';
+import type { ChildRequest, ReportsBody, ReportsResponse } from '../../protocol/schemas/workers.js';
 import type { Progress } from '../../model/model.js';
 import type { InstanceStatus } from '../../model/service.js';
-import type { CheckpointWrite } from '../../model/steps/checkpoints.js';
+import type { HistoryWrite } from '../../model/steps/history.js';
 import type { ReportVerdict } from '../../model/command.js';
-import { receivedBytes } from '../../payload.js';
 
 export type PendingReport = ReportsBody['items'][number];
 export type OutcomeItem = Exclude<PendingReport, { readonly state: 'running' }>;
@@ -17,15 +16,15 @@ interface Entry {
   readonly item: PendingReport;
   readonly bytes: number;
   readonly onDecided?: OnDecided | null;
-  /** Only for a checkpoint. Each has a negative key of its own, so that no item replaces it. */
-  readonly write?: { readonly key: number; resolve(verdict: ReportVerdict): void };
+  /** Only for a write to a history. Each has a negative key of its own, so that no item replaces it. */
+  readonly write?: { readonly key: number; resolve(result: WriteResult): void };
 }
 
 const isOutcome = (item: PendingReport): item is OutcomeItem => item.state !== 'running';
 const RUNNING_BYTES = 150;
 
 /**
- * The reports that the cluster still needs: the latest item of each attempt, and its checkpoints. The outcome of an
+ * The reports that the cluster still needs: the latest item of each attempt, and its writes. The outcome of an
  * attempt stays here until a leader has acknowledged it, also over a failover. PERF: a few map
  * operations per task.
  */
@@ -81,14 +80,13 @@ export class Outbox {
     this.onItem(true);
   }
 
-  /** Resolves with the cluster's verdict. The checkpoints of all attempts share the next report. */
-  checkpoint(taskId: string, epoch: number, checkpoint: CheckpointWrite): Promise<ReportVerdict> {
+  /** Resolves with the cluster's verdict. The writes of all attempts share the next report. */
+  write(taskId: string, epoch: number, write: HistoryWrite<ChildRequest[]>): Promise<WriteResult> {
     return new Promise((resolve) => {
       const key = --this.#lastWriteKey;
-      const { name, payload } = checkpoint;
       this.#pending.set(key, {
-        item: { taskId, epoch, state: 'running', progress: null, checkpoint },
-        bytes: RUNNING_BYTES + name.length + 2 * receivedBytes(payload),
+        item: { taskId, epoch, state: 'running', progress: null, write },
+        bytes: RUNNING_BYTES + Buffer.byteLength(JSON.stringify(write)),
         write: { key, resolve },
       });
       this.onItem(true);
@@ -129,12 +127,12 @@ export class Outbox {
     this.#pending.set(key, { ...last, write: { key, resolve: () => {} } });
   }
 
-  /** Removes the items of an attempt that does not count any more. */
-  drop(epoch: number): void {
-    // PERF: a worker without checkpoints needs no scan.
+  /** Removes the items of an attempt that does not count any more. Its write gets `result`. */
+  drop(epoch: number, result: WriteResult = { verdict: 'superseded' }): void {
+    // PERF: a worker without writes needs no scan.
     for (const [key, { item, write }] of this.#lastWriteKey === 0 ? [] : [...this.#pending]) {
       if (item.epoch !== epoch) continue;
-      write?.resolve('superseded');
+      write?.resolve(result);
       this.#pending.delete(key);
     }
     this.#pending.delete(epoch);
@@ -157,9 +155,10 @@ export class Outbox {
   }
 
   /** The items in flight were acknowledged. Whatever the verdicts, they are not sent again. */
-  acknowledge({ verdicts, decisions = [] }: Pick<ReportsResponse, 'verdicts' | 'decisions'>): void {
+  acknowledge({ verdicts, decisions = [], writes }: Omit<ReportsResponse, 'revision'>): void {
+    const written = writes && new Map(writes.map((each) => [each.epoch, each]));
     this.#inFlight.forEach(({ item, onDecided, write }, index) => {
-      write?.resolve(verdicts[index] as ReportVerdict);
+      write?.resolve({ ...written?.get(item.epoch), verdict: verdicts[index] as ReportVerdict });
       if (isOutcome(item)) this.#outcomes.delete(item.epoch);
       if (verdicts[index] === 'accepted')
         onDecided?.(decisions.find(({ epoch }) => epoch === item.epoch)?.state ?? 'succeeded');

@@ -1,5 +1,6 @@
 import { pause } from '../../client/retry.js';
 import type { Clock } from '../../clock.js';
+import type { HistoryPage } from '../../model/steps/history.js';
 import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
@@ -13,12 +14,9 @@ export interface ResultSource {
   readonly clock: Clock;
 }
 
-/**
- * Fetches a page of the results of an attempt's dependencies or children, and waits for a leader if there is none.
- * Rejects when `signal` aborts, or with a QuorateError if the attempt is not current any more.
- */
-export async function fetchResults(
-  { connection, nodeId, clock }: ResultSource,
+/** Fetches a page of the results of an attempt's dependencies or children. */
+export function fetchResults(
+  source: ResultSource,
   { taskId, epoch }: Assignment,
   cursor: string | null,
   signal: AbortSignal,
@@ -30,13 +28,34 @@ export async function fetchResults(
     ...(children && { children }),
     ...(cursor === null ? null : { cursor }),
   };
-  const input = { params: { id: nodeId }, query, body: null };
+  return readFromLeader(source, 'listResults', query, signal);
+}
+
+export const fetchHistory = (
+  source: ResultSource,
+  { taskId, epoch }: Assignment,
+  range: { readonly from: number; readonly valuesFrom?: number },
+  signal: AbortSignal,
+): Promise<HistoryPage> =>
+  readFromLeader(source, 'readHistory', { task: taskId, epoch, ...range }, signal);
+
+/**
+ * Waits for a leader if there is none. Rejects when `signal` aborts, or with a QuorateError if the
+ * attempt is not current any more.
+ */
+async function readFromLeader<Route extends 'listResults' | 'readHistory'>(
+  { connection, nodeId, clock }: ResultSource,
+  route: Route,
+  query: object,
+  signal: AbortSignal,
+) {
+  const input = { params: { id: nodeId }, query, body: null } as never;
   for (; ; await pause(clock, RETRY_MS, signal)) {
     signal.throwIfAborted();
     const leader = await connection.findLeader(RETRY_MS);
     if (leader === null) continue;
     const limits = { timeoutMs: CALL_TIMEOUT_MS, signal };
-    const result = await connection.call(leader, 'listResults', input, limits);
+    const result = await connection.call(leader, route, input, limits);
     if (result.kind === 'ok') return result.response;
     if (result.kind !== 'rejected') continue;
     const { code, detail } = result.problem;

@@ -7,10 +7,8 @@ import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { ExecutorHooks } from '../../../src/worker/executors/executor.js';
 import type { HandlerContext, Handlers } from '../../../src/protocol/handlers.js';
-import {
-  createHandlerExecutor,
-  StoppedError,
-} from '../../../src/worker/executors/handler/handler.js';
+import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.js';
+import { StoppedError } from '../../../src/worker/executors/errors.js';
 import { getCurrentOwner } from '../../../src/worker/executors/handler/code-owner.js';
 import {
   AttemptOutput,

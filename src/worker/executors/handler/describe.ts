@@ -28,6 +28,11 @@ export function checkHandlers(handlers: Handlers): void {
     fail('handlers: expected a plain object of functions by name, as in { resize(input) {} }');
   for (const [name, handler] of Object.entries(handlers)) {
     if (!isHandler(handler)) fail(`handler '${name}': expected a function, or { input, run }`);
+    const { errors = [] } = handler as Partial<CheckedHandler>;
+    if (!Array.isArray(errors) || !errors.every((each) => each?.prototype !== undefined))
+      fail(`handler '${name}': errors must be a list of classes`);
+    if (new Set(errors.map((each) => each.name)).size < new Set(errors).size)
+      fail(`handler '${name}': two classes in errors have the same name`);
     const schema = typeof handler === 'function' ? undefined : handler.input;
     if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
       fail(`handler '${name}': input must be a Standard Schema, as of zod, valibot or arktype`);

@@ -4,7 +4,7 @@ import { describeHandlers } from './describe.js';
 import { systemClock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { ExecutorHooks, RunningAttempt } from '../executor.js';
+import type { ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.js';
 import { createHandlerExecutor } from './handler.js';
 import { loadHandlers } from './load-handlers.js';
 import type { OutputStream } from '../exec/launcher.js';
@@ -34,6 +34,8 @@ let running: RunningAttempt | null = null;
 
 const requests = new Map<number, (response: { value?: unknown; error?: string }) => void>();
 let lastRequest = 0;
+/** The announced length of the running attempt's history, and who is told of it. */
+let watched: { length: number; listener?: (length: number) => void } = { length: 0 };
 
 /** Code that outlives its attempt must not call the hooks of the next one. */
 const forwardHook =
@@ -47,6 +49,17 @@ const forwardHook =
       );
       emit({ type: 'call', request, hook, args });
     });
+
+const forwardHistory = (owner: Assignment): HistoryPort => ({
+  write: forwardHook(owner, 'write'),
+  read: forwardHook(owner, 'read'),
+  readChildren: forwardHook(owner, 'readChildren'),
+  watch(listener) {
+    if (owner !== assignment) return;
+    watched.listener = listener;
+    listener(watched.length);
+  },
+});
 
 try {
   const handlers = await loadHandlers(new URL(workerData as string));
@@ -66,15 +79,18 @@ try {
       requests.delete(command.request);
       return;
     }
+    if (command.type === 'historyGrown') {
+      watched.length = command.length;
+      watched.listener?.(command.length);
+      return;
+    }
     assignment = command.assignment;
+    watched = { length: 0 };
     const hooks: ExecutorHooks = {
       progress: (...values) => emit({ type: 'progress', values }),
       output: new ForwardedOutput(),
-      readResults:
-        assignment.hasResults || assignment.replay
-          ? forwardHook(assignment, 'readResults')
-          : undefined,
-      checkpoint: forwardHook(assignment, 'checkpoint'),
+      readResults: assignment.hasResults ? forwardHook(assignment, 'readResults') : undefined,
+      openHistory: () => forwardHistory(command.assignment),
     };
     running = executor.start(assignment, hooks, command.resources);
     void running.done.then((outcome) => {

@@ -4,6 +4,7 @@ import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import {
   type AnySchema,
+  type ErrorClass,
   type Handler,
   type HandlerContext,
   type Handlers,
@@ -19,7 +20,9 @@ import {
   type ExecutorHooks,
   failure,
   finishedAttempt,
+  type HistoryPort,
   MAX_VALUE_BYTES,
+  type ResultReader,
   type RunningAttempt,
   type StopReason,
   formatStopReason,
@@ -29,13 +32,14 @@ import {
 } from '../executor.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import { SecretMask } from '../mask.js';
-import { abortAndWatch } from './abort.js';
+import { abortAndWatch, peekReason } from './abort.js';
 import { checkHandlers } from './describe.js';
-import { Steps, type Waits } from './steps.js';
-import { describeWaits } from '../../../model/steps/checkpoints.js';
+import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
+import { captureInput, type ParsedInput, restoreInput } from './steps/parsed-input.js';
+import { type HandlerEnd, type RunEnd, Steps } from './steps/steps.js';
 import { applyMiddleware, getMiddleware, ON_SUSPENDED, type Suspendable } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
-import { describeThrown, errorToOutcome, schemaErrors } from '../errors.js';
+import { describeThrown, errorToOutcome, StoppedError, schemaErrors } from '../errors.js';
 import { collectResults, streamResults } from '../results.js';
 import { formatErrorChain } from '../../../model/error-text.js';
 import { decodeValue, encodeValue, isBytes, nestsDeeper, receivedBytes } from '../../../payload.js';
@@ -56,29 +60,34 @@ export function defineHandlers<Schemas, H>(
 interface HandlerWithSchema<Schema> {
   readonly input?: Schema & AnySchema;
   readonly concurrency?: number;
+  readonly errors?: readonly ErrorClass[];
   readonly run: (input: OutputOf<Schema>, context: HandlerContext) => unknown;
 }
 
 /** Returns the handler as a function that checks its input. */
 function toFunction(name: string, handler: Handlers[string]): Handler {
   if (typeof handler === 'function') return handler;
-  checkOptions(`handler '${name}'`, handler, { input: true, run: true, concurrency: true });
+  checkOptions(`handler '${name}'`, handler, {
+    input: true,
+    run: true,
+    concurrency: true,
+    errors: true,
+  });
   const { input: schema, run } = handler;
   if (schema === undefined) return run;
   return (rawInput, context) =>
-    withInput(name, schema, rawInput, (input) => run(input, context), schemaErrors);
+    (context as HandlerContext & OfAttempt)[ATTEMPT].withParsedInput(
+      name,
+      schema,
+      rawInput,
+      (input) => run(input, context),
+    );
 }
 
-/** The reason of a handler's aborted signal. */
-export class StoppedError extends Error {
-  /** Why the attempt must stop. */
-  readonly reason: StopReason;
-  /** The worker creates it. `text` becomes the message. */
-  constructor(reason: StopReason, text: string) {
-    super(text);
-    this.name = 'StoppedError';
-    this.reason = reason;
-  }
+/** A handler with its middleware and the check of its input. */
+interface PreparedHandler {
+  readonly run: Handler;
+  readonly errors: readonly ErrorClass[];
 }
 
 const MAX_MESSAGE_CHARS = 1024;
@@ -94,7 +103,10 @@ export function createHandlerExecutor(options: {
   const handlers = new Map(
     Object.entries(options.handlers).map(([name, handler]) => [
       name,
-      applyMiddleware(getMiddleware(handler), toFunction(name, handler)),
+      {
+        run: applyMiddleware(getMiddleware(handler), toFunction(name, handler)),
+        errors: typeof handler === 'function' ? [] : (handler.errors ?? []),
+      },
     ]),
   );
   return {
@@ -131,9 +143,9 @@ export function createHandlerExecutor(options: {
 const noResults: HandlerContext['results'] = () => collectResults(undefined);
 const streamNoResults: HandlerContext['streamResults'] = () => streamResults(undefined);
 
-const GET_SIGNAL = Symbol('getSignal');
-interface LazySignal {
-  [GET_SIGNAL]: () => AbortSignal;
+const ATTEMPT = Symbol('attempt');
+interface OfAttempt {
+  [ATTEMPT]: HandlerAttempt;
 }
 /**
  * PERF: all contexts share one getter. V8 keeps the getter of an object literal in its old
@@ -142,8 +154,8 @@ interface LazySignal {
 const SIGNAL_PROPERTY = {
   enumerable: true,
   configurable: true,
-  get(this: LazySignal): AbortSignal {
-    return this[GET_SIGNAL]();
+  get(this: OfAttempt): AbortSignal {
+    return this[ATTEMPT].getSignal();
   },
 };
 
@@ -166,13 +178,18 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #noticedStop = false;
   #controller: AbortController | null = null;
   #timer: Timer | null = null;
+  /** For steps inside `nonCancellable`. */
+  #uncancelledController: AbortController | null = null;
+  readonly #handler: PreparedHandler;
   #steps: Steps | null = null;
+  /** Kept for the first step, if the handler has a schema. */
+  #parsedInput: ParsedInput | null = null;
   /** Of the innermost middleware, which passes the error outwards. */
-  #onSuspended: ((error: Error) => void) | null = null;
+  #onSuspended: ((error: unknown) => void) | null = null;
 
   constructor(
     assignment: Assignment,
-    handler: Handler,
+    handler: PreparedHandler,
     input: unknown,
     hooks: ExecutorHooks,
     resources: AttemptResources,
@@ -188,19 +205,50 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
+    this.#handler = handler;
+    if (assignment.history === undefined) this.#run(input);
+    else
+      loadHistory(assignment.history, this.#openHistory())
+        .then((history) => {
+          this.#getSteps(history);
+          if (this.#stopReason === null) this.#run(input);
+          else this.#onRunEnd({ type: 'stopped', reason: this.#stopReason });
+        })
+        .catch((error) => this.#onRunEnd({ type: 'aborted', error }));
+  }
+
+  #run(input: unknown): void {
     // Even the check whether the result is a promise can run code of the handler, and throw: a
     // getter, a proxy or its own `then`.
     try {
-      const returned = runAs(this, () => handler(input, this.#createContext()));
+      const { run } = this.#handler;
+      const returned = runAs(this, () => run(input, this.#createContext()));
       if (isThenable(returned))
         returned.then(
-          (value) => this.#onReturn(value),
-          (error) => this.#onThrow(error),
+          (value) => this.#onHandlerEnd({ type: 'returned', value }),
+          (error) => this.#onHandlerEnd({ type: 'threw', error }),
         );
-      else this.#onReturn(returned);
+      else this.#onHandlerEnd({ type: 'returned', value: returned });
     } catch (error) {
-      this.#onThrow(error);
+      this.#onHandlerEnd({ type: 'threw', error });
     }
+  }
+
+  /** Like `withInput`, but a task that has begun keeps the input that its first run had. */
+  withParsedInput(
+    name: string,
+    schema: AnySchema,
+    raw: unknown,
+    next: (input: unknown) => unknown,
+  ) {
+    const stored = this.#steps?.storedInput;
+    if (stored) return next(restoreInput(raw, stored));
+    const capture = (input: unknown): unknown => {
+      this.#parsedInput = captureInput(raw, input);
+      if (this.#parsedInput !== null) this.#steps?.storeInput(this.#parsedInput);
+      return next(input);
+    };
+    return withInput(name, schema, raw, capture, schemaErrors);
   }
 
   get taskId(): string {
@@ -218,8 +266,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #createContext(): HandlerContext {
     const { taskId, epoch, attempt, maxAttempts, run, headers = NO_HEADERS } = this.#assignment;
     const { name } = run as { readonly name: string };
-    const read = this.#hooks.readResults;
-    const context: Omit<HandlerContext, 'signal'> & Partial<LazySignal & Suspendable> = {
+    const { readResults } = this.#hooks;
+    const read: ResultReader | undefined =
+      readResults && ((cursor) => this.#getSteps().inTurn(readResults(cursor)));
+    const context: Omit<HandlerContext, 'signal'> & Partial<OfAttempt & Suspendable> = {
       taskId,
       handler: name,
       queue: this.#assignment.queue ?? name,
@@ -243,55 +293,56 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       dependencyTraces: this.#assignment.dependencyTraces ?? null,
       results: read === undefined ? noResults : () => collectResults(read),
       streamResults: read === undefined ? streamNoResults : () => streamResults(read),
-      step: (name, body) => this.#getSteps().step(name, body) as never,
-      sleep: (name, duration) => this.#getSteps().sleep(name, duration),
+      step: (name, body, options) => this.#getSteps().step(name, body, options) as never,
+      sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
       waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
       runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
+      nonCancellable: (body) => this.#getSteps().nonCancellable(body) as never,
       getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
       setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
       progress: (value, message) => this.#progress(value, message),
       log: (text) => {
-        if (!this.#finished)
+        if (!this.#finished && this.#steps?.admitOutput() !== false)
           this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
       },
     };
     // PERF: computed keys in the literal would be added by slow calls into V8's runtime.
-    context[GET_SIGNAL] = () => this.#getSignal();
+    context[ATTEMPT] = this;
     context[ON_SUSPENDED] = (listener) => {
       this.#onSuspended = listener;
     };
     return Object.defineProperty(context, 'signal', SIGNAL_PROPERTY) as never;
   }
 
-  #getSteps(): Steps {
-    this.#steps ??= new Steps({
-      assignment: this.#assignment,
-      hooks: this.#hooks,
-      secrets: this.#resources.secrets,
-      clock: this.#clock,
-      throwIfStopped: () => {
-        if (this.#stopReason === null && !this.#finished) return;
-        this.#noticedStop = true;
-        throw this.#stoppedError(this.#stopReason ?? 'superseded');
-      },
-      suspend: (waits) => this.#suspend(waits),
-      fail: (error) => this.#onThrow(error),
-    });
-    return this.#steps;
+  #openHistory(): HistoryPort {
+    const port = this.#hooks.openHistory?.();
+    if (port === undefined) throw new Error('steps need the hook openHistory');
+    return port;
   }
 
-  /** The handler stays where it waits, and is collected as garbage. */
-  #suspend(waits: Waits): void {
-    this.#settled = true;
-    this.#onSettled?.();
-    const message = `the task waits for ${describeWaits(waits)}`;
-    this.#onSuspended?.(Object.assign(new Error(message), { name: 'SuspendedError' }));
-    if (this.#finished) return;
-    this.#checkTimeout();
-    const bytes = JSON.stringify(waits).length;
-    const outcome = { ...createOutcome('released', {}, bytes), suspend: waits };
-    this.#end(this.#hasCompleted ? outcome : this.#stoppedOutcome());
-    this.#abort(new StoppedError('superseded', message));
+  #getSteps(history: StoredHistory = NO_HISTORY): Steps {
+    if (this.#steps !== null) return this.#steps;
+    this.#steps = new Steps(
+      {
+        assignment: this.#assignment,
+        port: this.#openHistory(),
+        secrets: this.#resources.secrets,
+        clock: this.#clock,
+        errorClasses: this.#handler.errors,
+        getSignal: (isCancellable) => this.getSignal(isCancellable),
+        hasNoticedStop: () => this.#noticedStop,
+        onCancel: (error) => {
+          this.getSignal();
+          runAs(this, () => this.#controller?.abort(error));
+        },
+        onEnd: (end) => this.#onRunEnd(end),
+      },
+      history,
+    );
+    if (this.#parsedInput !== null) this.#steps.storeInput(this.#parsedInput);
+    const reason = this.#finished ? 'superseded' : this.#stopReason;
+    if (reason !== null) this.#steps.stop(reason);
+    return this.#steps;
   }
 
   /** A handler that has noticed its signal may have ended early. */
@@ -299,16 +350,19 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     return this.#stopReason === null || (this.#stopReason === 'shutdown' && !this.#noticedStop);
   }
 
-  #getSignal(): AbortSignal {
-    if (this.#controller === null) {
-      this.#controller = new AbortController();
+  getSignal(isCancellable = true): AbortSignal {
+    let controller = isCancellable ? this.#controller : this.#uncancelledController;
+    if (controller === null) {
+      controller = new AbortController();
+      if (isCancellable) this.#controller = controller;
+      else this.#uncancelledController = controller;
       if (this.#stopReason !== null) this.#abort(this.#stoppedError(this.#stopReason));
     }
-    return this.#controller.signal;
+    return controller.signal;
   }
 
   #progress(value: unknown = null, message: string | null = null): void {
-    if (this.#finished || this.#stopReason !== null) return;
+    if (this.#finished || this.#stopReason !== null || this.#steps?.admitOutput() === false) return;
     const text = message === null ? null : String(message).slice(0, MAX_MESSAGE_CHARS);
     if (typeof value === 'number' && value >= 0 && value <= 1) this.#hooks.progress(value, text);
     // A division by a total of 0 must not fail the task.
@@ -318,6 +372,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   stop(reason: StopReason, graceMs: number): void {
+    this.#steps?.stop(reason);
     if (this.#finished) return;
     if (this.#stopReason === null) {
       this.#stopReason = reason;
@@ -358,17 +413,19 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       );
       return;
     }
-    this.#onThrow(error);
+    if (this.#steps === null) this.#onRunEnd({ type: 'threw', error });
+    else if (!this.#steps.onUncaughtError(error)) return;
     this.#abort(new StoppedError('superseded', 'the attempt has failed'));
   }
 
   /** Abort listeners are handler code, so their errors are attributed to this attempt. */
   #abort(reason: StoppedError): void {
-    const controller = this.#controller;
     const onNoticed = (): void => {
       this.#noticedStop = true;
     };
-    if (controller !== null) runAs(this, () => abortAndWatch(controller, reason, onNoticed));
+    for (const controller of [this.#controller, this.#uncancelledController])
+      if (controller !== null && peekReason(controller.signal) === undefined)
+        runAs(this, () => abortAndWatch(controller, reason, onNoticed));
   }
 
   leftover(): Promise<void> | null {
@@ -378,23 +435,36 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     });
   }
 
-  #onReturn(value: unknown): void {
-    if (this.#steps?.finish(() => this.#onReturn(value))) return;
-    this.#settled = true;
-    this.#onSettled?.();
-    if (this.#finished) return;
-    this.#checkTimeout();
-    this.#end(this.#hasCompleted ? valueToOutcome(value) : this.#stoppedOutcome());
+  #onHandlerEnd(end: HandlerEnd): void {
+    if (this.#steps === null) this.#onRunEnd(end);
+    else this.#steps.onHandlerEnd(end);
   }
 
-  #onThrow(error: unknown): void {
-    if (this.#steps?.finish(() => this.#onThrow(error))) return;
+  #onRunEnd(end: RunEnd): void {
     this.#settled = true;
     this.#onSettled?.();
-    if (this.#finished) return;
-    this.#checkTimeout();
-    if (this.#stopReason !== null) this.#end(this.#stoppedOutcome());
-    else this.#end(errorToOutcome(error));
+    if (end.type === 'stopped') this.#stopReason ??= end.reason;
+    if (!this.#finished) {
+      this.#checkTimeout();
+      this.#end(this.#toOutcome(end));
+    }
+    if (end.type === 'returned' || end.type === 'threw') return;
+    // The handler never settles, so its middleware and its signal are told instead.
+    const message =
+      end.type === 'suspended' ? `the task waits for ${end.waits}` : 'the attempt has ended';
+    if (end.type === 'suspended')
+      this.#onSuspended?.(Object.assign(new Error(message), { name: 'SuspendedError' }));
+    else this.#onSuspended?.(end.type === 'aborted' ? end.error : this.#stoppedError(end.reason));
+    this.#abort(new StoppedError('superseded', message));
+  }
+
+  #toOutcome(end: RunEnd): ExecutionOutcome {
+    if (end.type === 'returned')
+      return this.#hasCompleted ? valueToOutcome(end.value) : this.#stoppedOutcome();
+    if (end.type === 'stopped' || this.#stopReason !== null) return this.#stoppedOutcome();
+    if (end.type === 'suspended')
+      return { ...createOutcome('released', {}), suspend: { length: end.length } };
+    return errorToOutcome(end.error, end.type === 'threw' && end.isFinal);
   }
 
   /** The timer of the timeout cannot run while a handler blocks the main loop. */

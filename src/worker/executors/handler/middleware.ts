@@ -18,6 +18,7 @@ export interface MiddlewareResult<Added> {
  * Wraps each attempt of a handler, including the check of its input. `next` runs the rest, with the
  * fields of `added` in the context, and settles as the handler does. Return its result. If the
  * task is suspended, `next` rejects with an error named `SuspendedError`; catching it changes nothing.
+ * The same holds for other errors that end a handler at a step, such as `duplicateStep`.
  */
 export type Middleware<Added extends object = object, Context = HandlerContext> = (
   input: unknown,
@@ -83,7 +84,7 @@ function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Con
 export const ON_SUSPENDED = Symbol.for('quorate.onSuspended');
 /** A suspended handler never settles, so its middleware gets a SuspendedError from `next` instead. */
 export interface Suspendable {
-  [ON_SUSPENDED]: (listener: (error: Error) => void) => void;
+  [ON_SUSPENDED]: (listener: (error: unknown) => void) => void;
 }
 
 export const applyMiddleware = (chain: readonly Middleware[], handler: Handler): Handler =>

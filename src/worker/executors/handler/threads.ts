@@ -27,6 +27,7 @@ export type ThreadCommand =
       readonly resources: AttemptResources;
     }
   | { readonly type: 'stop'; readonly reason: StopReason }
+  | { readonly type: 'historyGrown'; readonly length: number }
   /** The response to a `call`: a value, or the message of an error. */
   | {
       readonly type: 'response';
@@ -34,8 +35,8 @@ export type ThreadCommand =
       readonly value?: unknown;
       readonly error?: string;
     };
-/** The hooks that have a response. */
-export type CalledHook = 'readResults' | 'checkpoint';
+/** The hook, and the methods of the history, that have a response. */
+export type CalledHook = 'readResults' | 'write' | 'read' | 'readChildren';
 export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: HandlerInfo }
   | { readonly type: 'progress'; readonly values: Parameters<ExecutorHooks['progress']> }
@@ -186,6 +187,9 @@ class HandlerThread {
     this.#attempt = attempt;
     attempt.thread = this;
     this.send({ type: 'start', assignment: attempt.assignment, resources: attempt.resources });
+    attempt.hooks.openHistory?.().watch((length) => {
+      if (length > 0 && this.#attempt === attempt) this.send({ type: 'historyGrown', length });
+    });
   }
 
   send(command: ThreadCommand): void {
@@ -199,9 +203,11 @@ class HandlerThread {
 
   async #callHook({ request, hook, args }: Extract<ThreadEvent, { type: 'call' }>): Promise<void> {
     try {
-      const call = this.#attempt?.hooks[hook];
+      const hooks = this.#attempt?.hooks;
+      const history = hooks?.openHistory?.();
+      const call = hook === 'readResults' ? hooks?.readResults : history?.[hook];
       if (call === undefined) throw new Error('the attempt has ended');
-      this.send({ type: 'response', request, value: await Reflect.apply(call, null, args) });
+      this.send({ type: 'response', request, value: await Reflect.apply(call, history, args) });
     } catch (error) {
       this.send({ type: 'response', request, error: safeString(error) });
     }

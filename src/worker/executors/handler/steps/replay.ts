@@ -1,0 +1,152 @@
+import type { SerializedValue } from '../../../../model/payload.js';
+import type { HistoryEntry } from '../../../../model/steps/history.js';
+import { decodeValue } from '../../../../payload.js';
+import type { ParsedInput } from './parsed-input.js';
+
+/** The payload of an entry of the kind `note`. */
+export type Note =
+  /** What the handler's schema made of the input. */
+  | { readonly type: 'input'; readonly input: ParsedInput }
+  /** What `getCheckpoint` returned. */
+  | { readonly type: 'read'; readonly payload: SerializedValue | null }
+  /** `runChildren` was called with an empty list. */
+  | { readonly type: 'noChildren' }
+  /** The handler failed outside its steps, so its next run reads the checkpoints anew. */
+  | { readonly type: 'restart' }
+  /** Every body that has begun has a stored outcome. */
+  | { readonly type: 'idle' }
+  /** The handler has logged up to the entry's `seen`. */
+  | { readonly type: 'logged' };
+
+export type CallKind = 'step' | 'sleep' | 'wait' | 'children';
+
+/** What the history says about one step or wait. */
+export interface StoredCall {
+  readonly key: string;
+  readonly kind: CallKind;
+  readonly fingerprint: string | undefined;
+  readonly nonCancellable: boolean;
+  /** The tries of a step that have counted. */
+  tries: number;
+  isInBackoff: boolean;
+  outcome: { readonly entry: HistoryEntry; readonly index: number } | null;
+}
+
+/** Waits for a signal may repeat its name, and are told apart by their number, from 0. */
+export const toKey = (name: string, occurrence: number | null = null): string =>
+  `${occurrence ?? ''}:${name}`;
+
+/** A task's history, indexed by what a handler asks for. Pure. */
+export class Replay {
+  readonly calls = new Map<string, StoredCall>();
+  /** The answers that earlier runs got from `getCheckpoint`, by name and in order. */
+  readonly reads = new Map<string, (SerializedValue | null)[]>();
+  input: ParsedInput | null = null;
+  cancelIndex: number | null = null;
+  /** The greatest `seen` of all entries, or -1. */
+  seen = -1;
+  /** The greatest `seen` of the `begin` entries that are in force, or -1. */
+  #begun = -1;
+  #begunBeforeCancel = -1;
+  /** By the index of the entry that began the wait. */
+  readonly #waits = new Map<number, StoredCall>();
+  readonly #waitCounts = new Map<string, number>();
+
+  constructor(entries: readonly HistoryEntry[]) {
+    const withdrawn = new Set<number | undefined>();
+    for (const { kind, ref } of entries) if (kind === 'reopen') withdrawn.add(ref);
+    entries.forEach((entry, index) => {
+      if (!withdrawn.has(index)) this.add(entry, index);
+      else if (entry.kind === 'failure') this.calls.delete(toKey(entry.name));
+    });
+  }
+
+  /**
+   * Whether a stored `begin` covers the steps that were called after `seen` entries. If none does,
+   * no body of such a step has run without a stored outcome.
+   */
+  hasBegun(seen: number, isCancellable: boolean): boolean {
+    return (isCancellable ? this.#begunBeforeCancel : this.#begun) >= seen;
+  }
+
+  /** Returns the call that has changed, or null. */
+  add(entry: HistoryEntry, index: number): StoredCall | null {
+    const { kind, name, seen = -1 } = entry;
+    this.seen = Math.max(this.seen, seen);
+    switch (kind) {
+      case 'begin':
+        this.#setBegun(Math.max(this.#begun, seen));
+        return null;
+      case 'step':
+      case 'failure':
+        return Object.assign(this.#getCall('step', entry), { outcome: { entry, index } });
+      case 'backoff': {
+        const call = this.#getCall('step', entry);
+        this.#waits.set(index, call);
+        return Object.assign(call, { tries: entry.tries ?? 0, isInBackoff: true });
+      }
+      case 'sleep':
+      case 'children':
+        this.#waits.set(index, this.#getCall(kind, entry));
+        return null;
+      case 'wait': {
+        const count = this.#waitCounts.get(name) ?? 0;
+        this.#waitCounts.set(name, count + 1);
+        this.#waits.set(index, this.#getCall(kind, entry, count));
+        return null;
+      }
+      case 'end': {
+        const call = this.#waits.get(entry.ref as number) as StoredCall;
+        call.isInBackoff = false;
+        if (call.kind !== 'step' || entry.code !== undefined) call.outcome = { entry, index };
+        return call;
+      }
+      case 'cancel':
+        this.cancelIndex ??= index;
+        return null;
+      case 'note':
+        return this.#addNote(entry, index);
+      case 'reopen':
+        return null;
+    }
+  }
+
+  #addNote(entry: HistoryEntry, index: number): StoredCall | null {
+    const note = decodeValue(entry.payload as SerializedValue) as Note;
+    if (note.type === 'noChildren')
+      return Object.assign(this.#getCall('children', entry), { outcome: { entry, index } });
+    if (note.type === 'input') this.input = note.input;
+    else if (note.type === 'restart') this.reads.clear();
+    else if (note.type === 'idle') this.#setBegun(-1);
+    else if (note.type === 'read') {
+      const reads = this.reads.get(entry.name) ?? [];
+      reads.push(note.payload);
+      this.reads.set(entry.name, reads);
+    }
+    return null;
+  }
+
+  #setBegun(seen: number): void {
+    this.#begun = seen;
+    if (this.cancelIndex === null) this.#begunBeforeCancel = seen;
+  }
+
+  #getCall(kind: CallKind, entry: HistoryEntry, occurrence: number | null = null): StoredCall {
+    const key = toKey(entry.name, occurrence);
+    const { fingerprint, nonCancellable = false } = entry;
+    let call = this.calls.get(key);
+    if (call === undefined) {
+      call = {
+        key,
+        kind,
+        fingerprint,
+        nonCancellable,
+        tries: 0,
+        isInBackoff: false,
+        outcome: null,
+      };
+      this.calls.set(key, call);
+    }
+    return call;
+  }
+}

@@ -1,0 +1,111 @@
+/** Checks and encodes what a handler passes to its steps and waits. Every error fails the task. */
+import { createHash } from 'node:crypto';
+import { types } from 'node:util';
+import { checkJsonInput } from '../../../../client/check-input.js';
+import { parseDurationOption } from '../../../../client/duration.js';
+import { MAX_JSON_DEPTH } from '../../../../model/model.js';
+import type { SerializedValue } from '../../../../model/payload.js';
+import {
+  MAX_CHECKPOINT_NAME_CHARS,
+  MAX_CHILDREN,
+  MAX_WAIT_MS,
+} from '../../../../model/steps/history.js';
+import { encodeValue, limitedBytes } from '../../../../payload.js';
+import type { ChildTask } from '../../../../protocol/handlers.js';
+import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
+import { codedError } from '../../errors.js';
+import type { SecretMask } from '../../mask.js';
+
+/** One value, or the children of one call, must fit into a report. */
+const MAX_ITEM_BYTES = 4 << 20;
+
+export function checkName(name: string, mask: SecretMask): void {
+  if (typeof name !== 'string' || name === '' || name.length > MAX_CHECKPOINT_NAME_CHARS)
+    throw new TypeError(`a name must be a string of 1 to ${MAX_CHECKPOINT_NAME_CHARS} characters`);
+  if (/\p{Surrogate}/u.test(name)) throw new TypeError('a name must not have half a character');
+  checkSecrets('a name', name, mask);
+}
+
+export function encodeStored(name: string, value: unknown, mask: SecretMask): SerializedValue {
+  const payload = encodeValue(value ?? null);
+  if (payload === undefined) throw new TypeError(`its value is a ${typeof value}, and not JSON`);
+  const loss = types.isUint8Array(value) ? null : findLoss(value, MAX_JSON_DEPTH);
+  if (loss !== null)
+    throw new TypeError(
+      `value${loss.slice(-200)}, which JSON would lose: convert it to a string, number, array or plain object`,
+    );
+  if (limitedBytes(payload) > MAX_ITEM_BYTES)
+    throw codedError(
+      'checkpointsTooLarge',
+      `the value of '${name}' has more than ${MAX_ITEM_BYTES} bytes: store it elsewhere, and return where`,
+    );
+  checkSecrets(name, payload, mask);
+  return payload;
+}
+
+/** Describes the first part whose content JSON drops, such as `.ids is an instance of Set`. */
+function findLoss(value: unknown, levels: number): string | null {
+  if (typeof value === 'number') return Number.isFinite(value) ? null : ` is ${value}`;
+  if (typeof value !== 'object' || value === null || 'toJSON' in value) return null;
+  if (levels === 0) return ` nests deeper than ${MAX_JSON_DEPTH} levels`;
+  if (!Array.isArray(value) && Object.prototype.toString.call(value) !== '[object Object]')
+    return ` is an instance of ${value.constructor?.name}`;
+  for (const [key, part] of Object.entries(value)) {
+    const loss = findLoss(part, levels - 1);
+    if (loss !== null) return `.${key}${loss}`;
+  }
+  return null;
+}
+
+export function encodeChildren(
+  name: string,
+  tasks: readonly ChildTask[],
+  mask: SecretMask,
+): ChildRequest[] {
+  const children = tasks.map(({ name: handler, input, ...options }) => {
+    checkJsonInput(handler, input);
+    const payload = encodeStored(name, input, mask);
+    return { ...options, run: { type: 'handler', name: handler, payload } as const };
+  });
+  const text = JSON.stringify(children);
+  checkSecrets(name, text, mask);
+  if (children.length > MAX_CHILDREN || Buffer.byteLength(text) > MAX_ITEM_BYTES)
+    throw codedError(
+      'childRefused',
+      `children '${name}': one call starts at most ${MAX_CHILDREN} children, with ${MAX_ITEM_BYTES} bytes together: run them in batches`,
+    );
+  // A copy, because the handler may change its objects before they are sent.
+  return JSON.parse(text);
+}
+
+/** A hash of the handlers and inputs, or undefined for none. A deploy may change their options. */
+export function fingerprintChildren(tasks: readonly ChildTask[]): string | undefined {
+  if (tasks.length === 0) return undefined;
+  const hash = createHash('sha256');
+  for (const { name, input } of tasks)
+    if (types.isUint8Array(input))
+      hash.update(JSON.stringify({ [name]: input.length })).update(input);
+    else hash.update(JSON.stringify([name, input], sortKeys));
+  return hash.digest('base64url').slice(0, 22);
+}
+
+const sortKeys = (_key: string, value: unknown): unknown =>
+  typeof value !== 'object' || value === null || Array.isArray(value)
+    ? value
+    : Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
+
+/** At least a millisecond, so that the tasks behind this one get their turn. */
+export function toDelay(option: string, duration: number | string): number {
+  const ms = parseDurationOption(
+    option,
+    typeof duration === 'number' ? Math.max(0, duration) : duration,
+  );
+  return Math.min(Math.max(1, Math.ceil(ms)), MAX_WAIT_MS);
+}
+
+function checkSecrets(name: string, payload: SerializedValue, mask: SecretMask): void {
+  const secret = mask.findLeak(payload);
+  if (secret === null) return;
+  const message = `'${name}' contains the secret ${secret}, so it was not stored: remove the secret`;
+  throw codedError('secretInResult', message);
+}

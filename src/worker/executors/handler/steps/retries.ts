@@ -1,0 +1,77 @@
+import { createHash } from 'node:crypto';
+import { checkOptions } from '../../../../client/check-options.js';
+import { parseDurationOption } from '../../../../client/duration.js';
+import { getDefaultMaxDelay, TASK_ROWS } from '../../../../model/options/task.js';
+import type { SerializedValue } from '../../../../model/payload.js';
+import { MAX_ENTRY_ERROR_CHARS, MAX_WAIT_MS } from '../../../../model/steps/history.js';
+import { encodeValue } from '../../../../payload.js';
+import type { StepOptions } from '../../../../protocol/handlers.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.js';
+import { errorToOutcome } from '../../errors.js';
+import type { SecretMask } from '../../mask.js';
+import type { NewEntry } from './history.js';
+import { storeError } from './stored-errors.js';
+
+export interface RetryPolicy {
+  readonly maxAttempts: number;
+  readonly backoff: { readonly delay: number; readonly maxDelay: number; readonly jitter: number };
+}
+
+/** A step's options over those of its task. Throws if they are not valid. */
+export function toRetryPolicy(task: Assignment, options: StepOptions = {}): RetryPolicy {
+  checkOptions('step', options, { maxAttempts: true, backoff: true });
+  const { maxAttempts = task.maxAttempts, backoff: own = {} } = options;
+  if (!Number.isSafeInteger(maxAttempts) || maxAttempts < 1)
+    throw new RangeError(`maxAttempts: expected a whole number from 1, got ${maxAttempts}`);
+  checkOptions('backoff', own, { delay: true, maxDelay: true, jitter: true });
+  const inherited = task.backoff ?? TASK_ROWS.backoff.default;
+  const delay = parseDurationOption('backoff.delay', own.delay ?? inherited.delay);
+  const maxDelay = parseDurationOption(
+    'backoff.maxDelay',
+    own.maxDelay ?? (own.delay === undefined ? inherited.maxDelay : getDefaultMaxDelay(delay)),
+  );
+  const { jitter = inherited.jitter } = own;
+  if (!(jitter >= 0 && jitter <= 1))
+    throw new RangeError(`backoff.jitter: expected a number from 0 to 1, got ${jitter}`);
+  return { maxAttempts, backoff: { delay, maxDelay, jitter } };
+}
+
+/** One run of a step's body. */
+export interface Try {
+  readonly policy: RetryPolicy;
+  readonly idempotencyKey: string;
+  /** 1 for the first. */
+  readonly attempt: number;
+  /** A cancel has aborted its signal. Its error does not count, and managers end its backoff. */
+  readonly isCancelled: boolean;
+}
+
+/** The entry for a try that has thrown: a backoff, or the failure of the step. */
+export function describeFailedTry(
+  failed: Try,
+  thrown: unknown,
+  mask: SecretMask,
+): Omit<NewEntry, 'name'> {
+  const { state, result, postpone } = errorToOutcome(thrown);
+  const error = mask.text(result.error ?? '').slice(0, MAX_ENTRY_ERROR_CHARS);
+  const isFree = state === 'released' || failed.isCancelled;
+  if (result.nonRetryable || (!isFree && failed.attempt >= failed.policy.maxAttempts)) {
+    const payload = encodeValue(storeError(thrown, mask)) as SerializedValue;
+    return { kind: 'failure', error, tries: failed.attempt, payload };
+  }
+  return {
+    kind: 'backoff',
+    error,
+    tries: failed.attempt - (isFree ? 1 : 0),
+    delay: postpone?.delay ?? computeBackoff(failed),
+    ...((postpone?.queue || postpone?.group) && { postpone: postpone.queue ? 'queue' : 'group' }),
+  };
+}
+
+function computeBackoff({ policy, idempotencyKey, attempt }: Try): number {
+  const { delay, maxDelay, jitter } = policy.backoff;
+  const doubled = delay * 2 ** Math.min(attempt - 1, 64);
+  const hash = createHash('sha256').update(`${attempt} ${idempotencyKey}`).digest();
+  const share = 1 - (jitter * hash.readUInt32BE()) / 2 ** 32;
+  return Math.round(share * Math.min(doubled, Math.max(delay, maxDelay), MAX_WAIT_MS));
+}

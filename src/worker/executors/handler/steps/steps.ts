@@ -1,0 +1,609 @@
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
+import { checkOptions } from '../../../../client/check-options.js';
+import type { Clock } from '../../../../clock.js';
+import type { SerializedValue } from '../../../../model/payload.js';
+import { describeWaits, type HistoryEntry, MAX_STEPS } from '../../../../model/steps/history.js';
+import { decodeValue, encodeValue } from '../../../../payload.js';
+import type {
+  ChildTask,
+  ErrorClass,
+  StepContext,
+  StepOptions,
+} from '../../../../protocol/handlers.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.js';
+import type { AttemptResources } from '../../../resources/attempt-resources.js';
+import {
+  codedError,
+  isPostponement,
+  NonRetryableError,
+  readProperty,
+  StoppedError,
+} from '../../errors.js';
+import { type HistoryPort, type StopReason, safeString } from '../../executor.js';
+import { SecretMask } from '../../mask.js';
+import { collectResults } from '../../results.js';
+import { Checkpoints } from './checkpoints.js';
+import { HistorySync, type NewEntry, type StoredHistory } from './history.js';
+import type { ParsedInput } from './parsed-input.js';
+import { type CallKind, type Note, Replay, toKey } from './replay.js';
+import {
+  checkName,
+  encodeChildren,
+  encodeStored,
+  fingerprintChildren,
+  toDelay,
+} from './requests.js';
+import { describeFailedTry, type RetryPolicy, toRetryPolicy } from './retries.js';
+import { restoreError, type StoredError } from './stored-errors.js';
+import { Turns } from './turns.js';
+
+/** What the steps need of their attempt. */
+export interface StepsHost {
+  readonly assignment: Assignment;
+  readonly port: HistoryPort;
+  readonly secrets: AttemptResources['secrets'];
+  readonly clock: Clock;
+  readonly errorClasses: readonly ErrorClass[];
+  getSignal(isCancellable: boolean): AbortSignal;
+  /** Whether code has learnt that the attempt must stop, and so may have returned early. */
+  hasNoticedStop(): boolean;
+  /** The handler has reached the cancel in its history. */
+  onCancel(error: StoppedError): void;
+  /** Called once, when no body runs and everything is stored. */
+  onEnd(end: RunEnd): void;
+}
+
+/** How the handler's function has ended. */
+export type HandlerEnd =
+  | { readonly type: 'returned'; readonly value: unknown }
+  /** `isFinal`: the error is stored, so another attempt would only replay it. */
+  | { readonly type: 'threw'; readonly error: unknown; readonly isFinal?: boolean };
+
+/** How a run has ended. In the added cases the handler stays where it waits, and is collected. */
+export type RunEnd =
+  | HandlerEnd
+  | { readonly type: 'aborted'; readonly error: unknown }
+  | { readonly type: 'stopped'; readonly reason: StopReason }
+  | { readonly type: 'suspended'; readonly length: number; readonly waits: string };
+
+/** A step or wait that the handler has called. */
+interface Call {
+  readonly kind: CallKind;
+  readonly name: string;
+  readonly key: string;
+  readonly isCancellable: boolean;
+  readonly resolve: (value: unknown) => void;
+  readonly reject: (error: unknown) => void;
+  step: {
+    readonly body: (context: StepContext) => unknown;
+    readonly policy: RetryPolicy;
+    /** The caller's async context, in which every try runs. */
+    readonly context: AsyncResource;
+    /** The `seen` of the `begin` that its body needs. */
+    readonly beginsAt: number;
+  } | null;
+}
+
+/** Where code runs. A connection that a body opens keeps its scope, so `owner` is cleared at the end. */
+interface Scope {
+  owner: Steps | null;
+  /** The step whose body it is, or null inside `nonCancellable`. */
+  readonly step: string | null;
+  /** The body has made a call that fails the task, so its value does not count. */
+  isRefused?: boolean;
+}
+const NO_SCOPE: Scope = { owner: null, step: null };
+const scopes = new AsyncLocalStorage<Scope>();
+
+/** A promise that never settles. Unlike an exception, a handler cannot catch it. */
+const forever = (): Promise<never> => new Promise(() => {});
+
+/**
+ * The steps, waits and checkpoints of one run of a handler. A call only adds entries to the history,
+ * and the handler gets its answers only from there, so a first run and a replay are the same code.
+ */
+export class Steps {
+  readonly #host: StepsHost;
+  readonly #mask: SecretMask;
+  readonly #replay: Replay;
+  readonly #sync: HistorySync;
+  readonly #checkpoints: Checkpoints;
+  readonly #turns = new Turns();
+  readonly #names = new Set<string>();
+  readonly #waitCounts = new Map<string, number>();
+  #callCount = 0;
+  /** The calls that have no answer yet, by key. */
+  readonly #open = new Map<string, Call>();
+  /** The steps whose body is due. */
+  readonly #due = new Set<Call>();
+  #runningBodies = 0;
+  /** unknown: no body has run, so one of an earlier attempt may lack its outcome. */
+  #outcomes: 'unknown' | 'complete' | 'incomplete' = 'unknown';
+  /** The handler has got no entry with this index or a higher one. */
+  #seen = 0;
+  /** `#seen` after the last answer that was not the value of a step. */
+  #beginsAt = 0;
+  #requestedBegin = -1;
+  /** How far earlier runs are known to have come, and where this one has last logged. */
+  readonly #replayedThrough: number;
+  #loggedAt = -1;
+  /** The notes of a task that has no history yet, and may never need one. Otherwise null. */
+  #deferredNotes: NewEntry[] | null;
+  #unstoredNotes = 0;
+  readonly #storedErrors = new Set<unknown>();
+  #cancel: StoppedError | null = null;
+  #stopReason: StopReason | null = null;
+  #handlerEnd: RunEnd | null = null;
+  #abortion: RunEnd | null = null;
+  #hasLastNotes = false;
+  #hasEnded = false;
+  #isScheduled = false;
+
+  constructor(host: StepsHost, { entries, values }: StoredHistory) {
+    this.#host = host;
+    this.#mask = new SecretMask(host.secrets);
+    this.#replay = new Replay(entries);
+    this.#replayedThrough = this.#replay.seen;
+    this.#deferredNotes = entries.length === 0 ? [] : null;
+    this.#checkpoints = new Checkpoints(values, this.#replay.reads, (name, payload) =>
+      this.#note({ type: 'read', payload }, name),
+    );
+    this.#sync = new HistorySync(entries.length, host.port, host.clock, {
+      onEntry: (entry, index) => {
+        const changed = this.#replay.add(entry, index);
+        const call = changed && this.#open.get(changed.key);
+        if (call) this.#follow(call);
+        this.#schedule();
+      },
+      onIdle: () => this.#schedule(),
+      onRefused: (error) => this.#abort(error),
+      onSuperseded: () => this.stop('superseded'),
+    });
+  }
+
+  step(name: string, body: (context: StepContext) => unknown, options?: StepOptions) {
+    return this.#call('step', name, (call) => {
+      if (typeof body !== 'function') throw new TypeError('its body must be a function');
+      const policy = toRetryPolicy(this.#host.assignment, options);
+      call.step = { body, policy, context: new AsyncResource('Step'), beginsAt: this.#beginsAt };
+    });
+  }
+
+  sleep(name: string, duration: number | string) {
+    return this.#call('sleep', name, (call, isNew) => {
+      if (isNew) this.#append(call, { kind: 'sleep', delay: toDelay('sleep', duration) });
+    });
+  }
+
+  waitForSignal(name: string, options: { readonly timeout?: number | string } = {}) {
+    return this.#call('wait', name, (call, isNew) => {
+      checkOptions('waitForSignal', options, { timeout: true });
+      const limit = options.timeout !== undefined && { delay: toDelay('timeout', options.timeout) };
+      this.#waitCounts.set(name, (this.#waitCounts.get(name) ?? 0) + 1);
+      if (isNew) this.#append(call, { kind: 'wait', ...limit });
+    });
+  }
+
+  runChildren(name: string, tasks: readonly ChildTask[]) {
+    return this.#call('children', name, (call, isNew) => {
+      const children = isNew ? encodeChildren(name, tasks, this.#mask) : [];
+      const fingerprint = fingerprintChildren(tasks);
+      if (!isNew) {
+        if (fingerprint !== this.#replay.calls.get(call.key)?.fingerprint)
+          throw codedError(
+            'stepMismatch',
+            `children '${name}' were started with other handlers or inputs, or in another order: compute their list in a step, or give new children a new name`,
+          );
+      } else if (fingerprint === undefined) this.#append(call, toEntry({ type: 'noChildren' }));
+      else this.#append(call, { kind: 'children', children, fingerprint });
+    });
+  }
+
+  async nonCancellable(body: () => unknown): Promise<unknown> {
+    return this.#scope === null ? scopes.run({ owner: this, step: null }, body) : body();
+  }
+
+  getCheckpoint(name: string): unknown {
+    try {
+      checkName(name, this.#mask);
+    } catch {
+      // No checkpoint can have such a name.
+      return undefined;
+    }
+    const payload = this.#isInBody
+      ? this.#checkpoints.getInStep(name)
+      : this.#checkpoints.get(name, this.#seen);
+    return payload === null ? undefined : decodeValue(payload);
+  }
+
+  setCheckpoint(name: string, value: unknown): Promise<void> {
+    try {
+      checkName(name, this.#mask);
+      const payload = encodeStored(name, value, this.#mask);
+      const written = this.#checkpoints[this.#isInBody ? 'setInStep' : 'set'](
+        name,
+        payload,
+        this.#seen,
+      );
+      return this.inTurn(
+        new Promise((resolve, reject) => {
+          if (written === null) resolve();
+          else
+            this.#sync.write(written, (isStored) => {
+              if (isStored) resolve();
+              else
+                reject(
+                  new StoppedError('superseded', `'${name}' was not stored: its attempt is over`),
+                );
+            });
+        }),
+      );
+    } catch (error) {
+      return this.#refuse(name, error);
+    }
+  }
+
+  /** Settles like `work`. Until then the handler gets no other answer, and is not suspended. */
+  inTurn<Value>(work: Promise<Value>): Promise<Value> {
+    if (this.#isInBody || this.#hasEnded) return work;
+    return new Promise((resolve, reject) => this.#answer(work, resolve, reject));
+  }
+
+  /** What the schema made of the input in an earlier run, or null. */
+  get storedInput(): ParsedInput | null {
+    return this.#replay.input;
+  }
+
+  storeInput(input: ParsedInput): void {
+    this.#note({ type: 'input', input });
+  }
+
+  /** Whether a line or progress of the calling code is new. It is not if an earlier run came here. */
+  admitOutput(): boolean {
+    if (this.#isInBody) return true;
+    this.#loggedAt = this.#seen;
+    return this.#seen > this.#replayedThrough;
+  }
+
+  /** Fails the attempt, unless the error is the cancel, which every open wait throws. Says which. */
+  onUncaughtError(error: unknown): boolean {
+    if (this.#cancel !== null && error === this.#cancel) return false;
+    this.#abort(error);
+    return true;
+  }
+
+  /** No body starts any more. The handler is not told, because it continues in another attempt. */
+  stop(reason: StopReason): void {
+    this.#stopReason ??= reason;
+    if (reason === 'superseded') this.#sync.close();
+    this.#schedule();
+  }
+
+  /** The steps that the handler has called still run to their end, but nothing new begins. */
+  onHandlerEnd(end: HandlerEnd): void {
+    const errors =
+      end.type === 'threw' ? [end.error, readProperty(end.error, 'cause') ?? end.error] : [];
+    const isFinal = errors.some((error) => this.#storedErrors.has(error));
+    if (this.#cancel !== null && (end.type === 'returned' || errors.includes(this.#cancel)))
+      this.#handlerEnd ??= { type: 'stopped', reason: 'cancelled' };
+    else this.#handlerEnd ??= end.type === 'threw' ? { ...end, isFinal } : end;
+    this.#schedule();
+  }
+
+  get #scope(): Scope | null {
+    const scope = scopes.getStore();
+    return scope?.owner === this ? scope : null;
+  }
+
+  get #isInBody(): boolean {
+    return this.#scope?.step != null;
+  }
+
+  /** `begin` checks the arguments, and appends the beginning of a wait that is new. */
+  #call(
+    kind: CallKind,
+    name: string,
+    begin: (call: Call, isNew: boolean) => void,
+  ): Promise<unknown> {
+    const isOver = this.#handlerEnd !== null || this.#abortion !== null || this.#hasEnded;
+    if (isOver && !this.#isInBody) return forever();
+    try {
+      this.#admit(kind, name);
+      const key = toKey(name, kind === 'wait' ? (this.#waitCounts.get(name) ?? 0) : null);
+      const stored = this.#replay.calls.get(key);
+      if (stored !== undefined && stored.kind !== kind)
+        throw codedError(
+          'stepMismatch',
+          `'${name}' is stored as ${stored.kind}, and is now called as ${kind}: give it a new name`,
+        );
+      const isCancellable = this.#scope === null;
+      let call!: Call;
+      const answer = new Promise((resolve, reject) => {
+        call = { kind, name, key, isCancellable, resolve, reject, step: null };
+      });
+      // A wait can fail while the handler awaits a step, and be awaited afterwards.
+      if (kind !== 'step') answer.catch(() => {});
+      if (isCancellable && this.#cancel !== null && (stored?.nonCancellable ?? true))
+        this.#rejectAsCancelled(call);
+      else {
+        begin(call, stored === undefined);
+        this.#open.set(key, call);
+        this.#follow(call);
+      }
+      this.#schedule();
+      return answer;
+    } catch (error) {
+      return this.#refuse(name, error);
+    }
+  }
+
+  #admit(kind: CallKind, name: string): void {
+    checkName(name, this.#mask);
+    if (this.#isInBody)
+      throw codedError(
+        'nestedStep',
+        `'${name}' is inside step '${this.#scope?.step}': move it out of the step`,
+      );
+    if (++this.#callCount > MAX_STEPS)
+      throw codedError(
+        'checkpointsTooLarge',
+        `'${name}' was not begun: a task has at most ${MAX_STEPS} steps and waits. Use children, or hand over to a new task`,
+      );
+    if (kind === 'wait') return;
+    if (this.#names.has(name))
+      throw codedError('duplicateStep', `the step name '${name}' is used twice: make it unique`);
+    this.#names.add(name);
+  }
+
+  /** Fails the task. Only a body gets the error, because the attempt waits for its end. */
+  #refuse(name: string, error: unknown): Promise<never> {
+    this.#abort(toEngineError(name, error));
+    if (!this.#isInBody) return forever();
+    (this.#scope as Scope).isRefused = true;
+    return Promise.reject(error);
+  }
+
+  #abort(error: unknown): void {
+    this.#abortion ??= { type: 'aborted', error };
+    this.#sync.dropChildren();
+    this.#schedule();
+  }
+
+  #append({ name, isCancellable }: Call, fields: Omit<NewEntry, 'name'>): void {
+    const notes = this.#deferredNotes ?? [];
+    this.#deferredNotes = null;
+    for (const note of notes) this.#writeNote(note);
+    this.#sync.write({
+      seen: this.#seen,
+      ...fields,
+      name,
+      ...(!isCancellable && { nonCancellable: true }),
+    });
+  }
+
+  #note(note: Note, name: string = note.type): void {
+    const entry = { ...toEntry(note), name, ...(note.type === 'logged' && { seen: this.#seen }) };
+    if (this.#deferredNotes === null) this.#writeNote(entry);
+    else this.#deferredNotes.push(entry);
+  }
+
+  #writeNote(entry: NewEntry): void {
+    this.#unstoredNotes++;
+    this.#sync.write(entry, () => {
+      this.#unstoredNotes--;
+    });
+  }
+
+  /** Acts on what the history says about an open call. */
+  #follow(call: Call): void {
+    const stored = this.#replay.calls.get(call.key);
+    const outcome = stored?.outcome;
+    if (outcome)
+      this.#turns.add(outcome.index, () => this.#deliver(call, outcome.entry, outcome.index));
+    else if (call.kind === 'step' && !stored?.isInBackoff) this.#due.add(call);
+  }
+
+  #deliver(call: Call, { kind, payload = 'null', code, error }: HistoryEntry, index: number): void {
+    this.#open.delete(call.key);
+    this.#seen = Math.max(this.#seen, index + 1);
+    if (kind !== 'step') this.#beginsAt = this.#seen;
+    if (code === 'cancelled' && this.#cancel !== null) call.reject(this.#cancel);
+    else if (kind === 'failure' || code !== undefined) {
+      const subject = call.kind === 'wait' ? 'signal' : call.kind;
+      const thrown =
+        code === undefined
+          ? restoreError(decodeValue(payload) as StoredError, this.#host.errorClasses)
+          : codedError(code, `${subject} '${call.name}': ${error}`);
+      this.#storedErrors.add(thrown);
+      call.reject(thrown);
+    } else if (call.kind === 'sleep') call.resolve(undefined);
+    else if (call.kind !== 'children') call.resolve(decodeValue(payload));
+    else if (kind === 'note') call.resolve([]);
+    else this.#answer(this.#readChildren(call.name), call.resolve, (cause) => this.#abort(cause));
+  }
+
+  async #readChildren(name: string): Promise<unknown[]> {
+    const results = await collectResults((cursor) => this.#host.port.readChildren(name, cursor));
+    return results.map(({ value }) => value);
+  }
+
+  #answer<Value>(work: Promise<Value>, resolve: (value: Value) => void, reject: Call['reject']) {
+    const supply = this.#turns.reserve();
+    void work
+      .then(
+        (value) => supply(() => resolve(value)),
+        (error) => supply(() => reject(error)),
+      )
+      .then(() => this.#schedule());
+  }
+
+  /** Managers end the open waits. A step that may have begun still runs, so its outcome is known. */
+  #deliverCancel(): boolean {
+    const index = this.#replay.cancelIndex;
+    if (index === null || this.#cancel !== null || this.#turns.hasAnswerBefore(index)) return false;
+    // The handler has not yet made the calls that it made before the cancel.
+    if (this.#open.size === 0 && this.#seen <= this.#replayedThrough) return false;
+    this.#cancel = new StoppedError('cancelled', 'cancelled');
+    this.#beginsAt = this.#seen = Math.max(this.#seen, index + 1);
+    for (const call of this.#due)
+      if (call.isCancellable && !this.#hasBegun(call)) this.#rejectAsCancelled(call);
+    this.#host.onCancel(this.#cancel);
+    return true;
+  }
+
+  #rejectAsCancelled(call: Call): void {
+    if (this.#due.delete(call)) this.#open.delete(call.key);
+    this.#turns.reserve()(() => call.reject(this.#cancel));
+  }
+
+  #hasBegun({ step, isCancellable }: Call): boolean {
+    return this.#replay.hasBegun(step?.beginsAt ?? 0, isCancellable);
+  }
+
+  /** Advances after the handler has reacted to all that it has got so far. */
+  #schedule(): void {
+    if (this.#isScheduled || this.#hasEnded) return;
+    this.#isScheduled = true;
+    this.#host.clock.soon(() => {
+      this.#isScheduled = false;
+      try {
+        scopes.run(NO_SCOPE, () => this.#advance());
+      } catch (error) {
+        // Managers do not open payloads, so that of a signal can be damaged.
+        this.#abort(
+          codedError('invalidPayload', `a stored value cannot be read: ${safeString(error)}`),
+        );
+      }
+    });
+  }
+
+  #advance(): void {
+    if (this.#hasEnded) return;
+    if (this.#abortion === null) {
+      if (this.#deliverCancel() || this.#turns.deliverNext()) {
+        this.#schedule();
+        return;
+      }
+      if (!this.#turns.isEmpty && this.#handlerEnd === null) return;
+      if (this.#stopReason === null) this.#startBodies();
+    }
+    const end = this.#runningBodies > 0 || this.#sync.isBusy ? null : this.#findEnd();
+    if (end === null) return;
+    this.#writeLastNotes(end);
+    if (this.#sync.isBusy) return;
+    this.#hasEnded = true;
+    this.#sync.close();
+    this.#host.onEnd(end);
+  }
+
+  /** A body waits for its `begin`, and for the notes of what may have decided its call. */
+  #startBodies(): void {
+    for (const call of this.#due) {
+      const step = call.step as NonNullable<Call['step']>;
+      if (this.#abortion !== null) return;
+      if (!this.#hasBegun(call)) {
+        if (this.#requestedBegin >= step.beginsAt) continue;
+        this.#requestedBegin = step.beginsAt;
+        this.#append(call, { kind: 'begin', seen: step.beginsAt });
+      } else if (this.#unstoredNotes === 0) {
+        this.#due.delete(call);
+        void step.context.runInAsyncScope(() => this.#runBody(call, step));
+      }
+    }
+  }
+
+  async #runBody(call: Call, { body, policy }: NonNullable<Call['step']>): Promise<void> {
+    const host = this.#host;
+    const { name, isCancellable } = call;
+    const idempotencyKey = `${host.assignment.stepKey ?? host.assignment.taskId}/${name}`;
+    const attempt = (this.#replay.calls.get(call.key)?.tries ?? 0) + 1;
+    const scope: Scope = { owner: this, step: name, isRefused: false };
+    this.#runningBodies++;
+    if (this.#outcomes === 'unknown') this.#outcomes = 'complete';
+    try {
+      const value = await scopes.run(scope, body, {
+        idempotencyKey,
+        attempt,
+        get signal() {
+          return host.getSignal(isCancellable);
+        },
+      });
+      if (scope.isRefused || host.hasNoticedStop()) this.#outcomes = 'incomplete';
+      else this.#storeValue(call, value, attempt);
+    } catch (error) {
+      const isCancelled = isCancellable && this.#cancel !== null;
+      if (this.#stopReason !== null || this.#abortion !== null) this.#outcomes = 'incomplete';
+      // If nothing else is open the task itself is postponed, so polling adds nothing to its history.
+      else if (isPostponement(error) && this.#open.size === 1 && this.#replay.cancelIndex === null)
+        this.#abort(error);
+      else {
+        const failed = { policy, idempotencyKey, attempt, isCancelled };
+        this.#append(call, describeFailedTry(failed, error, this.#mask));
+      }
+    } finally {
+      scope.owner = null;
+      this.#runningBodies--;
+      if (!this.#sync.isBusy) this.#schedule();
+    }
+  }
+
+  #storeValue(call: Call, value: unknown, tries: number): void {
+    try {
+      this.#append(call, {
+        kind: 'step',
+        tries,
+        payload: encodeStored(call.name, value, this.#mask),
+      });
+    } catch (error) {
+      this.#abort(toEngineError(call.name, error));
+    }
+  }
+
+  /** For a run in which nothing is under way. Returns null while the handler runs other code. */
+  #findEnd(): RunEnd | null {
+    if (this.#abortion !== null) return this.#abortion;
+    const isWaiting =
+      this.#handlerEnd === null
+        ? this.#open.size > 0
+        : [...this.#open.values()].some(({ kind }) => kind === 'step');
+    if (!isWaiting) return this.#handlerEnd;
+    if (this.#stopReason !== null) return { type: 'stopped', reason: this.#stopReason };
+    return {
+      type: 'suspended',
+      length: this.#sync.length,
+      waits: describeWaits(
+        [...this.#open.values()].map(({ kind, name }) => ({
+          kind: kind === 'step' ? 'backoff' : kind,
+          name,
+        })),
+      ),
+    };
+  }
+
+  /** Tells the next run what the other entries do not show. */
+  #writeLastNotes(end: RunEnd): void {
+    const hasHandlerEnded = end.type === 'threw' || end.type === 'returned';
+    if (!hasHandlerEnded && this.#loggedAt > this.#replay.seen) this.#note({ type: 'logged' });
+    this.#loggedAt = -1;
+    if (end.type === 'suspended' || this.#hasLastNotes) return;
+    this.#hasLastNotes = true;
+    const hasFailed =
+      this.#stopReason === null
+        ? end.type === 'threw' && !end.isFinal
+        : hasHandlerEnded && this.#stopReason === 'timeout';
+    if (hasFailed && this.#checkpoints.wasRead) this.#note({ type: 'restart' });
+    if ((hasFailed || this.#stopReason !== null) && this.#outcomes === 'complete')
+      this.#note({ type: 'idle' });
+  }
+}
+
+const toEntry = (note: Note) =>
+  ({ kind: 'note', payload: encodeValue(note) as SerializedValue }) as const;
+
+const toEngineError = (name: string, error: unknown): Error =>
+  error instanceof NonRetryableError
+    ? error
+    : codedError(
+        'invalidStep',
+        `'${safeString(name)}': ${safeString(readProperty(error, 'message') ?? error)}`,
+      );

@@ -1,0 +1,294 @@
+/** What a handler sees of its steps: retries, errors, checkpoints, its input, deploys and cancels. */
+import { z } from 'zod';
+import t, { type Test } from '../../exact-tap.js';
+import {
+  type CheckedHandler,
+  type Handler,
+  NonRetryableError,
+  PostponeError,
+  RetryAfterError,
+  StoppedError,
+} from '../../../src/index.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+
+/** A cluster for the task `main`. `effect` makes a body that logs its run. */
+async function start(t: Test) {
+  const cluster = await createTestCluster({ now: 2e12, handlerWait: '1m' });
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const log: unknown[] = [];
+  const effect = (name: unknown) => () => void log.push(name);
+  const deploy = (main: Handler | CheckedHandler) =>
+    cluster.startWorker({ handlers: { main, echo: (input) => input } });
+  const submit = async (main: Handler | CheckedHandler, options = {}, input: unknown = null) => {
+    await deploy(main);
+    await client.submit('main', input, { id: 'main', ...options });
+  };
+  /** The value, the code of the error, or the state, after this much time. */
+  const after = async (duration: string): Promise<unknown> => {
+    await cluster.advance(duration);
+    const { state, result } = await client.getTask('main');
+    if (state === 'succeeded') return result?.value;
+    return (state === 'failed' && result?.errors[0]?.code) || state;
+  };
+  return { cluster, client, log, effect, deploy, submit, after };
+}
+
+const raise = (error: unknown) => (): never => {
+  throw error;
+};
+const ONCE = { maxAttempts: 1 };
+
+t.test('a step has its own count and backoff, which its errors can override', async (t) => {
+  const { cluster, client, log, submit, after } = await start(t);
+  const errors = [
+    new Error('a'),
+    new PostponeError('5m'),
+    new Error('b'),
+    new RetryAfterError('c', '9m'),
+  ];
+  const policy = { maxAttempts: 4, backoff: { delay: '1m' } };
+  await submit((_, { step }) =>
+    step(
+      'call',
+      ({ attempt }) => {
+        log.push([attempt, Math.round((cluster.now() - 2e12) / 60_000)]);
+        throw errors.shift() ?? Object.assign(new Error('d'), { code: 'last' });
+      },
+      policy,
+    ),
+  );
+  t.equal(await after('30s'), 'pending', 'a backoff holds no slot');
+  t.equal(await after('1h'), 'last');
+  t.same(log.join(' '), '1,0 2,1 2,6 3,8 4,17');
+  t.match(await client.getTask('main'), { attempt: 1 });
+  await client.retry('main');
+  await after('1s');
+  t.same(log.length, 6, 'a retry reopens the step');
+  t.match(String(log[5]), /^1,/);
+});
+
+t.test('a step that has lost a race is still retried, but nothing follows it', async (t) => {
+  const { log, effect, submit, after } = await start(t);
+  await submit((_, { step }) =>
+    Promise.race([
+      step('flaky', ({ attempt }) => (attempt < 3 ? raise('down')() : log.push('flaky'))).then(() =>
+        step('next', effect('next')),
+      ),
+      step('quick', () => 'quick'),
+    ]),
+  );
+  t.equal(await after('1m'), 'quick');
+  t.same(log, ['flaky']);
+});
+
+t.test('every run gets the same copy of an error, without credentials', async (t) => {
+  class PaymentError extends NonRetryableError {
+    readonly #reason = 'funds';
+    get reason(): string {
+      return this.#reason;
+    }
+  }
+  class CardError extends PaymentError {}
+  const response = { status: 402, headers: { 'set-cookie': 'a', age: '1' }, self: {} };
+  response.self = response;
+  const thrown = [
+    Object.assign(new CardError('no', { cause: new TypeError('why') }), {
+      body: 'x'.repeat(100_000),
+      response,
+      config: { data: 'card number' },
+      socket: new Map(),
+    }),
+    new AggregateError([new RangeError('one'), 2]),
+    new DOMException('late', 'TimeoutError'),
+    { status: 404 },
+    undefined,
+  ];
+  const { log, submit, after } = await start(t);
+  await submit({
+    errors: [PaymentError],
+    async run(_, { step, sleep }) {
+      const [card, many, late, ...rest] = await Promise.all(
+        thrown.map((error, at) => step(`s${at}`, raise(error), ONCE).catch((copy) => copy)),
+      );
+      log.push([
+        [card instanceof PaymentError, card instanceof CardError, card.cause instanceof TypeError],
+        { ...card },
+        [many.errors[0] instanceof RangeError, many.errors[1], late.name, late.code],
+        rest,
+      ]);
+      await sleep('nap', '1s');
+    },
+  });
+  t.equal(await after('1m'), null);
+  const expected = [
+    [true, false, true],
+    { nonRetryable: true, reason: 'funds', response: { status: 402, headers: { age: '1' } } },
+    [true, 2, 'TimeoutError', 23],
+    [{ status: 404 }, undefined],
+  ];
+  t.same(log, [expected, expected]);
+});
+
+t.test('a handler cannot catch a call that is not valid', async (t) => {
+  const calls: Record<string, Handler> = {
+    set: (_, { step }) => step('a', () => ({ ids: [new Set()] })),
+    nan: (_, { setCheckpoint }) => setCheckpoint('a', Number.NaN),
+    duration: (_, { sleep }) => sleep('a', 'soon'),
+    policy: (_, { step }) => step('a', () => 1, { maxAttempts: 0 }),
+    input: (_, { runChildren }) => runChildren('a', [{ name: 'echo', input: new Date() }]),
+    inBody: (_, { step, setCheckpoint }) => step('a', () => setCheckpoint('', 1).catch(() => 1)),
+  };
+  const { client, log, effect, deploy } = await start(t);
+  await deploy((name, context) =>
+    Promise.resolve(calls[name]?.(null, context)).finally(effect(name)),
+  );
+  for (const name of Object.keys(calls))
+    await t.rejects(client.run('main', name), { code: 'invalidStep' }, name);
+  t.same(log, []);
+});
+
+t.test('checkpoints replay between steps, and are a cursor inside one', async (t) => {
+  const { cluster, log, submit, after } = await start(t);
+  cluster.loseWorkerAtEachStep('main');
+  await submit(async (_, { step, sleep, getCheckpoint, setCheckpoint }) => {
+    const read = (name: string) => getCheckpoint<number>(name) ?? 0;
+    for (const round of [1, 2]) {
+      await setCheckpoint('total', read('total') + 10);
+      await setCheckpoint('row', 0);
+      await step(`import ${round}`, async ({ attempt }) => {
+        for (let row = read('row'); row < 3; row++) {
+          if (row === attempt) throw new Error('down');
+          log.push(`${round}.${row}`);
+          await setCheckpoint('row', row + 1);
+        }
+      });
+      await setCheckpoint('total', read('total') + read('row'));
+      await sleep(`nap ${round}`, '1s');
+    }
+    return read('total');
+  });
+  t.equal(await after('1m'), 26);
+  t.same(log.join(' '), '1.0 1.1 1.2 2.0 2.1 2.2');
+});
+
+t.test('a task keeps what its schema first made of the input', async (t) => {
+  const { cluster, submit, after } = await start(t);
+  let serial = 0;
+  const input = z.object({
+    at: z.coerce.date().refine((at) => at.getTime() > cluster.now()),
+    items: z.array(z.string()),
+    serial: z.number().default(() => ++serial),
+  });
+  const serials = new Set();
+  const run: Handler = async ({ at, items, serial }, { sleep }) => {
+    serials.add(serial);
+    const first = items.shift();
+    await sleep('until', at.getTime() - cluster.now());
+    return [first, serials.size];
+  };
+  await submit({ input, run }, {}, { at: 2e12 + 60_000, items: ['a', 'b'] });
+  t.same(await after('2m'), ['a', 1]);
+});
+
+t.test('a deploy may add, remove and reorder steps, but not reuse a name', async (t) => {
+  const { cluster, client, log, deploy } = await start(t);
+  let isNew = false;
+  await deploy(async (change, { step, sleep, runChildren }) => {
+    for (const name of change !== 'steps' ? [] : isNew ? 'cda' : 'abc')
+      await step(name, () => log.push(name));
+    if (change === 'kind') await (isNew ? sleep('a', 1) : step('a', () => 1));
+    const child = { name: 'echo', input: isNew ? { a: 1, b: 2 } : { b: 2, a: 1 } };
+    await runChildren('parts', change === (isNew ? 'emptied' : 'filled') ? [] : [child]);
+    await sleep('nap', '1m');
+  });
+  const ids = ['steps', 'kind', 'emptied', 'filled'];
+  for (const id of ids) await client.submit('main', id, { id });
+  await cluster.advance('1s');
+  isNew = true;
+  await cluster.advance('2m');
+  const tasks = await Promise.all(ids.map((id) => client.getTask(id)));
+  t.same(
+    tasks.map(({ state, result }) => result?.errors[0]?.code ?? state),
+    ['succeeded', 'stepMismatch', 'stepMismatch', 'stepMismatch'],
+  );
+  t.same(log.join(''), 'abcd');
+});
+
+t.test(
+  'a cancel stops a loop that catches errors, and the undoing can wait and retry',
+  async (t) => {
+    const { cluster, client, log, effect, submit, after } = await start(t);
+    await submit(async (_, { step, sleep, runChildren, waitForSignal, nonCancellable }) => {
+      let stop: unknown;
+      const keep = (error: unknown) => {
+        stop = error;
+      };
+      for (const n of [1, 2, 3])
+        await step(`mail ${n}`, () => cluster.sleep('1m').then(effect(n))).catch(keep);
+      await waitForSignal('ok').catch(keep);
+      await nonCancellable(async () => {
+        await sleep('grace', '1h');
+        const [value] = await runChildren('undo', [
+          { name: 'echo', input: await waitForSignal('ok') },
+        ]);
+        await step('refund', ({ attempt, signal }) => {
+          if (attempt === 1) throw new Error('down');
+          log.push([value, signal.aborted, stop instanceof StoppedError && stop.reason]);
+        });
+      });
+    });
+    await after('90s');
+    await client.cancel('main');
+    t.equal(await after('2h'), 'pending');
+    await client.signal('main', 'ok', 'yes');
+    t.equal(await after('1m'), 'cancelled');
+    t.same(log, [1, 2, ['yes', false, 'cancelled']]);
+  },
+);
+
+for (const [where, expected] of [
+  ['sleep', ['undo']],
+  ['shutdown', ['undo']],
+  ['loss', ['charge', 'charge', 'undo']],
+] as const)
+  t.test(`a step runs after a cancel only if it may have begun: ${where}`, async (t) => {
+    const { cluster, client, log, effect, deploy, submit, after } = await start(t);
+    const main: Handler = async (_, { step, sleep, nonCancellable }) => {
+      try {
+        await (where === 'sleep' ? sleep('first', '2s') : step('first', () => cluster.sleep('2s')));
+        await step('charge', async () => log.push('charge') === 1 && cluster.loseWorker());
+        await step('ship', effect('ship'));
+      } finally {
+        await nonCancellable(() => step('undo', effect('undo')));
+      }
+    };
+    await submit(main);
+    await after('1s');
+    await client.pause('main');
+    if (where === 'shutdown') void cluster.workers[0]?.close({ timeout: 0 });
+    t.equal(await after('1m'), 'pending');
+    await client.cancel('main');
+    await client.resume('main');
+    await deploy(main);
+    t.equal(await after('1m'), 'cancelled');
+    t.same(log, expected);
+  });
+
+t.test('an endless loop hands over to one successor, also if its worker is lost', async (t) => {
+  const { cluster, client, log, submit, after } = await start(t);
+  cluster.loseWorkerAtEachStep('main');
+  await submit(
+    async (generation: number, { step, sleep }) => {
+      await sleep('pause', '1h');
+      await step('hand over', async () => {
+        await client.submit('main', generation + 1, { id: `main-${generation + 1}` });
+      });
+      log.push(generation);
+    },
+    {},
+    0,
+  );
+  await after('200m');
+  t.same(log, [0, 1, 2]);
+});

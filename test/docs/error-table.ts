@@ -124,6 +124,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'Only a finished task can be deleted, and one that is being cancelled cannot be retried yet',
     'Wait for its end, or cancel it first',
   ],
+  notSleeping: [
+    'api',
+    'The sleep with this name has not begun, or has ended',
+    '`quorate explain` shows what the task waits for',
+  ],
   taskNotPending: [
     'api',
     'Only a pending task can be changed',

@@ -1,5 +1,5 @@
 import { createSpec } from '../../../src/model/spec.js';
-import type { Wait } from '../../../src/model/steps/history.js';
+import type { EntryWrite, HistoryWrite } from '../../../src/model/steps/history.js';
 import assert from 'node:assert/strict';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
@@ -42,6 +42,7 @@ import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { toStoredPayload } from '../../../src/cluster/codec/payload.js';
 import { encodeValue } from '../../../src/payload.js';
 import { payloadsOf, readPayload } from '../../../src/cluster/state/payloads.js';
+import { readHistory } from '../../../src/cluster/queries/history.js';
 
 /** A task for a handler without a name, with the default options. */
 export const BLANK_SPEC = createSpec('' as TaskId, { type: 'handler', name: '' });
@@ -123,6 +124,9 @@ export class Replica {
     }
     for (const payload of tasks.flatMap(payloadsOf).sort((a, b) => a.id - b.id))
       text.push(`payload ${payload.id} ${JSON.stringify(this.readPayload(payload))}`);
+    const reader = { state: this.state, lookup: this.finished };
+    for (const task of tasks.filter(({ status }) => status.history).sort((a, b) => a.queuedSeq - b.queuedSeq))
+      text.push(JSON.stringify(readHistory(reader, task, { from: 0, valuesFrom: 0 }, 1 << 16)));
     return text.join('\n');
   }
 }
@@ -235,13 +239,25 @@ export class Cluster {
     return this.reportAs(node.id, node.session, id, task.status.epoch, state, result);
   }
 
-  /** Ends the current attempt of a task, which then waits for one of `waits`. */
-  suspend(id: string, waits: readonly Wait<TaskTemplate>[]): void {
+  /** Appends to the history as the current attempt, and returns the verdict. */
+  write(id: string, entries: readonly EntryWrite<TaskTemplate>[], rest: Partial<HistoryWrite<TaskTemplate>> = {}): string {
+    const write = { seq: this.index, entries, values: [], ...rest };
+    return this.#reportWith(id, 'running', { write });
+  }
+
+  /** Begins `waits`, and ends the current attempt, which has seen the whole history. */
+  suspend(id: string, waits: readonly EntryWrite<TaskTemplate>[] = []): void {
+    assert.equal(this.write(id, waits), 'accepted');
+    const length = this.task(id).status.history?.length ?? 0;
+    this.#reportWith(id, 'released', { suspend: { length } });
+  }
+
+  #reportWith(id: string, state: ReportItem['state'], fields: object): string {
     const { nodeId: node, epoch: current } = this.task(id).status;
     assert.ok(node !== null, `task ${id} is on a node`);
-    const released = { ...item(id, current, 'released'), suspend: waits };
-    const under = this.state.nodes.get(node)?.session ?? session(0);
-    this.one({ type: 'report', nodeId: node, session: under, items: [released] }, 'reported');
+    const items = [{ ...item(id, current, state), ...fields }];
+    const command = { type: 'report', nodeId: node, session: this.node(node).session, items } as const;
+    return this.one(command, 'reported').verdicts[0] as string;
   }
 
   reportAs(

@@ -944,6 +944,7 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'dependencyNotFound'
       | 'retryRejected'
       | 'signalRejected'
+      | 'notSleeping'
     >,
     true
   > = {

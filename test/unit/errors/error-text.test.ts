@@ -100,7 +100,7 @@ t.test('secrets are masked in every field, also where a message is cut', async (
 t.test('errors are bounded by the worker, and by the manager for other workers', async (t) => {
   const store = (errors: ReturnType<typeof describeThrown>['errors']) => {
     const item = { taskId: 'a', epoch: 1, state: 'failed', result: { errors } } as const;
-    const stored = splitReport([item], 1000, (result) => result).batches[0]?.items[0];
+    const stored = splitReport([item], 1000, (result) => result)[0]?.items[0];
     return stored?.state === 'failed' ? stored.result.errors : null;
   };
   const huge = new AggregateError([], 'x'.repeat(99_999));

@@ -48,6 +48,7 @@ t.test(
         resume: {},
         submitWorkflow: { tasks: [{ ...TASK, id: 'a' }] },
         signalTask: { name: 'go' },
+        wakeTask: { name: 'go' },
         updateTask: { priority: 1 },
         triggerSchedule: {},
         apply: {},
@@ -93,6 +94,7 @@ t.test(
               ? { limit: 5 }
               : name === 'listResults'
                 ? { task: 't', epoch: 1 }
+: name === 'readHistory' ? { task: 't', epoch: 1, from: 0 }
                 : {},
         body: input.body[name] ?? null,
       };

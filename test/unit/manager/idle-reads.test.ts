@@ -51,6 +51,7 @@ const getRequests = (
     () =>
       sim.call(manager, 'listResults', { params: { id: 'never' }, query: { task: 'a', epoch: 1 } }),
   ],
+  readHistory: [() => sim.call(manager, 'readHistory', { params: { id: 'never' }, query: { task: 'a', epoch: 1, from: 0 } })],
   listServices: eachConsistency((query) => sim.call(manager, 'listServices', { query })),
   getService: eachConsistency((query) =>
     sim.call(manager, 'getService', { params: { id: 'never' }, query }),
@@ -142,6 +143,7 @@ async function readAll(
     getWorkflowGraph: 'workflowNotFound',
     listWorkflowTasks: 'workflowNotFound',
     listResults: 'nodeNotFound',
+    readHistory: 'nodeNotFound',
     getRegistration: 'nodeNotFound',
     ...others,
   };

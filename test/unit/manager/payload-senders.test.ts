@@ -211,19 +211,19 @@ t.test('a short input of an array or workflow is the same in every form', async 
   );
 });
 
-t.test('the checkpoints of a task expand to a bounded size', async (t) => {
+t.test('the signals of a task, and a page of them, expand to a bounded size', async (t) => {
   await curl('/tasks', { id: 'signalled', run: runOf({}, 'nobody') });
   const value = 'x'.repeat(1e6);
   const payload = encodeValue(value);
   const codes = [];
-  for (const name of 'abcde')
+  for (const name of 'abcdefghijklmnopq')
     codes.push((await curl('/tasks/signalled/signal', { name, payload })).detail ?? null);
-  t.strictSame(codes.slice(0, 4), [null, null, null, null]);
-  t.match(codes[4], /4194304 before compression/);
+  t.strictSame(codes.slice(0, 16), Array(16).fill(null));
+  t.match(codes[16], /unused signals, with 16777216 bytes/);
   const { checkpoints } = await curl('/tasks/signalled/checkpoints');
   t.strictSame(
     checkpoints.map((each: { value: unknown }) => each.value === value),
-    [true, true, true, true],
+    [true, true, true, true, true],
   );
 });
 

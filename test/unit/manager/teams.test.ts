@@ -167,6 +167,7 @@ t.test("no route shows or changes another team's work", async (t) => {
     submitTasks: { id: 'new', run: handler(id) },
     submitWorkflow: { id: 'new', tasks: [{ id: 'a', run: handler(id) }] },
     signalTask: { name: 'go' },
+    wakeTask: { name: 'go' },
     updateTask: { priority: 1 },
     upsertSchedule: { id: 'new', every: '1h', task: { run: handler(id) } },
     apply: { services: { new: { command: ['true'], queue: id } } },

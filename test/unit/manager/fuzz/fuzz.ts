@@ -102,6 +102,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       getRegistration: { params: { ...NODE } },
       watchAssignments: { params: { ...NODE }, query: { session } },
       listResults: { params: { ...NODE }, query: { task: taskId, epoch: getEpoch() } },
+      readHistory: { params: { ...NODE }, query: { task: taskId, epoch: getEpoch(), from: 0 } },
       renewLeases: { params: { ...NODE }, body: { attempts: [attempt()] } },
       reportNode: { params: { ...NODE }, body: { session, items } },
       leaveNode: { params: { ...NODE }, body: { session } },

@@ -1,0 +1,330 @@
+/** The managers' side of a task's history (docs/internals/history.md). */
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { toTemplate } from '../../../src/cluster/commands/links.js';
+import { checkpointViews } from '../../../src/cluster/queries/history-views.js';
+import { getStepKey, listChildResults, readHistory } from '../../../src/cluster/queries/history.js';
+import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import { stateBytes } from '../../../src/cluster/state/usage.js';
+import type { Command, CommandOf } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import { type TaskTemplate, WORKFLOW_RUN } from '../../../src/model/model.js';
+import type { SerializedValue } from '../../../src/model/payload.js';
+import type { EntryWrite } from '../../../src/model/steps/history.js';
+import { nextDueMs } from '../../../src/scheduler/timers.js';
+import { Cluster, submit } from './helpers.js';
+
+type Entry = EntryWrite<TaskTemplate>;
+type Options = Parameters<typeof submit>[1];
+
+const A = taskId('a');
+const TICK = { type: 'tick' } as const;
+const RETRY = { type: 'retry', taskId: A } as const;
+const FINAL = { error: 'it failed', nonRetryable: true };
+const begin = (name: string, seen = 0): Entry => ({ kind: 'begin', name, seen });
+const step = (name: string, payload: SerializedValue = '1'): Entry => ({ kind: 'step', name, payload });
+const failure = (name: string): Entry => ({ kind: 'failure', name, error: 'it failed' });
+const sleep = (name: string, delay: number): Entry => ({ kind: 'sleep', name, delay });
+const wait = (name: string, delay?: number): Entry => ({ kind: 'wait', name, ...(delay && { delay }) });
+const signal = (name: string, payload: SerializedValue, requestId?: string): CommandOf<'signal'> => ({
+  type: 'signal', taskId: A, name, payload, ...(requestId && { requestId }),
+});
+/** A value that declares this length before compression. */
+const declaring = (length: number) =>
+  ({ type: 'json', encoding: 'br', length, sha256: 'x', data: 'AAAA' }) as const;
+const times = <Item>(count: number, make: (index: number) => Item): Item[] =>
+  Array.from({ length: count }, (_, index) => make(index));
+
+/** Children named "c" in the workflow `id`. Their ids are ID:0, ID:1 and so on. */
+function children(owner: string, id: string, ...each: Options[]): Entry {
+  const members = each.map((options, index) => ({
+    ...toTemplate((submit('child', options) as CommandOf<'submit'>).task),
+    id: `:${index}` as TaskTemplate['id'],
+  }));
+  const workflow = { digest: '', uses: [], members };
+  const links = { dependsOn: [], owner: taskId(owner), stepKey: 'key', workflow };
+  const template = { id: taskId(id), kind: 'workflow', run: WORKFLOW_RUN, queue: 'work', links } as const;
+  return { kind: 'children', name: 'c', seen: 0, children: template };
+}
+
+/** Task `a` is on a node, and so are `others`. */
+function start(options: Options = {}, ...others: string[]) {
+  const c = new Cluster();
+  c.register('n', { capacity: { slots: 16 } });
+  c.apply(submit('a', options), ...others.map((id) => submit(id)));
+  c.place();
+  const reader = () => ({ state: c.state, lookup: c.leader.finished });
+  const page = (from = 0) => readHistory(reader(), c.task('a'), { from, valuesFrom: 0 }, 1e9);
+  /** The entries from an index on, such as `end 3 signalTimeout`. */
+  const entries = (from = 0): string[] =>
+    page(from).entries.map(({ kind, name, ref, code, payload }) =>
+      [kind, ref ?? name, kind === 'end' ? (code ?? payload) : ''].join(' ').trim(),
+    );
+  const countRecords = () => [...c.restarted.records.keys()].filter((key) => /^(i|wd?)\//.test(key)).length;
+  const limit = (settings: CommandOf<'updateSettings'>['settings']) =>
+    c.one({ type: 'updateSettings', settings }, 'ok');
+  return { c, reader, page, entries, countRecords, limit };
+}
+
+t.test('a repeated write changes nothing, and a value replaces the one before', async (t) => {
+  const { c, entries, page } = start();
+  const value = (payload: string) => [{ name: 'cursor', payload, seen: 0 }];
+  c.write('a', [step('one')], { seq: 1, values: value('1') });
+  c.write('a', [step('two')], { seq: 2, values: value('22') });
+  t.equal(c.write('a', [step('one')], { seq: 1, values: value('1') }), 'accepted');
+  t.equal(c.write('a', [step('two')], { seq: 2 }), 'accepted');
+  t.same(entries(), ['step one', 'step two']);
+  t.same(page().values, value('22'));
+  t.equal(c.task('a').status.history?.bytes, 4);
+});
+
+t.test('waits end in the order of their times, also while the attempt runs', async (t) => {
+  const { c, entries } = start();
+  c.write('a', [sleep('long', 300), wait('go', 200), sleep('short', 100)]);
+  t.equal(nextDueMs(c.state), c.at + 100);
+  c.wait(250).apply(signal('go', '"late"'));
+  t.same(entries(3), ['end 2', 'end 1 signalTimeout']);
+  t.same(c.events[0], { type: 'appended', nodeId: 'n', taskId: 'a' });
+  c.suspend('a');
+  t.same(c.place(), {});
+  c.wait(50).apply(TICK);
+  t.same(c.place(), { a: 'n' });
+});
+
+t.test('an operator ends a sleep by its name, and a backoff by a retry', async (t) => {
+  const { c, entries } = start();
+  c.suspend('a', [wait('nap'), sleep('nap', 1e6), { kind: 'backoff', name: 's', delay: 1e6 }]);
+  const wake = { type: 'wake', taskId: A, name: 'nap' } as const;
+  c.one({ ...wake, taskId: taskId('other') }, 'taskNotFound');
+  c.one({ ...wake, scope: ['other'] }, 'taskNotFound');
+  c.one(wake, 'ok');
+  c.one(wake, 'notSleeping');
+  c.one(RETRY, 'ok');
+  t.same(entries(3), ['end 1', 'end 2']);
+  t.same(c.place(), { a: 'n' });
+});
+
+t.test('each wait takes the oldest unused signal, and a resend is known by its id', async (t) => {
+  const { c, entries } = start();
+  c.apply(signal('m', '1', 'r1'), signal('m', '1', 'r2'), signal('m', '9', 'r1'), signal('m', '2'));
+  c.write('a', times(5, () => wait('m')));
+  c.apply(signal('m', '9', 'r2'), signal('m', '3', 'r3'), signal('m', '9', 'r3'));
+  t.same(entries(5), ['end 0 1', 'end 1 1', 'end 2 2', 'end 3 3']);
+  c.report('a', 'succeeded');
+  c.one(signal('m', '3', 'r3'), 'ok');
+  c.one(signal('m', '3', 'r4'), 'taskFinished');
+  c.one({ ...signal('m', '3'), taskId: taskId('program') }, 'taskNotFound');
+  c.submit('program', { run: { type: 'exec', argv: ['true'] } });
+  t.match(c.apply({ ...signal('m', '3'), taskId: taskId('program') }), [{ reason: 'noHandler' }]);
+});
+
+t.test('unused signals block neither steps nor an awaited signal', async (t) => {
+  const { c, entries } = start();
+  t.match(c.apply(signal('junk', declaring(17 << 20))), [{ reason: 'tooMany' }]);
+  const outcomes = c.apply(...times(1001, () => signal('junk', '0')));
+  t.match(outcomes.slice(-2), [{ code: 'ok' }, { reason: 'tooMany' }]);
+  c.write('a', [step('s'), wait('go')]);
+  c.one(signal('go', '1'), 'ok');
+  t.same(entries(), ['step s', 'wait go', 'end 1 1']);
+});
+
+t.test('a write beyond the limits of its task stores nothing', async (t) => {
+  const { c, entries } = start();
+  t.equal(c.write('a', [step('small'), step('large', 'x'.repeat(16 << 20))]), 'tooLarge');
+  const values = times(10_001, (index) => ({ name: `${index}`, payload: '1', seen: 0 }));
+  t.equal(c.write('a', [], { values }), 'tooLarge');
+  t.equal(c.write('a', times(100_001, () => begin(''))), 'tooLarge');
+  t.equal(c.write('a', [step('dense', declaring(64 << 20)), wait('go')]), 'accepted');
+  t.equal(c.write('a', [step('more')]), 'tooLarge');
+  t.match(c.apply(signal('go', '1')), [{ reason: 'tooLarge' }]);
+  t.same(entries(), ['step dense', 'wait go']);
+});
+
+t.test('the bytes written for a step grow neither with the history nor with open waits', async (t) => {
+  const measure = (rounds: number): number => {
+    const { c } = start();
+    c.write('a', times(rounds, (n) => [step(`s${n}`, '1'.repeat(500)), sleep(`z${n}`, 1e6)]).flat());
+    c.leader.take();
+    c.write('a', [step('last')]);
+    return takeChanges(c.state).changes.reduce((sum, { value }) => sum + (value?.length ?? 0), 0);
+  };
+  const [short, long] = [measure(1), measure(500)];
+  t.ok(long < short + 20, `${short} bytes, then ${long}`);
+});
+
+t.test('only a newly finished step renews the budget for lost workers', async (t) => {
+  const { c } = start({ maxLostAttempts: 1 });
+  const lose = (entry: Entry): string => {
+    c.write('a', [entry]);
+    c.apply({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: '' });
+    c.wait(1e6).register('n');
+    c.place();
+    return c.stateOf('a');
+  };
+  t.same([step('1'), step('2'), failure('3'), sleep('4', 1)].map(lose), ['assigned', 'assigned', 'assigned', 'failed']);
+});
+
+t.test('a plain retry withdraws only the errors on which the handler has not acted', async (t) => {
+  const { c, entries } = start();
+  c.write('a', [failure('ship'), begin('refund', 1), failure('refund')]);
+  c.report('a', 'failed', FINAL);
+  c.one(RETRY, 'ok');
+  t.same(entries(3), ['reopen 2']);
+  c.place();
+  c.write('a', [step('refund')]);
+  c.report('a', 'failed', { ...FINAL, errors: [{ name: 'Error', message: '', code: 'duplicateStep' }] });
+  c.one(RETRY, 'ok');
+  t.same(entries(5), [], 'a deploy may have repaired that');
+  c.place();
+  c.report('a', 'failed', FINAL);
+  t.match(c.one(RETRY, 'retryRejected').reason, /failure of "ship".*retry --fresh a$/);
+});
+
+t.test('after a retry a timeout begins anew, and a sleep keeps its date', async (t) => {
+  const { c } = start();
+  const { at } = c;
+  c.write('a', [wait('go', 100), sleep('z', 5000)]);
+  c.wait(100).report('a', 'failed', FINAL);
+  t.equal(nextDueMs(c.state), null);
+  c.wait(900).one(RETRY, 'ok');
+  t.same(c.state.histories.listWaits(A).map(({ until }) => until - at), [1100, 5000]);
+});
+
+t.test('a cancel is withdrawn only if nothing was undone', async (t) => {
+  const { c, entries } = start();
+  const cancel: Command = { type: 'cancel', taskId: A, reason: '' };
+  c.write('a', [sleep('z', 5000)]);
+  c.apply(cancel);
+  c.report('a', 'cancelled');
+  c.one(RETRY, 'ok');
+  t.same(entries(1), ['cancel', 'end 0 cancelled', 'reopen 1', 'reopen 2']);
+  c.place();
+  c.apply(cancel);
+  c.write('a', [begin('undo', 7), step('undo')]);
+  c.report('a', 'cancelled');
+  t.match(c.one(RETRY, 'retryRejected').reason, containing('acted on the cancel'));
+});
+
+t.test('only starting afresh changes the key of steps, and it drops signals', async (t) => {
+  const { c, countRecords } = start();
+  const keys = [RETRY, { ...RETRY, fresh: true } as const].map((retry) => {
+    c.write('a', [step('s'), sleep('z', 1e6)]);
+    c.apply(signal('approved', '1'));
+    c.report('a', 'failed', FINAL);
+    c.one(retry, 'ok');
+    c.place();
+    return getStepKey(c.state, c.task('a'));
+  });
+  t.same(keys, ['a', 'a~1']);
+  t.equal(countRecords(), 0);
+  c.write('a', [children('a', 'w', {})]);
+  t.equal(getStepKey(c.state, c.task('w:0')), 'key:0', 'it does not depend on the id');
+});
+
+t.test('the values of children change neither with their retry nor with a purge', async (t) => {
+  const { c, reader } = start();
+  const values = () => [...listChildResults(reader(), c.task('a'), 'c', [])].map(({ result }) => result.payload);
+  c.suspend('a', [children('a', 'w', {}, { allowFailure: true })]);
+  c.place();
+  c.report('w:0', 'succeeded', { payload: '1' });
+  c.report('w:1', 'failed', FINAL);
+  t.same(values(), ['1', undefined]);
+  c.one({ type: 'retry', taskId: taskId('w:1') }, 'ok');
+  c.place();
+  c.report('w:1', 'succeeded', { payload: '2' });
+  t.same(values(), ['1', undefined]);
+  c.apply({ type: 'purge', upTo: 100 });
+  t.same(values(), ['1', undefined]);
+});
+
+t.test('failed children are retried when their parent runs again, if they can be', async (t) => {
+  const { c, entries } = start();
+  const fail = (history: Entry[]): void => {
+    c.place();
+    c.write('w:0', history);
+    c.report('w:0', 'failed', FINAL);
+    c.report('a', 'failed', FINAL);
+  };
+  c.write('a', [children('a', 'w', {})]);
+  fail([failure('ship')]);
+  c.apply({ type: 'purge', upTo: 2 });
+  c.one(RETRY, 'ok');
+  t.same(c.place(), { a: 'n' });
+  c.report('a', 'running');
+  fail([failure('ship'), begin('refund', 3), step('refund')]);
+  t.same(entries(1), ['end 0 childFailed', 'reopen 1', 'end 0 childFailed']);
+  t.match(c.one(RETRY, 'retryRejected').reason, /child w:0 .*--fresh w:0$/);
+  c.apply({ type: 'deleteTask', taskId: taskId('w'), retryWindowMs: 0 });
+  t.match(c.one(RETRY, 'retryRejected').reason, containing('children were deleted'));
+});
+
+t.test('children that could never run are refused', async (t) => {
+  const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'ignore' } as const;
+  const { c, entries, limit } = start({ unique });
+  limit({ maxStateBytes: 20_000 });
+  for (const refused of [
+    children('a', 'w', { unique }),
+    children('a', 'w', { deadline: 1 }),
+    children('a', 'a', {}),
+    children('a', 'w', ...times(50, () => ({}))),
+  ])
+    t.equal(c.write('a', [refused]), 'childRefused');
+  t.same([entries(), c.state.tasks.size], [[], 1]);
+});
+
+t.test('on a full disk one attempt goes on, begun ones wait, and no other begins', async (t) => {
+  const { c, limit } = start({}, 'b', 'new');
+  for (const id of ['a', 'b']) c.write(id, [step('1', '1'.repeat(1000)), wait('go')]);
+  limit({ maxPayloadStorageBytes: 1000 });
+  t.same(['a', 'b', 'new'].map((id) => c.write(id, [step('2')])), ['accepted', 'stateFull', 'superseded']);
+  t.match(c.task('new').status, { state: 'pending', attempt: 0, history: null });
+  t.match(c.apply(signal('go', '1'), signal('go', '2'), submit('late')), [{ code: 'ok' }, { reason: 'stateFull' }, { code: 'stateFull' }]);
+  c.report('a', 'succeeded');
+  t.equal(c.write('b', [step('2')]), 'accepted');
+});
+
+t.test('in a full state, one line of descent at a time starts children', async (t) => {
+  const { c, limit } = start({}, 'b');
+  for (const id of ['a', 'b']) c.write(id, [step('1')]);
+  c.apply(...times(60, (n) => submit(`backlog${n}`, { delay: 1e6 })));
+  limit({ maxStateBytes: Math.floor(stateBytes(c.state) * 0.95) });
+  c.suspend('a', [children('a', 'w', {})]);
+  t.equal(c.write('b', [step('2'), children('b', 'x', {})]), 'superseded');
+  t.match(c.task('b').status, { state: 'pending', attempt: 0, history: { length: 2, steps: 2 } });
+  c.place();
+  c.suspend('w:0', [children('w:0', 'v', {})]);
+  for (const id of ['v:0', 'w:0', 'a']) {
+    c.wait(5000).apply(TICK);
+    c.place();
+    c.report(id, 'succeeded');
+  }
+  t.equal(c.write('b', [children('b', 'x', {})]), 'accepted');
+  limit({ maxStateBytes: 1000 });
+  t.same([1, 2].map((n) => c.write('b', [sleep(`z${n}`, 1e6)])), ['accepted', 'superseded']);
+});
+
+t.test('a purge deletes a long history in several batches', async (t) => {
+  const { c, countRecords } = start();
+  c.write('a', [...times(2500, (n) => step(`${n}`)), wait('never')], { values: [{ name: 'v', payload: '1', seen: 0 }] });
+  c.apply(signal('unused', '1', 'request'));
+  c.report('a', 'succeeded');
+  c.apply({ type: 'purge', upTo: 1 });
+  t.ok(countRecords() > 500);
+  t.equal(nextDueMs(c.state), c.at);
+  c.apply(TICK);
+  t.same([countRecords(), nextDueMs(c.state)], [0, null]);
+});
+
+t.test('the pages of the view have each row once, the last first', async (t) => {
+  const { c, reader } = start();
+  c.apply(signal('go', '1'), signal('go', '2'));
+  c.write('a', [begin('s'), step('s'), wait('go'), sleep('z', 1e6)], { values: [{ name: 'v', payload: '3', seen: 0 }] });
+  const pages: string[][] = [];
+  for (let before: number[] | null = []; before !== null; ) {
+    const { checkpoints, open, next } = checkpointViews(reader(), c.task('a'), 2, before);
+    pages.push(checkpoints.map(({ kind, payload }) => `${kind} ${payload ?? ''}`));
+    t.match(open, [{ name: 'z', endedAt: null }]);
+    before = next;
+  }
+  t.same(pages, [['value 3', 'signal 2'], ['wait 1', 'sleep '], ['step 1']]);
+});

@@ -50,6 +50,8 @@ export const MAX_LOGINS_PER_TOKEN = 20;
 
 /** Limited, because one record holds all tokens. */
 export const MAX_TOKENS = 1000;
+/** The size of one token as JSON, without its logins. */
+export const MAX_TOKEN_BYTES = 32 << 10;
 
 /** The CA that signs the certificates of a cluster. Texts are PEM. */
 export interface CertificateAuthority {

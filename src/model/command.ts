@@ -74,6 +74,8 @@ type CommandBody =
       readonly nodeId: NodeId;
       readonly incarnation: string;
       readonly held: readonly HeldAttempt[];
+      /** When all managers were last down, if the leader is the first since then. */
+      readonly outageAt?: ClusterTime;
       /** Set on a reconnect, so that the worker does not take the node from a newer one. */
       readonly session?: Session;
       /** Must own the node. Absent if the caller may act for any node. */

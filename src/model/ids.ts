@@ -30,6 +30,10 @@ export function parseWorkerId(incarnation: string): string | null {
   return dot > 0 ? incarnation.slice(0, dot) : null;
 }
 
+/** BOOT of `WORKER.START.BOOT`, or null. It changes when the worker's machine reboots. */
+export const parseBootId = (incarnation: string): string | null =>
+  incarnation.split('.')[2] ?? null;
+
 /** In a constraint, this label stands for the id of the node. */
 export const NODE_ID_LABEL = 'node.id';
 

@@ -21,6 +21,8 @@ import { ignoreInGit } from '../git-ignore.js';
 export interface WorkerIdentity {
   /** A random UUID, made at the first start. */
   readonly key: string;
+  /** Changes when the machine reboots. Missing if it is unknown, or if the key is not stored. */
+  readonly bootId?: string | undefined;
   readonly nodeId: string;
   /** The file of its certificate, or null if that is not stored. */
   readonly keysFile: string | null;
@@ -55,6 +57,15 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
 }
 
 const generateKey = (random: Random): string => v4({ random: uuidBytes(random) });
+
+/** Only Linux has one: random(4). */
+function readBootId(): string | undefined {
+  try {
+    return /^[0-9a-f]{8}/.exec(readFileSync('/proc/sys/kernel/random/boot_id', 'utf8'))?.[0];
+  } catch {
+    return undefined;
+  }
+}
 
 export const getDefaultNodeId = (): string =>
   (findOwnInstance()?.nodeId ?? hostname()).replace(/^[^a-z0-9]+|[^\w.-]/gi, '').slice(0, 100) ||
@@ -138,6 +149,7 @@ interface IdentityFile {
 /** The identity in a directory. `lock` is null if the caller holds it. */
 export class StoredIdentity implements WorkerIdentity {
   readonly key: string;
+  readonly bootId = readBootId();
   nodeId: string;
   readonly keysFile: string;
   readonly logsDir: string;

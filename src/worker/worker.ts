@@ -244,7 +244,7 @@ export class Worker {
         limits,
         // Each start is a new incarnation, so the cluster knows that the attempts of the previous
         // one are gone.
-        incarnation: `${this.#identity.key}.${start}`,
+        incarnation: [this.#identity.key, start, this.#identity.bootId].filter(Boolean).join('.'),
         ...(this.#metrics && { metrics: this.#metrics.advertisedAddress }),
         ...(this.#paused && { paused: true }),
       }),

@@ -199,7 +199,11 @@ export async function runSeed(seed: number, steps: number, coverage: Coverage): 
     await cluster.wait(Promise.all(calls));
     if (random.chance(0.3)) await cluster.elapse(random.pick([10, 300, 1000, 4000]));
     await run.compare();
-    if (random.chance(0.03)) await run.restart(random.pick([0, 20_000, 20_000]));
+    if (!random.chance(0.03)) continue;
+    // A new schedule has no active task, so it can catch up after the downtime.
+    for (const name of ['removeSchedule', 'upsertSchedule', 'upsertSchedule'] as const)
+      await cluster.wait(run.call(name, draw));
+    await run.restart(random.pick([0, 20_000, 20_000]));
   }
   await run.finish();
 }

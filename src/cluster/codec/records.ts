@@ -39,6 +39,9 @@ export const groupStart = (queuedSeq: number): number =>
 /** The key of a pack of unfinished tasks. A large task's own pack sorts after its group's. */
 export const packKey = (first: number, large: boolean): string =>
   large ? `t/${formatSeq(first)}+` : `t/${formatSeq(first)}`;
+/** The key of one task of a pack that has become too large for one record. */
+export const splitKey = (queuedSeq: number): string => `t/${formatSeq(queuedSeq)}-`;
+export const isSplitKey = (key: string): boolean => key.endsWith('-');
 /** The lowest queuedSeq that the pack with this key may hold. */
 export const parsePackKey = (key: string): number => Number.parseInt(key.slice(2, 18), 16);
 /** The key of a pack of finished tasks. */

@@ -3,7 +3,7 @@ import { recountHandlers } from '../state/fit.js';
 import { advanceStreaks, endStreaks } from './health.js';
 import { streakDueAt } from '../state/health.js';
 import type { Command, HeldAttempt, Outcome, CommandOf } from '../../model/command.js';
-import { session, parseWorkerId } from '../../model/ids.js';
+import { session, parseBootId, parseWorkerId } from '../../model/ids.js';
 import { pickFields } from '../codec/fields.js';
 import { sameJson, sortedStrings } from '../codec/json.js';
 import { createNodeEntry } from '../state/entries.js';
@@ -130,7 +130,7 @@ function addNode(
 function endMissingAttempts(
   context: ApplyContext,
   node: NodeEntry,
-  { incarnation, held }: RegisterCommand,
+  { incarnation, held, outageAt }: RegisterCommand,
 ): HeldAttempt[] {
   const keep: HeldAttempt[] = [];
   const kept = new Set<string>();
@@ -144,17 +144,21 @@ function endMissingAttempts(
   const lost = [...node.assigned.values()].filter(
     (task) => !kept.has(task.id) && !(same && task.status.state === 'assigned'),
   );
-  const cause: LossCause =
-    parseWorkerId(incarnation) !== null &&
-    parseWorkerId(incarnation) === parseWorkerId(node.incarnation)
-      ? 'restarted'
-      : 'replaced';
-  if (!same)
-    loseTasks(context, lost, node.stopping ? 'stopping' : cause, 'the worker was restarted');
-  else
+  if (!same) {
+    const cause = findLossCause(node, incarnation);
+    const reason = cause === 'rebooted' ? 'the machine was rebooted' : 'the worker was restarted';
+    loseTasks(context, lost, cause, reason, outageAt);
+  } else
     for (const task of lost)
       abandonAttempt(context, task, 'lost', 'the worker does not have it any more');
   return keep;
+}
+
+function findLossCause({ stopping, incarnation: previous }: NodeEntry, next: string): LossCause {
+  if (stopping) return 'stopping';
+  const workerId = parseWorkerId(next);
+  if (workerId === null || workerId !== parseWorkerId(previous)) return 'replaced';
+  return parseBootId(next) === parseBootId(previous) ? 'restarted' : 'rebooted';
 }
 
 /** A repeated drain can bring the deadline forward, but not move it back. */

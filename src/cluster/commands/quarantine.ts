@@ -1,11 +1,18 @@
 import { changeTask } from '../state/change-task.js';
 import type { TaskEntry, ApplyContext } from '../state/state.js';
 import { abandonAttempt, lastAttempt, wasLostBefore } from './tasks.js';
+import type { ClusterTime } from '../../model/time.js';
 import { isJob } from '../../model/kind.js';
 
 /** A quarantine lasts this long plus twice the tasks' run time, so a crash has time to recur. */
 const MIN_QUARANTINE_MS = 60_000;
 const MAX_QUARANTINE_MS = 600_000;
+
+/**
+ * A worker that ended together with all managers was probably ended from outside, as when the
+ * container of a single agent is killed. But a handler can also end an embedded agent.
+ */
+const MAX_EXCUSED_LOSSES = 4;
 
 const POISON_TASK_ERROR =
   'poisonous: this task had lost a worker before, and now the worker process ended while it ran there alone. It is not tried any more. If something else ended the worker, submit it again';
@@ -13,23 +20,26 @@ const POISON_TASK_ERROR =
 /**
  * Why a node lost its tasks without a report.
  * restarted: the same worker has started again, so its process had ended.
+ * rebooted: the same worker has started again after its machine did, as after a power cut.
  * replaced: another worker serves the node. The first one may only have been disconnected.
  * silent: the network or the machine may have failed.
  * stopping: the worker had announced its shutdown, and was killed before it could report.
  */
-export type LossCause = 'restarted' | 'replaced' | 'silent' | 'stopping';
+export type LossCause = 'restarted' | 'rebooted' | 'replaced' | 'silent' | 'stopping';
 
 /**
  * Ends the attempts of `tasks`, which ran side by side. Any of them may have killed the worker
  * process, for example by using all memory. So each is quarantined, and for some minutes it runs
- * only on nodes without other tasks. If a node only fell silent, that happens at the second loss in
- * a row. A task is poisonous only if the process has certainly ended while the task ran alone.
+ * only on nodes without other tasks. If a node fell silent or rebooted, that happens at the second
+ * loss in a row. A task is poisonous only if the process has certainly ended while the task ran
+ * alone. `outageAt` is a time at which all managers were down.
  */
 export function loseTasks(
   context: ApplyContext,
   tasks: readonly TaskEntry[],
   cause: LossCause,
   reason: string,
+  outageAt: ClusterTime = 0,
 ): void {
   if (cause === 'stopping') {
     for (const task of tasks)
@@ -43,12 +53,16 @@ export function loseTasks(
   }
   const { nowMs } = context.state;
   const jobs = tasks.filter((task) => isJob(task.options));
-  const suspects = new Set(cause === 'silent' ? jobs.filter(wasLostBefore) : jobs);
+  const suspects = new Set(
+    cause === 'silent' || cause === 'rebooted' ? jobs.filter(wasLostBefore) : jobs,
+  );
   let ranMs = 0;
   for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
   const quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
   for (const task of tasks) {
-    const isPoison = cause === 'restarted' && task.status.quarantinedUntil > nowMs;
+    const isExcused =
+      lastAttempt(task).assignedAt <= outageAt && task.status.lostAttempts < MAX_EXCUSED_LOSSES;
+    const isPoison = cause === 'restarted' && task.status.quarantinedUntil > nowMs && !isExcused;
     if (suspects.has(task)) changeTask(context, task, { quarantinedUntil });
     abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison);
   }

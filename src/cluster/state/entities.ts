@@ -394,7 +394,7 @@ function taskLoader(state: ClusterState): Loader {
           state,
           createTask(stored, submitted, stored.queuedSeq, stored.status),
         );
-        state.tasks.restore(task);
+        state.tasks.restore(task, key);
         if (task.own.links !== null) state.graph.add(task, null);
         (task.status.state === 'pending' ? pending : placed).push(task);
       }

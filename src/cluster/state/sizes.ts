@@ -265,6 +265,7 @@ export function nodeBytes({
     goodWorkBytes(goodWork) +
     indexed * ENTRY_BYTES +
     valueBytes(capabilities?.concurrency) +
+    valueBytes(capabilities?.allows) +
     valueBytes([labels, capabilities?.handlers, devices, secrets, metrics])
   );
 }

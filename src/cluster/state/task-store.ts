@@ -1,7 +1,14 @@
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { isLargeRun } from '../codec/json.js';
-import { encodeUnfinishedPack, groupStart, packKey, type RecordChange } from '../codec/records.js';
+import {
+  encodeUnfinishedPack,
+  groupStart,
+  isSplitKey,
+  packKey,
+  type RecordChange,
+  splitKey,
+} from '../codec/records.js';
 import type { TaskEntry } from './entries.js';
 import { hashString, shardIndex, SHARDS } from './id-hash.js';
 
@@ -23,6 +30,12 @@ const hasLargeLinks = ({ options, own: { links } }: Task): boolean =>
 
 const keyOf = (pack: number): string => packKey(Math.abs(pack), pack < 0);
 
+/**
+ * A larger pack is stored as one record for each task. Errors and outputs make tasks grow after they
+ * have joined their pack, and a record must fit into a frame of a snapshot.
+ */
+const MAX_PACK_BYTES = 4 << 20;
+
 /** The unfinished tasks, by id and by pack. */
 export class TaskStore {
   size = 0;
@@ -35,6 +48,8 @@ export class TaskStore {
   readonly #packs = new Map<number, TaskEntry>();
   /** The packs to encode, and whether each has a record: on disk, or on its way there. */
   readonly #dirty = new Map<number, boolean>();
+  /** The keys of the records of each pack that was split when it was last encoded. */
+  readonly #splitKeys = new Map<number, string[]>();
   /** The records for the next `takeDirty` by key; null deletes one. */
   #encoded = new Map<string, Uint8Array | null>();
 
@@ -54,12 +69,19 @@ export class TaskStore {
   /** Adds a task with a new id, and the highest queuedSeq or that of a deleted task. */
   add(task: TaskEntry): void {
     this.markDirty(task);
-    this.restore(task);
+    this.#insert(task);
     this.dirtyCount++;
   }
 
-  /** Adds a task that has a record already. */
-  restore(task: TaskEntry): void {
+  /** Adds a task from the record with this key. */
+  restore(task: TaskEntry, key: string): void {
+    this.#insert(task);
+    if (!isSplitKey(key)) return;
+    const pack = packOf(task);
+    this.#splitKeys.set(pack, [...(this.#splitKeys.get(pack) ?? []), key]);
+  }
+
+  #insert(task: TaskEntry): void {
     const pack = packOf(task);
     task.nextInPack = this.#packs.get(pack) ?? null;
     this.#packs.set(pack, task);
@@ -99,8 +121,16 @@ export class TaskStore {
     let remaining = maxPacks;
     for (const [pack, hasRecord] of this.#dirty) {
       if (remaining-- <= 0) return;
-      if (this.#packs.has(pack)) this.#encoded.set(keyOf(pack), this.#encode(pack));
-      else if (hasRecord) this.#encoded.set(keyOf(pack), null);
+      if (hasRecord)
+        for (const key of this.#splitKeys.get(pack) ?? [keyOf(pack)]) this.#encoded.set(key, null);
+      const records = this.#encode(pack);
+      for (const { key, value } of records) this.#encoded.set(key, value);
+      if (records.length > 1)
+        this.#splitKeys.set(
+          pack,
+          records.map(({ key }) => key),
+        );
+      else this.#splitKeys.delete(pack);
       this.#dirty.delete(pack);
     }
   }
@@ -115,10 +145,7 @@ export class TaskStore {
   }
 
   records(): RecordChange[] {
-    return Array.from(this.#packs.keys(), (pack) => ({
-      key: keyOf(pack),
-      value: this.#encode(pack),
-    }));
+    return [...this.#packs.keys()].flatMap((pack) => this.#encode(pack));
   }
 
   /** The internal structures, for checking invariants. */
@@ -130,10 +157,16 @@ export class TaskStore {
     return this.#shards[shardIndex(hashString(id))] as Map<TaskId, TaskEntry>;
   }
 
-  #encode(pack: number): Uint8Array {
+  #encode(pack: number): RecordChange[] {
     const tasks: Task[] = [];
     for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack)
       tasks.push(task);
-    return encodeUnfinishedPack(tasks.sort((a, b) => a.queuedSeq - b.queuedSeq));
+    if (tasks.length === 0) return [];
+    const value = encodeUnfinishedPack(tasks.sort((a, b) => a.queuedSeq - b.queuedSeq));
+    if (value.length <= MAX_PACK_BYTES || tasks.length === 1) return [{ key: keyOf(pack), value }];
+    return tasks.map((task) => ({
+      key: splitKey(task.queuedSeq),
+      value: encodeUnfinishedPack([task]),
+    }));
   }
 }

@@ -13,7 +13,7 @@ import type { Queues } from '../../cluster/state/entries.js';
 import type { Task, TaskSpec } from '../../model/model.js';
 import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
 import { getGroupLimits, queueOf } from '../../model/queue.js';
-import { measureJson } from '../shared/json-size.js';
+import { countCharacters, measureJson } from '../shared/json-size.js';
 import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
 import { fillRun, getCombination } from '../../model/parameters.js';
 import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
@@ -158,7 +158,7 @@ export function assignmentBytes(assignment: Assignment): number {
   const { run, headers, labels, rateLimits, parameters, replay, config } = assignment;
   let bytes = OVERHEAD_BYTES + measureView(run);
   for (const part of [headers, labels, rateLimits, parameters, replay, config])
-    if (part !== undefined) bytes += measureJson(part, MAX_JSON_DEPTH);
+    if (part !== undefined) bytes += measureJson(part, MAX_JSON_DEPTH, countCharacters);
   return bytes;
 }
 

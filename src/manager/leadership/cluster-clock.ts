@@ -15,6 +15,8 @@ export type SetClock = Command & { readonly type: 'setClock' };
  * agree on is slewed. A large one changes the offset between time and date, not the time.
  */
 export class ClusterClock {
+  /** The last time in the log if all managers were down before this leadership, or else null. */
+  readonly outageAt: ClusterTime | null;
   readonly #clock: Clock;
   #readAt: MonotonicTime;
   #time: ClusterTime;
@@ -32,6 +34,7 @@ export class ClusterClock {
     this.#clock = clock;
     this.#readAt = clock.nowMs();
     this.#coldStart = stateTime !== 0 && handoffTime === null;
+    this.outageAt = this.#coldStart ? stateTime : null;
     this.#time =
       stateTime === 0 ? (clock.wallMs() as number) : Math.max(stateTime, handoffTime ?? 0);
   }

@@ -2,7 +2,7 @@ import Denque from 'denque';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { CommandBatch, Command, Outcome } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { QuorateError } from '../../protocol/errors.js';
+import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
 
 /** One call of propose(). Its commands are always in the same batch. */
 interface Proposal {
@@ -40,6 +40,11 @@ export type ProposalClass = 'client' | 'worker' | 'internal';
 /** The limits of a batch, which is one value on disk and one part of a message. */
 const MAX_BATCH_BYTES = 1 << 20;
 const MAX_BATCH_COMMANDS = 4096;
+/**
+ * The limit of an entry as it is encoded, whatever its callers have estimated. It is half of a frame
+ * between peers, so that the record of a task also fits, with all that its attempts add.
+ */
+export const MAX_ENTRY_BYTES = 32 << 20;
 const RETRY_AFTER_MS = 250;
 
 /** A proposed batch's position in the log, `busy` to retry later, or `rejected`. */
@@ -200,36 +205,39 @@ export class Proposals {
       commands.push(last);
       proposals.push(this.#leaderProposal(last));
     }
-    try {
-      return { batch, data: encode(batch), proposals };
-    } catch {
-      const rest = proposals.filter((proposal) => this.#checkEncodable(proposal, batch.at, encode));
-      // Change the array in place, because the scheduler identifies the batch by it. An assignment
-      // that relied on a rejected command is harmless, as `apply` checks it again.
-      commands.length = 0;
-      for (const proposal of rest) for (const command of proposal.commands) commands.push(command);
-      return { batch, data: encode(batch), proposals: rest };
-    }
+    const data = encodeEntry(batch, encode);
+    if (!(data instanceof QuorateError)) return { batch, data, proposals };
+    const rest = this.#keepStorable(proposals, batch.at, encode);
+    // Change the array in place, because the scheduler identifies the batch by it. An assignment
+    // that relied on a removed command is harmless, as `apply` checks it again.
+    commands.length = 0;
+    for (const proposal of rest) for (const command of proposal.commands) commands.push(command);
+    return { batch, data: encode(batch), proposals: rest };
   }
 
-  /** Rejects the proposal and returns false if its commands cannot be encoded. */
-  #checkEncodable(
-    proposal: Proposal,
+  /** Rejects the proposals that cannot be stored, and queues those again that do not fit any more. */
+  #keepStorable(
+    proposals: readonly Proposal[],
     at: ClusterTime,
     encode: (batch: CommandBatch) => Uint8Array,
-  ): boolean {
-    try {
-      encode({ at, commands: proposal.commands });
-      return true;
-    } catch (cause) {
-      const error = new QuorateError(
-        'invalidRequest',
-        `a ${proposal.commands[0]?.type} command cannot be stored, and had no effect: ${(cause as Error).message}`,
-      );
-      this.#onUnencodable(error);
-      this.#reject(proposal, error);
-      return false;
+  ): Proposal[] {
+    const kept: Proposal[] = [];
+    const later: Proposal[] = [];
+    let bytes = 0;
+    for (const proposal of proposals) {
+      const data = encodeEntry({ at, commands: proposal.commands }, encode);
+      if (data instanceof QuorateError) {
+        this.#onUnencodable(data);
+        this.#reject(proposal, data);
+        continue;
+      }
+      bytes += data.length;
+      // The command that the leader has added belongs to this batch, and is small.
+      const isAdded = proposal.deadline === Number.POSITIVE_INFINITY;
+      (bytes <= MAX_ENTRY_BYTES || isAdded ? kept : later).push(proposal);
     }
+    for (const proposal of later.reverse()) this.#queue.unshift(proposal);
+    return kept;
   }
 
   /** A command that the leader adds to a batch. Nobody waits for its outcome. */
@@ -388,6 +396,29 @@ export class Proposals {
     this.pendingCommands -= proposal.commands.length;
     this.pendingBytes -= proposal.bytes;
     if (proposal.kind === 'worker') this.pendingOfWorkers -= 1;
+  }
+}
+
+/** The data of a log entry, or why the batch cannot be one. */
+function encodeEntry(
+  batch: CommandBatch,
+  encode: (batch: CommandBatch) => Uint8Array,
+): Uint8Array | QuorateError {
+  const refuse = (code: ErrorCode, reason: string) =>
+    new QuorateError(
+      code,
+      `a ${batch.commands[0]?.type} command cannot be stored, and had no effect: ${reason}`,
+    );
+  try {
+    const data = encode(batch);
+    return data.length <= MAX_ENTRY_BYTES
+      ? data
+      : refuse(
+          'bodyTooLarge',
+          `it has ${data.length} bytes, and at most ${MAX_ENTRY_BYTES} are allowed: split it`,
+        );
+  } catch (cause) {
+    return refuse('invalidRequest', (cause as Error).message);
   }
 }
 

@@ -15,15 +15,25 @@ export const NOT_A_NUMBER = -2;
 /** An array or object takes this much heap, however short its text is. */
 const CONTAINER_BYTES = 32;
 
+/** A character that takes more than one byte in JSON. */
+const WIDE_CHARACTER = /[^ !#-[\]-~]/;
+
+const storedTextBytes = (text: string): number =>
+  WIDE_CHARACTER.test(text) ? Buffer.byteLength(JSON.stringify(text)) : text.length + 2;
+
+/** PERF: a `measureText` that does not read the text, for values that do not enter the log. */
+export const countCharacters = (text: string): number => text.length + 2;
+
 /**
- * Estimates the size of a parsed JSON value by its characters, without escapes, and its containers.
+ * The size of a parsed JSON value: its texts as they are stored, in UTF-8 and with escapes, plus
+ * fixed amounts for its numbers and containers.
  * Returns TOO_DEEP if it has more than `levels` levels, and NOT_A_NUMBER for a number that JSON
  * cannot represent: 1e999 parses to Infinity, which would be null on every other manager.
  */
-export function measureJson(value: unknown, levels: number): number {
+export function measureJson(value: unknown, levels: number, measureText = storedTextBytes): number {
   switch (typeof value) {
     case 'string':
-      return value.length + 2;
+      return measureText(value);
     case 'number':
       return Number.isFinite(value) ? 8 : NOT_A_NUMBER;
     case 'object':
@@ -37,7 +47,7 @@ export function measureJson(value: unknown, levels: number): number {
   let size = CONTAINER_BYTES;
   if (Array.isArray(value)) {
     for (let index = 0; index < value.length; index += 1) {
-      const part = measureJson(value[index], levels - 1);
+      const part = measureJson(value[index], levels - 1, measureText);
       if (part < 0) return part;
       size += part + 1;
     }
@@ -45,9 +55,9 @@ export function measureJson(value: unknown, levels: number): number {
   }
   const object = value as { readonly [key: string]: unknown };
   for (const key in object) {
-    const part = measureJson(object[key], levels - 1);
+    const part = measureJson(object[key], levels - 1, measureText);
     if (part < 0) return part;
-    size += part + key.length + 4;
+    size += part + measureText(key) + 2;
   }
   return size;
 }
@@ -56,7 +66,22 @@ const encoder = new TextEncoder();
 
 /** Whether the JSON exceeds `max` bytes. PERF: encodes only if `measureJson` leaves a doubt. */
 export function largerThan(value: unknown, measured: number, max: number): boolean {
-  // One character is at most six bytes (\u0000), and never less than one.
-  if (measured * 6 <= max) return false;
+  // Only a number can be longer than it was measured: 25 characters in place of 8.
+  if (measured * 4 <= max) return false;
   return encoder.encode(stringifyJson(value)).length > max;
+}
+
+/** Returns the size of a value as stored JSON. Throws `bodyTooLarge` if that exceeds `maxBytes`. */
+export function requireSize(
+  value: object,
+  maxBytes: number,
+  subject: string,
+  advice: string,
+): number {
+  const bytes = Buffer.byteLength(JSON.stringify(value));
+  if (bytes <= maxBytes) return bytes;
+  throw new QuorateError(
+    'bodyTooLarge',
+    `${subject} has ${bytes} bytes as JSON, and at most ${maxBytes} are allowed: ${advice}`,
+  );
 }

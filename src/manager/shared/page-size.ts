@@ -1,4 +1,4 @@
-import { measureJson } from './json-size.js';
+import { countCharacters, measureJson } from './json-size.js';
 import type { SerializedValue } from '../../model/payload.js';
 import { decodeToJson, findHolders } from '../../payload.js';
 
@@ -10,7 +10,7 @@ export const MAX_PAGE_BYTES = 4 << 20;
 
 /** The size of a view, with its payloads expanded, as its reader will hold them. */
 export function measureView(view: unknown): number {
-  let bytes = measureJson(view, Number.POSITIVE_INFINITY);
+  let bytes = measureJson(view, Number.POSITIVE_INFINITY, countCharacters);
   for (const { payload } of findHolders(view))
     if (typeof payload === 'object') bytes += payload.length;
   return bytes;

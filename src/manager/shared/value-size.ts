@@ -1,7 +1,7 @@
 import { MAX_JSON_DEPTH } from '../../model/model.js';
 import type { SerializedValue } from '../../model/payload.js';
 import { acceptValue, limitedBytes } from '../../payload.js';
-import { measureJson } from './json-size.js';
+import { countCharacters, measureJson } from './json-size.js';
 
 export type MeasuredValue =
   /** `bytes` is at least the size of `payload` in the log or a record, as JSON or as bytes. */
@@ -22,7 +22,7 @@ export function measureValue(
   given: { readonly payload?: SerializedValue | undefined; readonly value?: unknown },
   maxBytes: number,
 ): MeasuredValue {
-  if (measureJson(given.value, MAX_JSON_DEPTH) < 0)
+  if (measureJson(given.value, MAX_JSON_DEPTH, countCharacters) < 0)
     return {
       code: 'invalidRequest',
       reason: `nests deeper than ${MAX_JSON_DEPTH} levels or holds a number too large for JSON`,

@@ -8,7 +8,8 @@ const PeerAddress = Type.String({ minLength: 3, maxLength: 300 });
 /** Base URL */
 const ApiAddress = Type.String({ pattern: '^https?://[^/?#@ ]+$', maxLength: 300 });
 const Labels = Type.Record(
-  Type.String({ minLength: 1, maxLength: 128 }),
+  // A record checks only the pattern of its keys.
+  Type.String({ pattern: '^.{1,128}$' }),
   Type.String({ maxLength: 256 }),
   { maxProperties: 64, ...closed },
 );

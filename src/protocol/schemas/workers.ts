@@ -75,7 +75,8 @@ export const RegisterBodySchema = Type.Object({
   /**
    * KEY.START: the key stays the same over restarts of the worker, and the second part is new each
    * time. The registration is rejected (nodeConflict) if a connected worker with another key serves
-   * the node. An incarnation without a dot always takes the node over.
+   * the node. An incarnation without a dot always takes the node over. An optional third part
+   * identifies the boot of the machine, so that tasks are not blamed for a reboot.
    */
   incarnation: Id,
   held: Type.Array(HeldAttemptSchema, { maxItems: 100_000 }),

@@ -118,6 +118,21 @@ t.test('takeovers of its node by another worker never make a task poisonous', as
   t.match(c.task('a').status, { state: 'pending', attempt: 3 });
 });
 
+t.test('reboots never make a task poisonous, but a crash within one boot does', async (t) => {
+  const c = new Cluster();
+  c.register('n', { incarnation: 'worker.0.boot0' });
+  for (const id of ['a', 'b']) c.submit(id, { backoff: { delay: 0 } });
+  for (let boot = 1; boot <= 7; boot++) {
+    t.same(c.place(), boot <= 2 ? { a: 'n', b: 'n' } : { a: 'n' });
+    c.register('n', { incarnation: `worker.0.boot${boot}` });
+    t.equal(c.stateOf('a'), 'pending');
+  }
+  t.equal(c.task('a').status.attempts.at(-1)?.reason, 'the machine was rebooted');
+  c.place();
+  c.register('n', { incarnation: 'worker.1.boot7' });
+  t.match(c.task('a').status.result, { error: /^poisonous: / });
+});
+
 t.test('suspicion expires', async (t) => {
   const c = afterDeath(['a', 'b'], 10_000);
   const untilMs = c.at + 60_000 + 2 * 20_000;

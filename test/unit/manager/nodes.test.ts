@@ -1,5 +1,6 @@
 /** Nodes that fall silent or return, clock jumps, and the assignment stream. Uses virtual time. */
 import t from '../../exact-tap.js';
+import { taskId } from '../../../src/model/ids.js';
 import { VirtualCluster } from './helpers.js';
 
 t.test(
@@ -374,3 +375,32 @@ t.test(
     t.same(overrides, ['staleTimeline']);
   },
 );
+
+for (const [losses, endsManager] of [
+  [5, true],
+  [2, false],
+] as const)
+  t.test(
+    `a task is poisonous at loss ${losses} if the only manager ${endsManager ? 'ends with' : 'outlives'} its worker`,
+    async (t) => {
+      const cluster = await VirtualCluster.open();
+      const { leader } = cluster;
+      const getTask = () => leader.replica.state.tasks.get(taskId('t'));
+      await cluster.wait(cluster.register(leader, 'n1', { incarnation: 'key.0' }));
+      await cluster.wait(cluster.submit(leader, { id: 't', backoff: { delay: 0 } }));
+      for (let loss = 1; loss <= losses; loss++) {
+        await cluster.until(() => getTask()?.status.state === 'assigned', `attempt ${loss} begins`);
+        await cluster.elapse(100);
+        // An earlier outage does not excuse a later crash.
+        if (endsManager || loss === 1) {
+          cluster.crash(leader);
+          await cluster.wait(cluster.boot(leader));
+          await cluster.until(() => cluster.leading !== null, 'the manager leads again');
+          await cluster.elapse(10);
+        }
+        await cluster.wait(cluster.register(leader, 'n1', { incarnation: `key.${loss}` }));
+      }
+      const task = await cluster.wait(cluster.call(leader, 'getTask', { params: { id: 't' } }));
+      t.match(task, { state: 'failed', attempt: losses, result: { error: /^poisonous: / } });
+    },
+  );

@@ -8,6 +8,7 @@ import type { QuorateError } from '../../../src/protocol/errors.js';
 import {
   type AppendResult,
   type InFlightBatch,
+  MAX_ENTRY_BYTES,
   Proposals,
 } from '../../../src/manager/replica/proposals.js';
 import { Reads } from '../../../src/manager/replica/reads.js';
@@ -319,4 +320,28 @@ t.test('proposals: a command that cannot be encoded fails only its own request',
   t.strictSame(await Promise.all(results), [[ok(1)], 'invalidRequest', 'invalidRequest', [ok(2)]]);
   t.strictSame(logged, ['invalidRequest', 'invalidRequest']);
   t.strictSame([proposals.pendingCommands, proposals.pendingBytes], [0, 0]);
+});
+
+t.test('proposals: no entry exceeds the limit, whatever the callers have estimated', async (t) => {
+  const proposals = new Proposals({ maxCommands: 10, maxBytes: 1000, timeoutMs: 100 });
+  const tenth = Math.floor(MAX_ENTRY_BYTES / 10);
+  const results = [6, 11, 5, 1].map((tenths) =>
+    proposals.add([submit(String(tenths))], 1, 'client', 0),
+  );
+  const appended: number[] = [];
+  proposals.pack(
+    () => 1,
+    ({ commands }) =>
+      new Uint8Array(
+        commands.reduce(
+          (sum, each) => sum + tenth * Number((each as { taskId: string }).taskId),
+          0,
+        ),
+      ),
+    (data) => ({ index: logIndex(appended.push(data.length / tenth)), term: term(1) }),
+    () => null,
+  );
+  t.same(appended, [6, 5 + 1]);
+  await t.rejects(results[1] as Promise<unknown>, { code: 'bodyTooLarge' });
+  t.same([proposals.pendingCommands, proposals.pendingBytes], [3, 3]);
 });

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
@@ -7,6 +7,9 @@ import { toLogger, silentLogger } from '../../../src/logger.js';
 import { systemRandom } from '../../../src/random.js';
 import { lockFolder } from '../../../src/worker/shared/folder-lock.js';
 import { openIdentity } from '../../../src/worker/identity.js';
+import { parseBootId } from '../../../src/model/ids.js';
+import { Worker } from '../../../src/worker/worker.js';
+import { ManualClock } from '../../manual-clock.js';
 
 const MANAGERS = ['http://b:1', 'http://a:1'];
 
@@ -42,6 +45,29 @@ t.test(
       t.equal(moved.key, first.key, 'its managers are replaced one at a time');
       await moved.release();
     }
+  },
+);
+
+t.test(
+  'a worker registers with the boot id',
+  { skip: process.platform !== 'linux' && 'needs Linux' },
+  async (t) => {
+    const identity = await openIdentity(folder(t), 'w', MANAGERS, systemRandom, silentLogger);
+    const incarnation = await new Promise<string>((resolve) => {
+      const connection = {
+        findLeader: async () => 'http://a:1',
+        setHeartbeat: () => {},
+        call: (_address: string, _route: string, { body }: { body: { incarnation: string } }) =>
+          new Promise(() => resolve(body.incarnation)),
+      } as never;
+      const clock = new ManualClock();
+      void new Worker({ managers: MANAGERS, executors: {}, identity, clock, connection }).start();
+    });
+    await identity.release();
+    t.equal(
+      parseBootId(incarnation),
+      readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').slice(0, 8),
+    );
   },
 );
 

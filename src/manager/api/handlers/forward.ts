@@ -7,6 +7,7 @@ import type { HandlersOptions } from './options.js';
 import { requireDuration } from './task-options.js';
 import {
   MAX_TEXT_DEPTH,
+  countCharacters,
   measureJson,
   NOT_A_NUMBER,
   TOO_DEEP,
@@ -56,7 +57,7 @@ export async function forward<Name extends JsonRoute>(
 
 /** Throws unless the leader would get the same value. JSON.stringify turns 1e999 into null. */
 function requireForwardable(body: unknown): void {
-  const size = measureJson(body, MAX_TEXT_DEPTH);
+  const size = measureJson(body, MAX_TEXT_DEPTH, countCharacters);
   if (size === TOO_DEEP) throw tooDeep();
   if (size === NOT_A_NUMBER)
     throw new QuorateError(

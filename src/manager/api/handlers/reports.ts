@@ -74,9 +74,12 @@ export function splitReport(
       if (item.suspend !== undefined) bytes += measureJson(item.suspend, MAX_JSON_DEPTH);
       if (hints !== null) stored = { ...stored, ...hints };
       bytes +=
-        result.output.length +
-        (result.error?.length ?? 0) +
-        (typeof result.payload === 'string' ? result.payload.length : recordBytes(result.payload));
+        measureJson(result.output, 0) +
+        measureJson(result.outputBase64, 0) +
+        measureJson(result.error, 0) +
+        (typeof result.payload === 'string'
+          ? measureJson(result.payload, 0)
+          : recordBytes(result.payload));
       if (result.errors.length > 0) bytes += measureJson(result.errors, MAX_JSON_DEPTH);
     }
     if (batch.items.length > 0 && batch.bytes + bytes > MAX_BATCH_BYTES)

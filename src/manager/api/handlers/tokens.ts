@@ -1,9 +1,10 @@
 import { revocableTokens } from '../../../cluster/commands/node-owners.js';
-import { type JoinToken, SCOPABLE_ROLES } from '../../../model/access.js';
+import { type JoinToken, MAX_TOKEN_BYTES, SCOPABLE_ROLES } from '../../../model/access.js';
 import type { TokenView } from '../../../protocol/schemas/access.js';
 import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
+import { requireSize } from '../../shared/json-size.js';
 import { implement } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { newestCaFingerprint } from './certificates.js';
@@ -71,7 +72,8 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
         },
         secret,
       );
-      await proposeOrThrow(replica, { type: 'putToken', token }, caller);
+      const bytes = requireSize(token, MAX_TOKEN_BYTES, `token ${name}`, 'give it fewer labels');
+      await proposeOrThrow(replica, { type: 'putToken', token }, caller, bytes);
       return { ...toView(replica.state.access.tokens.get(token.id) ?? token), token: text };
     },
 

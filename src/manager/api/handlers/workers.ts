@@ -7,7 +7,7 @@ import {
   taskId as toTaskId,
   parseWorkerId,
 } from '../../../model/ids.js';
-import { type AttemptResult, NO_RESULT, NODE_SPEC } from '../../../model/model.js';
+import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT, NODE_SPEC } from '../../../model/model.js';
 import { checkClaim, ownsNode } from '../../../cluster/commands/node-owners.js';
 import { resumeSession } from '../../../cluster/commands/nodes.js';
 import { resetGatedFields } from '../../../cluster/commands/versions.js';
@@ -17,7 +17,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { ResponseOf } from '../../../protocol/http.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
-import { measureJson } from '../../shared/json-size.js';
+import { measureJson, requireSize } from '../../shared/json-size.js';
 import { type Caller, requireOwnNode } from '../access/roles.js';
 import { implement } from '../api.js';
 import { signTimeline } from '../../keys/timeline-proof.js';
@@ -31,6 +31,9 @@ import { superseded } from './errors.js';
 import { splitReport } from './reports.js';
 import { TaskIds } from './task-ids.js';
 import { type PreparedItem, prepareSuspensions, suspends } from './workflows/children.js';
+
+/** The limit for what a worker declares about its node. */
+const MAX_NODE_BYTES = 4 << 20;
 
 /** The routes for workers. The leader handles them. */
 export function workerHandlers(options: HandlersOptions) {
@@ -48,18 +51,22 @@ export function workerHandlers(options: HandlersOptions) {
         taskId: toTaskId(attempt.taskId),
         epoch: epoch(attempt.epoch),
       }));
+      const spec = pickFields(NODE_SPEC, body);
+      requireSize(
+        spec,
+        MAX_NODE_BYTES,
+        `node ${body.id}`,
+        'declare fewer handlers, devices or mounts',
+      );
       const credential = toWorkerCredential(caller);
+      const outageAt = replica.leadership?.time.outageAt ?? null;
       const command: Command = {
         type: 'registerNode',
         nodeId: toNodeId(body.id),
-        ...resetGatedFields(
-          NODE_SPEC,
-          pickFields(NODE_SPEC, body),
-          versions.nodeSpecs,
-          replica.state.version.number,
-        ),
+        ...resetGatedFields(NODE_SPEC, spec, versions.nodeSpecs, replica.state.version.number),
         incarnation: body.incarnation,
         held,
+        ...(outageAt !== null && { outageAt }),
         ...(credential === null ? {} : { credential }),
         ...(body.session === undefined ? {} : { session: toSession(body.session) }),
       };
@@ -89,7 +96,13 @@ export function workerHandlers(options: HandlersOptions) {
           : requireLeadership(replica).releaseUnsent(holder.id);
       const reply =
         (body.session === undefined ? null : await resume(replica, command)) ??
-        (await replica.propose([...releases, command], measureJson(body, 4), 'worker')).at(-1);
+        (
+          await replica.propose(
+            [...releases, command],
+            measureJson(command, MAX_JSON_DEPTH),
+            'worker',
+          )
+        ).at(-1);
       const outcome = requireSuccess(reply, { replica, command, caller });
       if (outcome.code !== 'registered') throw unexpected(outcome);
       return {

@@ -1,4 +1,5 @@
 import { optionsOf } from '../../../../model/spec.js';
+import { requireSize } from '../../../shared/json-size.js';
 import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
 import type { TaskId } from '../../../../model/ids.js';
 import { TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
@@ -43,6 +44,8 @@ import {
 
 /** The size limit of a template, which is small because each instance has a copy. */
 const MAX_TEMPLATE_BYTES = 64 << 10;
+/** The limit with files and checks. One record holds all versions of a service. */
+const MAX_VERSION_BYTES = 512 << 10;
 const MAX_MEMORY_MIB = 100_000_000;
 const TASK_FIELDS = Object.keys(INSTANCE_ROWS);
 const RUN_FIELDS = Object.keys(INSTANCE_RUN_ROWS);
@@ -84,7 +87,7 @@ export function parseService(
   const dependsOn = [...new Set(definition.dependsOn)];
   const { timeout } = options.beforeRollout ?? SERVICE_ROWS.beforeRollout.default;
   const beforeRollout = parseBeforeRollout(replica, id, queue, plain, caller);
-  return {
+  const service: ParsedService = {
     settings: { id, queue, replicas, spreadBy, update, route, dependsOn },
     template: {
       ...config,
@@ -96,6 +99,8 @@ export function parseService(
       ...(beforeRollout && { beforeRollout: { ...beforeRollout, timeout } }),
     },
   };
+  requireSize(service, MAX_VERSION_BYTES, 'it', 'move the data to an image or a mount');
+  return service;
 }
 
 const getDefaultDelayMs = ({ ports = [], exclusive }: ServiceDefinition): number =>

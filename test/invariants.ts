@@ -348,7 +348,8 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
   const survivesLoss = task.options.maxAttempts > 1 || isBeforeRollout(task.options);
   invariant(
     task.status.attempt - task.status.lostAttempts <= Math.max(1, task.options.maxAttempts) &&
-      task.status.lostAttempts <= (survivesLoss ? task.options.maxLostAttempts : 0),
+      task.status.lostAttempts - (task.status.history?.lostBefore ?? 0) <=
+        (survivesLoss ? task.options.maxLostAttempts : 0),
     'no more attempts than allowed',
     id,
     task.status.attempt,

@@ -54,6 +54,8 @@ export class Draw {
   readonly #density: number;
   #newIds = 0;
   readonly #parents: string[] = [];
+  readonly #sleeps: [string, string][] = [];
+  #writes = 1;
 
   constructor(scene: Scene) {
     this.#scene = scene;
@@ -227,12 +229,29 @@ export class Draw {
     ),
   });
 
-  #checkpoint = () => ({
-    kind: this.one('step', 'failure', 'value'),
+  #payload = () => JSON.stringify(this.one(1, LARGE_TEXT));
+
+  #entry = () => ({
+    kind: this.one('begin', 'step', 'failure', 'note'),
     name: this.one(...STEPS),
-    payload: JSON.stringify(this.one(1, LARGE_TEXT)),
-    seq: this.one(1, 2),
+    payload: this.#payload(),
+    seen: this.one(0, 2, 1000),
   });
+
+  /** One in four may be a repeat. */
+  #write(taskId: string) {
+    const waits = this.one([], [this.#wait()], [this.#wait()], [this.#wait()]);
+    for (const { kind, name } of waits) if (kind === 'sleep') this.#sleeps.push([taskId, name]);
+    this.#writes += this.one(0, 1, 1, 1);
+    return {
+      seq: this.#writes,
+      entries: [...this.many(2, this.#entry), ...waits],
+      values: this.one([], [{ name: this.one(...STEPS), payload: this.#payload(), seen: 0 }]),
+    };
+  }
+
+  /** The task and the name of a sleep that may be open. */
+  sleep = (): [string, string] => this.#sleeps.pop() ?? [this.taskId(), this.one(...STEPS)];
 
   #child = () => {
     const { array: _, ...child } = this.template();
@@ -241,8 +260,14 @@ export class Draw {
 
   #wait = () => ({
     name: this.one(...STEPS),
+    nonCancellable: this.one(false, false, true),
     ...this.one(
-      { kind: 'sleep', delay: this.duration() },
+      { kind: 'sleep', delay: this.one(this.duration(), 600_000) },
+      {
+        kind: 'backoff',
+        delay: this.duration(),
+        ...(this.flag() && { postpone: this.one('queue', 'group') }),
+      },
       { kind: 'wait', ...(this.flag() && { delay: this.duration() }) },
       { kind: 'children', children: this.many(3, this.#child) },
       { kind: 'children', children: this.many(1, this.#child) },
@@ -253,6 +278,17 @@ export class Draw {
   noteParents(items: BodyOf<'reportNode'>['items']): void {
     for (const item of items)
       if (JSON.stringify(item).includes('"children"')) this.#parents.push(item.taskId);
+  }
+
+  /** Like `report`, but a handler often writes to its history first. */
+  reports(attempt: Assignment): BodyOf<'reportNode'>['items'] {
+    const { taskId, epoch, run } = attempt;
+    if (run.type !== 'handler' || !this.#random.chance(0.4)) return [this.report(attempt)];
+    const write = this.#write(taskId);
+    const first = { taskId, epoch, state: 'running', progress: null, write } as const;
+    if (this.flag()) return [first, this.report(attempt)];
+    this.#scene.attempts.delete(epoch);
+    return [first, { taskId, epoch, state: 'released', suspend: { length: 1000 } }];
   }
 
   /** A report about the attempt. Forgets it if that is its end. */
@@ -270,7 +306,6 @@ export class Draw {
             { ...running, progress: { fraction: 0.5, message: null } },
             { ...running, progress: { fraction: null, message: null, data: { done: one(1, 2) } } },
             { ...running, stuck: {} },
-            { ...running, checkpoint: this.#checkpoint() },
           )
         : { ...running, instance: { ...status, ports: { http: 80 } } };
     }
@@ -284,8 +319,8 @@ export class Draw {
         { state: 'failed', result: { error: 'broken', nonRetryable: this.flag() } },
         { state: 'failed', ...one({ rejected: true }, { lease: one('expired', 'held') }, {}) },
         { state: one('timedOut', 'cancelled', 'released') },
-        { state: 'released', suspend: this.many(2, this.#wait) },
-        { state: 'released', suspend: this.many(1, this.#wait) },
+        { state: 'released', suspend: { length: one(0, 1000) } },
+        { state: 'released', suspend: { length: 1000 } },
         { state: 'released', postpone: { delay: one(0, 1000, 3000), queue: this.flag() } },
         {
           state: one('released', 'failed'),
@@ -348,8 +383,19 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
     weight: 4,
     request: (_, { taskId, one }) => ({
       ...byId(taskId()),
-      body: { name: one(...STEPS), value: one(1, LARGE_TEXT) },
+      body: {
+        name: one(...STEPS),
+        value: one(1, LARGE_TEXT),
+        ...one({}, { requestId: one('r1', 'r2') }),
+      },
     }),
+  },
+  wakeTask: {
+    weight: 3,
+    request(_, draw) {
+      const [id, name] = draw.sleep();
+      return { ...byId(id), body: { name } };
+    },
   },
   getQueueHistory: { weight: 1, request: (_, { one }) => byId(one(...QUEUES)) },
   listCheckpoints: { weight: 1, request: (_, { taskId }) => byId(taskId()) },
@@ -475,7 +521,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       if (session === undefined) return null;
       const items = attemptsOf(scene, id)
         .filter(draw.flag)
-        .map((attempt) => draw.report(attempt));
+        .flatMap((attempt) => draw.reports(attempt));
       draw.noteParents(items);
       return { ...byId(id), body: { session, items } };
     },

@@ -31,13 +31,12 @@ t.test(
     for (const epoch of [1, 3, 5]) {
       const id = `parent${epoch}`;
       await cluster.wait(cluster.submit(leader, { id }));
-      await report(epoch, {
-        state: 'released',
-        suspend: [{ kind: 'children', name: 'c', children }],
-      });
+      const write = { seq: 1, entries: [{ kind: 'children', name: 'c', children }], values: [] };
+      await report(epoch, { state: 'running', progress: null, write });
       await report(epoch + 1, { state: 'running', progress: null });
       await cluster.wait(cluster.call(leader, 'cancelTask', { params: { id }, body: {} }));
       await report(epoch + 1, { state: 'cancelled' });
+      await report(epoch, { state: 'cancelled' });
     }
     const { replica } = leader;
     t.equal(replica.state.finishedSeq, 9);

@@ -78,11 +78,15 @@ export interface CheckContext extends Pick<ApplyContext, 'state' | 'lookup' | 'p
 export const checkSpace = (state: ClusterState, bytes: number, planned = 0): StateFull | null =>
   check('tasks', stateBytes(state) + planned, bytes, getStateLimit(state.settings));
 
-/** The size of the payloads of unfinished tasks, with those of elements that are not tasks yet. */
+/** The size of the payloads and histories of unfinished tasks, with those of elements that are not tasks yet. */
 export const payloadStorageBytes = ({ usage, graph }: ClusterState): number =>
   usage.payloadBytes + graph.reservedPayloadBytes;
 
-/** Returns null if tasks of this size fit, and their payloads too. */
+/** Histories may exceed the limit of payloads by a tenth, so that a backlog cannot block them. */
+export const hasRoomForHistory = (state: ClusterState, bytes: number): boolean =>
+  payloadStorageBytes(state) + bytes <= 1.1 * state.settings.maxPayloadStorageBytes;
+
+/** Returns null if tasks of this size fit, and their payloads too. None does while steps must wait. */
 export const checkTaskSpace = (
   state: ClusterState,
   bytes: number,
@@ -92,7 +96,7 @@ export const checkTaskSpace = (
   check(
     'payloads',
     payloadStorageBytes(state),
-    payloadBytes,
+    payloadBytes || (hasRoomForHistory(state, 0) ? 0 : 1),
     state.settings.maxPayloadStorageBytes,
   );
 

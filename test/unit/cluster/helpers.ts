@@ -125,7 +125,9 @@ export class Replica {
     for (const payload of tasks.flatMap(payloadsOf).sort((a, b) => a.id - b.id))
       text.push(`payload ${payload.id} ${JSON.stringify(this.readPayload(payload))}`);
     const reader = { state: this.state, lookup: this.finished };
-    for (const task of tasks.filter(({ status }) => status.history).sort((a, b) => a.queuedSeq - b.queuedSeq))
+    for (const task of tasks
+      .filter(({ status }) => status.history)
+      .sort((a, b) => a.queuedSeq - b.queuedSeq))
       text.push(JSON.stringify(readHistory(reader, task, { from: 0, valuesFrom: 0 }, 1 << 16)));
     return text.join('\n');
   }
@@ -240,7 +242,11 @@ export class Cluster {
   }
 
   /** Appends to the history as the current attempt, and returns the verdict. */
-  write(id: string, entries: readonly EntryWrite<TaskTemplate>[], rest: Partial<HistoryWrite<TaskTemplate>> = {}): string {
+  write(
+    id: string,
+    entries: readonly EntryWrite<TaskTemplate>[],
+    rest: Partial<HistoryWrite<TaskTemplate>> = {},
+  ): string {
     const write = { seq: this.index, entries, values: [], ...rest };
     return this.#reportWith(id, 'running', { write });
   }
@@ -256,7 +262,12 @@ export class Cluster {
     const { nodeId: node, epoch: current } = this.task(id).status;
     assert.ok(node !== null, `task ${id} is on a node`);
     const items = [{ ...item(id, current, state), ...fields }];
-    const command = { type: 'report', nodeId: node, session: this.node(node).session, items } as const;
+    const command = {
+      type: 'report',
+      nodeId: node,
+      session: this.node(node).session,
+      items,
+    } as const;
     return this.one(command, 'reported').verdicts[0] as string;
   }
 

@@ -22,12 +22,28 @@ const TICK = { type: 'tick' } as const;
 const RETRY = { type: 'retry', taskId: A } as const;
 const FINAL = { error: 'it failed', nonRetryable: true };
 const begin = (name: string, seen = 0): Entry => ({ kind: 'begin', name, seen });
-const step = (name: string, payload: SerializedValue = '1'): Entry => ({ kind: 'step', name, payload });
+const step = (name: string, payload: SerializedValue = '1'): Entry => ({
+  kind: 'step',
+  name,
+  payload,
+});
 const failure = (name: string): Entry => ({ kind: 'failure', name, error: 'it failed' });
 const sleep = (name: string, delay: number): Entry => ({ kind: 'sleep', name, delay });
-const wait = (name: string, delay?: number): Entry => ({ kind: 'wait', name, ...(delay && { delay }) });
-const signal = (name: string, payload: SerializedValue, requestId?: string): CommandOf<'signal'> => ({
-  type: 'signal', taskId: A, name, payload, ...(requestId && { requestId }),
+const wait = (name: string, delay?: number): Entry => ({
+  kind: 'wait',
+  name,
+  ...(delay && { delay }),
+});
+const signal = (
+  name: string,
+  payload: SerializedValue,
+  requestId?: string,
+): CommandOf<'signal'> => ({
+  type: 'signal',
+  taskId: A,
+  name,
+  payload,
+  ...(requestId && { requestId }),
 });
 /** A value that declares this length before compression. */
 const declaring = (length: number) =>
@@ -43,7 +59,13 @@ function children(owner: string, id: string, ...each: Options[]): Entry {
   }));
   const workflow = { digest: '', uses: [], members };
   const links = { dependsOn: [], owner: taskId(owner), stepKey: 'key', workflow };
-  const template = { id: taskId(id), kind: 'workflow', run: WORKFLOW_RUN, queue: 'work', links } as const;
+  const template = {
+    id: taskId(id),
+    kind: 'workflow',
+    run: WORKFLOW_RUN,
+    queue: 'work',
+    links,
+  } as const;
   return { kind: 'children', name: 'c', seen: 0, children: template };
 }
 
@@ -60,7 +82,8 @@ function start(options: Options = {}, ...others: string[]) {
     page(from).entries.map(({ kind, name, ref, code, payload }) =>
       [kind, ref ?? name, kind === 'end' ? (code ?? payload) : ''].join(' ').trim(),
     );
-  const countRecords = () => [...c.restarted.records.keys()].filter((key) => /^(i|wd?)\//.test(key)).length;
+  const countRecords = () =>
+    [...c.restarted.records.keys()].filter((key) => /^(i|wd?)\//.test(key)).length;
   const limit = (settings: CommandOf<'updateSettings'>['settings']) =>
     c.one({ type: 'updateSettings', settings }, 'ok');
   return { c, reader, page, entries, countRecords, limit };
@@ -107,7 +130,10 @@ t.test('an operator ends a sleep by its name, and a backoff by a retry', async (
 t.test('each wait takes the oldest unused signal, and a resend is known by its id', async (t) => {
   const { c, entries } = start();
   c.apply(signal('m', '1', 'r1'), signal('m', '1', 'r2'), signal('m', '9', 'r1'), signal('m', '2'));
-  c.write('a', times(5, () => wait('m')));
+  c.write(
+    'a',
+    times(5, () => wait('m')),
+  );
   c.apply(signal('m', '9', 'r2'), signal('m', '3', 'r3'), signal('m', '9', 'r3'));
   t.same(entries(5), ['end 0 1', 'end 1 1', 'end 2 2', 'end 3 3']);
   c.report('a', 'succeeded');
@@ -133,24 +159,36 @@ t.test('a write beyond the limits of its task stores nothing', async (t) => {
   t.equal(c.write('a', [step('small'), step('large', 'x'.repeat(16 << 20))]), 'tooLarge');
   const values = times(10_001, (index) => ({ name: `${index}`, payload: '1', seen: 0 }));
   t.equal(c.write('a', [], { values }), 'tooLarge');
-  t.equal(c.write('a', times(100_001, () => begin(''))), 'tooLarge');
+  t.equal(
+    c.write(
+      'a',
+      times(100_001, () => begin('')),
+    ),
+    'tooLarge',
+  );
   t.equal(c.write('a', [step('dense', declaring(64 << 20)), wait('go')]), 'accepted');
   t.equal(c.write('a', [step('more')]), 'tooLarge');
   t.match(c.apply(signal('go', '1')), [{ reason: 'tooLarge' }]);
   t.same(entries(), ['step dense', 'wait go']);
 });
 
-t.test('the bytes written for a step grow neither with the history nor with open waits', async (t) => {
-  const measure = (rounds: number): number => {
-    const { c } = start();
-    c.write('a', times(rounds, (n) => [step(`s${n}`, '1'.repeat(500)), sleep(`z${n}`, 1e6)]).flat());
-    c.leader.take();
-    c.write('a', [step('last')]);
-    return takeChanges(c.state).changes.reduce((sum, { value }) => sum + (value?.length ?? 0), 0);
-  };
-  const [short, long] = [measure(1), measure(500)];
-  t.ok(long < short + 20, `${short} bytes, then ${long}`);
-});
+t.test(
+  'the bytes written for a step grow neither with the history nor with open waits',
+  async (t) => {
+    const measure = (rounds: number): number => {
+      const { c } = start();
+      c.write(
+        'a',
+        times(rounds, (n) => [step(`s${n}`, '1'.repeat(500)), sleep(`z${n}`, 1e6)]).flat(),
+      );
+      c.leader.take();
+      c.write('a', [step('last')]);
+      return takeChanges(c.state).changes.reduce((sum, { value }) => sum + (value?.length ?? 0), 0);
+    };
+    const [short, long] = [measure(1), measure(500)];
+    t.ok(long < short + 20, `${short} bytes, then ${long}`);
+  },
+);
 
 t.test('only a newly finished step renews the budget for lost workers', async (t) => {
   const { c } = start({ maxLostAttempts: 1 });
@@ -161,7 +199,12 @@ t.test('only a newly finished step renews the budget for lost workers', async (t
     c.place();
     return c.stateOf('a');
   };
-  t.same([step('1'), step('2'), failure('3'), sleep('4', 1)].map(lose), ['assigned', 'assigned', 'assigned', 'failed']);
+  t.same([step('1'), step('2'), failure('3'), sleep('4', 1)].map(lose), [
+    'assigned',
+    'assigned',
+    'assigned',
+    'failed',
+  ]);
 });
 
 t.test('a plain retry withdraws only the errors on which the handler has not acted', async (t) => {
@@ -172,7 +215,10 @@ t.test('a plain retry withdraws only the errors on which the handler has not act
   t.same(entries(3), ['reopen 2']);
   c.place();
   c.write('a', [step('refund')]);
-  c.report('a', 'failed', { ...FINAL, errors: [{ name: 'Error', message: '', code: 'duplicateStep' }] });
+  c.report('a', 'failed', {
+    ...FINAL,
+    errors: [{ name: 'Error', message: '', code: 'duplicateStep' }],
+  });
   c.one(RETRY, 'ok');
   t.same(entries(5), [], 'a deploy may have repaired that');
   c.place();
@@ -187,7 +233,10 @@ t.test('after a retry a timeout begins anew, and a sleep keeps its date', async 
   c.wait(100).report('a', 'failed', FINAL);
   t.equal(nextDueMs(c.state), null);
   c.wait(900).one(RETRY, 'ok');
-  t.same(c.state.histories.listWaits(A).map(({ until }) => until - at), [1100, 5000]);
+  t.same(
+    c.state.histories.listWaits(A).map(({ until }) => until - at),
+    [1100, 5000],
+  );
 });
 
 t.test('a cancel is withdrawn only if nothing was undone', async (t) => {
@@ -223,7 +272,8 @@ t.test('only starting afresh changes the key of steps, and it drops signals', as
 
 t.test('the values of children change neither with their retry nor with a purge', async (t) => {
   const { c, reader } = start();
-  const values = () => [...listChildResults(reader(), c.task('a'), 'c', [])].map(({ result }) => result.payload);
+  const values = () =>
+    [...listChildResults(reader(), c.task('a'), 'c', [])].map(({ result }) => result.payload);
   c.suspend('a', [children('a', 'w', {}, { allowFailure: true })]);
   c.place();
   c.report('w:0', 'succeeded', { payload: '1' });
@@ -276,9 +326,16 @@ t.test('on a full disk one attempt goes on, begun ones wait, and no other begins
   const { c, limit } = start({}, 'b', 'new');
   for (const id of ['a', 'b']) c.write(id, [step('1', '1'.repeat(1000)), wait('go')]);
   limit({ maxPayloadStorageBytes: 1000 });
-  t.same(['a', 'b', 'new'].map((id) => c.write(id, [step('2')])), ['accepted', 'stateFull', 'superseded']);
+  t.same(
+    ['a', 'b', 'new'].map((id) => c.write(id, [step('2')])),
+    ['accepted', 'stateFull', 'superseded'],
+  );
   t.match(c.task('new').status, { state: 'pending', attempt: 0, history: null });
-  t.match(c.apply(signal('go', '1'), signal('go', '2'), submit('late')), [{ code: 'ok' }, { reason: 'stateFull' }, { code: 'stateFull' }]);
+  t.match(c.apply(signal('go', '1'), signal('go', '2'), submit('late')), [
+    { code: 'ok' },
+    { reason: 'stateFull' },
+    { code: 'stateFull' },
+  ]);
   c.report('a', 'succeeded');
   t.equal(c.write('b', [step('2')]), 'accepted');
 });
@@ -300,12 +357,17 @@ t.test('in a full state, one line of descent at a time starts children', async (
   }
   t.equal(c.write('b', [children('b', 'x', {})]), 'accepted');
   limit({ maxStateBytes: 1000 });
-  t.same([1, 2].map((n) => c.write('b', [sleep(`z${n}`, 1e6)])), ['accepted', 'superseded']);
+  t.same(
+    [1, 2].map((n) => c.write('b', [sleep(`z${n}`, 1e6)])),
+    ['accepted', 'superseded'],
+  );
 });
 
 t.test('a purge deletes a long history in several batches', async (t) => {
   const { c, countRecords } = start();
-  c.write('a', [...times(2500, (n) => step(`${n}`)), wait('never')], { values: [{ name: 'v', payload: '1', seen: 0 }] });
+  c.write('a', [...times(2500, (n) => step(`${n}`)), wait('never')], {
+    values: [{ name: 'v', payload: '1', seen: 0 }],
+  });
   c.apply(signal('unused', '1', 'request'));
   c.report('a', 'succeeded');
   c.apply({ type: 'purge', upTo: 1 });
@@ -318,7 +380,9 @@ t.test('a purge deletes a long history in several batches', async (t) => {
 t.test('the pages of the view have each row once, the last first', async (t) => {
   const { c, reader } = start();
   c.apply(signal('go', '1'), signal('go', '2'));
-  c.write('a', [begin('s'), step('s'), wait('go'), sleep('z', 1e6)], { values: [{ name: 'v', payload: '3', seen: 0 }] });
+  c.write('a', [begin('s'), step('s'), wait('go'), sleep('z', 1e6)], {
+    values: [{ name: 'v', payload: '3', seen: 0 }],
+  });
   const pages: string[][] = [];
   for (let before: number[] | null = []; before !== null; ) {
     const { checkpoints, open, next } = checkpointViews(reader(), c.task('a'), 2, before);

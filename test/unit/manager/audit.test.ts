@@ -55,6 +55,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
   signalTask: { input: { ...named('a'), body: { name: 'go' } }, told: 'signal task.changed a' },
+  wakeTask: { input: { ...named('z'), body: { name: 'nap' } }, told: 'wake task.changed z' },
   updateTask: {
     input: { ...named('a'), body: { priority: 1 } },
     told: 'updateTask task.changed a',
@@ -151,7 +152,12 @@ const boss: Caller = {
 t.test('each route that changes something is recorded with its caller', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const leader = sim.leading as VirtualManager;
-  await sim.wait(sim.register(leader, 'n1'));
+  const { session } = await sim.wait(sim.register(leader, 'n1'));
+  await sim.wait(sim.submit(leader, { id: 'z' }));
+  await sim.until(() => leader.replica.state.counts.assigned === 1, 'it is assigned');
+  const write = { seq: 1, entries: [{ kind: 'sleep', name: 'nap', delay: 1e6 }], values: [] };
+  const item = { taskId: 'z', epoch: 1, state: 'running', progress: null, write };
+  await sim.wait(sim.report(leader, 'n1', session, [item]));
   const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   const volumes = [{ name: 'found', id: '1' }];
   const body = { id: 'n2', incarnation: 'i', held: [], capacity, volumes };

@@ -94,8 +94,9 @@ t.test(
               ? { limit: 5 }
               : name === 'listResults'
                 ? { task: 't', epoch: 1 }
-: name === 'readHistory' ? { task: 't', epoch: 1, from: 0 }
-                : {},
+                : name === 'readHistory'
+                  ? { task: 't', epoch: 1, from: 0 }
+                  : {},
         body: input.body[name] ?? null,
       };
       const result = await call.call(base, name, provided as never, {

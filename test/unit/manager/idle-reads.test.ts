@@ -51,7 +51,13 @@ const getRequests = (
     () =>
       sim.call(manager, 'listResults', { params: { id: 'never' }, query: { task: 'a', epoch: 1 } }),
   ],
-  readHistory: [() => sim.call(manager, 'readHistory', { params: { id: 'never' }, query: { task: 'a', epoch: 1, from: 0 } })],
+  readHistory: [
+    () =>
+      sim.call(manager, 'readHistory', {
+        params: { id: 'never' },
+        query: { task: 'a', epoch: 1, from: 0 },
+      }),
+  ],
   listServices: eachConsistency((query) => sim.call(manager, 'listServices', { query })),
   getService: eachConsistency((query) =>
     sim.call(manager, 'getService', { params: { id: 'never' }, query }),

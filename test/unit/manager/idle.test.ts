@@ -175,13 +175,17 @@ t.test('sleeping tasks add no timer, pass or write', async (t) => {
       ['n1', session],
       ['n2', larger],
     ] as const) {
-      const items = [...(state.nodes.get(nodeId(id))?.assigned.values() ?? [])].map(
-        ({ id: taskId, status: { epoch } }) => ({
-          taskId,
-          epoch,
-          state: 'released',
-          suspend: [waits[epoch % 2]],
-        }),
+      const items = [...(state.nodes.get(nodeId(id))?.assigned.values() ?? [])].flatMap(
+        ({ id: taskId, status: { epoch } }) => [
+          {
+            taskId,
+            epoch,
+            state: 'running',
+            progress: null,
+            write: { seq: 1, entries: [waits[epoch % 2]], values: [] },
+          },
+          { taskId, epoch, state: 'released', suspend: { length: 1 } },
+        ],
       );
       await sim.wait(sim.report(leader, id, each, items));
     }

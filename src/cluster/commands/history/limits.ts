@@ -2,7 +2,7 @@ import type { TaskId } from '../../../model/ids.js';
 import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/steps/history.js';
 import type { HistoryHead } from '../../../model/steps/stored.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
-import { mayOverdraw, payloadStorageBytes } from '../../state/usage.js';
+import { hasRoomForHistory, mayOverdraw } from '../../state/usage.js';
 
 /* What a history may add, also to a full cluster: docs/internals/history.md#a-full-cluster. */
 
@@ -15,16 +15,12 @@ export const fitsHistory = (head: HistoryHead, bytes: number, expandedBytes: num
   head.bytes + bytes <= MAX_HISTORY_BYTES &&
   head.expandedBytes + expandedBytes <= MAX_EXPANDED_BYTES;
 
-/** Histories may exceed the limit of payloads by a tenth, so that a backlog cannot block them. */
-const hasRoomOnDisk = (state: ClusterState, bytes: number): boolean =>
-  payloadStorageBytes(state) + bytes <= 1.1 * state.settings.maxPayloadStorageBytes;
-
 export const hasRoomForSignal = (state: ClusterState, task: TaskEntry, bytes: number): boolean =>
-  hasRoomOnDisk(state, bytes) && (task.status.history !== null || mayOverdraw(state, 0));
+  hasRoomForHistory(state, bytes) && (task.status.history !== null || mayOverdraw(state, 0));
 
 /** Whether a task may write its first entry. A full cluster first finishes what it has begun. */
 export const mayBegin = (state: ClusterState): boolean =>
-  (hasRoomOnDisk(state, 0) && mayOverdraw(state, 0)) || !hasOtherWork(state);
+  (hasRoomForHistory(state, 0) && mayOverdraw(state, 0)) || !hasOtherWork(state);
 
 /** Whether a task in progress is on a node. Suspended ones may wait for the task that asks. */
 function hasOtherWork({ nodes }: ClusterState): boolean {
@@ -33,14 +29,14 @@ function hasOtherWork({ nodes }: ClusterState): boolean {
   return false;
 }
 
-/** Without room, only the oldest attempt with a history on each node goes on. It needs no slot. */
+/** Without room, only the oldest attempt with a history on each node goes on. It has its slot. */
 export function mayWrite(
   state: ClusterState,
   node: NodeEntry,
   task: TaskEntry,
   bytes: number,
 ): boolean {
-  if (bytes <= 0 || hasRoomOnDisk(state, bytes)) return true;
+  if (bytes <= 0 || hasRoomForHistory(state, bytes)) return true;
   for (const other of node.assigned.values()) {
     if (other === task) break;
     if (other.status.inProgress && other.status.stuckAt === 0) return false;

@@ -147,6 +147,7 @@ export function suspend(
   place = Number.POSITIVE_INFINITY,
 ): void {
   const { state } = context;
+  markInProgress(context, task);
   const waits = state.histories.listWaits(task.id);
   const isDue = waits.length === 0 || headOf(task).length > length;
   changeTask(context, task, {

@@ -38,7 +38,7 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
     const task = found?.status.epoch === epoch && found.run.type === 'handler' ? found : null;
     if (item.state !== 'running') {
       const { suspend, ...outcome } = item;
-      if (suspend === undefined || !task?.status.inProgress) prepared.push(outcome);
+      if (suspend === undefined || task === null) prepared.push(outcome);
       else {
         const place = findNextPlace(task, deps.replica.state.queuedSeq);
         prepared.push({ ...outcome, suspend: { length: suspend.length }, place });

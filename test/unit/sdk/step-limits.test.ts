@@ -1,0 +1,110 @@
+/** Histories at their limits, and what operators do with them, through the SDK and a real worker. */
+import { randomBytes } from 'node:crypto';
+import t, { type Test } from '../../exact-tap.js';
+import { isQuick, slow } from '../../slow.js';
+import type { HandlerContext, Handlers } from '../../../src/index.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+
+type Run = (input: never, context: HandlerContext) => unknown;
+
+async function start(t: Test, handlers: Record<string, Run>, now = 2e12) {
+  const cluster = await createTestCluster({ now, handlerWait: '1m' });
+  t.teardown(() => cluster.close());
+  await cluster.startWorker({ handlers: handlers as Handlers, capacity: { slots: 3 } });
+  const { client } = cluster;
+  const outcomeOf = async (id: string, after = '10s'): Promise<unknown> => {
+    await cluster.advance(after);
+    const { state, result } = await client.getTask(id);
+    return state === 'succeeded' ? result?.value : (result?.errors[0]?.code ?? state);
+  };
+  return { cluster, client, outcomeOf };
+}
+
+t.test('a history of several pages is replayed and listed, and a sleep is ended', async (t) => {
+  const count = isQuick ? 1200 : 9999;
+  const indexes = Array.from({ length: count }, (_, index) => index);
+  let bodies = 0;
+  const { client, outcomeOf } = await start(t, {
+    async long(_, { step, sleep }) {
+      const values = await Promise.all(indexes.map((n) => step(`${n}`, () => bodies++)));
+      await sleep('month', '30d');
+      return values.length;
+    },
+  });
+  await client.submit('long', null, { id: 'a' });
+  t.equal(await outcomeOf('a'), 'pending');
+  await t.rejects(client.wake('a', 'week'), { code: 'notSleeping' });
+  await client.wake('a', 'month');
+  t.same([await outcomeOf('a'), bodies], [count, count]);
+  const values = (await client.checkpoints('a')).map(({ value }) => value);
+  t.equal(values.join(), [...indexes, null].join());
+});
+
+slow.test('a task stores 16 MiB, and cannot catch the refusal of more', async (t) => {
+  let bodies = 0;
+  const { client, outcomeOf } = await start(t, {
+    async large(count: number, { step, sleep }) {
+      for (let n = 0; n < count; n++)
+        await step(`${n}`, () => ++bodies && randomBytes(1 << 20)).catch(() => {});
+      await sleep('replay', 1);
+      return 'done';
+    },
+  });
+  await client.submit('large', 16, { id: 'fits' });
+  await client.submit('large', 20, { id: 'exceeds' });
+  t.same(
+    [await outcomeOf('fits'), await outcomeOf('exceeds'), bodies],
+    ['done', 'checkpointsTooLarge', 16 + 17],
+  );
+});
+
+t.test('equal signals are delivered each, unless they have the same request id', async (t) => {
+  const { client, outcomeOf } = await start(t, {
+    chat: (_, { waitForSignal }) => Promise.all([1, 2, 3, 4].map(() => waitForSignal('say'))),
+  });
+  await client.submit('chat', null, { id: 'a' });
+  for (const _ of [1, 2]) await client.signal('a', 'say', 'yes');
+  for (const text of ['first', 'resent']) await client.signal('a', 'say', text, { requestId: 'r' });
+  await client.signal('a', 'say', 'bye');
+  t.same(await outcomeOf('a'), ['yes', 'yes', 'first', 'bye']);
+});
+
+t.test('children that are started anew, as after a restore, have the same keys', async (t) => {
+  const run = async (now: number, id: string) => {
+    const handlers: Record<string, Run> = {
+      pay: (_, { step, taskId }) => step('pay', ({ idempotencyKey }) => [taskId, idempotencyKey]),
+      order: (_, { runChildren }) => runChildren('c', [{ name: 'pay' }, { name: 'pay' }]),
+    };
+    const { client, outcomeOf } = await start(t, handlers, now);
+    await client.submit('order', null, { id });
+    return (await outcomeOf(id)) as string[][];
+  };
+  const children = [await run(2e12, 'a'), await run(3e12, 'a'), await run(4e12, 'b')].flat();
+  t.equal(new Set(children.map(([id]) => id)).size, 6);
+  const keys = children.map(([, key]) => key);
+  t.same(
+    keys.map((key) => keys.indexOf(key)),
+    [0, 1, 0, 1, 4, 5],
+  );
+});
+
+t.test('accepted tasks finish in a full cluster, and run each body once', async (t) => {
+  let bodies = 0;
+  const { client, outcomeOf } = await start(t, {
+    async tree(depth: number, { step, sleep, runChildren }) {
+      for (const name of ['before', 'after']) {
+        await step(name, () => ++bodies && randomBytes(100_000));
+        await sleep(`pause ${name}`, '1s');
+      }
+      if (depth > 0) await runChildren('c', [{ name: 'tree', input: depth - 1 }]);
+      return 'done';
+    },
+  });
+  await client.updateSettings({ maxPayloadStorageBytes: 1 << 20 });
+  const ids = [...'abcdefgh'];
+  for (const id of ids) await client.submit('tree', 1, { id, maxAttempts: 1, delay: '1s' });
+  await outcomeOf('a', '3s');
+  await t.rejects(client.submit('tree', 0), { code: 'stateFull' });
+  for (const id of ids) t.equal(await outcomeOf(id, id === 'a' ? '2m' : '1s'), 'done');
+  t.equal(bodies, 4 * ids.length);
+});

@@ -5,9 +5,9 @@ export type StopCause = 'cancelled' | 'deadline' | 'drain' | 'timeout';
 
 /** Why the current attempt must stop, or null if it may run on. */
 export function getStopCause({
-  status: { cancelRequested, deadlineMissed, evicted, stuckAt },
+  status: { cancelRequested, undoReason, deadlineMissed, evicted, stuckAt },
 }: Task): StopCause | null {
-  if (cancelRequested) return 'cancelled';
+  if (cancelRequested && undoReason === null) return 'cancelled';
   if (deadlineMissed) return 'deadline';
   if (evicted) return 'drain';
   return stuckAt > 0 ? 'timeout' : null;

@@ -417,6 +417,8 @@ export const NEW_STATUS = {
   epoch: 0 as Epoch,
   nodeId: null as NodeId | null,
   cancelRequested: false,
+  /** The reason of a cancel after which its handler runs on, so that it can undo its work; or null. */
+  undoReason: null as string | null,
   /** Its deadline passed during an attempt. It fails when that attempt has stopped. */
   deadlineMissed: false,
   /** The drain deadline of its node has passed, so its attempt is being stopped. */

@@ -15,6 +15,14 @@ export function describeSteps({ status }: Task): string[] {
   return [`Finished steps: ${steps}, most recently ${JSON.stringify(lastStep)}.`];
 }
 
+/** A sentence about the cancel of a task whose handler runs on. */
+export const describeUndo = ({ id, status }: Task): string[] =>
+  status.undoReason === null || status.closing !== null
+    ? []
+    : [
+        `It was cancelled, and its handler runs on to undo its work. To end it without that: quorate cancel --force ${id}.`,
+      ];
+
 /** What a suspended task waits for, and how to end that. */
 export function explainSuspension(
   state: ClusterState,

@@ -32,7 +32,7 @@ import type { Explanation } from '../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
 import { isJob } from '../model/kind.js';
 import { findVolumeObstacle } from '../cluster/queries/volumes.js';
-import { describeSteps, explainSuspension } from './explain-steps.js';
+import { describeSteps, describeUndo, explainSuspension } from './explain-steps.js';
 
 const MAX_LISTED_NODES = 100;
 const MAX_PRIORITY = 1000;
@@ -52,7 +52,7 @@ export function explain(
     pendingReason: findPendingReason(state, id, nowMs, null),
     summary: stateSummary(task),
     unblock: [],
-    facts: describeSteps(task),
+    facts: [...describeUndo(task), ...describeSteps(task)],
     position: null,
     competing: [],
     reservation: null,

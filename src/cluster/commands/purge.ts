@@ -248,7 +248,11 @@ export function digestSpec(spec: TaskSpec): TaskSpec {
 }
 
 const digestTask = (task: Task): Task =>
-  createTask(digestSpec(task), task.submitted, task.queuedSeq, { ...task.status, history: null });
+  createTask(digestSpec(task), task.submitted, task.queuedSeq, {
+    ...task.status,
+    history: null,
+    logs: NEW_STATUS.logs,
+  });
 
 /** What recognizes a repeated submit. No task can come to depend on it. */
 function withoutOutcome(digest: Task): Task {

@@ -140,7 +140,11 @@ function applyToCurrent(
       applyFailure(context, node, task, item);
       break;
     case 'released':
-      if (item.suspend === undefined || task.status.cancelRequested || task.status.deadlineMissed)
+      if (
+        item.suspend === undefined ||
+        getStopCause(task) === 'cancelled' ||
+        task.status.deadlineMissed
+      )
         applyRelease(context, task, item);
       else suspend(context, task, item.suspend, item.result, item.place);
       break;

@@ -63,7 +63,7 @@ import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
 import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
 import { isBeforeRollout, isJob } from '../../model/kind.js';
 import { listOpenChildren } from '../queries/history.js';
-import { endChildren, parkWaits } from './history/waits.js';
+import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { holdGroup } from '../state/queues/groups.js';
 
 /** What a task takes over from the one that it replaces, or from its own life before a retry. */
@@ -175,13 +175,14 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       reason: `workflow ${id} was cancelled${reason === '' ? '' : `: ${reason}`}`,
       level: force ? STOP_LEVELS.force : STOP_LEVELS.cancel,
     });
+  else if (!force && mayUndo(task)) beginUndo(context, task, reason);
   else if (task.status.state === 'pending') {
     const when = task.status.suspension === null ? 'before it was started' : 'while suspended';
     if (task.status.inProgress) changeTask(context, task, { cancelRequested: true });
     finishTask(context, task, 'cancelled', null, reason === '' ? `cancelled ${when}` : reason);
   } else if (force || isOnLostNode(state, task)) {
     const attempts = withReason(task, reason === '' ? 'cancelled by force' : reason);
-    changeTask(context, task, { cancelRequested: true, attempts });
+    changeTask(context, task, { cancelRequested: true, undoReason: null, attempts });
     sendStop(context, task, 'superseded');
     abandonAttempt(context, task, 'cancelled', null);
   } else if (!task.status.cancelRequested) {
@@ -189,6 +190,28 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
     requestStop(context, task, { cancelRequested: true, attempts });
   }
   return { code: 'ok', revision: index };
+}
+
+/** A retried task with links may have to wait for others first, so it is cancelled at once. */
+const mayUndo = (task: TaskEntry): boolean =>
+  hasHistory(task) &&
+  (task.status.inProgress || task.own.links === null) &&
+  !task.status.deadlineMissed &&
+  !isBeforeRollout(task.options);
+
+/** Tells the handler of the cancel through its history. The task goes on until the handler ends. */
+function beginUndo(context: ApplyContext, task: TaskEntry, reason: string): void {
+  if (task.status.cancelRequested) return;
+  const { queues, recorder } = context.state;
+  const isPending = task.status.state === 'pending';
+  if (isPending) dequeue(queues, task);
+  markInProgress(context, task);
+  const undoReason = reason === '' ? 'cancellation was requested' : reason;
+  changeTask(context, task, { cancelRequested: true, undoReason, backoffUntil: 0 });
+  if (isPending) requeue(context, task);
+  recorder.recordTask(task);
+  for (const id of cancelHistory(context, task))
+    cancel(context, id, `its parent ${task.id} was cancelled`);
 }
 
 /** Only an instance can be. No worker would report its end. */
@@ -394,7 +417,7 @@ export function endAttempt(
     ...open,
     finishedAt: state.nowMs,
     outcome: task.status.deadlineMissed && outcome === 'succeeded' ? 'timedOut' : outcome,
-    reason: open.reason ?? reason,
+    reason: open.reason ?? (outcome === 'cancelled' ? task.status.undoReason : null) ?? reason,
     errors: open.reason === null && reported !== null ? reported.errors : open.errors,
   };
   // If the worker has survived the attempt, the task leaves quarantine.
@@ -422,8 +445,10 @@ export function endAttempt(
   if (task.status.inProgress) keepLog(state, task, attempt, result);
   const why = attempt.reason ?? outcome;
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
-  else if (task.status.cancelRequested || outcome === 'skipped')
+  else if (getStopCause(task) === 'cancelled' || outcome === 'skipped')
     finishTask(context, task, 'cancelled', result, why);
+  else if (outcome === 'cancelled' && task.status.history?.isCancelled)
+    finishTask(context, task, 'cancelled', result && { ...result, error: why }, why);
   else if (task.status.deadlineMissed)
     finishTask(context, task, 'failed', result && { ...result, error: null, errors: [] }, why);
   else if (isFree(outcome)) {
@@ -585,6 +610,7 @@ export function finishTask(
     finishedSeq: ++state.finishedSeq,
     nodeId,
     closing: null,
+    undoReason: null,
     begunPlace: 0,
     logs: state.attemptLogs.take(task.id),
     result,

@@ -94,6 +94,7 @@ const {
   begunPlace: _begunPlace,
   inProgress: _inProgress,
   closing: _closing,
+  undoReason: _undoReason,
   logs: _logs,
   debouncedSince: _debouncedSince,
   revision: _revision,

@@ -198,8 +198,8 @@ t.test('log and progress continue through waits, nodes and a retry', async (t) =
         await step(`step ${turn}`, () => {
           if (turn === 14 && isBroken) throw new NonRetryableError('broken');
           log(`in ${turn}`);
-          log(`after ${turn}`);
         });
+        log(`after ${turn}`);
         progress(turn / 20);
         await sleep(`sleep ${turn}`, '1m');
       }
@@ -227,4 +227,71 @@ t.test('log and progress continue through waits, nodes and a retry', async (t) =
   t.equal(await stateOf('count', '3m'), 'succeeded');
   t.equal(await read(), lines(15));
   t.equal(await read({ last: 40 }), lines(15).slice(-40));
+});
+
+t.test('a cancelled task undoes its work before what follows it, unless forced', async (t) => {
+  for (const by of ['task', 'workflow', 'key', 'force', 'forceLater']) {
+    const { cluster, client, effects, note, serve, stateOf } = await start(t);
+    await serve({
+      async book(isNext: boolean, { step, sleep, runChildren, nonCancellable }) {
+        if (isNext) return;
+        await step('charge', note('charge'));
+        try {
+          await runChildren('c', [{ name: 'middle' }]);
+        } finally {
+          await nonCancellable(async () => {
+            await sleep('settle', '1m');
+            await step('think', () => cluster.sleep('30s'));
+            await runChildren('undo', [{ name: 'note', input: 'refund' }]);
+          });
+        }
+      },
+    });
+    const unique = { key: 'k', onConflict: 'replace' } as const;
+    const cleanup = { type: 'handler', name: 'note', input: 'cleanup' } as const;
+    await client.submitWorkflow({
+      id: 'w',
+      tasks: [
+        { id: 'book', run: { type: 'handler', name: 'book' }, unique },
+        { id: 'cleanup', run: cleanup, dependsOn: [{ id: 'book', on: 'always' }] },
+      ],
+    });
+    await cluster.advance('1s');
+    if (by === 'key') await client.submit('book', true, { unique });
+    else await client.cancel(by === 'workflow' ? 'w' : 'w:book', { force: by === 'force' });
+    t.equal(await stateOf('w:book', '100s'), by === 'force' ? 'cancelled' : 'running', by);
+    if (by === 'task')
+      t.match(await client.explain('w:book'), { facts: [containing('undo'), /charge/] });
+    if (by === 'forceLater') await client.cancel('w:book', { force: true });
+    else await cluster.loseWorker();
+    t.equal(await stateOf('w:book', '2m'), 'cancelled', by);
+    const stopped = 'descendant stopped';
+    const expected = { force: ['cleanup', stopped], forceLater: [stopped, 'cleanup'] }[by];
+    t.same(effects, ['charge', ...(expected ?? [stopped, 'refund', 'cleanup'])], by);
+  }
+});
+
+t.test('a cancel ends a backoff, and a failed undo fails the task until a retry', async (t) => {
+  const { client, effects, note, serve, stateOf } = await start(t);
+  let runs = 0;
+  await serve({
+    async book(_, { step, sleep, nonCancellable }) {
+      await step('charge', note('charge'));
+      if (runs++ === 0) throw new Error('outside the steps');
+      await sleep('s', '1d').finally(() =>
+        nonCancellable(() =>
+          step('refund', () => {
+            if (effects.push('refund') === 2) throw new NonRetryableError('the bank is closed');
+          }),
+        ),
+      );
+    },
+  });
+  await client.submit('book', null, { id: 'book', backoff: { delay: '1h' } });
+  t.equal(await stateOf('book'), 'pending');
+  await client.cancel('book');
+  t.equal(await stateOf('book'), 'failed');
+  await client.retry('book');
+  t.equal(await stateOf('book'), 'cancelled');
+  t.same(effects, ['charge', 'refund', 'refund']);
 });

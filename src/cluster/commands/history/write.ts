@@ -44,6 +44,11 @@ export function writeHistory(
   if (head.epoch === epoch && head.seq >= seq) return null;
   const bytes = measureGrowth(context, task, write);
   if (bytes === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
+  if (head.length === 0 && entries.length > 0 && task.status.cancelRequested) {
+    // The cancel came before the first step, so nothing would undo that step.
+    abandonAttempt(context, task, 'cancelled', null);
+    return { verdict: 'superseded' };
+  }
   if (head.length === 0 && entries.length > 0 && !mayBegin(state)) return postpone(context, task);
   if (!mayWrite(state, node, task, bytes)) return { verdict: 'stateFull' };
   if (entries.length > 0) markInProgress(context, task);

@@ -356,6 +356,8 @@ export class WorkerSession {
   ): void {
     this.stats.registrations++;
     this.#session = response.session;
+    // The cluster may have been restored to a time before children ran.
+    this.#attempts.resultCache.clear();
     this.#heartbeatMs = response.heartbeatMs;
     this.#cluster = response.cluster;
     this.#connection.addManagers(response.managers, response.cluster);

@@ -33,6 +33,7 @@ import {
   createIdentity,
   openIdentity,
 } from './identity.js';
+import { ResultCache } from './task/result-cache.js';
 import { TaskLogs } from './task/logs.js';
 import type { ConnectionPort } from './connection/port.js';
 import { openConnections } from './connection/thread.js';
@@ -200,6 +201,7 @@ export class Worker {
       logger: this.#logger,
       devices: this.#devices,
       secrets: () => this.#secrets,
+      resultCache: new ResultCache(),
       resultSource: () => ({
         connection: this.#connection as ConnectionPort,
         nodeId: this.nodeId,

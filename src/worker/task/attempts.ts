@@ -24,6 +24,7 @@ import type { WorkerEmitter } from './events.js';
 import type { TaskLogs } from './logs.js';
 import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { InstanceAttempt } from '../services/instance.js';
+import type { ResultCache } from './result-cache.js';
 import type { Outbox } from './reports.js';
 import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
 import { type Attempt, blameLease, isAdoptable, LEASE_EXPIRED } from './attempt.js';
@@ -74,6 +75,7 @@ export class Attempts {
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
   readonly leases: Leases;
+  readonly resultCache: ResultCache;
   readonly #options: AttemptsOptions;
   readonly #outbox: Outbox;
   readonly #logs: TaskLogs;
@@ -99,6 +101,7 @@ export class Attempts {
 
   constructor(options: AttemptsOptions) {
     this.leases = new Leases(options.clock);
+    this.resultCache = options.resultCache;
     this.#options = options;
     this.#outbox = options.outbox;
     this.#logs = options.logs;

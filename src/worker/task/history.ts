@@ -2,11 +2,13 @@ import type { HistoryPage, HistoryWrite } from '../../model/steps/history.js';
 import type { Assignment, ChildRequest } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import type { HistoryPort, WriteResult } from '../executors/executor.js';
+import type { ResultCache } from './result-cache.js';
 import type { Outbox } from './reports.js';
 import { fetchHistory, fetchResults, type ResultSource } from './results.js';
 
 interface Options {
   readonly outbox: Outbox;
+  readonly resultCache: ResultCache;
   readonly resultSource: () => ResultSource;
 }
 
@@ -43,8 +45,12 @@ export class RemoteHistory implements HistoryPort {
   }
 
   readChildren(name: string, cursor: string | null): Promise<ResultsPage> {
-    const source = this.#options.resultSource();
-    return fetchResults(source, this.#assignment, cursor, this.#closing.signal, name);
+    const { resultSource, resultCache } = this.#options;
+    // The date tells apart tasks with one id, and the key of the steps changes with a fresh start.
+    const { taskId, submittedAt, stepKey } = this.#assignment;
+    return resultCache.get(JSON.stringify([taskId, submittedAt, stepKey, name, cursor]), () =>
+      fetchResults(resultSource(), this.#assignment, cursor, this.#closing.signal, name),
+    );
   }
 
   watch(listener: (length: number) => void): void {

@@ -15,6 +15,7 @@ import type { TaskLogs } from './logs.js';
 import { SecretMask } from '../executors/mask.js';
 import type { Secrets } from '../resources/secrets.js';
 import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
+import type { ResultCache } from './result-cache.js';
 import type { Outbox } from './reports.js';
 import { fetchResults, type ResultSource } from './results.js';
 import type { Volumes } from '../services/volumes.js';
@@ -37,6 +38,7 @@ export interface LaunchOptions {
   readonly logs: TaskLogs;
   /** Returns null if this worker has no secrets. */
   readonly secrets: () => Pick<Secrets, 'read' | 'readFile'> | null;
+  readonly resultCache: ResultCache;
   readonly resultSource: () => ResultSource;
   readonly instanceHost: InstanceHost;
   readonly volumes: Pick<Volumes, 'wrap'>;

@@ -295,3 +295,24 @@ t.test('a cancel ends a backoff, and a failed undo fails the task until a retry'
   t.equal(await stateOf('book'), 'cancelled');
   t.same(effects, ['charge', 'refund', 'refund']);
 });
+
+t.test('a fresh start shows neither the results nor the log of the run before', async (t) => {
+  const { client, serve, stateOf } = await start(t);
+  let count = 0;
+  await serve({
+    next: () => ++count,
+    async parent(_, { runChildren, sleep, log }) {
+      const [value] = await runChildren('c', [{ name: 'next' }]);
+      log(`got ${value}`);
+      await sleep('s', 1);
+      if (value === 1) throw new NonRetryableError('too early');
+    },
+  });
+  await client.submit('parent', null, { id: 'parent' });
+  t.equal(await stateOf('parent'), 'failed');
+  await client.retry('parent', { fresh: true });
+  t.equal(await stateOf('parent'), 'succeeded');
+  let text = '';
+  for await (const { bytes } of client.logs('parent')) text += bytes;
+  t.equal(text, 'got 2\n');
+});

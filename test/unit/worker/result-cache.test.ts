@@ -1,0 +1,21 @@
+import t from '../../exact-tap.js';
+import { ResultCache } from '../../../src/worker/task/result-cache.js';
+
+t.test('a page is fetched once, until it is evicted or the cache is cleared', async (t) => {
+  const cache = new ResultCache();
+  let fetched = '';
+  const get = (key: string, chars = 1) =>
+    cache.get(key, async () => {
+      fetched += key;
+      return { results: [], cursor: 'x'.repeat(chars) };
+    });
+  (await get('a')).cursor = 'changed';
+  t.equal((await get('a')).cursor, 'x');
+  for (const key of 'bcca') await get(key, 9 << 20);
+  t.equal(fetched, 'abca');
+  const inFlight = get('d');
+  cache.clear();
+  await inFlight;
+  for (const key of 'ad') await get(key);
+  t.equal(fetched, 'abcadad');
+});

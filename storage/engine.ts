@@ -345,7 +345,7 @@ class Engine implements Storage {
     const stage = new Stage(
       meta,
       generation,
-      new ChunkReader(source?.clusterId ?? this.recovered.identity.clusterId, meta, source?.filter),
+      new ChunkReader(source?.clusterId ?? this.recovered.identity.clusterId, meta, source),
       {
         write: (records) => this.#writeStaged(generation, records),
         assertUsable: () => this.#assertUsable(),

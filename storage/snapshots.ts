@@ -156,19 +156,15 @@ function chunk(
 export class ChunkReader {
   readonly #clusterId: string;
   readonly #meta: SnapshotMeta;
-  readonly #filter: SnapshotSource['filter'];
+  readonly #source: Partial<SnapshotSource>;
   #stream = 0;
   #number = 0;
   #recordCount = 0;
   #total = 0;
   complete = false;
 
-  constructor(
-    clusterId: string,
-    meta: SnapshotMeta,
-    filter: SnapshotSource['filter'] = () => true,
-  ) {
-    this.#filter = filter;
+  constructor(clusterId: string, meta: SnapshotMeta, source: Partial<SnapshotSource> = {}) {
+    this.#source = source;
     this.#clusterId = clusterId;
     this.#meta = meta;
   }
@@ -210,7 +206,9 @@ export class ChunkReader {
       this.#end(body);
     } else if (kind !== KIND.first) throw invalidSnapshot(`${label} has an unknown kind, ${kind}`);
     this.#number += 1;
-    return records.filter(([key, value]) => this.#filter(key, value));
+    const { filter, mapValue } = this.#source;
+    const kept = filter ? records.filter(([key, value]) => filter(key, value)) : records;
+    return mapValue ? kept.map(([key, value]) => [key, mapValue(key, value)]) : kept;
   }
 
   #begin(body: Uint8Array): void {

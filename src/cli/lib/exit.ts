@@ -119,6 +119,7 @@ const OTHER_CODES: Record<
   addressUnavailable: true,
   backupDamaged: true,
   backupFormat: true,
+  backupHasSteps: true,
   recoveryKeyWrong: true,
   storageLocked: true,
   identityMismatch: true,

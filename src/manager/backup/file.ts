@@ -5,7 +5,7 @@ import { dirname } from 'node:path';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
 import { syncPath } from '../../../storage/directory.js';
-import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.js';
+import { BACKUP_FORMAT, BackupError, type BackupHeader, FORMAT_OF_0_3 } from './header.js';
 import { ChecksumVerifier, TRAILER_BYTES, encodeTrailer } from './checksum.js';
 
 /**
@@ -157,10 +157,10 @@ export async function openBackup(
 
 function parseHeader(path: string, line: string): BackupHeader {
   const header = JSON.parse(line) as BackupHeader;
-  if (header.format !== BACKUP_FORMAT)
+  if (header.format !== BACKUP_FORMAT && header.format !== FORMAT_OF_0_3)
     throw new BackupError(
       'backupFormat',
-      `${path} has format ${header.format}, but this version reads only format ${BACKUP_FORMAT}: restore it with the build of Quorate ${header.version} that created it`,
+      `${path} has format ${header.format}, but this version reads only formats ${FORMAT_OF_0_3} and ${BACKUP_FORMAT}: restore it with the build of Quorate ${header.version} that created it`,
     );
   return header;
 }

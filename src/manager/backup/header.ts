@@ -4,7 +4,9 @@ import type { TaskState } from '../../model/model.js';
 import type { EncryptedBox } from '../keys/recovery-key.js';
 
 /** Must be raised with every change of the format. */
-export const BACKUP_FORMAT = 3;
+export const BACKUP_FORMAT = 4;
+/** Its records are converted by a restore (from-0.3.ts). */
+export const FORMAT_OF_0_3 = 3;
 
 /** The first line of a backup. */
 export interface BackupHeader {
@@ -31,7 +33,7 @@ export interface BackupHeader {
 
 /** A backup cannot be used. The text says why, and what to do. */
 export class BackupError extends Error {
-  readonly code: 'backupDamaged' | 'backupFormat' | 'recoveryKeyWrong';
+  readonly code: 'backupDamaged' | 'backupFormat' | 'backupHasSteps' | 'recoveryKeyWrong';
   constructor(code: BackupError['code'], message: string) {
     super(message);
     this.name = 'BackupError';

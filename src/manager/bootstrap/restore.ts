@@ -11,7 +11,8 @@ import type { WallTime } from '../../model/time.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { type Random, uuidBytes, randomString } from '../../random.js';
 import type { Backup } from '../backup/file.js';
-import { BackupError, type BackupHeader } from '../backup/header.js';
+import { convertRecord, requireConvertible } from '../backup/from-0.3.js';
+import { BackupError, type BackupHeader, FORMAT_OF_0_3 } from '../backup/header.js';
 import { decrypt } from '../keys/recovery-key.js';
 import { writeKeyring } from '../keys/keyring.js';
 import { parseAddressBook, encodeAddressBook, type ManagerEntry } from '../members/address-book.js';
@@ -75,6 +76,8 @@ export async function restore(
       'backupFormat',
       `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
     );
+  const isOld = backup.header.format === FORMAT_OF_0_3;
+  if (isOld) await requireConvertible(backup);
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
   const clusterId = isIndependent ? randomString(random, 20) : originId;
@@ -144,7 +147,7 @@ export async function restore(
     },
     {
       meta,
-      source: { clusterId: originId, filter },
+      source: { clusterId: originId, filter, ...(isOld && { mapValue: convertRecord }) },
       chunks: backup.chunks(),
       createWrite: () => ({
         seq: 1 as WriteSeq,

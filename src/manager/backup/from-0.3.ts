@@ -1,0 +1,49 @@
+/**
+ * Converts the records of a backup of 0.3.0 while it is restored. No other code knows that build
+ * (docs/operations/upgrade.md).
+ */
+import { ChunkReader } from '../../../storage/snapshots.js';
+import * as codec from '../../cluster/codec/records.js';
+import type { Token } from '../../model/access.js';
+import type { Task } from '../../model/model.js';
+import { FIRST_VERSION } from '../../model/versions.js';
+import type { Backup } from './file.js';
+import { BackupError } from './header.js';
+
+const MAX_NAMED = 20;
+
+const hasSteps = ({ status }: Task): boolean =>
+  ((status as { checkpoints?: readonly unknown[] }).checkpoints?.length ?? 0) > 0;
+
+/** Rejects with `backupHasSteps` if a task would have to continue under the old rules of steps. */
+export async function requireConvertible(backup: Backup): Promise<void> {
+  const reader = new ChunkReader(backup.header.clusterId, backup.header.meta);
+  const ids: string[] = [];
+  for await (const chunk of backup.chunks())
+    for (const [key, value] of reader.read(chunk))
+      if (key.startsWith(codec.UNFINISHED_RANGE.gte))
+        for (const task of codec.decodePack(value)) if (hasSteps(task)) ids.push(task.id);
+  if (ids.length === 0) return;
+  const more = ids.length > MAX_NAMED ? ` and ${ids.length - MAX_NAMED} more` : '';
+  throw new BackupError(
+    'backupHasSteps',
+    `these tasks have stored steps, waits, signals or checkpoints of 0.3.0, from which this version cannot continue: ${ids.slice(0, MAX_NAMED).join(', ')}${more}. Nothing was changed. Start 0.3.0 again, let them finish or cancel them, and make a new backup`,
+  );
+}
+
+/** Returns the record as this version would have stored it. */
+export function convertRecord(key: string, value: Uint8Array): Uint8Array {
+  if (key === codec.META_KEY)
+    return codec.encodeMeta({ ...codec.decodeMeta(value), version: FIRST_VERSION });
+  if (key === codec.ACCESS_KEY) {
+    const access = codec.decodeAccess(value);
+    return codec.encodeAccess({ ...access, tokens: access.tokens.map(convertToken) });
+  }
+  return value;
+}
+
+/** In 0.3.0, only its name tied a token to its agent. */
+function convertToken(token: Token): Token {
+  const manager = /^agent-(.+)-[a-z0-9]{4}$/.exec(token.name)?.[1];
+  return { ...token, ...(token.role === 'admin' && manager !== undefined && { manager }) };
+}

@@ -4,8 +4,12 @@
  */
 import { ChunkReader } from '../../../storage/snapshots.js';
 import * as codec from '../../cluster/codec/records.js';
+import { decodeTask, encodeTask } from '../../cluster/codec/task-record.js';
+import { FinishedPack } from '../../cluster/state/finished-pack.js';
 import type { Token } from '../../model/access.js';
 import type { Task } from '../../model/model.js';
+import { withStatus } from '../../model/spec.js';
+import { NEW_HISTORY } from '../../model/steps/stored.js';
 import { FIRST_VERSION } from '../../model/versions.js';
 import type { Backup } from './file.js';
 import { BackupError } from './header.js';
@@ -39,7 +43,23 @@ export function convertRecord(key: string, value: Uint8Array): Uint8Array {
     const access = codec.decodeAccess(value);
     return codec.encodeAccess({ ...access, tokens: access.tokens.map(convertToken) });
   }
-  return value;
+  return key.startsWith(codec.FINISHED_RANGE.gte) ? discardSteps(value) : value;
+}
+
+/** A finished task only remembers that it had steps, so that a plain retry does not repeat them. */
+function discardSteps(record: Uint8Array): Uint8Array {
+  const { header, lines } = FinishedPack.decode(record);
+  if (!lines.includes('"checkpoints":')) return record;
+  const history = { ...NEW_HISTORY, isDiscarded: true };
+  const converted = lines
+    .toString()
+    .split('\n')
+    .map((line) => {
+      const task = line && decodeTask(Buffer.from(line), 0, Buffer.byteLength(line));
+      // The encoder leaves out the fields that this version does not have.
+      return task && hasSteps(task) ? encodeTask(withStatus(task, { history, inProgress: true })) : line;
+    });
+  return codec.encodeFinishedPack(header, Buffer.from(converted.join('\n')));
 }
 
 /** In 0.3.0, only its name tied a token to its agent. */

@@ -36,6 +36,8 @@ export const NEW_HISTORY = {
   isCancelled: false,
   /** Whether the next attempt must first retry the children for which the task waits. */
   retriesChildren: false,
+  /** Its records were not imported from an older version, so the task can only start afresh. */
+  isDiscarded: false,
 };
 export type HistoryHead = Readonly<typeof NEW_HISTORY>;
 

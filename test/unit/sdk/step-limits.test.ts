@@ -8,7 +8,8 @@ import { createTestCluster } from '../../../src/testing/index.js';
 type Run = (input: never, context: HandlerContext) => unknown;
 
 async function start(t: Test, handlers: Record<string, Run>, now = 2e12) {
-  const cluster = await createTestCluster({ now, handlerWait: '1m' });
+  // No handler here waits for anything real, and one that waits for room needs the clock to move.
+  const cluster = await createTestCluster({ now, handlerWait: '10ms' });
   t.teardown(() => cluster.close());
   await cluster.startWorker({ handlers: handlers as Handlers, capacity: { slots: 3 } });
   const { client } = cluster;

@@ -9,7 +9,6 @@ import { findRemains } from '../../state/finished.js';
 import {
   changeHead,
   findRow,
-  headOf,
   putEntry,
   putRow,
   readEntry,
@@ -62,6 +61,7 @@ export function findRetryObstacle(context: ApplyContext, task: Task, depth = 0):
   const isStored = result?.nonRetryable === true && !REPAIRABLE_CODES.has(result.errors[0]?.code);
   const { withdrawn, lastError, isCancelled } = findErrors(context, head);
   const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
+  if (head.isDiscarded) return `its steps were not kept by the upgrade. ${advice}`;
   if (withdrawn.length === 0 && isCancelled && state === 'cancelled')
     return `its handler has acted on the cancel, so it would only be cancelled again. ${advice}`;
   if (!isStored || state !== 'failed') return null;
@@ -121,6 +121,6 @@ export function dropHistory(context: ApplyContext, task: TaskEntry): void {
   if (history === null) return;
   for (const wait of histories.listWaits(task.id)) histories.removeWait(wait);
   histories.drop(history);
-  const hasBegun = headOf(task).length > 0;
+  const hasBegun = history.length > 0 || history.isDiscarded;
   changeTask(context, task, { history: null, generation: generation + (hasBegun ? 1 : 0) });
 }

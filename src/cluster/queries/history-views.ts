@@ -16,6 +16,7 @@ interface Row {
   readonly until?: ClusterTime | undefined;
   readonly workflowId?: string | undefined;
   readonly tries?: number | undefined;
+  readonly elapsedMs?: number | undefined;
   readonly error?: string | undefined;
   readonly payload?: SerializedValue | undefined;
 }
@@ -58,11 +59,12 @@ export function checkpointViews(reader: Reader, task: Task, limit: number, befor
 /** A wait and its end are one row. Returns null for the entries that only a replay needs. */
 function entryRow(reader: Reader, head: HistoryHead, index: number): Row | null {
   const { entry, at, until, workflowId, end } = readEntry(reader, head, index);
-  const { kind, name, tries, error, payload } = entry;
-  if (kind === 'step') return { kind, name, at, endedAt: at, tries, payload };
-  if (kind === 'failure' || kind === 'cancel') return { kind, name, at, endedAt: at, tries, error };
+  const { kind, name, tries, elapsedMs, error, payload } = entry;
+  if (kind === 'step') return { kind, name, at, endedAt: at, tries, elapsedMs, payload };
+  if (kind === 'failure' || kind === 'cancel')
+    return { kind, name, at, endedAt: at, tries, elapsedMs, error };
   if (!isWait(kind)) return null;
-  const row = { kind, name, at, until, workflowId, tries, error };
+  const row = { kind, name, at, until, workflowId, tries, elapsedMs, error };
   if (end === undefined) return row;
   const { entry: last, at: endedAt } = readEntry(reader, head, end);
   return { ...row, endedAt, error: error ?? last.error, payload: last.payload };
@@ -79,7 +81,7 @@ function signalRow(reader: Reader, head: HistoryHead, position: number): Row | n
 }
 
 function toView({ state }: Reader, row: Row) {
-  const { kind, name, workflowId = null, tries = null, error = null, payload } = row;
+  const { kind, name, workflowId = null, tries = null, elapsedMs = 0, error = null, payload } = row;
   const toDate = (at?: ClusterTime) =>
     at === undefined ? null : toWallTime(state.clockSegments, at);
   return {
@@ -90,6 +92,7 @@ function toView({ state }: Reader, row: Row) {
     endedAt: toDate(row.endedAt),
     workflowId,
     tries,
+    elapsedMs,
     error,
     value: null,
     ...(payload !== undefined && { payload }),

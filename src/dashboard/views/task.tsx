@@ -9,6 +9,7 @@ import { TaskIdentity, useDescription } from '../components/task-name.js';
 import { useSubject } from '../frame.js';
 import { follow } from '../follow.js';
 import { useQuery } from '../hooks.js';
+import type { Caller } from '../rights.js';
 import { linkTo } from '../router.js';
 import { formatRun } from '../../protocol/run-text.js';
 import type { DetailProps } from '../view-props.js';
@@ -56,12 +57,18 @@ export function Task({ id, role, scope }: DetailProps) {
       ) : (
         <ErrorMessage error={error} />
       )}
-      {task !== null && <Body key={task.submittedRevision} task={task} exists={exists} />}
+      {task !== null && (
+        <Body key={task.submittedRevision} task={task} exists={exists} caller={{ role, scope }} />
+      )}
     </>
   );
 }
 
-function Body({ task, exists }: { readonly task: TaskView; readonly exists: boolean }) {
+function Body({
+  task,
+  exists,
+  caller,
+}: PartProps & { readonly exists: boolean; readonly caller: Caller }) {
   const hasRun = task.attempts.length > 0;
   return (
     <div class="task-page">
@@ -72,8 +79,8 @@ function Body({ task, exists }: { readonly task: TaskView; readonly exists: bool
         )}
         <Progress task={task} />
         <Result task={task} />
+        {exists && runOf(task).type === 'handler' && <Steps task={task} caller={caller} />}
         {!isWorkflow(task) && <Input task={task} />}
-        {exists && runOf(task).type === 'handler' && <Steps task={task} />}
         {hasRun && <Attempts task={task} />}
         {hasRun && <Log id={task.id} key={task.retriedAt} />}
       </div>

@@ -63,6 +63,8 @@ export interface HistoryEntry {
   readonly error?: string;
   /** For a step, failure or backoff: how many tries have counted, including this one. */
   readonly tries?: number;
+  /** For a step, failure or backoff: how long the body ran in this try. Absent means 0. */
+  readonly elapsedMs?: number;
   /** For children: a hash of their handlers and inputs. */
   readonly fingerprint?: string;
   /** For a backoff, sleep, wait or children: a cancel does not end it. */

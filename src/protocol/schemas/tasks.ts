@@ -331,6 +331,9 @@ const CheckpointViewSchema = Type.Object({
   endedAt: Nullable(Type.Number({ description: 'null while it is awaited' })),
   workflowId: Nullable(Type.String({ description: 'The workflow that holds the children' })),
   tries: Nullable(Type.Integer({ description: 'How often a step has been tried so far' })),
+  elapsedMs: Type.Integer({
+    description: 'How long the body of a step ran before `createdAt`. Otherwise 0',
+  }),
   error: Nullable(Type.String({ description: 'Why a step, a wait or the children have failed' })),
   value: Type.Unknown(),
   ...PAYLOAD_FIELDS,

@@ -129,6 +129,7 @@ const ENTRY_FIELDS = {
   payload: Type.Optional(PayloadSchema),
   error: Type.Optional(Type.String({ maxLength: MAX_ENTRY_ERROR_CHARS })),
   tries: Type.Optional(HistoryIndex),
+  elapsedMs: Type.Optional(Type.Integer({ minimum: 0, maximum: MAX_WAIT_MS })),
   fingerprint: Type.Optional(Type.String({ maxLength: 128 })),
   nonCancellable: Type.Optional(Type.Boolean()),
 };

@@ -32,6 +32,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     await t.test('programs, containers, workflows, services', (t) => checkKinds(t, demo, show));
     await t.test('no retry that would be refused', (t) => checkRefusedRetries(t, demo, show));
     await t.test('signals', (t) => checkSignals(t, demo, show));
+    await t.test('steps and waits', (t) => checkSteps(t, demo, show));
     await t.test('tokens', (t) => checkTokens(t, demo));
   } finally {
     await deleteTasks(demo.client, 'test=page');
@@ -75,6 +76,40 @@ async function checkSignals(t: Test, { client }: Demo, show: Show): Promise<void
   const steps = section(await show('order'), 'Steps');
   await steps.waitFor();
   t.match(await steps.innerText(), /packed.*signal.*\{"box":7\}/s);
+}
+
+async function checkSteps(t: Test, demo: Demo, show: Show): Promise<void> {
+  const id = 'order-1042';
+  const asReader = section(await demo.open('read', `/tasks/${id}`), 'Steps');
+  await asReader.getByText(/Waits for signal "packed", at most until \d+ \w+ \d{4}/).waitFor();
+  t.equal(await asReader.getByRole('button').count(), 0);
+
+  const page = await show(id);
+  const steps = section(page, 'Steps');
+  await button(page, 'Send signal').waitFor();
+  t.match(
+    await steps.innerText(),
+    /charge card\s+try 1 failed.*503.*charge card\s+try 2 succeeded/s,
+  );
+  t.notMatch(await steps.innerText(), /succeeded in 0\.0 s/);
+  t.match(
+    await steps.getByRole('link', { name: 'print labels' }).getAttribute('href'),
+    /^.workflows/,
+  );
+  await demo.inspect(t, page, 'task-steps');
+
+  await button(page, 'Send signal').click();
+  await page.getByLabel('Value (JSON)').fill('{box');
+  await button(page, 'Send').click();
+  await page.getByRole('dialog').getByRole('alert').waitFor();
+  await demo.inspect(t, page, 'task-signal');
+  await page.getByLabel('Value (JSON)').fill('{"box": 7}');
+  await button(page, 'Send').click();
+  await button(page, 'End sleep').click();
+  await button(page, 'End sleep: are you sure?').click();
+  await untilState(page, 'succeeded');
+  await steps.getByText('ask for a review').waitFor();
+  t.same((await demo.client.getTask(id)).result?.value, { order: '1042', parcel: { box: 7 } });
 }
 
 async function checkData(t: Test, demo: Demo, show: Show, page: Page): Promise<void> {

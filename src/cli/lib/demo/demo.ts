@@ -4,6 +4,7 @@ import {
   CRASHING_CHECKOUT,
   importRows,
   MANIFEST,
+  ORDER,
   release,
   STREAMS,
   taskOf,
@@ -57,6 +58,8 @@ async function configure(client: QuorateClient): Promise<void> {
   await client.updateSettings({ name: 'demo' });
   await client.pause('reports');
   await client.apply(MANIFEST);
+  // This is rejected if the order from the last start has failed or was cancelled.
+  await client.submit(ORDER).catch(() => {});
   // Run them once, so that they show outcomes from the start. This is rejected if a run from the
   // last start is still unfinished.
   for (const id of ['heartbeat', 'sync-crm']) await client.runSchedule(id).catch(() => {});

@@ -134,6 +134,30 @@ export const createHandlers = ({ isDiskFull }: { readonly isDiskFull: boolean })
     return { step };
   },
 
+  async fulfilOrder(
+    { order, cents }: { order: string; cents: number },
+    { step, sleep, runChildren, waitForSignal, log }: HandlerContext,
+  ) {
+    await step('reserve stock', () => pause(800, { warehouse: 'Leipzig' }));
+    await step('charge card', async ({ attempt }) => {
+      log(`charging ${cents} cents`);
+      await pause(400);
+      if (attempt > 1) return { chargedCents: cents };
+      throw new HttpError(new Response(null, { status: 503, statusText: 'Service Unavailable' }));
+    });
+    const labels = [1, 2].map((parcel) => ({ step: `label ${parcel}`, ms: 1200 }));
+    await runChildren(
+      'print labels',
+      labels.map((input) => ({ name: 'runStep', input, queue: 'default' })),
+    );
+    log('waiting for the warehouse');
+    const parcel = await waitForSignal('packed', { timeout: '2d' });
+    await step('ship', () => pause(600, { tracking: `DE-${order}` }));
+    await sleep('delivery', '3d');
+    await step('ask for a review', () => pause(200));
+    return { order, parcel };
+  },
+
   async heartbeat() {
     return { ok: true };
   },

@@ -128,6 +128,13 @@ export const taskOf = ({ queue, task }: Stream, n: number): TaskRequest => ({
   labels: { customer: pick(CUSTOMERS, n) },
 });
 
+/** A handler with steps. It waits for a signal, which its page in the dashboard can send. */
+export const ORDER = {
+  id: 'order-1042',
+  run: run('fulfilOrder', { order: '1042', cents: 4900 }),
+  queue: 'default',
+};
+
 export type WorkflowDefinition = Omit<Parameters<QuorateClient['submitWorkflow']>[0], 'id'>;
 
 const step = (id: string, ms: number, ...dependsOn: string[]) => ({

@@ -1,32 +1,8 @@
 import type { WorkflowStep } from '../../../protocol/schemas/workflows.js';
 import { clusterNow, duration, formatDateTime } from '../../text.js';
 import { Section } from '../common.js';
+import { listTimes, type Span, TimeChart } from '../time-chart.js';
 import { stepLink, stepName, stepState } from './steps.js';
-
-const MAX_TICKS = 5;
-const UNITS = [
-  ['ms', 1, [1, 2, 5, 10, 20, 50, 100, 200]],
-  ['s', 1000, [0.5, 1, 2, 5, 10, 15, 30]],
-  ['min', 60_000, [1, 2, 5, 10, 15, 30]],
-  ['h', 3_600_000, [1, 2, 6, 12]],
-  ['d', 86_400_000, [1, 2, 5, 10, 30, 100, 1000]],
-] as const;
-
-/** Round offsets in milliseconds, from 0 to the first one that is not below `spanMs`. */
-function listTicks(spanMs: number): { readonly ms: number; readonly label: string }[] {
-  for (const [unit, unitMs, sizes] of UNITS)
-    for (const size of sizes) {
-      const intervals = Math.ceil(spanMs / (size * unitMs));
-      if (intervals <= MAX_TICKS)
-        return Array.from({ length: intervals + 1 }, (_, index) => ({
-          ms: index * size * unitMs,
-          label: index === 0 ? '0' : `${index * size} ${unit}`,
-        }));
-    }
-  return [];
-}
-
-type Span = readonly [from: number, to: number] | null;
 
 function toSpans({ readyAt, startedAt, finishedAt }: WorkflowStep, now: number) {
   const end = finishedAt ?? now;
@@ -59,56 +35,21 @@ export function Timeline({
   readonly steps: readonly WorkflowStep[];
 }) {
   const now = clusterNow();
-  const rows = steps.map((step) => ({ step, ...toSpans(step, now) }));
-  const times = rows.flatMap(({ waited, ran }) => [...(waited ?? []), ...(ran ?? [])]);
-  if (times.length === 0) return null;
-  const start = Math.min(...times);
-  const ticks = listTicks(Math.max(1, Math.max(...times) - start));
-  const percent = (ms: number): string => `${(ms / (ticks.at(-1)?.ms ?? 1)) * 100}%`;
-  const bar = (span: Span, tone: string) =>
-    span !== null && (
-      <i
-        class={tone}
-        style={{ left: percent(span[0] - start), width: percent(span[1] - span[0]) }}
-      />
+  const rows = steps.map((step) => {
+    const { waited, ran } = toSpans(step, now);
+    const label = (
+      <a class="id" href={stepLink(workflowId, step)}>
+        {stepName(workflowId, step)}
+      </a>
     );
+    const summary = describe(step, waited, ran);
+    return { key: step.id, label, waited, ran, tone: stepState(step).tone, summary };
+  });
+  const times = listTimes(rows);
+  if (times.length === 0) return null;
   return (
-    <Section title="Timeline" aside={`from ${formatDateTime(start)}`}>
-      <div class="flow-timeline" style={{ '--interval': percent(ticks[1]?.ms ?? 1) }}>
-        <div class="axis" aria-hidden="true">
-          <p>
-            {ticks.map(({ ms, label }) => (
-              <span key={ms} style={{ left: percent(ms) }}>
-                {label}
-              </span>
-            ))}
-          </p>
-        </div>
-        <ol>
-          {rows.map(({ step, waited, ran }) => (
-            <li key={step.id}>
-              <a class="id" href={stepLink(workflowId, step)}>
-                {stepName(workflowId, step)}
-              </a>
-              <span class="track" aria-hidden="true">
-                {bar(waited, 'waiting')}
-                {bar(ran, stepState(step).tone)}
-              </span>
-              <small>{describe(step, waited, ran)}</small>
-            </li>
-          ))}
-        </ol>
-        <p class="legend">
-          <span>
-            <i class="waiting" /> waiting after its dependencies, or between attempts
-          </span>
-          {['running', 'succeeded', 'failed'].map((state) => (
-            <span key={state}>
-              <i class={state} /> {state}
-            </span>
-          ))}
-        </p>
-      </div>
+    <Section title="Timeline" aside={`from ${formatDateTime(Math.min(...times))}`}>
+      <TimeChart rows={rows} waiting="waiting after its dependencies, or between attempts" />
     </Section>
   );
 }

@@ -92,7 +92,7 @@ function parseField<Value>(path: readonly string[], parse: () => Value): Value {
   }
 }
 
-function parseJson(text: string): unknown {
+export function parseJson(text: string): unknown {
   JSON.parse(text, (_, value) => {
     // It would be sent as null.
     if (value === Infinity || value === -Infinity)

@@ -518,6 +518,8 @@ export class Steps {
     const idempotencyKey = `${host.assignment.stepKey ?? host.assignment.taskId}/${name}`;
     const attempt = (this.#replay.calls.get(call.key)?.tries ?? 0) + 1;
     const scope: Scope = { owner: this, step: name, isRefused: false };
+    const startedAt = host.clock.nowMs();
+    const getElapsedMs = (): number => Math.round(host.clock.nowMs() - startedAt);
     this.#runningBodies++;
     if (this.#outcomes === 'unknown') this.#outcomes = 'complete';
     try {
@@ -529,7 +531,7 @@ export class Steps {
         },
       });
       if (scope.isRefused || host.hasNoticedStop()) this.#outcomes = 'incomplete';
-      else this.#storeValue(call, value, attempt);
+      else this.#storeValue(call, value, attempt, getElapsedMs());
     } catch (error) {
       const isCancelled = isCancellable && this.#cancel !== null;
       if (this.#stopReason !== null || this.#abortion !== null) this.#outcomes = 'incomplete';
@@ -538,7 +540,10 @@ export class Steps {
         this.#abort(error);
       else {
         const failed = { policy, idempotencyKey, attempt, isCancelled };
-        this.#append(call, describeFailedTry(failed, error, this.#mask));
+        this.#append(call, {
+          ...describeFailedTry(failed, error, this.#mask),
+          elapsedMs: getElapsedMs(),
+        });
       }
     } finally {
       scope.owner = null;
@@ -547,11 +552,12 @@ export class Steps {
     }
   }
 
-  #storeValue(call: Call, value: unknown, tries: number): void {
+  #storeValue(call: Call, value: unknown, tries: number, elapsedMs: number): void {
     try {
       this.#append(call, {
         kind: 'step',
         tries,
+        ...(elapsedMs > 0 && { elapsedMs }),
         payload: encodeStored(call.name, value, this.#mask),
       });
     } catch (error) {

@@ -1,15 +1,19 @@
 /**
  * Durable steps a second, beside DBOS on one PostgreSQL. Both sync each step to disk before the next
  * begins. One manager has the durability of that database; three also survive a machine. The sides
- * alternate.
- * `node dist/bench/steps.js [--rounds 5] [--warm 1] [--seconds 4] [--tasks 64] [--steps 10]`
+ * alternate. Before that, it counts the bytes that a manager writes, beside the build in `--base`.
+ * `node dist/bench/steps.js [--rounds 5] [--warm 1] [--seconds 4] [--tasks 64] [--steps 10]
+ * [--base CLONE] [--only-bytes]`
  */
+import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
+import { packageRoot } from '../test/package-root.js';
 import { peer } from './support/peers.js';
 import { startPostgres } from './support/postgres.js';
 import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
+import { LOADS, type Load, measureStepBytes } from './support/step-bytes.js';
 import type { StepLoad, StepTiming } from './support/step-load.js';
 
 const { values } = parseArgs({
@@ -19,6 +23,8 @@ const { values } = parseArgs({
     seconds: { type: 'string', default: '4' },
     tasks: { type: 'string', default: '64' },
     steps: { type: 'string', default: '10' },
+    base: { type: 'string' },
+    'only-bytes': { type: 'boolean', default: false },
   },
 });
 const GOAL = 2;
@@ -27,6 +33,44 @@ const load: StepLoad = {
   steps: Number(values.steps),
   seconds: Number(values.seconds),
 };
+
+/** Late steps may write this many times the bytes of early ones, which allows for noise. */
+const MAX_GROWTH = 1.2;
+const MAX_SHARE_OF_BASE = 0.1;
+
+async function compareBytes(): Promise<void> {
+  const [own, base] = await Promise.all([
+    measureStepBytes(packageRoot()),
+    values.base === undefined ? null : measureStepBytes(resolve(values.base)),
+  ]);
+  const judge = (ratio: number, max: number, of: string): string =>
+    `${ratio.toFixed(2)} of ${of}, at most ${max}: ${ratio <= max ? 'met' : 'MISSED'}`;
+  const goals: Partial<Record<Load, string>> = {
+    late: judge(own.late.disk / own.early.disk, MAX_GROWTH, 'the first 100'),
+  };
+  for (const name of ['rounds', 'smallRounds'] as const)
+    if (base) goals[name] = judge(own[name].disk / base[name].disk, MAX_SHARE_OF_BASE, 'base');
+  const rows = (Object.keys(LOADS) as Load[]).map((name) => ({
+    name,
+    quorate: own[name],
+    base: base?.[name] ?? null,
+  }));
+  printTable(
+    'Kilobytes that one manager writes',
+    ['load', 'to disk', 'base', 'to files and sockets', 'base', 'goal'],
+    rows.map(({ name, quorate, base }) => [
+      LOADS[name],
+      ...[quorate.disk, base?.disk, quorate.calls, base?.calls].map((bytes) =>
+        bytes === undefined ? '' : String(Math.round(bytes / 1000)),
+      ),
+      goals[name] ?? '',
+    ]),
+  );
+  writeResult('step-bytes', { rows });
+}
+
+await compareBytes();
+if (values['only-bytes']) process.exit(0);
 
 const startSide = async (managers: number) => ({
   managers,

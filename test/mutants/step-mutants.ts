@@ -1,16 +1,19 @@
 import { type Mutant, mutant, unit } from './mutant.js';
 
 const SIMULATION = unit('steps run once when stored');
+const REFERENCE = unit('a handler equals its plain function, with two faults');
+const WORKER = 'src/worker/executors/handler/steps';
+const HISTORY = 'src/cluster/commands/history';
 
-/** Bugs that repeat a step, or leave a task suspended. */
+/** Bugs that repeat a step, change what a handler sees, or leave a task suspended. */
 export const STEPS: readonly Mutant[] = [
   mutant(
     'retry-forgets-steps',
     'a retry runs the stored steps again',
-    'src/cluster/commands/retry.ts',
-    'original, checkpoints }',
-    'original, checkpoints: checkpoints.slice(1) }',
-    SIMULATION,
+    `${HISTORY}/retry.ts`,
+    '  return withdrawn.length + waits.length;',
+    '  dropHistory(context, task);\n  return 0;',
+    unit("a plain retry reopens a child's failed step"),
   ),
   mutant(
     'stale-attempt-writes',
@@ -18,24 +21,56 @@ export const STEPS: readonly Mutant[] = [
     'src/cluster/commands/reports.ts',
     "  if (existing === null) return 'unknown';",
     `  if (existing === null) return 'unknown';
-  if (item.state === 'running' && item.checkpoint && context.state.tasks.has(item.taskId))
-    writeCheckpoint(context, existing as TaskEntry, item.checkpoint);`,
+  if (item.state === 'running' && item.write && context.state.tasks.has(item.taskId))
+    writeHistory(context, node, existing as TaskEntry, item.write);`,
     SIMULATION,
+  ),
+  mutant(
+    'resent-write-stored-twice',
+    'a write that is sent again after a failover is appended again',
+    `${HISTORY}/write.ts`,
+    'head.seq >= seq',
+    'head.seq > seq',
+    REFERENCE,
   ),
   mutant(
     'wake-up-lost',
-    'a signal that comes while the attempt runs does not end the wait that follows',
-    'src/cluster/commands/checkpoints/suspend.ts',
-    'findEnd(context, task, checkpoint) !== null',
-    'findEnd(context, task, checkpoint) === undefined',
-    unit('a signal that comes while a step runs'),
+    'a wait that ends while the attempt suspends does not resume the task',
+    `${HISTORY}/write.ts`,
+    'waits.length === 0 || headOf(task).length > length',
+    'length < 0',
+    REFERENCE,
   ),
   mutant(
     'parent-not-resumed',
-    'a parent stays suspended after its children have ended',
-    'src/cluster/commands/tasks.ts',
-    'resume(context, owner, index);',
-    'resume(context, owner, index + 1);',
-    SIMULATION,
+    'a parent stays suspended after its children have succeeded',
+    `${HISTORY}/waits.ts`,
+    '    endWait(context, task, wait, {});\n',
+    '',
+    REFERENCE,
+  ),
+  mutant(
+    'replay-out-of-order',
+    'a replay returns the newest outcome first, so a race has another winner',
+    `${WORKER}/steps.ts`,
+    'this.#turns.add(outcome.index,',
+    'this.#turns.add(-outcome.index,',
+    REFERENCE,
+  ),
+  mutant(
+    'step-key-changes',
+    'the idempotency key of a step differs in each attempt',
+    `${WORKER}/steps.ts`,
+    'host.assignment.stepKey ?? host.assignment.taskId',
+    'host.assignment.epoch',
+    REFERENCE,
+  ),
+  mutant(
+    'step-tried-too-often',
+    'a step gets one more try than its policy allows',
+    `${WORKER}/retries.ts`,
+    'failed.attempt >= failed.policy.maxAttempts',
+    'failed.attempt > failed.policy.maxAttempts',
+    REFERENCE,
   ),
 ];

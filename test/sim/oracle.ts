@@ -114,7 +114,7 @@ export class Oracle {
         ...block,
         commands: block.commands.map((command) => this.#withoutPayloads(command)),
       };
-      this.steps.batch(block, outcomes, this.state);
+      this.steps.batch(block, outcomes, { state: this.state, lookup: this.finished });
       const plain = withoutWorkflows(block, outcomes);
       this.workflows.batch(block, outcomes);
       this.ledger.block(...plain, entry.index);

@@ -1,5 +1,7 @@
 import { DEFAULT_TIMING, type Timing } from '../../src/manager/shared/config.js';
 import { SimRandom } from './random.js';
+import type { Process } from './scheduler.js';
+import type { Handlers } from '../../src/worker/index.js';
 
 export const PROFILE_NAMES = [
   'exclusive',
@@ -231,6 +233,8 @@ export interface Plan {
   readonly services: boolean;
   /** Clients also submit handlers with steps, waits and children. */
   readonly steps: boolean;
+  /** Returns more handlers for the worker in this process. */
+  readonly handlers?: (process: Process) => Handlers;
 }
 
 /**

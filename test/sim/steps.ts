@@ -15,7 +15,7 @@ interface FlowInput {
   readonly signalTimeout: number;
 }
 
-/** A handler that uses every kind of checkpoint, and reports the runs of its steps. */
+/** A handler that uses steps and every kind of wait, and reports the runs of its steps. */
 export function createStepHandlers(world: World, { clock }: Process): Handlers {
   const check = (call: () => void): void => {
     try {

@@ -56,6 +56,7 @@ export class SimWorker {
     process.at(0, 'worker', () => {
       const handlers: Handlers = {
         ...(world.plan.steps && createStepHandlers(world, process)),
+        ...world.plan.handlers?.(process),
         work: {
           concurrency: this.nodeId === 'w2' ? 4 : 6,
           input: {

@@ -1,18 +1,23 @@
+import type { Reader } from '../../../src/cluster/queries/workflows.js';
+import { readEntry } from '../../../src/cluster/state/history/records.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
-import type { CommandBatch, Outcome } from '../../../src/model/command.js';
-import type { TaskId } from '../../../src/model/ids.js';
+import type { CommandBatch, Outcome, ReportItem } from '../../../src/model/command.js';
+import type { HistoryEntry } from '../../../src/model/steps/history.js';
 import type { Task } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
 
 /** Children and their workflows are the only tasks whose ids the cluster chooses. */
 export const isChildId = (id: string): boolean => /^[0-9a-f]{8}-[0-9a-f-]{27}(:\d+)?$/.test(id);
 
-/** Checks the promises about steps. The value of each step is the epoch under which it ran. */
+/** Checks the promises about steps. In ../steps.ts, a step returns the epoch under which it ran. */
 export class StepChecker {
   readonly stats = { stored: 0, repeated: 0, replayed: 0, stale: 0, signals: 0, children: 0 };
-  /** The value of each step whose write was accepted, by `TASK NAME`. */
+  /** The epoch of each step whose write was accepted, by `TASK NAME`. */
   readonly #stored = new Map<string, number>();
   readonly #started = new Set<string>();
+  readonly #appended = new Set<string>();
+  /** How many entries of each task's history were checked. */
+  readonly #lengths = new Map<string, number>();
   /** The epoch of each attempt that was open before this batch. */
   #open = new Map<string, number>();
 
@@ -36,52 +41,58 @@ export class StepChecker {
   }
 
   /** Called after the batch was applied. */
-  batch({ commands }: CommandBatch, outcomes: readonly Outcome[], state: ClusterState): void {
+  batch({ commands }: CommandBatch, outcomes: readonly Outcome[], reader: Reader): void {
     for (const [at, command] of commands.entries()) {
       const outcome = outcomes[at];
       if (command.type === 'signal' && outcome?.code === 'ok') this.stats.signals++;
       if (command.type !== 'report' || outcome?.code !== 'reported') continue;
-      for (const [index, item] of command.items.entries()) {
-        if (item.state !== 'running' || item.checkpoint?.kind !== 'step') continue;
-        const key = `${item.taskId} ${item.checkpoint.name}`;
-        if (outcome.verdicts[index] !== 'accepted') this.stats.stale++;
-        else if (this.#open.get(item.taskId) !== item.epoch)
-          fail('a stale attempt writes nothing', `${key} is accepted from epoch ${item.epoch}`);
-        else if (!this.#stored.has(key)) {
-          this.#stored.set(key, item.epoch);
-          this.stats.stored++;
-        }
-      }
+      for (const [index, item] of command.items.entries())
+        for (const entry of (item.state === 'running' && item.write?.entries) || [])
+          if (outcome.verdicts[index] === 'accepted') this.#accept(item, entry);
+          else this.stats.stale++;
     }
     this.#open = new Map();
-    for (const task of state.tasks.values()) {
+    for (const task of reader.state.tasks.values()) {
       if (task.status.state !== 'pending') this.#open.set(task.id, task.status.epoch);
-      this.#checkSteps(task);
-      if (task.status.suspension !== null) this.#checkSuspension(task, state);
+      this.#checkSteps(task, reader);
+      this.#checkWaits(task, reader.state);
     }
   }
 
-  #checkSteps({ id, status }: Task): void {
-    for (const { kind, name, payload } of status.checkpoints)
-      if (kind === 'step' && Number(payload) !== this.#stored.get(`${id} ${name}`))
-        fail('a stale attempt writes nothing', `${id} has ${name} of epoch ${payload}`);
+  #accept({ taskId, epoch }: ReportItem, { kind, name }: HistoryEntry): void {
+    const key = `${taskId} ${name}`;
+    if (this.#open.get(taskId) !== epoch)
+      fail('a stale attempt writes nothing', `${kind} ${key} is accepted from epoch ${epoch}`);
+    if (kind !== 'step' || this.#stored.has(key)) return;
+    this.#stored.set(key, epoch);
+    this.stats.stored++;
   }
 
-  #checkSuspension({ id, status }: Task, { tasks, nowMs }: ClusterState): void {
-    const CHECK = 'nothing stays suspended without a reason';
-    const { checkpoints, suspension, state } = status;
-    if (state !== 'pending') fail(CHECK, `${id} is suspended, and ${state}`);
-    if (suspension === null || suspension.until <= nowMs) return;
-    if (suspension.waitsFor.length === 0) fail(CHECK, `${id} waits for nothing`);
-    for (const index of suspension.waitsFor) {
-      const { kind, name, until, workflowId } = checkpoints[index] ?? {};
-      const hasEnded =
-        kind === 'children'
-          ? !tasks.has(workflowId as TaskId)
-          : (until ?? 0) < suspension.until ||
-            checkpoints.some((each) => each.kind === 'signal' && each.name === name);
-      if (hasEnded) fail(CHECK, `${id} sleeps past the end of ${kind} ${name}`);
+  /** Checks the entries that are new since the last batch. */
+  #checkSteps({ id, status: { history } }: Task, reader: Reader): void {
+    if (history === null) return;
+    for (let index = this.#lengths.get(id) ?? 0; index < history.length; index++) {
+      const { kind, name } = readEntry(reader, history, index).entry;
+      const key = `${id} ${name}`;
       if (kind === 'children') this.stats.children++;
+      if (kind !== 'step') continue;
+      if (!this.#stored.has(key))
+        fail('a stale attempt writes nothing', `${key} is stored, but was never accepted`);
+      if (this.#appended.has(key)) fail('a step is stored once', `${key} has a second entry`);
+      this.#appended.add(key);
     }
+    this.#lengths.set(id, history.length);
+  }
+
+  #checkWaits({ id, status }: Task, { tasks, histories, nowMs }: ClusterState): void {
+    const CHECK = 'nothing stays suspended without a reason';
+    const { suspension, state, closing } = status;
+    const waits = histories.listWaits(id);
+    for (const { kind, name, until, workflowId } of waits)
+      if (workflowId === null ? until < nowMs : !tasks.has(workflowId))
+        fail(CHECK, `${id} waits past the end of ${kind} ${name}`);
+    if (suspension === null || closing !== null) return;
+    if (state !== 'pending') fail(CHECK, `${id} is suspended, and ${state}`);
+    if (suspension.until > nowMs && waits.length === 0) fail(CHECK, `${id} waits for nothing`);
   }
 }

@@ -1,0 +1,61 @@
+/** Generated handlers, with a fault at every point, against plain async functions (README.md). */
+import t from '../exact-tap.js';
+import { isQuick } from '../slow.js';
+import { SimRandom } from './random.js';
+import { FAULTS, type Fault, ProgramCluster, Trial } from './reference/cluster.js';
+import { judge } from './reference/judge.js';
+import { generateProgram } from './reference/programs.js';
+
+t.setTimeout(0);
+
+const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
+
+const listSeeds = (count: number): number[] =>
+  Array.from({ length: Number(process.env['STEP_SEEDS'] ?? count) }, (_, at) => FIRST + at);
+
+/** Returns the faults of each trial, given the number of points in a run without faults. */
+type FaultPlan = (points: number, random: SimRandom) => [number, Fault][][];
+
+/** Resolves with a description of the first violation, or with null. */
+async function check(seed: number, size: number, plan: FaultPlan): Promise<string | null> {
+  const random = new SimRandom(seed, 'program');
+  const program = generateProgram(random, size);
+  const cluster = new ProgramCluster(seed);
+  let trial = new Trial([]);
+  const trials = [trial];
+  try {
+    await cluster.scenario.run(async () => {
+      await cluster.run(program, trial);
+      trials.push(...plan(trial.points, random).map((faults) => new Trial(faults)));
+      for (trial of trials.slice(1)) await cluster.run(program, trial);
+    });
+    for (trial of trials) await judge(program, trial);
+    return null;
+  } catch (error) {
+    return `seed ${seed}, faults ${JSON.stringify([...trial.faults])}: ${error}`;
+  }
+}
+
+t.test('a handler equals its plain function, with a fault at every point', async (t) => {
+  const faults = isQuick ? (['crash'] as const) : FAULTS;
+  const everywhere: FaultPlan = (points) =>
+    faults.flatMap((fault) =>
+      Array.from({ length: points }, (_, point): [number, Fault][] => [[point, fault]]),
+    );
+  for (const seed of listSeeds(isQuick ? 1 : 4))
+    if (!t.equal(await check(seed, isQuick ? 4 : 6, everywhere), null)) break;
+});
+
+t.test('a handler equals its plain function, with two faults in a larger program', async (t) => {
+  const anywhere: FaultPlan = (points, random) =>
+    FAULTS.map((fault) => {
+      const point = random.between(0, points);
+      const distance = random.between(1, random.pick([3, 20]));
+      return [
+        [point, fault],
+        [point + distance, random.pick(FAULTS)],
+      ];
+    });
+  for (const seed of listSeeds(isQuick ? 2 : 30))
+    if (!t.equal(await check(seed, 16, anywhere), null)) break;
+});

@@ -8,6 +8,7 @@ import {
   PostponeError,
   RetryAfterError,
   StoppedError,
+  withMiddleware,
 } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 
@@ -80,6 +81,18 @@ t.test('a step that has lost a race is still retried, but nothing follows it', a
   );
   t.equal(await after('1m'), 'quick');
   t.same(log, ['flaky']);
+});
+
+t.test('a wait that has lost a race does not suspend middleware that is finishing', async (t) => {
+  const { cluster, submit, after } = await start(t);
+  const { main } = withMiddleware((_input, _context, next) =>
+    next().finally(() => cluster.sleep('1s')),
+  ).defineHandlers({
+    main: (_: unknown, { step, waitForSignal }) =>
+      Promise.race([waitForSignal('stop'), step('work', () => 'done')]),
+  });
+  await submit(main);
+  t.equal(await after('1m'), 'done');
 });
 
 t.test('every run gets the same copy of an error, without credentials', async (t) => {

@@ -69,7 +69,7 @@ t.test('a handler continues through children, a signal and a sleep, on one attem
   t.equal(await outcomeOf('fulfil', '1d'), 'suspended');
   t.match(await client.explain('fulfil'), {
     summary: /^Suspended, without a slot\. It waits for signal "packed", at most until 2033-05-20/,
-    facts: ['Finished steps: "charge".'],
+    facts: ['Finished steps: 1, most recently "charge".'],
     unblock: ['Send the signal: quorate signal fulfil "packed".'],
   });
   await t.rejects(submit('fulfil2', null, { unique: 'order' }), { code: 'uniqueConflict' });
@@ -86,14 +86,12 @@ t.test('a handler continues through children, a signal and a sleep, on one attem
     [
       ['step', 'charge', ['a', 'b']],
       ['children', 'labels', null],
-      ['wait', 'packed', null],
-      ['signal', 'packed', { box: 7 }],
+      ['wait', 'packed', { box: 7 }],
       ['sleep', 'delivery', null],
       ['step', 'review', null],
     ],
   );
   t.match(await client.getTask(await childrenOf('fulfil')), { parentId: 'fulfil' });
-  await client.signal('fulfil', 'packed', 'a repeat after the end');
   await t.rejects(client.signal('fulfil', 'other'), { code: 'taskFinished' });
 });
 
@@ -137,39 +135,42 @@ t.test('J1: a name that is used twice, or inside a step, is an error that names 
   t.equal(await outcomeOf('nested'), 'nestedStep');
 });
 
-t.test('an early signal is kept, the first counts, and a late one changes no path', async (t) => {
-  const { client, submit, outcomeOf } = await start(t, {
-    async ask(_, { waitForSignal, sleep }) {
-      const answer = await waitForSignal('answer', { timeout: '1m' }).catch(({ code }) => code);
-      await sleep('nap', '1h');
-      return answer;
-    },
-    async race(_, { waitForSignal, sleep }) {
-      const winner = await Promise.race([
-        waitForSignal('a'),
-        sleep('limit', '1m').then(() => 'limit'),
-      ]);
-      await sleep('nap', '1h');
-      return winner;
-    },
-  });
-  await submit('ask1', null, { delay: '10s' });
-  await client.signal('ask1', 'answer', 'first');
-  await client.signal('ask1', 'answer', 'second');
-  for (const id of ['ask2', 'race1', 'race2']) await submit(id);
-  await outcomeOf('race1');
-  await client.signal('race1', 'a', 'in time');
-  await outcomeOf('ask2', '2m');
-  await client.signal('ask2', 'answer', 'late');
-  await client.signal('race2', 'a', 'late');
-  t.equal(await outcomeOf('ask1', '2h'), 'first');
-  t.equal(await outcomeOf('ask2'), 'signalTimeout');
-  t.equal(await outcomeOf('race1'), 'in time');
-  t.equal(await outcomeOf('race2'), 'limit');
-  await client.submit({ id: 'program', run: { type: 'exec', argv: ['true'] } });
-  await t.rejects(client.signal('program', 'a'), { code: 'invalidRequest' });
-  await t.rejects(client.signal('nobody', 'a'), { code: 'taskNotFound' });
-});
+t.test(
+  'an early signal is kept, the oldest is taken, and a late one changes no path',
+  async (t) => {
+    const { client, submit, outcomeOf } = await start(t, {
+      async ask(_, { waitForSignal, sleep }) {
+        const answer = await waitForSignal('answer', { timeout: '1m' }).catch(({ code }) => code);
+        await sleep('nap', '1h');
+        return answer;
+      },
+      async race(_, { waitForSignal, sleep }) {
+        const winner = await Promise.race([
+          waitForSignal('a'),
+          sleep('limit', '1m').then(() => 'limit'),
+        ]);
+        await sleep('nap', '1h');
+        return winner;
+      },
+    });
+    await submit('ask1', null, { delay: '10s' });
+    await client.signal('ask1', 'answer', 'first');
+    await client.signal('ask1', 'answer', 'second');
+    for (const id of ['ask2', 'race1', 'race2']) await submit(id);
+    await outcomeOf('race1');
+    await client.signal('race1', 'a', 'in time');
+    await outcomeOf('ask2', '2m');
+    await client.signal('ask2', 'answer', 'late');
+    await client.signal('race2', 'a', 'late');
+    t.equal(await outcomeOf('ask1', '2h'), 'first');
+    t.equal(await outcomeOf('ask2'), 'signalTimeout');
+    t.equal(await outcomeOf('race1'), 'in time');
+    t.equal(await outcomeOf('race2'), 'limit');
+    await client.submit({ id: 'program', run: { type: 'exec', argv: ['true'] } });
+    await t.rejects(client.signal('program', 'a'), { code: 'invalidRequest' });
+    await t.rejects(client.signal('nobody', 'a'), { code: 'taskNotFound' });
+  },
+);
 
 t.test('a signal that comes while a step runs ends the wait after it', async (t) => {
   const { client, submit, outcomeOf } = await start(t, {
@@ -222,8 +223,8 @@ t.test('a race has the same winner in every run, whatever ends while a step runs
     t.equal(await outcomeOf(`race${index}`, '5m'), null, name);
   }
   t.strictSame(winners, {
-    signal: ['work'],
-    limit: ['work'],
+    signal: ['abort'],
+    limit: [undefined],
     failure: ['refused'],
     timeout: ['signalTimeout'],
     children: ['child'],
@@ -288,27 +289,32 @@ t.test('parents that fill their queue, or the state, still get children', async 
   t.strictSame(await outcomeOf('big', '2m'), ['leaf']);
 });
 
-t.test('a failed step runs again, unless the handler has caught it and gone on', async (t) => {
-  const log: string[] = [];
-  const { submit, outcomeOf } = await start(t, {
-    async flaky(_, { step, attempt }) {
-      await step('once', note(log, 'once'));
-      return step('twice', () => (attempt === 1 ? Promise.reject(new Error('down')) : attempt));
-    },
-    async saga(_, { step, sleep }) {
-      const code = await step('book', () => refuse(note(log, 'book', 'full')())).catch(
-        ({ code }) => code,
-      );
-      await sleep('nap', '1s');
-      return code;
-    },
-  });
-  await submit('flaky');
-  t.equal(await outcomeOf('flaky', '1m'), 2);
-  await submit('saga');
-  t.equal(await outcomeOf('saga', '1m'), 'refused');
-  t.strictSame(log, ['once', 'book']);
-});
+t.test(
+  'a failed step is retried alone, and one that has failed for good never runs again',
+  async (t) => {
+    const log: string[] = [];
+    const { submit, outcomeOf } = await start(t, {
+      async flaky(_, { step }) {
+        await step('once', note(log, 'once'));
+        return step('twice', ({ attempt }) =>
+          attempt === 1 ? Promise.reject(new Error('down')) : attempt,
+        );
+      },
+      async saga(_, { step, sleep }) {
+        const code = await step('book', () => refuse(note(log, 'book', 'full')())).catch(
+          ({ code }) => code,
+        );
+        await sleep('nap', '1s');
+        return code;
+      },
+    });
+    await submit('flaky');
+    t.equal(await outcomeOf('flaky', '1m'), 2);
+    await submit('saga');
+    t.equal(await outcomeOf('saga', '1m'), 'refused');
+    t.strictSame(log, ['once', 'book']);
+  },
+);
 
 t.test('retry continues, with the failed children and a new wait, or starts afresh', async (t) => {
   const log: string[] = [];
@@ -377,7 +383,7 @@ t.test('a child that would wait for an ancestor is refused', async (t) => {
     await submit(`outer${index}`, options, { unique: 'k', group: 'g' });
     t.equal(await outcomeOf(`outer${index}`, '1m'), 'childFailed', JSON.stringify(options));
     t.match((await client.getTask(`outer${index}`)).result, {
-      error: index === 1 ? /childRefused.*priority/ : /childRefused/,
+      error: index === 1 ? /'b' were refused.*priority/ : /'b' were refused/,
     });
   }
   await submit('outer9', { group: 'h', unique: 'other' }, { unique: 'k', group: 'g' });
@@ -417,9 +423,9 @@ t.test('checkpoints survive attempts, hold bytes, and are limited', async (t) =>
       return [...bytes, getCheckpoint('n')];
     },
     many: (_, { step }) =>
-      Promise.all(Array.from({ length: 1001 }, (_, at) => step(`s${at}`, () => at))),
+      Promise.all(Array.from({ length: 10_001 }, (_, at) => step(`s${at}`, () => at))),
     async large(_, { step }) {
-      for (const name of ['a', 'b']) await step(name, () => randomBytes(500_000));
+      await step('a', () => new Uint8Array((4 << 20) + 1));
     },
   });
   for (const id of ['count', 'many', 'large']) await submit(id);

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { defineHandlers } from '../../../src/worker/index.js';
 
 /** The module that steps.test.ts runs in a thread. */
@@ -9,6 +10,18 @@ export default defineHandlers({
     const [child] = await runChildren('one', [{ name: 'echo', input: 7 }]);
     return [first, child, await waitForSignal('go')];
   },
+  listens(_input: unknown, { step, waitForSignal, progress }) {
+    const stop = waitForSignal('stop');
+    return step('work', () => {
+      progress(0.5);
+      return stop;
+    });
+  },
+  async large(_input: unknown, { step, sleep }) {
+    const bytes = await step('bytes', () => randomBytes(4 << 20));
+    await sleep('nap', 500);
+    return bytes.length;
+  },
   leaks: (
     how: 'step' | 'name' | 'child' | 'error',
     { step, runChildren, sleep, secrets: { KEY = '' } },
@@ -17,6 +30,9 @@ export default defineHandlers({
       step: () => step('a', () => ({ KEY })),
       name: () => sleep(KEY, 1),
       child: () => runChildren('a', [{ name: 'echo', input: KEY.repeat(500) }]),
-      error: () => step('a', () => Promise.reject(new Error(KEY))).catch(() => step('b', () => 1)),
+      error: () =>
+        step('a', () => Promise.reject(Object.assign(new Error(KEY), { sent: [KEY] })), {
+          maxAttempts: 1,
+        }).catch(() => step('b', () => 1)),
     })[how](),
 });

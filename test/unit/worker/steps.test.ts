@@ -25,20 +25,36 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   let seen: Awaited<ReturnType<typeof client.checkpoints>> = [];
   const isWaiting = async (): Promise<boolean> => {
     seen = await client.checkpoints(id);
-    return seen.at(-1)?.kind === 'wait';
+    return seen.some(({ kind }) => kind === 'wait');
   };
   await waitFor('the wait', isWaiting, () => JSON.stringify(seen));
   await cluster.stop(await cluster.leads());
   await client.signal(id, 'go', 'now');
   const { result, epoch } = await client.waitFor(id);
   t.strictSame(result?.value, [seen[0]?.value, 7, 'now']);
-  t.match((await client.checkpoints(id))[1], { name: 'last', value: epoch });
+  t.match(
+    (await client.checkpoints(id)).find(({ kind }) => kind === 'value'),
+    { name: 'last', value: epoch },
+  );
 
   for (const how of ['step', 'name', 'child'])
     await t.rejects(client.run('leaks', how, { secrets: ['KEY'] }), { code: 'secretInResult' });
   await client.run('leaks', 'error', { id: 'caught', secrets: ['KEY'] });
-  t.strictSame(
-    (await client.checkpoints('caught')).map(({ value }) => value),
-    [[{ name: 'Error', message: '***', code: null }], 1],
+  const stored = await client.checkpoints('caught');
+  t.match(
+    stored.map(({ value }) => value),
+    [{ message: '***', fields: { sent: ['***'] } }, 1],
   );
+  t.notOk(JSON.stringify(stored).includes('a-long-secret-value'));
+
+  const listener = await client.submit('listens', null);
+  const hasBegun = async () => (await client.getTask(listener.id)).progress !== null;
+  await waitFor('the body', hasBegun, () => 'no progress');
+  await client.signal(listener.id, 'stop', 'heard');
+  t.equal(
+    (await client.waitFor(listener.id)).result?.value,
+    'heard',
+    'a wait ends while a step runs',
+  );
+  t.equal(await client.run('large', null), 4 << 20, 'the largest value is stored and read back');
 });

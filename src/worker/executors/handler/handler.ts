@@ -37,7 +37,13 @@ import { checkHandlers } from './describe.js';
 import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
 import { captureInput, type ParsedInput, restoreInput } from './steps/parsed-input.js';
 import { type HandlerEnd, type RunEnd, Steps } from './steps/steps.js';
-import { applyMiddleware, getMiddleware, ON_SUSPENDED, type Suspendable } from './middleware.js';
+import {
+  applyMiddleware,
+  getMiddleware,
+  NEXT_SETTLED,
+  ON_SUSPENDED,
+  type Suspendable,
+} from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { describeThrown, errorToOutcome, StoppedError, schemaErrors } from '../errors.js';
 import { collectResults, streamResults } from '../results.js';
@@ -308,6 +314,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     };
     // PERF: computed keys in the literal would be added by slow calls into V8's runtime.
     context[ATTEMPT] = this;
+    context[NEXT_SETTLED] = () => this.#steps?.abandonCalls();
     context[ON_SUSPENDED] = (listener) => {
       this.#onSuspended = listener;
     };

@@ -82,9 +82,12 @@ function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Con
 
 /** Global, like MIDDLEWARE. */
 export const ON_SUSPENDED = Symbol.for('quorate.onSuspended');
+export const NEXT_SETTLED = Symbol.for('quorate.nextSettled');
 /** A suspended handler never settles, so its middleware gets a SuspendedError from `next` instead. */
 export interface Suspendable {
   [ON_SUSPENDED]: (listener: (error: unknown) => void) => void;
+  /** Tells the attempt that the code inside a middleware has ended, and waits for nothing more. */
+  [NEXT_SETTLED]: () => void;
 }
 
 export const applyMiddleware = (chain: readonly Middleware[], handler: Handler): Handler =>
@@ -97,7 +100,9 @@ export const applyMiddleware = (chain: readonly Middleware[], handler: Handler):
           new Promise((resolve, reject) => {
             (context as Partial<Suspendable>)[ON_SUSPENDED]?.(reject);
             const result = inner(input, added === undefined ? context : { ...context, ...added });
-            Promise.resolve(result as never).then(resolve, reject);
+            Promise.resolve(result as never)
+              .finally((context as Partial<Suspendable>)[NEXT_SETTLED])
+              .then(resolve, reject);
           }),
       ),
     handler,

@@ -149,7 +149,9 @@ export class HistorySync {
     else {
       const code = verdict === 'tooLarge' ? 'checkpointsTooLarge' : verdict;
       const name = this.#inFlight.at(-1)?.item.name;
-      this.#listener.onRefused(codedError(code, `'${name}' was not stored: ${error}`));
+      const what =
+        code === 'childRefused' ? `children '${name}' were refused` : `'${name}' was not stored`;
+      this.#listener.onRefused(codedError(code, `${what}: ${error}`));
     }
     for (const { onDone } of this.#inFlight.splice(0)) onDone?.(verdict === 'accepted');
   }

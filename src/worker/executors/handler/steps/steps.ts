@@ -72,6 +72,8 @@ interface Call {
   readonly name: string;
   readonly key: string;
   readonly isCancellable: boolean;
+  /** The code that made the call has ended. */
+  isAbandoned?: boolean;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
   step: {
@@ -277,6 +279,11 @@ export class Steps {
     this.#stopReason ??= reason;
     if (reason === 'superseded') this.#sync.close();
     this.#schedule();
+  }
+
+  /** A wait that has lost a race must not suspend the task while its middleware finishes. */
+  abandonCalls(): void {
+    for (const call of this.#open.values()) call.isAbandoned = true;
   }
 
   /** The steps that the handler has called still run to their end, but nothing new begins. */
@@ -568,10 +575,9 @@ export class Steps {
   /** For a run in which nothing is under way. Returns null while the handler runs other code. */
   #findEnd(): RunEnd | null {
     if (this.#abortion !== null) return this.#abortion;
-    const isWaiting =
-      this.#handlerEnd === null
-        ? this.#open.size > 0
-        : [...this.#open.values()].some(({ kind }) => kind === 'step');
+    const isWaiting = [...this.#open.values()].some(({ kind, isAbandoned }) =>
+      this.#handlerEnd === null ? !isAbandoned : kind === 'step',
+    );
     if (!isWaiting) return this.#handlerEnd;
     if (this.#stopReason !== null) return { type: 'stopped', reason: this.#stopReason };
     return {

@@ -97,6 +97,8 @@ export class ReportSender {
         connection.markFailed(leader, `accepted none of ${failures} reports`);
         return 'lost';
       }
+      // The next report is another one, and other attempts wait for their writes.
+      if (result.kind === 'rejected' && result.problem.code === 'invalidRequest') continue;
       const retryAfterMs =
         result.kind === 'rejected' ? (result.problem.retryAfterMs ?? RETRY_MS) : RETRY_MS;
       await pause(clock, retryAfterMs + jitter(random, retryAfterMs), signal);

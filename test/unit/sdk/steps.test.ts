@@ -337,6 +337,7 @@ t.test('retry continues, with the failed children and a new wait, or starts afre
   t.equal(await outcomeOf('parent', '30s'), 'suspended');
   t.strictSame(log.splice(0), ['first', 'good', 'bad']);
   await client.cancel('parent');
+  t.equal(await outcomeOf('parent'), 'cancelled');
   await client.retry('parent', { fresh: true });
   await client.signal('parent', 'go', 1);
   t.strictSame(await outcomeOf('parent'), [['good', 'bad'], 1]);

@@ -33,6 +33,6 @@ export default defineHandlers({
       error: () =>
         step('a', () => Promise.reject(Object.assign(new Error(KEY), { sent: [KEY] })), {
           maxAttempts: 1,
-        }).catch(() => step('b', () => 1)),
+        }).catch(({ message, stack, sent }) => [message, stack.split('\n')[0], sent]),
     })[how](),
 });

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { silentLogger } from '../../../src/logger.js';
-import { Worker } from '../../../src/worker/index.js';
+import { StoppedError, Worker } from '../../../src/worker/index.js';
 import { waitFor } from '../../e2e/cluster.js';
 import { InProcessCluster } from '../manager/in-process.js';
 
@@ -39,13 +39,9 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
 
   for (const how of ['step', 'name', 'child'])
     await t.rejects(client.run('leaks', how, { secrets: ['KEY'] }), { code: 'secretInResult' });
-  await client.run('leaks', 'error', { id: 'caught', secrets: ['KEY'] });
-  const stored = await client.checkpoints('caught');
-  t.match(
-    stored.map(({ value }) => value),
-    [{ message: '***', fields: { sent: ['***'] } }, 1],
-  );
-  t.notOk(JSON.stringify(stored).includes('a-long-secret-value'));
+  const copy = await client.run('leaks', 'error', { id: 'caught', secrets: ['KEY'] });
+  t.strictSame(copy, ['***', 'Error: ***', ['***']]);
+  t.match(await client.checkpoints('caught'), [{ kind: 'failure', error: 'Error: ***' }]);
 
   const listener = await client.submit('listens', null);
   const hasBegun = async () => (await client.getTask(listener.id)).progress !== null;
@@ -58,3 +54,19 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   );
   t.equal(await client.run('large', null), 4 << 20, 'the largest value is stored and read back');
 });
+
+t.test(
+  'instanceof works between the copies of the package in a worker and its handlers',
+  async (t) => {
+    const url = new URL('../../../src/worker/executors/errors.js?copy', import.meta.url);
+    const copy = await import(url.href);
+    const stopped = new StoppedError('cancelled', 'cancelled');
+    t.not(copy.StoppedError, StoppedError);
+    t.strictSame(
+      [copy.StoppedError, class extends StoppedError {}, copy.SkipError].map(
+        (each) => stopped instanceof each,
+      ),
+      [true, false, false],
+    );
+  },
+);

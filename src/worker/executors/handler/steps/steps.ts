@@ -72,6 +72,8 @@ interface Call {
   readonly name: string;
   readonly key: string;
   readonly isCancellable: boolean;
+  /** The code that made the call has ended. */
+  isAbandoned?: boolean;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
   step: {
@@ -277,6 +279,11 @@ export class Steps {
     this.#stopReason ??= reason;
     if (reason === 'superseded') this.#sync.close();
     this.#schedule();
+  }
+
+  /** A wait that has lost a race must not suspend the task while its middleware finishes. */
+  abandonCalls(): void {
+    for (const call of this.#open.values()) call.isAbandoned = true;
   }
 
   /** The steps that the handler has called still run to their end, but nothing new begins. */
@@ -518,6 +525,8 @@ export class Steps {
     const idempotencyKey = `${host.assignment.stepKey ?? host.assignment.taskId}/${name}`;
     const attempt = (this.#replay.calls.get(call.key)?.tries ?? 0) + 1;
     const scope: Scope = { owner: this, step: name, isRefused: false };
+    const startedAt = host.clock.nowMs();
+    const getElapsedMs = (): number => Math.round(host.clock.nowMs() - startedAt);
     this.#runningBodies++;
     if (this.#outcomes === 'unknown') this.#outcomes = 'complete';
     try {
@@ -529,7 +538,7 @@ export class Steps {
         },
       });
       if (scope.isRefused || host.hasNoticedStop()) this.#outcomes = 'incomplete';
-      else this.#storeValue(call, value, attempt);
+      else this.#storeValue(call, value, attempt, getElapsedMs());
     } catch (error) {
       const isCancelled = isCancellable && this.#cancel !== null;
       if (this.#stopReason !== null || this.#abortion !== null) this.#outcomes = 'incomplete';
@@ -538,7 +547,10 @@ export class Steps {
         this.#abort(error);
       else {
         const failed = { policy, idempotencyKey, attempt, isCancelled };
-        this.#append(call, describeFailedTry(failed, error, this.#mask));
+        this.#append(call, {
+          ...describeFailedTry(failed, error, this.#mask),
+          elapsedMs: getElapsedMs(),
+        });
       }
     } finally {
       scope.owner = null;
@@ -547,11 +559,12 @@ export class Steps {
     }
   }
 
-  #storeValue(call: Call, value: unknown, tries: number): void {
+  #storeValue(call: Call, value: unknown, tries: number, elapsedMs: number): void {
     try {
       this.#append(call, {
         kind: 'step',
         tries,
+        ...(elapsedMs > 0 && { elapsedMs }),
         payload: encodeStored(call.name, value, this.#mask),
       });
     } catch (error) {
@@ -562,10 +575,9 @@ export class Steps {
   /** For a run in which nothing is under way. Returns null while the handler runs other code. */
   #findEnd(): RunEnd | null {
     if (this.#abortion !== null) return this.#abortion;
-    const isWaiting =
-      this.#handlerEnd === null
-        ? this.#open.size > 0
-        : [...this.#open.values()].some(({ kind }) => kind === 'step');
+    const isWaiting = [...this.#open.values()].some(({ kind, isAbandoned }) =>
+      this.#handlerEnd === null ? !isAbandoned : kind === 'step',
+    );
     if (!isWaiting) return this.#handlerEnd;
     if (this.#stopReason !== null) return { type: 'stopped', reason: this.#stopReason };
     return {

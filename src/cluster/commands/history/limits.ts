@@ -18,9 +18,15 @@ export const fitsHistory = (head: HistoryHead, bytes: number, expandedBytes: num
 export const hasRoomForSignal = (state: ClusterState, task: TaskEntry, bytes: number): boolean =>
   hasRoomForHistory(state, bytes) && (task.status.history !== null || mayOverdraw(state, 0));
 
-/** Whether a task may write its first entry. A full cluster first finishes what it has begun. */
-export const mayBegin = (state: ClusterState): boolean =>
-  (hasRoomForHistory(state, 0) && mayOverdraw(state, 0)) || !hasOtherWork(state);
+/**
+ * Whether a task may write its first entry. A full cluster first finishes what it has begun, and
+ * children are a part of that.
+ */
+export function mayBegin(state: ClusterState, { own: { links } }: TaskEntry): boolean {
+  if (hasRoomForHistory(state, 0) && mayOverdraw(state, 0)) return true;
+  const workflow = links?.parent && state.tasks.get(links.parent);
+  return workflow?.own.links?.owner !== undefined || !hasOtherWork(state);
+}
 
 /** Whether a task in progress is on a node. Suspended ones may wait for the task that asks. */
 function hasOtherWork({ nodes }: ClusterState): boolean {

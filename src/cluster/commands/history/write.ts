@@ -49,7 +49,7 @@ export function writeHistory(
     abandonAttempt(context, task, 'cancelled', null);
     return { verdict: 'superseded' };
   }
-  if (head.length === 0 && entries.length > 0 && !mayBegin(state)) return postpone(context, task);
+  if (head.length === 0 && entries.length > 0 && !mayBegin(state, task)) return postpone(context, task);
   if (!mayWrite(state, node, task, bytes)) return { verdict: 'stateFull' };
   if (entries.length > 0) markInProgress(context, task);
   const waits = entries.filter(({ kind }) => isWait(kind)).length;

@@ -8,7 +8,7 @@ t.setTimeout(300_000);
 t.test('after random calls, replicas that restart equal one that does not', async (t) => {
   const coverage = new Coverage();
   // Every change of the calls changes what a seed reaches, so their number is not fixed.
-  for (let seed = 1; seed <= 2 || (seed <= 20 && coverage.missingCommands.length > 0); seed++)
+  for (let seed = 1; seed <= 3 || (seed <= 20 && coverage.missingCommands.length > 0); seed++)
     await t.resolves(runSeed(seed, 100, coverage), `seed ${seed}`);
   t.same(coverage.missingCommands, [], 'every command was applied');
   t.ok(coverage.routes.size > Object.keys(CALLS).length / 2, 'most routes have accepted a call');

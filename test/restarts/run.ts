@@ -179,10 +179,26 @@ function ignoreRejection(error: unknown): void {
   if (!(error instanceof QuorateError) || error.code === 'internal') throw error;
 }
 
+/**
+ * The calls of every third seed. Without pauses, limits and schedules there is no backlog, so tasks
+ * and their children run, end in any order, and are purged together.
+ */
+const LIFECYCLE_WEIGHTS = {
+  submitTasks: 10,
+  submitWorkflow: 1,
+  registerNode: 2,
+  reportNode: 40,
+  cancelTask: 15,
+  retryTask: 2,
+  deleteTask: 1,
+  purgeTasks: 2,
+};
+
 /** Makes `steps` rounds of random calls. Throws at the first difference between the replicas. */
 export async function runSeed(seed: number, steps: number, coverage: Coverage): Promise<void> {
   const run = await Run.open(seed, coverage);
   const { random, cluster } = run;
+  const isNarrow = seed % 3 === 0;
   const draw = new Draw(run);
   // Each seed favours other calls, which reaches states that an even mix rarely does.
   const weights = Object.fromEntries(
@@ -191,15 +207,17 @@ export async function runSeed(seed: number, steps: number, coverage: Coverage): 
   for (let count = 0; count < 3; count++) await cluster.wait(run.call('registerNode', draw));
   for (let step = 0; step < steps; step++) {
     // Calls that are made together share an entry.
-    const calls = draw.many(3, () => run.call(random.weighted(weights), draw));
+    const calls = draw.many(3, () =>
+      run.call(isNarrow ? random.weighted(LIFECYCLE_WEIGHTS) : random.weighted(weights), draw),
+    );
     if (random.chance(0.3)) calls.push(run.propose(draw));
     // Some calls succeed only in rare states, so they are tried more often until they have.
     const untried = (Object.keys(CALLS) as JsonRoute[]).filter((name) => !run.accepted.has(name));
-    if (untried.length > 0) calls.push(run.call(random.pick(untried), draw));
+    if (!isNarrow && untried.length > 0) calls.push(run.call(random.pick(untried), draw));
     await cluster.wait(Promise.all(calls));
     if (random.chance(0.3)) await cluster.elapse(random.pick([10, 300, 1000, 4000]));
     await run.compare();
-    if (!random.chance(0.03)) continue;
+    if (isNarrow || !random.chance(0.03)) continue;
     // A new schedule has no active task, so it can catch up after the downtime.
     for (const name of ['removeSchedule', 'upsertSchedule', 'upsertSchedule'] as const)
       await cluster.wait(run.call(name, draw));

@@ -39,6 +39,8 @@ type Upsert = CommandOf<'upsertService'>;
 
 /** Versions that are in use, or to which the service may return, are kept beyond this. */
 const MAX_VERSIONS = 10;
+/** Older versions stay while they have instances, and one record holds them all. */
+const MAX_VERSIONS_IN_USE = 64;
 const MAX_REQUEST_IDS = 8;
 
 const conflict = (id: string, reason: string): Outcome => ({ code: 'serviceConflict', id, reason });
@@ -55,6 +57,17 @@ const pickSettings = (service: ServiceSettings): ServiceSettings => {
   return { id, queue, replicas, spreadBy, update, route, dependsOn };
 };
 
+/** Returns null if the service may get another version. */
+function checkVersionCount({ state }: CheckContext, id: string): Outcome | null {
+  const instances = state.services.instancesOf(id).values();
+  return new Set(Array.from(instances, ({ version }) => version)).size < MAX_VERSIONS_IN_USE
+    ? null
+    : conflict(
+        id,
+        `${MAX_VERSIONS_IN_USE} of its versions have instances: wait until the old ones have stopped`,
+      );
+}
+
 /** Returns why the service cannot be stored, or null. */
 export function checkService(
   context: CheckContext,
@@ -67,6 +80,9 @@ export function checkService(
     return conflict(id, `the cluster has ${MAX_SERVICES} services, which is the limit: remove one`);
   if (existing !== undefined && existing.queue !== queue)
     return conflict(id, `its queue ${existing.queue} cannot change: remove the service first`);
+  const isChanged = existing !== undefined && !isSame(getVersion(existing).template, template);
+  const tooMany = isChanged ? checkVersionCount(context, id) : null;
+  if (tooMany !== null) return tooMany;
   // Only added replicas and new services need space, so that updates work in a full state too.
   const added = (replicas ?? 1) - (existing === undefined ? 0 : (existing.replicas ?? 1));
   const bytes = added * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
@@ -252,6 +268,8 @@ export function changeService(
     return error ?? ok;
   }
   if (existing.requestIds.includes(command.requestId)) return ok;
+  const tooMany = checkVersionCount(context, id);
+  if (tooMany !== null) return tooMany;
   const requestIds = [...existing.requestIds, command.requestId].slice(-MAX_REQUEST_IDS);
   const service = { ...existing, requestIds };
   if (command.type === 'restartService') {

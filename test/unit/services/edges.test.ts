@@ -2,9 +2,10 @@
 import t from '../../exact-tap.js';
 import { waitForRollout } from '../../../src/client/services.js';
 import { systemClock } from '../../../src/clock.js';
-import type { NodeEntry } from '../../../src/cluster/state/state.js';
-import type { NodeId } from '../../../src/model/ids.js';
-import type { Service } from '../../../src/model/service.js';
+import { changeService, checkService } from '../../../src/cluster/commands/services.js';
+import type { ApplyContext, NodeEntry } from '../../../src/cluster/state/state.js';
+import { type NodeId, taskId } from '../../../src/model/ids.js';
+import type { Instance, Service, ServiceVersion } from '../../../src/model/service.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import { type FakeWorker, idsOf, nodesOf, ServiceCluster } from './helpers.js';
@@ -206,4 +207,30 @@ t.test('the first rollout does not speak of an earlier version', async (t) => {
       message: /version 1 has failed, and the cluster keeps starting it\. /,
     },
   );
+});
+
+t.test('a service gets no new version while 64 have instances', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('api', { replicas: 1 });
+  const { services } = c.state;
+  const { id, versions } = services.byId.get('api') as Service;
+  const settings = services.byId.get(id) as Service;
+  const { template } = versions[0] as ServiceVersion;
+  const [instance] = [...services.instancesOf(id).values()] as [Instance];
+  const context = { state: c.state } as ApplyContext;
+  const check = (changes: object) =>
+    checkService(context, {
+      type: 'upsertService',
+      settings,
+      template: { ...template, ...changes },
+      tokenId: '',
+    });
+  for (let version = 2; version <= 64; version++) {
+    t.equal(check({ shutdownDelay: 7 }), null);
+    services.putInstance({ ...instance, id: taskId(`old${version}`), version });
+  }
+  const refusal = { code: 'serviceConflict', reason: /^64 of its versions have instances/ };
+  t.match(check({ shutdownDelay: 7 }), refusal);
+  t.match(changeService(context, { type: 'restartService', id, requestId: 'r' }), refusal);
+  t.equal(check({}), null, 'it can still be scaled');
 });

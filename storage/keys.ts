@@ -13,7 +13,7 @@ import type { LogIndex } from '../raft/ids.js';
 export const FORMAT_VERSION = 5;
 
 export const LOG = 0x6c;
-const STATE = 0x73;
+export const STATE = 0x73;
 const LOG_KEY_BYTES = 9;
 const STATE_PREFIX_BYTES = 5;
 

@@ -1,5 +1,6 @@
 import * as fsp from 'node:fs/promises';
-import { join } from 'node:path';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
 import { Level } from 'level';
 import type { ServerId } from '../raft/ids.js';
 import type {
@@ -72,6 +73,23 @@ export const requireUnlocked = (path: string): Promise<void> =>
     { path, databasePath: join(path, DATABASE), isNew: false, damage: null },
     async () => {},
   );
+
+/** Like `requireUnlocked`, but writes nothing in the directory, whose disk may be read-only. */
+export async function probeLock(path: string): Promise<void> {
+  let databasePath: string | undefined;
+  try {
+    const lockFile = await fsp.realpath(resolve(path, DATABASE, 'LOCK'));
+    databasePath = await fsp.mkdtemp(join(tmpdir(), 'quorate-lock-'));
+    await fsp.symlink(lockFile, join(databasePath, 'LOCK'));
+    await (
+      await openDatabase({ path, databasePath, isNew: false, damage: null }, 1 as ServerId, true)
+    ).close();
+  } catch (error) {
+    if (error instanceof StorageError && error.code === 'storageLocked') throw error;
+  } finally {
+    if (databasePath !== undefined) await fsp.rm(databasePath, { recursive: true });
+  }
+}
 
 /** Holds the lock of the database without opening it. Rejects with a StorageError. */
 async function withLock<Result>(

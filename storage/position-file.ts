@@ -2,6 +2,7 @@ import * as fs from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
+import type { Device } from './device.js';
 import { type DataDirectory, POSITION, writeFileDurably } from './directory.js';
 import { SLOT_BYTES } from './position.js';
 import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
@@ -58,15 +59,8 @@ export class PositionFile {
   static async open(directory: DataDirectory): Promise<PositionFile> {
     const path = join(directory.path, POSITION);
     const content = await fsp.readFile(path);
-    const isComplete =
-      content.byteLength === BLOCKS * BLOCK_BYTES ||
-      content.byteLength === MIN_BLOCKS * BLOCK_BYTES;
-    const length =
-      isComplete && content.subarray(0, 8).equals(MAGIC) ? content.readUInt32BE(8) : BLOCK_BYTES;
-    if (
-      length > BLOCK_BYTES - 16 ||
-      content.readUInt32BE(12 + length) !== crc32(content.subarray(0, 12 + length))
-    ) {
+    const { identityBytes } = parsePositionFile(content);
+    if (identityBytes === null) {
       throw unrepairable(
         damaged(`The header of the position file ${path} does not match its checksum`),
         HARD_STATE_UNKNOWN,
@@ -78,12 +72,7 @@ export class PositionFile {
       fs.constants.O_RDWR | (fs.constants.O_DSYNC ?? fs.constants.O_SYNC),
     );
     const bufferedFile = fs.openSync(path, fs.constants.O_RDWR);
-    return new PositionFile(
-      syncedFile,
-      bufferedFile,
-      content,
-      Buffer.from(content.subarray(12, 12 + length)),
-    );
+    return new PositionFile(syncedFile, bufferedFile, content, identityBytes);
   }
 
   writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void> {
@@ -103,6 +92,24 @@ export class PositionFile {
     fs.closeSync(this.#syncedFile);
     fs.closeSync(this.#bufferedFile);
   }
+}
+
+/** The parts of a position file. `identityBytes` is null if its header is damaged. */
+export function parsePositionFile(
+  content: Buffer,
+): Pick<Device, 'identityBytes' | 'slots' | 'note'> {
+  const isComplete =
+    content.byteLength === BLOCKS * BLOCK_BYTES || content.byteLength === MIN_BLOCKS * BLOCK_BYTES;
+  const length =
+    isComplete && content.subarray(0, 8).equals(MAGIC) ? content.readUInt32BE(8) : BLOCK_BYTES;
+  const isIntact =
+    length <= BLOCK_BYTES - 16 &&
+    content.readUInt32BE(12 + length) === crc32(content.subarray(0, 12 + length));
+  return {
+    identityBytes: isIntact ? Buffer.from(content.subarray(12, 12 + length)) : null,
+    slots: [readBlock(content, 1), readBlock(content, 2)],
+    note: readBlock(content, NOTE),
+  };
 }
 
 /** Identifies the current boot of the machine, or is 0 on systems other than Linux. */

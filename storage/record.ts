@@ -18,8 +18,8 @@ const RESTART_ADVICE =
 const REPLACE_ADVICE =
   'Once the other managers have completed a write without it, run `quorate join ADDRESS --rejoin` on its data directory, and start it; it then gets the state from ' +
   'the leader. One manager at a time, and never while the others have no quorum.';
-const RESET_ADVICE =
-  'Move its data directory away and keep it. On an empty one the cluster starts again without its data.';
+export const SALVAGE_ADVICE =
+  'save what is readable with `quorate recover --data-dir DIRECTORY --salvage-to NEW_DIRECTORY`';
 
 const createDamageError = (text: string, cause?: unknown): StorageError =>
   new StorageError('storageDamaged', text, cause === undefined ? undefined : { cause });
@@ -45,17 +45,23 @@ export const unrepairable = (
   isSingleManager = false,
 ): StorageError =>
   createDamageError(
-    `${describeDamage(cause)}. It cannot be repaired: ${reason}. ${isSingleManager ? RESET_ADVICE : REPLACE_ADVICE}`,
+    `${describeDamage(cause)}. It cannot be repaired: ${reason}. ${isSingleManager ? 'Restore a backup, or' : `${REPLACE_ADVICE} If no other manager has the data,`} ${SALVAGE_ADVICE}.`,
     cause,
   );
 
 export const encodeRecord = (key: Uint8Array, body: Uint8Array): Buffer =>
   Buffer.from(new RecordEncoder(CHECKSUM_BYTES + body.byteLength).encode(key, body));
 
+export const isRecordIntact = (
+  key: Uint8Array,
+  value: Uint8Array,
+  body = value.subarray(CHECKSUM_BYTES),
+): boolean => value.byteLength >= CHECKSUM_BYTES && readChecksum(value) === crc32(body, crc32(key));
+
 /** Returns the body, a view of `value`. Throws `storageDamaged`, which names the record. */
 export function decodeRecord(key: Uint8Array, value: Uint8Array): Uint8Array {
   const body = value.subarray(CHECKSUM_BYTES);
-  if (value.byteLength < CHECKSUM_BYTES || readChecksum(value) !== crc32(body, crc32(key))) {
+  if (!isRecordIntact(key, value, body)) {
     throw damaged(
       `The ${describeKey(key)} does not match its checksum: the disk returned other bytes than were written`,
     );

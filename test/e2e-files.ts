@@ -19,6 +19,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/demo',
   'e2e/disk-cure',
   'e2e/disk-damage',
+  'e2e/salvage',
   'e2e/events',
   'e2e/exclusive',
   'e2e/failures',

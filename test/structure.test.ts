@@ -75,7 +75,7 @@ const ARROWS: Record<string, readonly string[]> = {
  * directly in the folder form the top layer.
  */
 const LAYERS: Record<string, readonly string[]> = {
-  'src/cluster': ['codec', 'state', 'queries', 'commands'],
+  'src/cluster': ['codec', 'state', 'queries', 'commands', 'salvage'],
   'src/cli': ['lib', 'commands'],
   'src/worker': ['shared', 'connection', 'resources', 'executors', 'services', 'task'],
   'src/manager': [

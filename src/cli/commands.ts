@@ -238,7 +238,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     {
       name: 'recover',
       summary: 'start again from one manager when the majority is gone',
-      load: () => import('./commands/recover.js'),
+      load: () => import('./commands/recovery/recover.js'),
     },
     {
       name: 'verify',

@@ -574,3 +574,6 @@ export interface Node extends NodeSpec {
   updatedAt: ClusterTime;
   revision: Revision;
 }
+
+/** The error of a task that has lost a record to disk damage (cluster/salvage). */
+export const RECORD_LOST = { name: 'SalvageError', code: 'recordLost' } as const;

@@ -67,6 +67,8 @@ function isBlockIntact(file: Buffer, { offset, size }: Handle): boolean {
 
 const UNCOMPRESSED = 0;
 const SNAPPY = 1;
+/** Snappy needs three bytes to repeat 64. A larger length is damaged, and is not allocated. */
+const MAX_COMPRESSION = 22;
 
 /**
  * The content of a block with a valid checksum; null if it is neither uncompressed nor Snappy, so
@@ -76,7 +78,7 @@ function blockContent(file: Buffer, { offset, size }: Handle): Buffer | null {
   const block = file.subarray(offset, offset + size);
   if (file[offset + size] === UNCOMPRESSED) return block;
   try {
-    return uncompress(block);
+    return uncompress(block, size * MAX_COMPRESSION);
   } catch (error) {
     // snappyjs throws plain errors.
     if (error instanceof Error) return null;
@@ -114,6 +116,23 @@ export function readBlock(file: Buffer, handle: Handle): [key: Buffer, value: Bu
     entries.push([key, value]);
   });
   return entries;
+}
+
+/** What a damaged block seems to hold. Any of it may be wrong. */
+export function guessVersions(file: Buffer, { offset, size }: Handle): KeyVersion[] {
+  const versions: KeyVersion[] = [];
+  // The damage may include the type of the block, and the number of its restart points.
+  const content = blockContent(file, { offset, size }) ?? file.subarray(offset, offset + size);
+  let key = Buffer.alloc(0);
+  try {
+    forEachEntry(Buffer.concat([content, Buffer.alloc(4)]), (value, sharedBytes, keySuffix) => {
+      key = Buffer.concat([key.subarray(0, sharedBytes), keySuffix]);
+      versions.push(parseInternalKey(key, value));
+    });
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+  }
+  return versions;
 }
 
 /** The newest version of the lowest key of an intact table. */

@@ -360,7 +360,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   storageDamaged: [
     'startup',
     'The data is too corrupted for an automatic repair',
-    '`quorate join HOST:PORT --rejoin`: [runbook.md](../operations/runbook.md#quoratemanagerdown)',
+    '`quorate join HOST:PORT --rejoin`: [runbook.md](../operations/runbook.md#quoratemanagerdown). For a single manager or agent, `quorate recover --salvage-to NEW`: [backup.md](../operations/backup.md#salvage-a-damaged-directory)',
   ],
   snapshotDamaged: [
     'startup',

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import {
+  appendFileSync,
   closeSync,
   existsSync,
   openSync,
@@ -79,3 +80,19 @@ t.test(
     t.same(await cluster.stop(), []);
   },
 );
+
+t.test('managers whose last writes were all torn by one power cut elect a leader', async (t) => {
+  const cluster = await TestCluster.start(t);
+  await cluster.client.submit({ id: 'kept', run: { type: 'handler', name: 'absent' } });
+  const { places } = cluster.local;
+  await Promise.all([...cluster.local.managers.values()].map((child) => cluster.local.kill(child)));
+  // The header of a fragment of 3,000 bytes, its first bytes, and unwritten sectors.
+  const tail = Buffer.alloc(700_000).fill(Buffer.of(1, 2, 3, 4, 0xb8, 0x0b, 1), 0, 100);
+  for (const { directory } of places)
+    for (const name of readdirSync(join(directory, 'db')))
+      if (name.endsWith('.log')) appendFileSync(join(directory, 'db', name), tail);
+  await Promise.all(places.map(({ serverId }) => cluster.restart(serverId)));
+  await cluster.client.cancel('kept');
+  for (const { directory } of places) t.equal(readdirSync(join(directory, 'db.tails')).length, 1);
+  t.same(await cluster.stop(), []);
+});

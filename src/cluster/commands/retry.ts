@@ -10,7 +10,13 @@ import { scheduleId, type TaskId } from '../../model/ids.js';
 import { isRunOf } from '../../model/schedule.js';
 import { queueOf } from '../../model/queue.js';
 import { checkQueueSpace, isInOrderedGroup } from '../state/queues/queue-table.js';
-import type { LinkState, Task, TaskSpec, WorkflowSpec } from '../../model/model.js';
+import {
+  type LinkState,
+  RECORD_LOST,
+  type Task,
+  type TaskSpec,
+  type WorkflowSpec,
+} from '../../model/model.js';
 import { findAwaited } from '../queries/waits.js';
 import { recheckJoins } from './members/keys.js';
 import { EDGES_PER_STEP, getSearchCost } from './members/steps.js';
@@ -379,6 +385,9 @@ function checkRetry(context: ApplyContext, finished: Task, cost: Cost): Outcome 
     return rejected(id, `it was an instance of service ${serviceId}, which replaces it`);
   if (serviceId !== null)
     return rejected(id, `it was the beforeRollout of service ${serviceId}: apply that again`);
+  const error = finished.status.result?.errors.at(-1);
+  if (error?.name === RECORD_LOST.name && error.code === RECORD_LOST.code)
+    return rejected(id, `after disk damage, ${error.message}: submit a new task`);
   if (listOpenChildren(state, finished).some(({ status }) => status.cancelRequested))
     return rejected(id, 'its children are still being cancelled: wait for their end');
   const retried = withStatus(finished, { state: 'pending', finishedAt: null, result: null });

@@ -17,7 +17,7 @@ import { queueOf } from '../../model/queue.js';
 import { runsOnlyHandlers } from '../../model/scope.js';
 
 /** A task's claim on a key. */
-interface Claim {
+export interface Claim {
   readonly taskId: TaskId;
   readonly submittedRevision: number;
   readonly queuedSeq: number;
@@ -42,12 +42,12 @@ export interface KeyHistory {
 /** There are several only if keys are taken against the order of the submits. */
 const MAX_KEPT_CLAIMS = 8;
 
-const toClaim = ({ id, submitted, queuedSeq }: Task): Claim => ({
+export const toClaim = ({ id, submitted, queuedSeq }: Task): Claim => ({
   taskId: id,
   submittedRevision: submitted.revision,
   queuedSeq,
 });
-const isLater = (a: Claim, b: Claim): boolean =>
+export const isLater = (a: Claim, b: Claim): boolean =>
   (a.submittedRevision - b.submittedRevision || a.queuedSeq - b.queuedSeq) > 0;
 /** A key may be any text, so it is encoded. */
 const toHistoryId = (key: string): string => Buffer.from(key, 'utf16le').toString('base64url');

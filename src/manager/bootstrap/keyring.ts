@@ -1,4 +1,5 @@
 import { chmodSync } from 'node:fs';
+import { SALVAGE_ADVICE } from '../../../storage/record.js';
 import { computeFingerprint } from '../../client/fetch-ca.js';
 import { createHttpTransport } from '../../client/http-call.js';
 import { createTrust } from '../../client/trust.js';
@@ -9,7 +10,7 @@ import { isPermanent, type Problem, QuorateError } from '../../protocol/errors.j
 import { parseToken } from '../../protocol/token.js';
 import type { Random } from '../../random.js';
 import { createCa } from '../keys/certificates.js';
-import { writeKeyring, readKeyring, Keyring } from '../keys/keyring.js';
+import { isKeyringDamaged, writeKeyring, readKeyring, Keyring } from '../keys/keyring.js';
 import type { Replica } from '../replica/replica.js';
 import { ConfigError, type ManagerConfig } from '../shared/config.js';
 import type { WallTime } from '../../model/time.js';
@@ -50,7 +51,9 @@ export function requireKeyring(
 ): ReturnType<typeof readKeyring> {
   const stored = readKeyring(directory);
   if (stored === null && parseToken(token() ?? '')?.caFingerprint == null)
-    throw new ConfigError(formatKeysMissing(directory));
+    throw new ConfigError(
+      isKeyringDamaged(directory) ? formatKeysDamaged(directory) : formatKeysMissing(directory),
+    );
   return stored;
 }
 
@@ -147,6 +150,9 @@ export async function openKeyring(
   await keyring.start();
   return keyring;
 }
+
+const formatKeysDamaged = (directory: string): string =>
+  `the keys in ${directory} are unreadable. Let the manager join again (\`quorate join ADDRESS --rejoin\`) or, if it is the only one, ${SALVAGE_ADVICE}`;
 
 const formatKeysMissing = (directory: string): string =>
   `this manager listens beyond this machine, which requires TLS, but ${directory} holds no keys for it. Bootstrap a cluster with \`quorate init\`, or join one with a ` +

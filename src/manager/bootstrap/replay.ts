@@ -15,6 +15,11 @@ import { VERSIONS } from '../../model/versions.js';
 const KEEP_EVENTS = { ageMs: Number.POSITIVE_INFINITY, maxBytes: Number.POSITIVE_INFINITY };
 const READ_BYTES = 16 << 20;
 
+/** The part of a storage that a replay reads. */
+export interface StoredState extends Pick<Storage, 'getState' | 'scanState'> {
+  readonly recovered: { readonly applied: SnapshotMeta };
+}
+
 /** The stored state of a stopped manager with later entries applied. It exists only in memory. */
 export interface Replay {
   readonly state: ClusterState;
@@ -59,7 +64,7 @@ export async function readUnapplied(storage: Storage): Promise<Entry[]> {
  * StorageError or TooOldError.
  */
 export async function replayLog(
-  storage: Storage,
+  storage: StoredState,
   entries: readonly Entry[],
 ): Promise<Replay & { readonly failure: ReplayFailure | null }> {
   const whole = await tryReplay(storage, entries);
@@ -75,7 +80,7 @@ export async function replayLog(
 }
 
 async function findCommand(
-  storage: Storage,
+  storage: StoredState,
   before: readonly Entry[],
   entry: Entry,
   entryError: FatalError,
@@ -123,7 +128,7 @@ const tryReplay = (...args: Parameters<typeof replay>): Promise<Replay | FatalEr
 
 /** Like `replayLog`, but rejects with a FatalError too. `edit` changes the batch of an entry. */
 export async function replay(
-  storage: Storage,
+  storage: StoredState,
   entries: readonly Entry[],
   {
     edit = (batch) => batch,

@@ -7,6 +7,7 @@ import { KEYS, PEERS, START, syncPath } from '../../../storage/directory.js';
 import { fillDirectory } from '../../../storage/fill.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
+import { SALVAGE_ADVICE } from '../../../storage/record.js';
 import type { Storage } from '../../../storage/storage.js';
 import { ConfigError } from '../shared/config.js';
 import { inspectRecoverable, type RecoveryCheck } from './timeline.js';
@@ -37,7 +38,7 @@ export async function openStopped(
   if (!('error' in inspected)) return { storage, ...inspected };
   await storage.close();
   throw new ConfigError(
-    `${directory} ${inspected.error}: use the directory of another manager if there is one`,
+    `${directory} ${inspected.error}: use the directory of another manager if there is one, or ${SALVAGE_ADVICE}`,
   );
 }
 

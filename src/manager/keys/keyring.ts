@@ -11,7 +11,7 @@ import {
 } from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
 import { CERTIFICATE_TTL_MS, issueCertificate } from './certificates.js';
-import { readSecret, writeSecret } from './secrets.js';
+import { isSecretDamaged, readSecret, writeSecret } from './secrets.js';
 
 /** The contents of the file `keys/ring`. */
 export interface StoredKeyring {
@@ -48,6 +48,7 @@ const CHECK_INTERVAL_MS = 10_000;
 
 export const writeKeyring = (directory: string, stored: StoredKeyring): void =>
   writeSecret(directory, FILE, stored);
+export const isKeyringDamaged = (directory: string): boolean => isSecretDamaged(directory, FILE);
 export const readKeyring = (directory: string): StoredKeyring | null =>
   readSecret<StoredKeyring>(directory, FILE);
 

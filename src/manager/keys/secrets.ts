@@ -21,6 +21,8 @@ export const writeSecret = (directory: string, name: string, value: unknown): vo
 /** Returns null if the secret does not exist, or its file is damaged. */
 export const readSecret = <Value>(directory: string, name: string): Value | null =>
   (readChecksummed(join(directory, KEYS, name)) ?? null) as Value | null;
+export const isSecretDamaged = (directory: string, name: string): boolean =>
+  readChecksummed(join(directory, KEYS, name)) === null;
 /** Durable when it returns, so that a used secret does not come back after a power cut. */
 export function removeSecret(directory: string, name: string): void {
   const path = join(directory, KEYS, name);

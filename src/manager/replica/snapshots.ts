@@ -341,7 +341,7 @@ const SCAN_LIMIT = 0x7fff_ffff;
 
 /** Loads all but finished tasks into a new `state`. TooOldError if a newer build wrote them. */
 export async function restoreState(
-  storage: Storage,
+  storage: Pick<Storage, 'scanState'>,
   state: ClusterState,
   versions: Versions = VERSIONS,
 ): Promise<ClusterState> {

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { CLI_CODES } from '../../../src/cli/lib/exit.js';
 import { packageRoot } from '../../package-root.js';
+import { RECORD_LOST } from '../../../src/model/model.js';
 import { ENDING_CODES } from '../../../src/model/workflow.js';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
@@ -38,7 +39,12 @@ t.test(
         /^\| `(\w+)` \| [^|]{6,} \| [^|]{6,} \|$/gm,
       ),
     ].map(([, code]) => code);
-    const expected = new Set([...OUTCOMES, ...Object.values(ENDING_CODES), ...codesInSources()]);
+    const expected = new Set([
+      ...OUTCOMES,
+      RECORD_LOST.code,
+      ...Object.values(ENDING_CODES),
+      ...codesInSources(),
+    ]);
     for (const code of CLI_CODES) expected.delete(code);
     t.strictSame(documented.sort(), [...expected].sort());
   },

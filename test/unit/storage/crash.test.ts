@@ -423,7 +423,7 @@ t.test(
           {
             code: 'storageDamaged',
             message:
-              /(log entry|record).* It cannot be repaired: .*alone in its cluster.*starts again without its data/,
+              /(log entry|record).* It cannot be repaired: .*alone in its cluster.*--salvage-to/,
           },
           what,
         );
@@ -495,7 +495,7 @@ t.test(
     disk.spoilSlot();
     await t.rejects(through(clock, disk.open(OPTIONS)), {
       code: 'storageDamaged',
-      message: /slot of the position file cannot be read either.*on an empty one/,
+      message: /slot of the position file cannot be read either.*--rejoin.*--salvage-to/,
     });
     disk.restore(now);
     for (const place of [0, 1, 'note'] as const) disk.spoilSlot(place);

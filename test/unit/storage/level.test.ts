@@ -128,7 +128,7 @@ t.test('swapped, renamed and half-copied directories are refused, with the reaso
   rmSync(join(half, 'position'));
   await t.rejects(open(half), {
     code: 'storageDamaged',
-    message: /no position file\. It cannot be repaired: .*on an empty one/,
+    message: /no position file\. It cannot be repaired: .*--rejoin.*--salvage-to/,
   });
   cpSync(join(a, 'position'), join(half, 'position'));
   rmSync(join(half, 'db'), { recursive: true });
@@ -153,7 +153,7 @@ t.test('an unknown format version is refused before LevelDB is opened', async (t
   const directory = join(folder(t), 'd');
   await filled(directory);
   const file = readFileSync(join(directory, 'position'));
-  const at = file.indexOf('"formatVersion":4');
+  const at = file.indexOf('"formatVersion":');
   file.write('"formatVersion":9', at);
   const length = file.readUInt32BE(8);
   file.writeUInt32BE(crc32(file.subarray(0, 12 + length)), 12 + length);
@@ -161,7 +161,7 @@ t.test('an unknown format version is refused before LevelDB is opened', async (t
   rmSync(join(directory, 'db', 'CURRENT'));
   await t.rejects(open(directory), {
     code: 'formatVersion',
-    message: /format version 9; this version of Quorate reads 4/,
+    message: /format version 9; this version of Quorate reads 5/,
   });
   // In that format the position file had no note.
   writeFileSync(join(directory, 'position'), file.subarray(0, 3 * 4096));

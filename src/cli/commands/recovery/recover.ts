@@ -1,19 +1,21 @@
-import { Command } from 'commander';
-import { logIndex } from '../../../raft/ids.js';
-import { Recovery, type Survivor } from '../../manager/bootstrap/recover.js';
-import type { ReplayFailure } from '../../manager/bootstrap/replay.js';
-import type { CommandRef } from '../../manager/bootstrap/void.js';
-import { ConfigError } from '../../manager/shared/config.js';
-import { systemRandom } from '../../random.js';
-import { confirm } from '../lib/confirm.js';
-import { collect, jsonOption } from '../lib/command.js';
-import { EXIT, ExitError, formatErrorMessage, UsageError } from '../lib/exit.js';
-import { formatCount, printStderr, print, printJson } from '../lib/output.js';
+import { Command, Option } from 'commander';
+import { logIndex } from '../../../../raft/ids.js';
+import { Recovery, type Survivor } from '../../../manager/bootstrap/recover.js';
+import type { ReplayFailure } from '../../../manager/bootstrap/replay.js';
+import type { CommandRef } from '../../../manager/bootstrap/void.js';
+import { ConfigError } from '../../../manager/shared/config.js';
+import { systemRandom } from '../../../random.js';
+import { confirm } from '../../lib/confirm.js';
+import { collect, jsonOption } from '../../lib/command.js';
+import { EXIT, ExitError, formatErrorMessage, UsageError } from '../../lib/exit.js';
+import { formatCount, printStderr, print, printJson } from '../../lib/output.js';
+import { salvage } from './salvage.js';
 
 interface Flags {
   readonly dataDir: string;
   readonly allowStaleDisk?: boolean;
   readonly void?: readonly string[];
+  readonly salvageTo?: string;
   readonly yes?: boolean;
   readonly json?: boolean;
 }
@@ -21,7 +23,7 @@ interface Flags {
 export const command = (): Command =>
   new Command('recover')
     .description(
-      'Start again from the data directory of one manager when the majority is gone for good, or a command in the log stops every manager. Shows what the directory has, and asks before it changes anything.',
+      'Start again from the data directory of one manager when the majority is gone for good, a command in the log stops every manager, or the only disk is damaged. Shows what the directory has, and asks before it changes anything.',
     )
     .requiredOption(
       '--data-dir <directory>',
@@ -36,9 +38,17 @@ export const command = (): Command =>
       'remove the effect of this command, after making a copy of the directory; may be repeated',
       collect,
     )
+    .addOption(
+      new Option(
+        '--salvage-to <directory>',
+        'save what is readable of a damaged directory into this new one, which starts paused, and list what is not',
+      ).conflicts(['void', 'allowStaleDisk']),
+    )
     .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
-    .action(async ({ dataDir, allowStaleDisk, void: toVoid = [], yes, json }: Flags) => {
+    .action(async (flags: Flags) => {
+      const { dataDir, allowStaleDisk, void: toVoid = [], salvageTo, yes, json } = flags;
+      if (salvageTo !== undefined) return salvage(dataDir, salvageTo, flags);
       const recovery = await Recovery.open(dataDir, toVoid.map(parseCommandRef));
       try {
         const { survivor, failure, backup } = recovery;

@@ -1,0 +1,41 @@
+import type { Event, EventPosition } from '../../model/event.js';
+import { EventReader, readEventPackHeader } from '../codec/event-reader.js';
+import {
+  ALL_EVENTS_PREFIX,
+  EVENT_LOG_KEY,
+  type EventLogBounds,
+  type EventLogRecord,
+  eventPackKey,
+  rangeOf,
+  USER_EVENTS_PREFIX,
+} from '../codec/records.js';
+import type { Records } from './records.js';
+
+/** Closes the gaps between the packs of events, and visits each event that is left, in order. */
+export function reconcileEvents(records: Records, visit: (event: Event) => void): void {
+  const stored = records.getEntity<EventLogRecord>(EVENT_LOG_KEY);
+  records.setEntity<EventLogRecord>(EVENT_LOG_KEY, {
+    all: renumber(records, ALL_EVENTS_PREFIX, visit),
+    users: renumber(records, USER_EVENTS_PREFIX, () => {}),
+    timelineStart: stored?.timelineStart ?? 0,
+  });
+}
+
+function renumber(records: Records, prefix: string, visit: (event: Event) => void): EventLogBounds {
+  let begin: EventPosition | undefined;
+  let end: EventPosition = { revision: 0, index: 0 };
+  let next = 1;
+  let bytes = 0;
+  for (const [key, value] of records.scan(rangeOf(prefix.slice(0, -1)))) {
+    const read = records.readers.get(key) as () => Uint8Array;
+    records.set(key, null);
+    records.readers.set(eventPackKey(prefix, next++), read);
+    bytes += value.length;
+    begin ??= readEventPackHeader(value).end;
+    for (const event of new EventReader().read(value)) {
+      visit(event);
+      end = { revision: event.revision, index: event.index + 1 };
+    }
+  }
+  return { first: 1, next, bytes, begin: begin ?? end, end };
+}

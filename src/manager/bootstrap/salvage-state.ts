@@ -1,0 +1,198 @@
+import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
+import { logIndex, NO_TERM } from '../../../raft/ids.js';
+import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
+import type { Remains } from '../../../storage/salvage.js';
+import {
+  ACCESS_KEY,
+  ALL_EVENTS_PREFIX,
+  decodeAccess,
+  decodeMeta,
+  encodeAccess,
+  EVENT_LOG_KEY,
+  META_KEY,
+  USER_EVENTS_PREFIX,
+} from '../../cluster/codec/records.js';
+import { reconcile, type Reconciliation } from '../../cluster/salvage/reconcile.js';
+import { Records } from '../../cluster/salvage/records.js';
+import { NODE_OWNERS } from '../../cluster/state/entities.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { revision } from '../../model/ids.js';
+import { replay, replayLog, type StoredState } from './replay.js';
+
+export interface SalvagedState extends Reconciliation {
+  readonly records: Records;
+  readonly state: ClusterState;
+  /** The last log entry that the records can reflect. */
+  readonly lastIndex: number;
+  /** Whether the state is known to be what it was before the damage. */
+  readonly isComplete: boolean;
+  /** Whether all tokens were revoked, because a revocation may be lost. */
+  readonly hasRevokedTokens: boolean;
+}
+
+/** The stored state, as far as it can be read or made again from the log. */
+interface Merged {
+  readonly records: Records;
+  readonly appliedIndex: number;
+  readonly needsReconciling: boolean;
+  readonly isExact: boolean;
+  readonly hasExactAccess: boolean;
+  readonly findings: string[];
+}
+
+/** Builds the newest valid state that the remains allow: docs/decisions/disks.md#salvage. */
+export async function salvageState(remains: Remains): Promise<SalvagedState> {
+  const merged = await mergeBatches(remains);
+  const { records, appliedIndex, findings } = merged;
+  const reconciled = merged.needsReconciling
+    ? reconcile(records, revision(appliedIndex))
+    : { losses: [], returned: [], findings: [] };
+  const lastIndex = Math.max(remains.lastIndex, appliedIndex);
+  const { entries, gaps } = readEntries(remains, appliedIndex, lastIndex);
+  const { state, changes, failure } = await replayLog(
+    toStoredState(records, appliedIndex),
+    entries,
+  );
+  records.write(changes);
+  const lostCommands = [
+    ...gaps.map(([from, to]) => `the commands of log entries ${from} to ${to} are lost`),
+    ...(failure === null
+      ? []
+      : [`the log from entry ${failure.index} on is lost, because ${failure.error.message}`]),
+    ...(remains.hasUnknownEnd ? [`log entries after ${lastIndex} may be lost`] : []),
+  ];
+  const hasRevokedTokens = !merged.hasExactAccess || lostCommands.length > 0;
+  const access = records.get(ACCESS_KEY);
+  if (hasRevokedTokens && access !== undefined)
+    records.set(ACCESS_KEY, encodeAccess({ ...decodeAccess(access), tokens: [] }));
+  // The owner of a node's name has a valid certificate, even without a token.
+  if (hasRevokedTokens || (!merged.isExact && remains.hasLostRecords(NODE_OWNERS.range)))
+    for (const key of records.keys(NODE_OWNERS.range)) records.set(key, null);
+  return {
+    records,
+    state,
+    lastIndex,
+    isComplete: merged.isExact && lostCommands.length === 0 && reconciled.losses.length === 0,
+    hasRevokedTokens,
+    losses: reconciled.losses,
+    returned: reconciled.returned.filter((id) => state.tasks.has(id)),
+    findings: [...remains.findings, ...findings, ...reconciled.findings, ...lostCommands],
+  };
+}
+
+async function mergeBatches(remains: Remains): Promise<Merged> {
+  const { batches } = remains;
+  const hasGap = batches.some(
+    ({ head }, index) =>
+      head.sequence !== ((batches[index - 1] ?? remains).head?.sequence ?? 0) + 1,
+  );
+  const findings: string[] = [];
+  const needsReconciling = hasGap || remains.hasLostRecords();
+  // A log that has its beginning needs no stored state.
+  if (
+    needsReconciling &&
+    remains.entries.has(1) &&
+    findGaps(remains, 0, remains.lastIndex).length === 0
+  )
+    return {
+      records: new Records(),
+      appliedIndex: 0,
+      needsReconciling: false,
+      isExact: true,
+      hasExactAccess: true,
+      findings,
+    };
+  const records = new Records(remains.records);
+  const meta = records.get(META_KEY);
+  let appliedIndex = Math.max(
+    remains.head?.applied.index ?? 0,
+    meta === undefined ? 0 : decodeMeta(meta).revision,
+  );
+  // With neither, the log cannot be applied, because the records may include any part of it.
+  if (appliedIndex === 0 && records.readers.size > 0)
+    appliedIndex = batches[0]?.head.applied.index ?? remains.lastIndex;
+  let sequence = remains.head?.sequence ?? 0;
+  let hasExactAccess = !remains.hasLostRecords({ gte: ACCESS_KEY, lt: `${ACCESS_KEY}\0` });
+  for (const { head, changes } of batches) {
+    const { index } = head.applied;
+    if (head.sequence !== sequence + 1 && index > appliedIndex) {
+      const reached = await redoWrites(remains, records, appliedIndex, index);
+      if (reached < index)
+        findings.push(`changes by log entries ${reached + 1} to ${index} may be lost`);
+    }
+    records.write(changes);
+    hasExactAccess ||= changes.some(({ key }) => key === ACCESS_KEY);
+    ({ sequence } = head);
+    appliedIndex = index;
+  }
+  const hasAllWrites = findings.length === 0;
+  return {
+    records,
+    appliedIndex,
+    needsReconciling,
+    isExact: hasAllWrites && !remains.hasLostRecords(),
+    hasExactAccess: hasAllWrites && hasExactAccess,
+    findings,
+  };
+}
+
+/** Makes lost writes of the state again from the log. Returns the index that it has reached. */
+async function redoWrites(
+  remains: Remains,
+  records: Records,
+  after: number,
+  to: number,
+): Promise<number> {
+  // After a gap, tasks would get other numbers than they have in the later records.
+  const end = (findGaps(remains, after, to)[0]?.[0] ?? to + 1) - 1;
+  try {
+    const { changes } = await replay(
+      toStoredState(records, after),
+      readEntries(remains, after, end).entries,
+    );
+    // Packs of events would not continue in the later ones.
+    const isEvents = (key: string) =>
+      key === EVENT_LOG_KEY ||
+      key.startsWith(ALL_EVENTS_PREFIX) ||
+      key.startsWith(USER_EVENTS_PREFIX);
+    records.write(changes.filter(({ key }) => !isEvents(key)));
+    return end;
+  } catch {
+    // Other damage has left the records inconsistent, and the caller reports the loss.
+    return after;
+  }
+}
+
+/** The runs of missing entries with after < index <= to. */
+function findGaps({ entries }: Remains, after: number, to: number): [from: number, to: number][] {
+  const indexes = [...entries.keys()]
+    .filter((index) => index > after && index <= to)
+    .sort((a, b) => a - b);
+  return [...indexes, to + 1].flatMap((index, at): [number, number][] => {
+    const from = (indexes[at - 1] ?? after) + 1;
+    return from < index ? [[from, index - 1]] : [];
+  });
+}
+
+function readEntries(remains: Remains, after: number, to: number) {
+  const entries: Entry[] = [...remains.entries]
+    .filter(([index]) => index > after && index <= to)
+    .sort(([a], [b]) => a - b)
+    .map(([, read]) => read());
+  return { entries, gaps: findGaps(remains, after, to) };
+}
+
+export function toStoredState(records: Records, index: number): StoredState {
+  const applied: SnapshotMeta = {
+    index: logIndex(index),
+    term: NO_TERM,
+    configuration: UNKNOWN_CLUSTER,
+  };
+  return {
+    recovered: { applied },
+    getState: records.get,
+    async *scanState(range) {
+      yield* records.scan(range);
+    },
+  };
+}

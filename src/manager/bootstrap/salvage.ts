@@ -1,0 +1,120 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { logIndex, term } from '../../../raft/ids.js';
+import { plainConfiguration } from '../../../raft/membership.js';
+import { DATABASE } from '../../../storage/directory.js';
+import { probeLock } from '../../../storage/level-storage.js';
+import { PeerStore } from '../../../storage/peer-book.js';
+import { readRemains, toChunks } from '../../../storage/salvage.js';
+import {
+  ACCESS_KEY,
+  decodeAccess,
+  encodeAccess,
+  RECORD_VERSION,
+} from '../../cluster/codec/records.js';
+import { packageVersion } from '../../package.js';
+import { formatTimeline } from '../../protocol/timeline.js';
+import { BACKUP_FORMAT, type BackupHeader } from '../backup/header.js';
+import { readKeyring } from '../keys/keyring.js';
+import { findManager, hasJoined, parseAddressBook } from '../members/address-book.js';
+import { ConfigError } from '../shared/config.js';
+import { requireNoQuorum } from './live-cluster.js';
+import { restore, type RestoreOptions } from './restore.js';
+import { type SalvagedState, salvageState } from './salvage-state.js';
+
+/** What can be saved of a damaged data directory, for the operator who decides on it. */
+export interface SalvageReport extends Omit<SalvagedState, 'records' | 'state'> {
+  readonly clusterId: string;
+  readonly name: string;
+  /** The numbers of unfinished and finished jobs. */
+  readonly tasks: number;
+  readonly finished: number;
+  /** The names of the other managers, whose disks may have more. */
+  readonly others: readonly string[];
+}
+
+export interface Salvage {
+  readonly report: SalvageReport;
+  /** Fills an empty directory as `restore --take-over` does, and rejects as `restore` does. */
+  save(
+    options: Pick<RestoreOptions, 'directory' | 'random' | 'wallMs'>,
+  ): ReturnType<typeof restore>;
+}
+
+/**
+ * Reads the directory of a stopped manager, and never changes it. Rejects with ConfigError,
+ * ClusterRunningError, TooOldError or StorageError (if locked, or of another format).
+ */
+export async function openSalvage(directory: string): Promise<Salvage> {
+  if (!existsSync(join(directory, DATABASE)))
+    throw new ConfigError(
+      `${directory} has no database: give the data directory of a stopped manager, or restore a backup`,
+    );
+  await probeLock(directory);
+  const remains = readRemains(directory);
+  const { identity } = remains;
+  const stored = (remains.batches.at(-1) ?? remains).head?.applied;
+  const known = new PeerStore(directory).book;
+  const isStoredNewer = stored !== undefined && (known.text === '' || stored.index > known.index);
+  const text = isStoredNewer ? stored.configuration.book : known.text;
+  const book = parseAddressBook({ book: text });
+  const self = identity && findManager(book, identity.serverId);
+  if (identity === null || self === null)
+    throw new ConfigError(
+      `nothing readable in ${directory} says which manager it is: restore a backup`,
+    );
+  const { clusterId } = identity;
+  const voters = book.managers.filter(({ votes }) => votes).map(({ id }) => id);
+  const configuration = { ...plainConfiguration(voters), book: text };
+  await requireNoQuorum(clusterId, configuration);
+
+  const { records, state, ...summary } = await salvageState(remains);
+  const { counts, access, version } = state;
+  const meta = { index: logIndex(summary.lastIndex), term: term(remains.term), configuration };
+  // The keyring has a second copy of the CAs, which counts if the state's may be outdated.
+  const copies = [access.cas, readKeyring(directory)?.cas ?? []];
+  const cas =
+    (summary.hasRevokedTokens ? copies.reverse() : copies).find((copy) => copy.at(-1)?.key) ?? null;
+  const tls = self.api.startsWith('https:');
+  const record = records.get(ACCESS_KEY);
+  if (record !== undefined)
+    records.set(ACCESS_KEY, encodeAccess({ ...decodeAccess(record), cas: [] }));
+  return {
+    report: {
+      clusterId,
+      name: self.name,
+      tasks: counts.pending + counts.assigned + counts.running,
+      finished: counts.succeeded + counts.failed + counts.cancelled,
+      others: book.managers
+        .filter((entry) => entry !== self && hasJoined(entry))
+        .map(({ name }) => name),
+      ...summary,
+    },
+    save(options) {
+      const header: BackupHeader = {
+        format: BACKUP_FORMAT,
+        clusterId,
+        timeline: formatTimeline(book.timeline),
+        createdAt: options.wallMs,
+        createdBy: self.name,
+        version: packageVersion(),
+        recordVersion: RECORD_VERSION,
+        clusterVersion: version.number,
+        meta,
+        tasks: counts,
+        tls,
+        cas: null,
+      };
+      const chunks = () => toChunks(records.readers, clusterId, meta);
+      // An agent without TLS keeps its CA out of the state.
+      return restore(
+        { header, bytes: 0, chunks },
+        {
+          ...options,
+          name: self.name,
+          takeOver: { cas: tls || access.cas.length > 0 ? cas : null },
+        },
+      );
+    },
+  };
+}

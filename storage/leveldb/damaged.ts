@@ -1,0 +1,193 @@
+/** Reads what is left of a database without LevelDB, which would change its files. */
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import { isRecordIntact } from '../record.js';
+import { correctBit, type Handle, type KeyVersion, parseInternalKey } from './bytes.js';
+import {
+  type Manifest,
+  parseBatch,
+  parseManifest,
+  readLog,
+  selectLogs,
+  type TableInfo,
+  toFileName,
+} from './log.js';
+import {
+  findBlock,
+  findBlockDamage,
+  guessVersions,
+  readBlock,
+  readFooter,
+  toHandle,
+  TRAILER_BYTES,
+} from './table.js';
+
+/** Versions of the keys from `from` to `to`, inclusive, may be lost. */
+export interface LostRange {
+  readonly from: Buffer;
+  readonly to: Buffer;
+}
+
+const ALL_KEYS: LostRange = { from: Buffer.of(), to: Buffer.of(255) };
+const PAGE_BYTES = 4096;
+const MAX_CACHED_BLOCKS = 16;
+
+export class DamagedDatabase {
+  /** A sentence for each damaged part that was read so far. */
+  readonly findings: string[] = [];
+  readonly lostRanges: LostRange[] = [];
+  /** Whether the last write-ahead file that was read ends in bytes that cannot be read. */
+  hasLostEnd = false;
+  readonly #path: string;
+  readonly #names: string[];
+  /** Without it all files are read, and sequences show which versions are the newest. */
+  readonly #manifest: Manifest | null;
+  readonly #blocks = new Map<Handle, KeyVersion[]>();
+  /** The intact records of damaged blocks. No checksum vouches for their sequences. */
+  readonly #rescued: KeyVersion[] = [];
+  #sequence = 0;
+
+  constructor(path: string) {
+    this.#path = path;
+    this.#names = fs.existsSync(path) ? fs.readdirSync(path) : [];
+    const name = this.#read('CURRENT').toString('latin1').trimEnd();
+    const { records, tail } = readLog(this.#read(name));
+    const manifest = tail === null ? parseManifest(records) : null;
+    const isCurrent =
+      manifest !== null && this.#names.includes(toFileName(manifest.logNumber, 'log'));
+    this.#manifest = isCurrent ? manifest : null;
+    if (!isCurrent)
+      this.findings.push(
+        'the manifest is unreadable or does not match the files, so all files were read',
+      );
+  }
+
+  /** Visits the versions in tables, in any order. `reread` gets the value from the disk again. */
+  readTables(visit: (version: KeyVersion, reread: () => Buffer) => void): void {
+    const tables = this.#manifest?.tables;
+    const present = this.#names.filter((name) => name.endsWith('.ldb'));
+    const listed = [...(tables?.keys() ?? present)];
+    // The manifest may have lost the edit that replaced a missing table.
+    const unlisted = listed.every((name) => present.includes(name)) ? [] : present;
+    for (const name of new Set([...listed, ...unlisted]))
+      for (const [handle, versions] of this.#readTable(name, tables?.get(name)))
+        for (const [index, version] of versions.entries()) {
+          this.#sequence = Math.max(this.#sequence, version.sequence);
+          visit(version, this.#createReader(name, handle, index));
+        }
+    for (const version of this.#rescued) visit(version, () => version.value as Buffer);
+  }
+
+  /** The whole batches of the write-ahead files, oldest first. Call it after `readTables`. */
+  *readBatches(): Generator<KeyVersion[]> {
+    for (const name of selectLogs(this.#names, this.#manifest?.logNumber ?? 0)) {
+      const { records, tail, correctedBits } = readLog(this.#read(name), true);
+      if (correctedBits > 0)
+        this.findings.push(`${name}: flipped bits were corrected (${correctedBits})`);
+      if (tail !== null)
+        this.findings.push(
+          `${name}: bytes after ${tail.offset} are unreadable; ${tail.records.length} later batches were found`,
+        );
+      this.hasLostEnd = tail?.records.length === 0;
+      for (const record of [...records, ...(tail?.records ?? [])]) {
+        const batch = parseBatch(record);
+        const sequence = batch.at(-1)?.sequence ?? 0;
+        // An obsolete file, or what is left of a deleted one, has older batches.
+        if (sequence <= this.#sequence) continue;
+        this.#sequence = sequence;
+        yield batch;
+      }
+    }
+  }
+
+  *#readTable(name: string, info: TableInfo | undefined): Generator<[Handle, KeyVersion[]]> {
+    const file = this.#read(name);
+    const damage = this.#names.includes(name) ? findBlockDamage(file) : 'it is missing';
+    const lostBefore = this.lostRanges.length;
+    let from = info?.smallest.key ?? ALL_KEYS.from;
+    const index = orNull(() =>
+      decodeBlock(file, readFooter(file).index).map(([key, value]) => ({
+        to: parseInternalKey(key).key,
+        handle: toHandle(value),
+      })),
+    );
+    // Without the index, the blocks are found one after the other, up to the first damaged one.
+    for (let offset = 0, count = 0; index === null || count < index.length; count++) {
+      const handle = index?.[count]?.handle ?? findBlock(file, offset);
+      const versions = handle && orNull(() => toVersions(file, handle));
+      const last = versions?.at(-1);
+      if (handle === null || versions === null || last === undefined) {
+        this.lostRanges.push({ from, to: index?.[count]?.to ?? info?.largest.key ?? ALL_KEYS.to });
+        if (index === null) break;
+        // Small records share a block with the large one after them, which damage is likelier to hit.
+        for (const { key, sequence, value } of guessVersions(file, handle as Handle))
+          if (value !== null && isRecordIntact(key, value))
+            this.#rescued.push({ key, sequence, value: Buffer.from(value) });
+        continue;
+      }
+      yield [handle, versions];
+      if (last.sequence === info?.largest.sequence && last.key.equals(info.largest.key)) break;
+      // Later versions of the last key are older, so their loss costs nothing.
+      from = Buffer.concat([last.key, Buffer.of(0)]);
+      offset = handle.offset + handle.size + TRAILER_BYTES;
+    }
+    const isWhole = this.lostRanges.length === lostBefore;
+    if (damage !== null)
+      this.findings.push(
+        `${name}: ${damage}${isWhole ? ', but all its records were recovered' : ''}`,
+      );
+  }
+
+  /** A method of its own, so that the closure does not keep the table in memory. */
+  #createReader(name: string, handle: Handle, index: number): () => Buffer {
+    return () => {
+      const { offset, size } = handle;
+      const versions =
+        this.#blocks.get(handle) ??
+        toVersions(this.#read(name, offset, size + TRAILER_BYTES), { offset: 0, size });
+      if (this.#blocks.size === MAX_CACHED_BLOCKS) this.#blocks.clear();
+      this.#blocks.set(handle, versions);
+      return versions[index]?.value as Buffer;
+    };
+  }
+
+  /** A missing file is empty, and a page that the disk cannot read consists of zeros. */
+  #read(name: string, offset = 0, length?: number): Buffer {
+    if (!this.#names.includes(name)) return Buffer.of();
+    const file = fs.openSync(join(this.#path, name), 'r');
+    try {
+      const bytes = Buffer.alloc(length ?? fs.fstatSync(file).size);
+      for (let at = 0; at < bytes.length; )
+        try {
+          at += fs.readSync(file, bytes, at, bytes.length - at, offset + at) || bytes.length;
+        } catch (error) {
+          if ((error as NodeJS.ErrnoException).code !== 'EIO') throw error;
+          at += PAGE_BYTES - ((offset + at) % PAGE_BYTES);
+        }
+      return bytes;
+    } finally {
+      fs.closeSync(file);
+    }
+  }
+}
+
+/** Corrects one flipped bit. Throws a RangeError after any other damage, and for an empty block. */
+function decodeBlock(file: Buffer, { offset, size }: Handle): [Buffer, Buffer][] {
+  const end = offset + size + 1;
+  const block = correctBit(file.subarray(offset, end), file.readUInt32LE(end));
+  const entries = block === null ? [] : readBlock(block, { offset: 0, size });
+  if (entries.length === 0) throw new RangeError('a block cannot be read');
+  return entries;
+}
+
+const toVersions = (file: Buffer, handle: Handle): KeyVersion[] =>
+  decodeBlock(file, handle).map(([key, value]) => parseInternalKey(key, value));
+
+function orNull<Result>(read: () => Result): Result | null {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof RangeError) return null;
+    throw error;
+  }
+}

@@ -1,0 +1,172 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Entry, SnapshotMeta } from '../raft/entry.js';
+import { DATABASE, POSITION } from './directory.js';
+import { decodeHead, type Head } from './head.js';
+import {
+  describeKey,
+  generationEnd,
+  HEAD_KEY,
+  IDENTITY_KEY,
+  LOG,
+  logKey,
+  parseGeneration,
+  parseLogIndex,
+  parseStateKey,
+  STATE,
+  stateKey,
+} from './keys.js';
+import type { KeyVersion } from './leveldb/bytes.js';
+import { DamagedDatabase, type LostRange } from './leveldb/damaged.js';
+import { parsePositionFile } from './position-file.js';
+import { newestPosition } from './position.js';
+import { decodeLogRecord, decodeRecord, encodeRecord, isRecordIntact, toEntry } from './record.js';
+import { decodeIdentity } from './recover.js';
+import { ChunkSource } from './snapshots.js';
+import type { StateChange, StorageIdentity } from './storage.js';
+
+/** The readable parts of a damaged data directory. Values in tables stay on disk until they are read. */
+export interface Remains {
+  readonly identity: StorageIdentity | null;
+  /** The state in the tables, and the newest head there. */
+  readonly records: Map<string, () => Uint8Array>;
+  readonly head: Head | null;
+  /** The later batches. Their sequences have gaps where batches are lost. */
+  readonly batches: readonly { readonly head: Head; readonly changes: readonly StateChange[] }[];
+  /** By index. Includes compacted entries that are still on disk. */
+  readonly entries: ReadonlyMap<number, () => Entry>;
+  /** The end of the log before the damage. With `hasUnknownEnd` it may have been later. */
+  readonly lastIndex: number;
+  readonly hasUnknownEnd: boolean;
+  readonly term: number;
+  /** Whether tables have lost records with gte <= key < lt. Older values may show in their place. */
+  hasLostRecords(range?: { readonly gte: string; readonly lt: string }): boolean;
+  /** A sentence for each damaged part. */
+  readonly findings: readonly string[];
+}
+
+interface TableRecord {
+  readonly sequence: number;
+  /** Null for a deletion. */
+  readonly read: (() => Buffer) | null;
+}
+
+/** Changes nothing. Throws `formatVersion`, or the error of the file system. */
+export function readRemains(directory: string): Remains {
+  const database = new DamagedDatabase(join(directory, DATABASE));
+  const { findings, lostRanges } = database;
+  const isUsable = ({ key, value }: KeyVersion): boolean => {
+    if (value === null) return key[0] !== LOG;
+    if (isRecordIntact(key, value)) return true;
+    lostRanges.push({ from: key, to: key });
+    return false;
+  };
+  const tables = new Map<string, TableRecord>();
+  database.readTables((version, reread) => {
+    const { key, sequence, value } = version;
+    if (sequence > (tables.get(toText(key))?.sequence ?? -1) && isUsable(version))
+      tables.set(toText(key), { sequence, read: value && reread });
+  });
+  const written = Array.from(database.readBatches(), (batch) => batch.filter(isUsable));
+  const tableHead = tables.get(toText(HEAD_KEY))?.read?.();
+  const head = tableHead === undefined ? null : decodeHead(tableHead);
+  const last = written.flatMap((batch) => findHead(batch) ?? []).at(-1) ?? head;
+  const generation = last?.generation ?? findGeneration(tables);
+  const isLive = (key: Buffer): boolean => key[0] === STATE && parseGeneration(key) === generation;
+
+  const records = new Map<string, () => Uint8Array>();
+  const entries = new Map<number, () => Entry>();
+  const position = parsePositionFile(
+    existsSync(join(directory, POSITION)) ? readFileSync(join(directory, POSITION)) : Buffer.of(),
+  );
+  let { identityBytes } = position;
+  let lastEntry = 0;
+  const addOther = (key: Buffer, read: () => Buffer): void => {
+    if (key.equals(IDENTITY_KEY)) identityBytes = decodeRecord(key, read());
+    if (key[0] !== LOG) return;
+    const index = parseLogIndex(key);
+    entries.set(index, () => toEntry(decodeLogRecord(logKey(index), read())));
+    lastEntry = Math.max(lastEntry, index);
+  };
+  for (const [text, { read }] of tables) {
+    const key = Buffer.from(text, 'latin1');
+    if (read === null) continue;
+    if (isLive(key)) records.set(parseStateKey(key), () => decodeRecord(key, read()));
+    else addOther(key, read);
+  }
+  const batches: Remains['batches'][number][] = [];
+  const changes: StateChange[] = [];
+  for (const batch of written) {
+    for (const { key, value } of batch)
+      if (isLive(key))
+        changes.push({ key: parseStateKey(key), value: value && decodeRecord(key, value) });
+      else if (value !== null) addOther(key, () => value);
+    // The records of a snapshot come before the head that makes them live.
+    const next = findHead(batch);
+    if (next !== null) batches.push({ head: next, changes: changes.splice(0) });
+  }
+
+  const newest = newestPosition(position);
+  if (newest === null || position.identityBytes === null)
+    findings.push('the position file is unreadable');
+  const isHeadCurrent = last !== null && last.sequence >= (newest?.next.sequence ?? 0);
+  // Only a clean stop leaves a position that no batch can follow.
+  const wasClosed = newest !== null && newest.reach.sequence === newest.next.sequence;
+  return {
+    identity: identityBytes && decodeIdentity(identityBytes),
+    records,
+    head,
+    batches,
+    entries,
+    lastIndex: isHeadCurrent ? last.lastIndex : (newest?.lastIndex ?? lastEntry),
+    hasUnknownEnd:
+      ((database.hasLostEnd || !isHeadCurrent) && !wasClosed) || last?.hardState.repair != null,
+    term: Math.max(last?.hardState.term ?? 1, newest?.term ?? 1),
+    hasLostRecords(range) {
+      const gte = stateKey(generation, range?.gte ?? '');
+      const lt = range === undefined ? generationEnd(generation) : stateKey(generation, range.lt);
+      return lostRanges.some(({ from, to }) => from.compare(lt) < 0 && to.compare(gte) >= 0);
+    },
+    findings: [...findings, ...mergeRanges(lostRanges).map(describeRange)],
+  };
+}
+
+const toText = (key: Uint8Array): string => Buffer.from(key).toString('latin1');
+
+function findHead(batch: readonly KeyVersion[]): Head | null {
+  const value = batch.findLast(({ key }) => key.equals(HEAD_KEY))?.value;
+  return value == null ? null : decodeHead(value);
+}
+
+/** The newest generation that has records. */
+function findGeneration(tables: ReadonlyMap<string, TableRecord>): number {
+  let generation = 1;
+  for (const [text, { read }] of tables)
+    if (read !== null && text.charCodeAt(0) === STATE)
+      generation = Math.max(generation, parseGeneration(Buffer.from(text, 'latin1')));
+  return generation;
+}
+
+/** The ranges of adjacent blocks begin at the same key. */
+const mergeRanges = (ranges: readonly LostRange[]): LostRange[] =>
+  ranges.filter(({ from }, index) => ranges[index + 1]?.from !== from);
+
+function describeRange({ from, to }: LostRange): string {
+  if (from === to) return `the ${describeKey(from)} is unreadable`;
+  const first = from.at(-1) === 0 ? from.subarray(0, -1) : from;
+  return `some records between the ${describeKey(first)} and the ${describeKey(to)} are unreadable`;
+}
+
+/** The records as the chunks of a snapshot. */
+export function toChunks(
+  records: Remains['records'],
+  clusterId: string,
+  meta: SnapshotMeta,
+): AsyncIterable<Uint8Array> {
+  const keys = Array.from(records.keys(), (name) => stateKey(1, name)).sort(Buffer.compare);
+  const range = { gte: stateKey(1, ''), lt: generationEnd(1) };
+  return new ChunkSource({ clusterId, meta, id: 'salvage' }, range, async function* () {
+    for (const key of keys)
+      yield [[key, encodeRecord(key, records.get(parseStateKey(key))?.() as Uint8Array)] as const];
+  }).chunks(0);
+}

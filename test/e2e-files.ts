@@ -7,6 +7,7 @@ export const E2E_FILES: readonly string[] = [
   'chaos/programs',
   'e2e/agent',
   'e2e/agent-directory',
+  'e2e/agent-faults',
   'e2e/attempts',
   'e2e/backlog',
   'e2e/cli',

@@ -85,7 +85,7 @@ function openConnections({ managers, token }: FleetCommand, nodeId: string): Con
   });
   const tell = inTurns((word: ConnectionEvent) => client.onMessage(word));
   const connections = new ManagerConnections({
-    dial: shareRefusals(createDialer(keys, token)),
+    dial: shareRefusals(createDialer(keys)),
     clock: systemClock,
     random: systemRandom,
     blockedMs: () => 0,

@@ -1,51 +1,53 @@
 /** A manager in a thread and a worker beside it, for both `quorate agent` and `quorate/agent`. */
 import type { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient } from '../client/quorate-client.js';
-import { getSocketPath } from '../client/unix-socket.js';
+import { pause } from '../client/retry.js';
 import { systemClock } from '../clock.js';
 import type { Logger } from '../logger.js';
-import { ConfigError } from '../manager/shared/config.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
-import { systemRandom } from '../random.js';
-import { StoredIdentity } from '../worker/identity.js';
-import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
-import { Worker } from '../worker/worker.js';
-import { getAgentFolder } from './files.js';
+import type { WorkerCloseOptions } from '../worker/options.js';
 import type { ManagerInfo, ManagerMessage, ManagerSetup } from './messages.js';
 import { startManagerThread } from './start-thread.js';
 import { checkVolumesOption, prepareVolumesDir } from './volumes-dir.js';
+import type { AgentWorker, WorkerSetup } from './worker.js';
 
 /** A manager that takes longer to stop is ended as if by a crash, which loses nothing. */
 export const MANAGER_STOP_MS = 15_000;
+/** The pause before a worker is started again. It doubles while workers end within `STABLE_MS`. */
+const MIN_RESTART_MS = 100;
+const MAX_RESTART_MS = 10_000;
+const STABLE_MS = 10_000;
 
-export interface AgentSetup {
+export interface AgentSetup<Worker extends AgentWorker> {
   readonly manager: ManagerSetup;
-  readonly worker: Omit<WorkerOptions, 'managers' | 'token' | 'dataDir' | 'logger'>;
+  /** The directory for volumes, if the user has chosen one. */
+  readonly volumes: string | undefined;
+  readonly createWorker: (setup: WorkerSetup) => Worker;
+  /** Called with the agent's first token, and with each later one. */
+  readonly onToken?: (token: string) => void;
   readonly logger: Logger;
 }
 
-/** The code tells a service manager that a restart does not help. */
-const rejectOption = (subject: string) => (error: Error) =>
-  Promise.reject(new ConfigError(`${subject} ${error.message}`));
-
-export class RunningAgent {
-  /** Resolves after a fatal error, when the agent has closed itself. */
+export class RunningAgent<Worker extends AgentWorker> {
+  /** Resolves after a fatal error of the manager, when the agent has closed itself. */
   readonly failed: Promise<Error>;
   /** Resolves when the manager accepts the agent's token. Rejects if the agent ends before. */
   readonly serving: Promise<ManagerInfo>;
-  readonly #setup: AgentSetup;
+  readonly #setup: AgentSetup<Worker>;
   readonly #thread: Thread;
   readonly #exited: Promise<unknown>;
+  readonly #stopping = new AbortController();
+  #token: string | undefined;
   #worker: Worker | null = null;
   #error: Error | null = null;
   #settleFailed!: (error: Error) => void;
   #closing: Promise<void> | null = null;
 
   /** Starts the manager. */
-  constructor(setup: AgentSetup) {
+  constructor(setup: AgentSetup<Worker>) {
     const { dataDir } = setup.manager.flags;
-    if (dataDir !== undefined && setup.worker.volumes !== undefined)
-      checkVolumesOption(dataDir, setup.worker.volumes);
+    if (dataDir !== undefined && setup.volumes !== undefined)
+      checkVolumesOption(dataDir, setup.volumes);
     this.#setup = setup;
     this.failed = new Promise((resolve) => {
       this.#settleFailed = resolve;
@@ -61,55 +63,86 @@ export class RunningAgent {
     this.serving = new Promise((resolve, reject) => {
       thread.on('message', (message: ManagerMessage) => {
         if (message.type === 'log') setup.logger.log(...message.record);
-        else if (message.type === 'ready') resolve(message.info);
-        else this.#fail(Object.assign(message.error, { code: message.code }));
+        else if (message.type === 'ready') {
+          this.#setToken(message.info.token);
+          resolve(message.info);
+        } else this.#fail(Object.assign(message.error, { code: message.code }));
       });
       void this.#exited.then(() => reject(this.#whyEnded));
     });
   }
 
-  /** Resolves when the worker is registered. Rejects when the agent has closed instead. */
+  /** The latest worker, or null before the first. */
+  get worker(): Worker | null {
+    return this.#worker;
+  }
+
+  /** Resolves when a new worker is registered. Rejects if it fails first, or if the agent closes. */
   async startWorker(): Promise<Worker> {
+    const info = await this.serving;
+    const { volumes, createWorker, logger } = this.#setup;
+    const volumesDir = volumes ?? (await prepareVolumesDir(info.directory, logger));
+    if (this.#stopping.signal.aborted) throw this.#whyEnded;
+    const worker = createWorker({ ...info, token: this.#token, volumesDir });
+    this.#worker = worker;
     try {
-      const { name, directory, address, token } = await this.serving;
-      const { worker: options, logger } = this.#setup;
-      const volumesDir = options.volumes ?? (await prepareVolumesDir(directory, logger));
-      if (this.#closing !== null) throw this.#whyEnded;
-      const { nodeId = name } = options;
-      const worker = new Worker({
-        ...(getSocketPath(address) === null ? {} : { advertise: '127.0.0.1' }),
-        ...options,
-        nodeId,
-        managers: [address],
-        token,
-        // Not one for each address, as other workers have: the node must survive a move to TLS.
-        identity: new StoredIdentity(
-          getAgentFolder(directory),
-          null,
-          nodeId,
-          systemRandom,
-          volumesDir,
-        ),
-        logger,
-      });
-      this.#worker = worker;
-      void worker.failed.then((error) => this.#fail(error));
-      await worker.isolation.catch(rejectOption('isolation:'));
-      await worker.handlers.catch(rejectOption('the handler module'));
       await worker.start();
       return worker;
     } catch (error) {
-      await this.close();
+      await worker.close({ keepContainers: true });
       throw this.#error ?? error;
     }
+  }
+
+  /**
+   * Starts a worker, and another whenever it ends. Resolves when the first is registered or has
+   * failed. That failure rejects only if no other manager depends on this one.
+   */
+  async superviseWorker(): Promise<void> {
+    const { hasPeers } = await this.serving;
+    const first = this.startWorker();
+    await first.catch((error: Error) => {
+      if (!hasPeers || this.#stopping.signal.aborted) throw error;
+    });
+    void this.#restartAfter(first);
+  }
+
+  async #restartAfter(first: Promise<Worker>): Promise<void> {
+    const { signal } = this.#stopping;
+    let pauseMs = 0;
+    for (let started = first; ; started = this.startWorker()) {
+      const startedAt = systemClock.nowMs();
+      const { message } = await started.then(
+        ({ failed }) => failed,
+        (error: Error) => error,
+      );
+      if (signal.aborted) return;
+      if (systemClock.nowMs() - startedAt > STABLE_MS) pauseMs = 0;
+      pauseMs = Math.min(MAX_RESTART_MS, Math.max(MIN_RESTART_MS, 2 * pauseMs));
+      this.#setup.logger.log('error', `the worker has failed, and is started again: ${message}`, {
+        pauseMs,
+      });
+      await pause(systemClock, pauseMs, signal);
+    }
+  }
+
+  #setToken(token: string | undefined): void {
+    if (token === undefined) return;
+    this.#token = token;
+    this.#worker?.setToken(token);
+    this.#setup.onToken?.(token);
   }
 
   /** Whether no other node could run this one's instances. False if the cluster does not respond. */
   async isLastNode(): Promise<boolean> {
     if (this.#worker === null || this.#error !== null) return false;
     const { nodeId } = this.#worker;
-    const { address, token } = await this.serving;
-    const client = new QuorateClient({ managers: [address], token, requestTimeout: '1s' });
+    const { address } = await this.serving;
+    const client = new QuorateClient({
+      managers: [address],
+      token: this.#token,
+      requestTimeout: '1s',
+    });
     const nodes = await client.listNodes().catch(() => null);
     await client.close();
     const isOther = ({ id, state, capabilities: runs }: NodeView): boolean =>
@@ -121,6 +154,7 @@ export class RunningAgent {
 
   /** Stops the worker as `Worker.close` does, then the manager, and frees the directory. */
   async close(options?: WorkerCloseOptions): Promise<void> {
+    this.#stopping.abort();
     await this.#worker?.close(options);
     this.#closing ??= this.#stopManager();
     await this.#closing;

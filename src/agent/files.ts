@@ -66,13 +66,13 @@ export function isRunning(identity: string): boolean {
 }
 
 /** Records that this process serves the address. A link needs no space on a full disk. */
-export function markServing(dataDir: string): () => void {
-  const link = join(getAgentFolder(dataDir), 'process');
-  const unmark = (): void => rmSync(link, { force: true });
-  unmark();
-  symlinkSync(identifyProcess(process.pid), link);
-  return unmark;
+export function markServing(dataDir: string): void {
+  unmarkServing(dataDir);
+  symlinkSync(identifyProcess(process.pid), join(getAgentFolder(dataDir), 'process'));
 }
+
+export const unmarkServing = (dataDir: string): void =>
+  rmSync(join(getAgentFolder(dataDir), 'process'), { force: true });
 
 /** Whether the agent of this directory serves its address now. */
 export function isServing(dataDir: string): boolean {

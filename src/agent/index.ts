@@ -1,5 +1,7 @@
 /** `quorate/agent`: a whole installation inside an application (docs/operations/agent.md). */
 import { checkName, checkOptions, type OptionNames } from '../client/check-options.js';
+import { createHttpTransport } from '../client/http-call.js';
+import { createTrust } from '../client/trust.js';
 import { type ClientMiddleware, QuorateClient } from '../client/quorate-client.js';
 import { type ExternalLogger, type Logger, toLogger } from '../logger.js';
 import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../manager/shared/config.js';
@@ -7,6 +9,7 @@ import type { Handlers } from '../protocol/handlers.js';
 import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
 import type { Worker } from '../worker/worker.js';
 import { RunningAgent } from './agent.js';
+import { InProcessWorker } from './worker.js';
 
 /** The options of `startAgent`. Only `dataDir` is required. */
 export interface AgentOptions<HandlerMap extends Handlers = Handlers> {
@@ -54,11 +57,12 @@ export interface Agent<HandlerMap extends Handlers = Handlers> {
   readonly worker: Worker;
   /** The base URL of the API, for the `managers` of other clients and workers. */
   readonly address: string;
-  /** The admin token of `client`. */
+  /** The admin token of `client`. If it is revoked, the agent creates another, which appears here. */
   readonly token: string;
   /**
    * Resolves with the reason if the agent has stopped by itself, for example on a disk failure.
-   * `dataDir` is free by then. Never rejects, and stays pending after `close`.
+   * `dataDir` is free by then. Never rejects, and stays pending after `close`. If only the worker
+   * stops, `worker.failed` resolves instead, and the manager keeps running.
    */
   readonly failed: Promise<Error>;
   /** Stops the worker as `Worker.close` does, then the manager, and frees `dataDir`. Idempotent. */
@@ -117,6 +121,10 @@ export async function startAgent<HandlerMap extends Handlers = Handlers>(
   checkNames('startAgent manager', manager, MANAGER_FLAGS);
   checkNames('startAgent worker', worker, WORKER_OPTIONS);
   signal?.throwIfAborted();
+  const logger = toLogger(options.logger);
+  let token = '';
+  let trust = createTrust(undefined);
+  const transport = createHttpTransport({ trust: (address) => trust(address) });
   const agent = new RunningAgent({
     manager: {
       flags: { ...manager, dataDir, name, listen, initialCluster },
@@ -124,36 +132,50 @@ export async function startAgent<HandlerMap extends Handlers = Handlers>(
       usesSocket: listen === undefined && initialCluster === undefined,
       logsDebug: false,
     },
-    worker: {
-      ...worker,
-      ...(handlers === undefined ? {} : { handlers }),
-      exec: false,
-      containers: false,
-      devices: { gpu: [] },
-      embedded: { onBlocked },
+    volumes: worker.volumes,
+    createWorker: (setup) =>
+      new InProcessWorker(
+        setup,
+        {
+          ...worker,
+          ...(handlers === undefined ? {} : { handlers }),
+          exec: false,
+          containers: false,
+          devices: { gpu: [] },
+          embedded: { onBlocked },
+        },
+        logger,
+      ),
+    onToken(latest) {
+      token = latest;
+      trust = createTrust(latest);
+      transport.setToken(latest);
     },
-    logger: toLogger(options.logger),
+    logger,
   });
   const abort = (): void => void agent.close();
   signal?.addEventListener('abort', abort);
   try {
     const started = await agent.startWorker();
-    const { address, token = '' } = await agent.serving;
+    const { address } = await agent.serving;
     signal?.throwIfAborted();
     const client = new QuorateClient<HandlerMap>({
       managers: [address],
-      token,
+      transport,
       middleware,
       ...(handlers === undefined || handlers instanceof URL ? {} : { handlers }),
     });
+    const closeClient = () => client.close().then(() => transport.close());
     return {
       client,
-      worker: started,
+      worker: started.worker,
       address,
-      token,
-      failed: agent.failed.finally(() => client.close()),
+      get token() {
+        return token;
+      },
+      failed: agent.failed.finally(closeClient),
       // The client closes last, because handlers may use it until they end.
-      close: (closeOptions) => agent.close(closeOptions).then(() => client.close()),
+      close: (closeOptions) => agent.close(closeOptions).then(closeClient),
     };
   } catch (error) {
     await agent.close();

@@ -7,10 +7,11 @@ import { readJoinToken } from '../manager/bootstrap/enter.js';
 import { openManager } from '../manager/open.js';
 import { parseManagerOptions } from '../manager/options.js';
 import { ConfigError } from '../manager/shared/config.js';
-import { getAgentFolder, markServing, writeAccess } from './files.js';
+import { getAgentFolder, isServing, markServing, unmarkServing, writeAccess } from './files.js';
 import type { ManagerMessage, ManagerSetup } from './messages.js';
-import { lockDirectory, obtainToken, prepareEmptyDirectory } from './prepare.js';
+import { lockDirectory, prepareEmptyDirectory } from './prepare.js';
 import { toAgentFlags } from './settings.js';
+import { watchOwnToken } from './token.js';
 
 const setup = workerData as ManagerSetup;
 const port = parentPort as MessagePort;
@@ -44,19 +45,30 @@ async function serve(): Promise<void> {
   );
   if (manager === null) return;
   void manager.failed.then(fail);
-  const { config } = manager;
+  const { name, at, tokens } = manager.config;
+  const logger = createLogger({ manager: name });
+  const publish = async (): Promise<void> => {
+    for await (const token of tokens === true
+      ? watchOwnToken(manager, joinToken, logger)
+      : [undefined]) {
+      const access = { address: at.api, token };
+      try {
+        writeAccess(directory, access);
+        if (!isServing(directory)) markServing(directory);
+      } catch (error) {
+        logger.log(
+          'error',
+          `commands cannot find this agent until it is restarted: ${(error as Error).message}`,
+        );
+      }
+      const hasPeers = manager.replica.members.managers.length > 1;
+      post({ type: 'ready', info: { ...access, name, directory, hasPeers } });
+    }
+  };
+  publish().catch(fail);
+  await stop;
   try {
-    const token =
-      config.tokens === true
-        ? await Promise.race([obtainToken(config, joinToken), stop])
-        : undefined;
-    if (token === null) return;
-    const access = { address: config.at.api, token };
-    writeAccess(directory, access);
-    const unmark = markServing(directory);
-    post({ type: 'ready', info: { ...access, name: config.name, directory } });
-    await stop;
-    unmark();
+    unmarkServing(directory);
   } finally {
     await manager.stop();
   }

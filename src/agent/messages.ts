@@ -16,11 +16,14 @@ export interface ManagerSetup {
 export interface ManagerInfo extends AgentAccess {
   readonly name: string;
   readonly directory: string;
+  /** Whether the cluster has other managers, which may need this one's vote. */
+  readonly hasPeers: boolean;
 }
 
 /** The only message in the other direction tells the thread to stop. */
 export type ManagerMessage =
   | { readonly type: 'log'; readonly record: [LogLevel, string, Record<string, unknown>] }
+  /** Sent again with each new token. */
   | { readonly type: 'ready'; readonly info: ManagerInfo }
   /** Cloning an error drops its `code`. */
   | { readonly type: 'failed'; readonly error: Error; readonly code: unknown };

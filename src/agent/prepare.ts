@@ -3,20 +3,16 @@ import { join } from 'node:path';
 import { createDirectory, openFailed } from '../../storage/directory.js';
 import { readIdentity } from '../../storage/peek.js';
 import { StorageError } from '../../storage/storage.js';
-import { Client } from '../client/client.js';
-import { createHttpTransport } from '../client/http-call.js';
 import { sleep, systemClock } from '../clock.js';
 import { readIntent, writeIntent } from '../manager/bootstrap/enter.js';
 import { createInitialCa } from '../manager/bootstrap/keyring.js';
 import { createInitIntent } from '../manager/bootstrap/prepare.js';
-import { readConsoleKey } from '../manager/keys/console.js';
-import { ConfigError, type ManagerConfig } from '../manager/shared/config.js';
-import { isPermanent, QuorateError } from '../protocol/errors.js';
-import { formatToken, parseToken } from '../protocol/token.js';
-import { randomString, systemRandom } from '../random.js';
+import { ConfigError } from '../manager/shared/config.js';
+import { parseToken } from '../protocol/token.js';
+import { systemRandom } from '../random.js';
 import { type FolderLock, lockFolder } from '../worker/shared/folder-lock.js';
 import { createOwnDirectory } from '../worker/shared/root-directory.js';
-import { getAgentFolder, readAccess } from './files.js';
+import { getAgentFolder } from './files.js';
 import { ignoreInGit } from '../git-ignore.js';
 import { releaseReserveForStartup } from '../manager/disk-watch.js';
 
@@ -73,63 +69,4 @@ export async function prepareEmptyDirectory(
   // The CA is needed only when the agent gets peers, but cannot be added then.
   createInitialCa(systemRandom, directory, intent.newClusterId as string, systemClock.wallMs());
   writeIntent(directory, intent);
-}
-
-/**
- * Returns the agent's own admin token, so that the one with which it joined can be revoked. If the
- * stored one is missing or invalid, another is created: with the console key, which works on the
- * leader, or else with `joinToken`. Waits for a leader.
- */
-export async function obtainToken(
-  { directory, name, at }: ManagerConfig,
-  joinToken: string | undefined,
-): Promise<string> {
-  const consoleToken = readConsoleKey(directory)?.token ?? '';
-  // The CA may have been rotated, or TLS switched on, since a token was created.
-  const caFingerprint = parseToken(consoleToken)?.caFingerprint ?? null;
-  const storedToken = readAccess(directory)?.token;
-  const request = {
-    name: `agent-${name.slice(0, 40)}-${randomString(systemRandom, 4)}`,
-    role: 'admin',
-    expiresAt: null,
-  } as const;
-  for (const candidate of [storedToken, consoleToken, joinToken]) {
-    const parsed = parseToken(candidate ?? '');
-    if (parsed === null) continue;
-    const token = formatToken({ ...parsed, caFingerprint });
-    const result = await callWith(at.api, token, async (client) =>
-      candidate === storedToken
-        ? client.whoAmI().then(() => token)
-        : (await client.createToken(request)).token,
-    );
-    if (result !== null) return result;
-  }
-  throw new QuorateError(
-    'tokenInvalid',
-    `agent ${name} has no valid token of its own: start it once with a token of the role admin (--token-file)`,
-  );
-}
-
-/** Repeats `call` while the cluster cannot respond. Returns null if the token is rejected. */
-async function callWith(
-  address: string,
-  token: string,
-  call: (client: Client) => Promise<string>,
-): Promise<string | null> {
-  const transport = createHttpTransport({ token });
-  const client = new Client({ managers: [address], transport });
-  try {
-    for (;;) {
-      try {
-        return await call(client);
-      } catch (error) {
-        const { code } = error as QuorateError;
-        if (isPermanent(code)) return null;
-        if (!['noLeader', 'overloaded', 'outcomeUnknown'].includes(code)) throw error;
-      }
-    }
-  } finally {
-    await client.close();
-    await transport.close();
-  }
 }

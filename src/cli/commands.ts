@@ -13,7 +13,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
   'Get started:': [
     {
       name: 'agent',
-      summary: 'run a manager and a worker in one process',
+      summary: 'run a manager and a worker together',
       load: () => import('./commands/agent.js'),
     },
     {

@@ -13,6 +13,7 @@ else if (rest.length === 0 && (first === '--help' || first === '-h' || first ===
   write((await import('./commands.js')).overview());
 else if (first === '__complete')
   write(await (await import('./complete.js')).complete(rest[0] ?? ''));
+else if (first === '__agent-worker') (await import('./commands/agent.js')).serveWorker();
 else await (await import('./program.js')).run(process.argv.slice(2));
 
 function write(text: string): void {

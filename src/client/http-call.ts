@@ -10,7 +10,7 @@ const createTransport = (options: HttpTransportOptions): HttpTransport =>
 /** Creates a keep-alive HTTP/1.1 Transport. Idle connections do not keep the process running. */
 export function createHttpTransport(
   options: HttpTransportOptions = {},
-): Required<Transport> & Pick<HttpTransport, 'reconnect'> {
+): Required<Transport> & Pick<HttpTransport, 'reconnect' | 'setToken'> {
   return createTransport(options);
 }
 

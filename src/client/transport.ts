@@ -60,7 +60,7 @@ export type Download = { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint
  * not always notice that its peer is gone.
  */
 export class HttpTransport implements Transport {
-  readonly #options: HttpTransportOptions & PoolOptions;
+  #options: HttpTransportOptions & PoolOptions;
   readonly #pools = new Map<string, ConnectionPool>();
   readonly #closing = new AbortController();
   #generation = 0;
@@ -77,6 +77,11 @@ export class HttpTransport implements Transport {
       clock,
       trust: createTrust(this.#closing.signal),
     };
+  }
+
+  /** Replaces the token for later requests. */
+  setToken(token: string): void {
+    this.#options = { ...this.#options, token };
   }
 
   call<Name extends RouteName>(

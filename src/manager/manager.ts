@@ -44,12 +44,20 @@ import { listenError } from './shared/listen-error.js';
 import { packageVersion } from '../package.js';
 import { backlogBytes } from '../cluster/state/usage.js';
 import { fitToMachine, warnOfSmallHeap } from './sizing.js';
+import { bearer } from '../protocol/token.js';
 
 export interface RunningManager {
   /** Base URL of the API, with its actual port. */
   readonly apiAddress: string;
   readonly replica: Replica;
   readonly config: ManagerConfig;
+  /** Null without TLS. */
+  readonly keyring: Keyring | null;
+  /**
+   * Resolves with a new token for this manager's agent. Without TLS, a follower has no certificate
+   * to show the leader, and needs `adminToken`. Rejects with a QuorateError.
+   */
+  createAgentToken(secret: string, adminToken: string | undefined): Promise<string>;
   /** Hands leadership over, ends calls, persists the state and closes everything. Idempotent. */
   stop(): Promise<void>;
   /** Resolves if the manager stops itself on a disk failure or broken invariant. Never rejects. */
@@ -285,14 +293,24 @@ export async function startManager(
       retire,
       ring: keyring,
     });
+    const caller = {
+      ...ANONYMOUS,
+      name: `manager ${config.name}`,
+      role: 'manager',
+      boundTo: String(config.serverId),
+    } as const;
+    const context = { forwarded: false, signal: new AbortController().signal, caller };
+    const createAgentToken: RunningManager['createAgentToken'] = async (secret, adminToken) => {
+      const authorization =
+        keyring === null && adminToken !== undefined ? bearer(adminToken) : null;
+      const input = { params: {}, query: {}, body: { manager: config.name, secret } };
+      const created = await handlers.createAgentToken(input, {
+        ...context,
+        caller: { ...caller, authorization },
+      });
+      return created.token;
+    };
     if (keyring !== null) {
-      const caller = {
-        ...ANONYMOUS,
-        name: `manager ${config.name}`,
-        role: 'manager',
-        boundTo: String(config.serverId),
-      } as const;
-      const context = { forwarded: false, signal: new AbortController().signal, caller };
       const record = (serial: string) =>
         handlers.recordCertificate({ params: {}, query: {}, body: { serial } }, context);
       closers.push(syncCas(keyring, { replica, record, clock, logger }));
@@ -365,7 +383,7 @@ export async function startManager(
       version,
       server: config.serverId,
     });
-    return { apiAddress, replica, config, stop, failed };
+    return { apiAddress, replica, config, keyring, createAgentToken, stop, failed };
   } catch (error) {
     await stop().catch(() => undefined);
     throw (error as NodeJS.ErrnoException).code === 'ENOSPC'

@@ -35,6 +35,8 @@ export interface Token {
   readonly queues?: readonly string[];
   /** With `queues`: the hosts that the routes of its services may have (service.ts). */
   readonly hosts?: readonly string[];
+  /** If present, it is the token of the agent with this name, and ends when that leaves the cluster. */
+  readonly manager?: string;
 }
 
 /** A browser's login. It has the rights of its token, and ends with it at the latest. */

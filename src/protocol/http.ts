@@ -372,6 +372,10 @@ const ROWS = {
     response: Type.Object({ tokens: Type.Array(access.TokenViewSchema) }),
   },
   createToken: { body: access.CreateTokenBodySchema, response: access.CreatedTokenSchema },
+  createAgentToken: {
+    body: access.CreateAgentTokenBodySchema,
+    response: access.CreatedTokenSchema,
+  },
   revokeToken: {
     response: Type.Object({ revision: Type.Integer(), schedules: Type.Array(Type.String()) }),
   },

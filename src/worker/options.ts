@@ -86,6 +86,11 @@ export interface WorkerOptions {
    * sets no exit code, and calls `onBlocked` instead of ending the process after `maxBlock`.
    */
   readonly embedded?: { readonly onBlocked: (error: Error) => void };
+  /**
+   * For agents, which replace a revoked token: receives a function to call with each new token. A
+   * worker that the managers reject then waits for one instead of stopping.
+   */
+  readonly watchToken?: (listener: (token: string) => void) => void;
   /** For tests: replaces the WebSockets, which run in a thread. */
   readonly connection?: ConnectionPort;
   /** The source of time and timers, for tests. Default: the system's. */
@@ -153,6 +158,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     portRange: true,
     allowPorts: true,
     embedded: true,
+    watchToken: true,
     connection: true,
     clock: true,
     random: true,

@@ -2,7 +2,7 @@ import { pause, waitAtMost } from '../client/retry.js';
 import type { Clock } from '../clock.js';
 import type { Resources } from '../model/model.js';
 import type { Logger } from '../logger.js';
-import { QuorateError } from '../protocol/errors.js';
+import { isPermanent, QuorateError } from '../protocol/errors.js';
 import type { ClusterRef } from '../protocol/timeline.js';
 import type { BodyOf, RequestInput } from '../protocol/http.js';
 import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
@@ -43,6 +43,8 @@ export interface SessionOptions {
   readonly onRegistered: () => void;
   /** Another worker serves this node. The callee must choose another `nodeId`. */
   readonly onNodeConflict: (reason: string) => void;
+  /** Whether a rejected token will be replaced, so that a rejection is no reason to stop. */
+  readonly expectsNewToken: boolean;
   /** The worker cannot continue. Called at most once. */
   readonly onFatal: (error: Error) => void;
 }
@@ -251,7 +253,7 @@ export class WorkerSession {
         this.#rename(rejection.detail);
         continue;
       }
-      if (rejection !== null)
+      if (rejection !== null && !(this.#options.expectsNewToken && isPermanent(rejection.code)))
         throw new QuorateError(
           rejection.code,
           `the managers reject this worker: ${rejection.detail}`,

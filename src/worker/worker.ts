@@ -83,6 +83,7 @@ export class Worker {
   #handlerCapabilities: Omit<Capabilities, 'programs'> = { handlers: [] };
   #identity: WorkerIdentity;
   #connection: ConnectionPort | null;
+  #token: string | null;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #outbox = new Outbox();
@@ -131,6 +132,11 @@ export class Worker {
     this.#identity = options.identity ?? createIdentity(nodeId, this.#random);
     this.#connection = options.connection ?? null;
     this.#connection?.onLog?.((request) => this.#logs.read(request));
+    this.#token = options.token ?? null;
+    options.watchToken?.((token) => {
+      this.#token = token;
+      this.#connection?.setToken?.(token);
+    });
     const start = (this.#random.uint32() + 0x1_0000_0000).toString(16).slice(1);
     const worker = this;
     this.#devices = new Devices(options.devices);
@@ -257,6 +263,7 @@ export class Worker {
       clock: this.#clock,
       random: this.#random,
       logger: this.#logger,
+      expectsNewToken: options.watchToken !== undefined,
       onNodeConflict: (reason) => this.#renameNode(reason),
       onRegistered: () => this.#settleRegistered.resolve(),
       onFatal: (error) => this.#fatal(error),
@@ -408,7 +415,7 @@ export class Worker {
     const { nodeId, keysFile } = this.#identity;
     const connection = openConnections(
       managers,
-      { token: this.#options.token ?? null, nodeId, file: keysFile },
+      { token: this.#token, nodeId, file: keysFile },
       (error) => this.#fatal(error),
     );
     connection.onLog?.((request) => this.#logs.read(request));

@@ -6,9 +6,10 @@ import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { registerAgent } from '../lib/config/agents.js';
 import { configurable } from '../lib/config/configuration.js';
-import { ExitError, formatError, toExitCode, invalidConfig } from '../lib/exit.js';
-import { announce, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
-import { continueOnOutputError, printStderr } from '../lib/output.js';
+import { EXIT, ExitError, formatError, toExitCode, invalidConfig } from '../lib/exit.js';
+import { announce, type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
+import { serveAgent, WorkerProcess } from '../lib/local/worker-process.js';
+import { continueOnOutputError, guardOutput, printStderr } from '../lib/output.js';
 import { serviceManager } from '../lib/sd-notify.js';
 import { readCredentials } from '../lib/token-file.js';
 import * as manager from './manager.js';
@@ -31,7 +32,7 @@ const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
 export function command(): Command {
   const agent = new Command('agent').description(
-    'Run a manager and a worker in one process. One agent is a whole installation, and three survive the loss of a machine. Callers need a token, which the commands of its own user find by themselves.',
+    'Run a manager and a worker together. One agent is a whole installation, and three survive the loss of a machine. Callers need a token, which the commands of its own user find by themselves.',
   );
   for (const option of [...manager.createCommand().options, ...worker.createCommand().options]) {
     const flag = option.long as string;
@@ -75,6 +76,23 @@ export async function check(flags: Flags): Promise<string> {
   return `Agent ${name} serves ${at.api}, ${work}. Its data is in ${directory}.`;
 }
 
+/** The entry point of the process that a `WorkerProcess` starts. */
+export function serveWorker(): void {
+  guardOutput();
+  continueOnOutputError('the worker keeps running', 'own');
+  serveAgent(async (setup, flags: Flags) => {
+    const { options, file } = parseWorkerFlags(flags);
+    const { InProcessWorker } = await import('../../agent/worker.js');
+    const { stderrLogger } = await import('../../logger.js');
+    const handlers = await worker.loadHandlerFile(file, flags);
+    return new InProcessWorker(
+      setup,
+      { ...options, ...handlers, nodeId: flags.node },
+      stderrLogger(flags.logLevel),
+    );
+  });
+}
+
 async function serve(
   flags: Flags,
   stopped: Promise<ShutdownReason>,
@@ -93,18 +111,27 @@ async function serve(
   // Loaded after the flags were checked, because it takes time.
   const { MANAGER_STOP_MS, RunningAgent } = await import('../../agent/agent.js');
   const { stderrLogger } = await import('../../logger.js');
+  const { InProcessWorker } = await import('../../agent/worker.js');
+  const { enterWorkerGroup } = await import('../../worker/executors/exec/limits.js');
+  if (options.exec) enterWorkerGroup();
   const logger = stderrLogger(flags.logLevel);
   const agent = new RunningAgent({
     manager: { flags, token, usesSocket: false, logsDebug: flags.logLevel === 'debug' },
-    worker: { ...options, nodeId: flags.node, ...(await worker.loadHandlerFile(file, flags)) },
+    volumes: options.volumes,
+    createWorker: (setup) =>
+      file === null
+        ? new InProcessWorker(setup, { ...options, nodeId: flags.node }, logger)
+        : new WorkerProcess(setup, flags),
     logger,
   });
   const service = serviceManager();
   service.status('is looking for its cluster');
   // From now on the worker may adopt containers, so a signal must stop it in an orderly way.
   agent.serving.then(onStarted, () => {});
-  const started = agent.startWorker();
-  const first = await Promise.race([started, stopped]);
+  const first = await Promise.race([agent.superviseWorker(), stopped]).catch(async (error) => {
+    await agent.close();
+    throw error;
+  });
   const json = flags.json === true;
   if (typeof first !== 'string') {
     const { name, address, directory } = await agent.serving;
@@ -117,8 +144,11 @@ async function serve(
   }
   const reason = await Promise.race([stopped, agent.failed]);
   service.stopping();
-  const graceMs = typeof first === 'string' ? 0 : first.stopTimeoutMs;
-  stopWithin(drainTimeoutMs + graceMs + worker.STOP_EXTRA_MS + MANAGER_STOP_MS, 'the agent');
+  // A worker process is killed if it takes too long.
+  if (agent.worker instanceof InProcessWorker) {
+    const { stopTimeoutMs } = agent.worker.worker;
+    stopWithin(drainTimeoutMs + stopTimeoutMs + STOP_EXTRA_MS + MANAGER_STOP_MS, 'the agent');
+  }
   await agent.close({
     timeout: drainTimeoutMs,
     keepContainers: isRestartSignal(String(reason)),
@@ -128,5 +158,7 @@ async function serve(
     printStderr(formatError(reason));
     throw new ExitError(toExitCode(reason));
   }
+  // A worker that has failed and was replaced has set another code.
+  process.exitCode = EXIT.ok;
   announce(json, { event: 'stopped', reason }, `the agent stopped (${reason})`);
 }

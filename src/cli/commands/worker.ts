@@ -15,7 +15,7 @@ import { type Isolation, ISOLATION_MODES } from '../../worker/executors/exec/lau
 import { collect, managersOption } from '../lib/command.js';
 import { configurable, addServiceOptions, type ServiceFlags } from '../lib/config/configuration.js';
 import { EXIT, ExitError, formatError, UsageError, invalidConfig } from '../lib/exit.js';
-import { announce, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
+import { announce, type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
 import { pluralize, printStderr, continueOnOutputError } from '../lib/output.js';
 import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.js';
 import { serviceManager } from '../lib/sd-notify.js';
@@ -67,9 +67,6 @@ export interface Flags extends ServiceFlags {
   bindAddress?: string;
   portRange?: string;
 }
-
-/** How long a stop may take beyond the stop timeouts of the tasks. */
-export const STOP_EXTRA_MS = 15_000;
 
 export const command = (): Command => configurable(createCommand(), serve);
 

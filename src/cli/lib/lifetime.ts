@@ -101,6 +101,9 @@ export function announce(
   else print(line);
 }
 
+/** How long a stop may take beyond the stop timeouts of the tasks. */
+export const STOP_EXTRA_MS = 15_000;
+
 /** Ends the process if it has not stopped after `ms`. */
 export function stopWithin(ms: number, what: string): void {
   const timer = setTimeout(() => {

@@ -55,6 +55,8 @@ export function removeToken({ state, index }: ApplyContext, id: string): Outcome
 function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime): boolean {
   const getExpiry = ({ expiresAt }: JoinToken): number => expiresAt ?? Number.POSITIVE_INFINITY;
   if (token.role !== 'admin' || getExpiry(token) <= date) return false;
+  // An agent replaces its token, and that of a removed agent must end in any case.
+  if (token.manager !== undefined) return false;
   const minExpiry = Math.min(getExpiry(token), date + ADMIN_MARGIN_MS);
   for (const other of tokens)
     if (other.id !== token.id && other.role === 'admin' && getExpiry(other) >= minExpiry)

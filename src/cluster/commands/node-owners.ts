@@ -37,8 +37,13 @@ export function checkClaim(
   at: number,
 ): ClaimRejection | null {
   if (ownsNode(state, nodeId, claimant)) return null;
-  if (!state.access.tokens.has(claimant.tokenId)) return { code: 'credentialRevoked', nodeId };
+  const token = state.access.tokens.get(claimant.tokenId);
+  if (token === undefined) return { code: 'credentialRevoked', nodeId };
   const owner = state.access.nodeOwners.get(nodeId);
+  // An agent with a new token gets its node back at once, and with it its attempts and volumes.
+  const agent = owner === undefined ? nodeId : state.access.tokens.get(owner.token.id)?.manager;
+  if (token.manager !== undefined && token.manager === agent && owner?.token.id !== token.id)
+    return null;
   if (wasUsed(owner) && owner?.token.id !== claimant.tokenId)
     return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
   const isAlive = (state.nodes.get(nodeId)?.state ?? 'lost') !== 'lost';

@@ -25,6 +25,7 @@ import { handoffController, leaseController } from './controllers/leases.js';
 import { revocationController } from './controllers/exclusive.js';
 import { diskController } from './controllers/disks.js';
 import { dateController, timerController } from './controllers/clocks.js';
+import { agentTokenController } from './controllers/agent-tokens.js';
 import { versionController } from './controllers/version.js';
 import { NodeFailures } from './node-failures.js';
 import { PlacementController } from './controllers/placement.js';
@@ -58,6 +59,7 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   disks: diskController,
   date: dateController,
   version: versionController,
+  'agent-tokens': agentTokenController,
   timers: timerController,
   'rate-limits': rateLimitController,
   workflows: workflowController,

@@ -71,6 +71,10 @@ export class Members {
     return findManager(this.#book, id);
   }
 
+  hasName(name: string): boolean {
+    return this.managers.some((entry) => entry.name === name);
+  }
+
   /** Messages use names, because server id 3 is easily mistaken for manager m3. */
   getName(id: ServerId): string {
     return this.entry(id)?.name ?? `(unknown, server id ${id})`;

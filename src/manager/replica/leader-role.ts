@@ -102,6 +102,7 @@ export class LeaderRole {
       machines: monitor.machines,
       heaps,
       voters,
+      hasManager: (name) => members.hasName(name),
       nameOf: (server) => members.getName(server),
       stepDown: (reason) => this.#stepDown(reason),
       fail: options.fail,

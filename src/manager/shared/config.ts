@@ -153,6 +153,7 @@ export const CONTROLLER_NAMES = [
   'disks',
   'date',
   'version',
+  'agent-tokens',
   'timers',
   'rate-limits',
   'workflows',

@@ -80,6 +80,15 @@ export const accessRoutes = {
     path: '/v1/tokens',
     summary: 'Make a token. Only this response has its secret text',
   },
+  createAgentToken: {
+    method: 'POST',
+    path: '/v1/agent-tokens',
+    where: 'leader',
+    role: 'manager',
+    scoped: 'deny',
+    summary:
+      'An agent replaces its own admin token, which lasts as long as its manager is a member',
+  },
   revokeToken: {
     ...ADMIN,
     method: 'DELETE',

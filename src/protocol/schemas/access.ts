@@ -56,6 +56,8 @@ export const CreateTokenBodySchema = Closed({
 });
 export type CreateTokenBody = Static<typeof CreateTokenBodySchema>;
 
+export const CreateAgentTokenBodySchema = Closed({ manager: Id, secret: TokenSecret });
+
 /** `token` is the secret text of the token. */
 export const CreatedTokenSchema = Type.Object({
   ...TokenViewSchema.properties,

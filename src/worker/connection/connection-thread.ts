@@ -11,7 +11,7 @@ import {
 } from './manager-connections.js';
 import {
   getSharedMs,
-  type OpenCommand,
+  type CredentialsCommand,
   MESSAGE_COUNT,
   type ThreadData,
   type Envelope,
@@ -82,19 +82,20 @@ const workers = new Map<
   { readonly connections: ManagerConnections; readonly keys: WorkerKeys }
 >();
 
-port.on('message', (commands: readonly Envelope<ConnectionCommand | OpenCommand>[]) => {
+port.on('message', (commands: readonly Envelope<ConnectionCommand | CredentialsCommand>[]) => {
   for (const [worker, command] of commands) {
     if (command.type === 'open') {
       const keys = new WorkerKeys(command.credentials, systemClock);
       const options = {
-        dial: createDialer(keys, command.credentials.token),
+        dial: createDialer(keys),
         clock: systemClock,
         random: systemRandom,
         blockedMs,
         emit: (event: ConnectionEvent) => emit(worker, event),
       };
       workers.set(worker, { connections: new ManagerConnections(options), keys });
-    } else workers.get(worker)?.connections.handle(command);
+    } else if (command.type === 'token') workers.get(worker)?.keys.setToken(command.token);
+    else workers.get(worker)?.connections.handle(command);
     if (command.type !== 'close') continue;
     workers.get(worker)?.keys.close();
     workers.delete(worker);

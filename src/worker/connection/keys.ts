@@ -55,7 +55,7 @@ const MIN_RENEWAL_INTERVAL_MS = 10_000;
  * lost can be repeated.
  */
 export class WorkerKeys {
-  readonly #credentials: WorkerCredentials;
+  #credentials: WorkerCredentials;
   readonly #clock: Clock;
   #current: ParsedKeys | null;
   #renewing: Promise<void> | null = null;
@@ -74,6 +74,14 @@ export class WorkerKeys {
     this.#current = credentials.file === null ? null : read(credentials.file, credentials);
     this.#privateKey = this.#current?.tls.key ?? null;
     this.#checkTimer = clock.after(CHECK_INTERVAL_MS, () => this.#check());
+  }
+
+  get token(): string | null {
+    return this.#credentials.token;
+  }
+
+  setToken(token: string): void {
+    this.#credentials = { ...this.#credentials, token };
   }
 
   close(): void {

@@ -20,6 +20,8 @@ export interface ConnectionPort extends Transport {
   addManagers(addresses: readonly string[], cluster?: ClusterRef): void;
   /** Starts heartbeats, which continue while the main loop is blocked. null stops them. */
   setHeartbeat(config: HeartbeatConfig | null): void;
+  /** Replaces the token for later connections and certificates. */
+  setToken?(token: string): void;
   /** Sets the handler for log requests from managers. It must not reject. */
   onLog?(readLog: (request: LogRequest) => Promise<LogResponse>): void;
   /** For process exit: blocks for up to `timeoutMs`, and returns the responses that arrived. */

@@ -26,11 +26,10 @@ export interface ThreadData {
   readonly counts: Int32Array;
   readonly port: MessagePort;
 }
-/** Opens the connections of a worker. */
-export interface OpenCommand {
-  readonly type: 'open';
-  readonly credentials: WorkerCredentials;
-}
+/** Opens the connections of a worker, or replaces their token. */
+export type CredentialsCommand =
+  | { readonly type: 'open'; readonly credentials: WorkerCredentials }
+  | { readonly type: 'token'; readonly token: string };
 /** A message with the number of its worker in this process. */
 export type Envelope<Message> = readonly [worker: number, message: Message];
 
@@ -41,7 +40,7 @@ interface SharedThread {
   readonly port: MessagePort;
   readonly clients: Map<number, ConnectionClient>;
   /** PERF: all messages of one iteration of the event loop are posted as one. */
-  commands: Envelope<ConnectionCommand | OpenCommand>[];
+  commands: Envelope<ConnectionCommand | CredentialsCommand>[];
   ticker: Timer | null;
 }
 let shared: SharedThread | null = null;
@@ -84,10 +83,16 @@ export function openConnections(
     },
   });
   state.clients.set(worker, client);
-  return client;
+  return Object.assign(client, {
+    setToken: (token: string) => post(state, worker, { type: 'token', token }),
+  });
 }
 
-function post(state: SharedThread, worker: number, command: ConnectionCommand | OpenCommand): void {
+function post(
+  state: SharedThread,
+  worker: number,
+  command: ConnectionCommand | CredentialsCommand,
+): void {
   if (state.commands.push([worker, command]) === 1) systemClock.soon(() => flush(state));
 }
 

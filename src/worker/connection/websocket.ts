@@ -47,8 +47,9 @@ function reportFailure(events: DialEvents, error: Error, address: string): void 
 
 /** Connects to managers with the worker's certificate, its token, or neither. */
 export const createDialer =
-  (keys: WorkerKeys, token: string | null): Dial =>
+  (keys: WorkerKeys): Dial =>
   (address, events, cluster) => {
+    const { token } = keys;
     const base = getSocketPath(address) === null ? address : 'http://localhost';
     const url = `${base.replace(/^http/, 'ws')}${WORKER_CONNECT_PATH}${cluster === null ? '' : `?cluster=${encodeURIComponent(cluster)}`}`;
     if (!address.startsWith('https:')) return open(address, url, { token }, events);

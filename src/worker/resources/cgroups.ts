@@ -114,13 +114,18 @@ export const allocatableMiB = (totalMiB: number): number =>
 export const maxTaskMemoryMiB = (capacityMiB = 0): number =>
   Math.min(capacityMiB || Number.POSITIVE_INFINITY, allocatableMiB(ownLimits().memoryMiB));
 
+/** How far the oom_score_adj of an agent's handlers lies above that of its manager. */
+export const HANDLER_OOM_SCORE_STEP = 250;
+
 /**
  * The oom_score_adj of a task that requested `memoryMiB`. When memory runs out, the kernel prefers
  * tasks without a request, then other tasks, then the worker. Kubernetes gives the worker a high
  * score already, so only the maximum is above it.
  */
 export function oomScoreAdjFor(memoryMiB: number): number {
-  return memoryMiB === 0 || Number(tryReadFile('/proc/self/oom_score_adj')) > 0 ? 1000 : 500;
+  return memoryMiB === 0 || Number(tryReadFile('/proc/self/oom_score_adj')) > HANDLER_OOM_SCORE_STEP
+    ? 1000
+    : 500;
 }
 
 /** How many processes of a group the kernel has killed for lack of memory. */

@@ -2,7 +2,12 @@ import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { getAgentFolder, markServing, writeAccess } from '../../../src/agent/files.js';
+import {
+  getAgentFolder,
+  markServing,
+  unmarkServing,
+  writeAccess,
+} from '../../../src/agent/files.js';
 import {
   findAgents,
   registerAgent,
@@ -20,9 +25,9 @@ t.test(
     mkdirSync(getAgentFolder(dataDir));
     const access = { address: 'http://127.0.0.1:7101', token: 'secret' };
     writeAccess(dataDir, access);
-    const unmark = markServing(dataDir);
+    markServing(dataDir);
     t.same(requireAccess(dataDir), access);
-    unmark();
+    unmarkServing(dataDir);
     t.throws(() => requireAccess(dataDir), /its agent is not running/, 'it has stopped');
     symlinkSync(`${process.pid}-1-00000000`, join(getAgentFolder(dataDir), 'process'));
     t.throws(() => requireAccess(dataDir), /its agent is not running/, 'its process id is reused');

@@ -63,6 +63,20 @@ t.test('a token fixes labels and can be revoked after its record has expired', a
   c.one(issue('a', 'k'), 'credentialRevoked');
 });
 
+t.test('only a later token of the same agent gets its live node', async () => {
+  const c = new Cluster();
+  const putAgentToken = (id: string, manager: string) => putToken(id, { role: 'admin', manager });
+  c.apply(putAgentToken('a', 'n'), issue('a', 'k1'), registerAs('a', 'k1'));
+  c.one({ type: 'removeToken', id: 'a' }, 'ok');
+  c.apply(putAgentToken('b', 'n'), putAgentToken('c', 'n'), putAgentToken('other', 'm'));
+  for (const id of ['b', 'c']) {
+    c.one(issue('other', 'k'), 'nodeOwned');
+    c.one(issue(id, id), 'ok');
+    c.one(registerAs(id, id), 'registered');
+  }
+  c.one(issue('c', 'copy'), 'nodeOwned');
+});
+
 t.test('without TLS a name belongs to its token', async (t) => {
   const c = new Cluster();
   c.apply(putToken('a'), putToken('b'));

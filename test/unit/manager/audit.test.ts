@@ -20,6 +20,7 @@ type Machine =
   | 'leaveNode'
   | 'joinCluster'
   | 'issueCertificate'
+  | 'createAgentToken'
   | 'recordCertificate';
 type Change = {
   [Name in JsonRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name;

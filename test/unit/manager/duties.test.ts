@@ -83,6 +83,7 @@ t.test(
         machines: new Machines(),
         heaps: () => [],
         voters: () => [],
+        hasManager: () => true,
         nameOf: () => '',
         stepDown: () => {},
         fail: (error) => t.error(error),

@@ -79,6 +79,7 @@ t.test(
         setRecoveryKey: { publicKey: 'abc=' },
         createToken: { name: 'n', role: 'read' },
         issueCertificate: { kind: 'worker', name: 'n', publicKey: '-----BEGIN PUBLIC KEY-----' },
+        createAgentToken: { manager: 'm', secret: 'a'.repeat(40) },
         recordCertificate: { serial: 'A'.repeat(32) },
       } as Record<string, unknown>,
     };

@@ -124,7 +124,7 @@ t.test(
     const keys = new WorkerKeys({ nodeId: 'n', token: null, file: null }, systemClock);
     t.teardown(() => keys.close());
     const rejected = await new Promise<string>((resolve) => {
-      createDialer(keys, null)(
+      createDialer(keys)(
         getAddress(0),
         { onOpen: () => resolve('opened'), onText: () => {}, onClosed: resolve },
         'older',

@@ -143,6 +143,17 @@ async function requesterOf({ certificate }: Keys): Promise<string | null> {
   return requester;
 }
 
+t.test('only a member obtains the token of its agent', async (t) => {
+  const ask = (call: Transport, manager: string) =>
+    results(call, 'createAgentToken', { manager, secret: 'a'.repeat(40) });
+  t.equal(await ask(withToken(managerToken), 'm2'), 'permissionDenied');
+  t.equal(await ask(withKeys(getKeys('m2')), 'm3'), 'permissionDenied');
+  t.equal(await ask(withToken(adminToken), 'stranger'), 'managerNotFound');
+  t.equal(await ask(withKeys(getKeys('m2')), 'm2'), ONLY_DIRECTLY);
+  const { tokens } = await admin.listTokens();
+  t.equal(tokens.filter(({ name }) => name.startsWith('agent-')).length, 1);
+});
+
 t.test('a token obtains no certificate for a stranger, nor for a member', async (t) => {
   const joinSecret = m1.replica.members.managers[1]?.key;
   for (const token of [managerToken, adminToken])

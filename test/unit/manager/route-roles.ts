@@ -104,6 +104,7 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   pruneCa: ['admin'],
   listTokens: ['admin'],
   createToken: ['admin'],
+  createAgentToken: ['manager', 'admin'],
   revokeToken: ['admin'],
 };
 

@@ -221,7 +221,7 @@ t.test('a worker learns that its connection was accepted before it is open', asy
     onClosed: () => seen.push('closed'),
     onText() {},
   };
-  const socket = createDialer(keys, null)(`http://127.0.0.1:${port}`, events, null);
+  const socket = createDialer(keys)(`http://127.0.0.1:${port}`, events, null);
   t.teardown(() => socket.close());
   await until(() => seen.some((event) => event !== 'accepted'), 'the handshake');
   t.strictSame(seen, ['accepted', 'open']);

@@ -199,6 +199,8 @@ export class Authorizer {
   #isValid(token: Token): boolean {
     const { console, replica } = this.#options;
     if (token.expiresAt !== null && token.expiresAt <= replica.dateMs()) return false;
+    // The leader revokes the token of a removed agent a moment later.
+    if (token.manager !== undefined && !replica.members.hasName(token.manager)) return false;
     return token === console || replica.state.access.tokens.get(token.id)?.hash === token.hash;
   }
 

@@ -3,18 +3,22 @@ import { type JoinToken, MAX_TOKEN_BYTES, SCOPABLE_ROLES } from '../../../model/
 import type { TokenView } from '../../../protocol/schemas/access.js';
 import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
-import { newToken } from '../../keys/token.js';
 import { requireSize } from '../../shared/json-size.js';
+import { deriveJoinKey, newToken } from '../../keys/token.js';
 import { implement } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
-import { COMMAND_BYTES, proposeOrThrow } from './outcomes.js';
+import { COMMAND_BYTES, proposeOne, proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
 import { allows } from '../../../model/permissions.js';
 
 export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions) {
+  const getIssuer = () => ({
+    clusterId: config.clusterId,
+    caFingerprint: newestCaFingerprint(getTrustedCas(replica, keyring)),
+  });
   return implement({
     whoAmI: async (_input, { caller }) => ({
       name: caller?.name ?? 'anybody',
@@ -57,10 +61,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
         );
       const { text, token } = newToken(
         random,
-        {
-          clusterId: config.clusterId,
-          caFingerprint: newestCaFingerprint(getTrustedCas(replica, keyring)),
-        },
+        getIssuer(),
         {
           name,
           role,
@@ -75,6 +76,47 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       const bytes = requireSize(token, MAX_TOKEN_BYTES, `token ${name}`, 'give it fewer labels');
       await proposeOrThrow(replica, { type: 'putToken', token }, caller, bytes);
       return { ...toView(replica.state.access.tokens.get(token.id) ?? token), token: text };
+    },
+
+    createAgentToken: async ({ body: { manager, secret } }, { caller }) => {
+      await replica.read();
+      const { managers } = replica.members;
+      const entries = managers.filter(({ name }) => name === manager);
+      if (entries.length === 0)
+        throw new QuorateError(
+          'managerNotFound',
+          `there is no manager ${manager}: see quorate managers`,
+        );
+      // A member has the CA's key already. The holder of a join token does not.
+      if (
+        caller != null &&
+        caller.role !== 'admin' &&
+        !entries.some(({ id }) => String(id) === caller.boundTo)
+      )
+        throw new QuorateError(
+          'permissionDenied',
+          `${caller.name} cannot get the token of agent ${manager}: that needs its certificate, or the role admin`,
+        );
+      const { text, token } = newToken(
+        random,
+        getIssuer(),
+        {
+          name: `agent-${manager.slice(0, 40)}-${deriveJoinKey(secret).slice(0, 8)}`,
+          role: 'admin',
+          createdAt: Math.round(replica.dateMs()),
+          expiresAt: null,
+          manager,
+        },
+        secret,
+      );
+      // Its earlier tokens are on a disk that was replaced. The only manager cannot have been
+      // replaced, but only restored, and a restore keeps all tokens.
+      if (managers.length > 1)
+        for (const { id, manager: owner } of [...replica.state.access.tokens.values()])
+          if (owner === manager && id !== token.id)
+            await proposeOne(replica, { type: 'removeToken', id }, caller);
+      await proposeOrThrow(replica, { type: 'putToken', token }, caller);
+      return { ...toView(token), token: text };
     },
 
     revokeToken: async ({ params }, { caller }) => {

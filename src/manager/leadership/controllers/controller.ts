@@ -104,6 +104,8 @@ export interface LeadershipHost {
   heaps(): readonly { readonly name: string; readonly capacityBytes: number | null }[];
   voters(): readonly ServerId[];
   nameOf(server: ServerId): string;
+  /** Whether the committed address book has a manager with this name. */
+  hasManager(name: string): boolean;
   /** Hands leadership over, if another manager can lead. */
   stepDown(reason: 'clockWrong' | 'diskFull'): void;
   /** Stops this manager because of an error. */

@@ -7,7 +7,7 @@ import {
   rmdirSync,
   writeFileSync,
 } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import type { Clock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import {
@@ -45,6 +45,7 @@ const CPU_PERIOD_US = 100_000;
 /** The smallest quota that the kernel accepts. */
 const MIN_CPU_QUOTA_US = 1000;
 const PREFIX = 'quorate-';
+const WORKER_GROUP = `${PREFIX}worker`;
 /** Removal is retried, because the programs of a killed worker take some seconds to exit. */
 const REMOVE_MS = 200;
 const REMOVE_TRIES = 100;
@@ -80,9 +81,9 @@ export class CgroupLimits {
   /** Throws an Error with the reason if limits do not work here. */
   constructor(clock: Clock, options: CgroupLimitsOptions = {}) {
     const { memory, cpu, pids } = options.cgroups ?? {
-      memory: findOwnCgroup('memory'),
-      cpu: findOwnCgroup('cpu'),
-      pids: findOwnCgroup('pids'),
+      memory: findParentGroup('memory'),
+      cpu: findParentGroup('cpu'),
+      pids: findParentGroup('pids'),
     };
     if (memory === null || cpu === null)
       throw new Error('this system has no control groups for memory and processor time');
@@ -245,13 +246,34 @@ export class CgroupLimits {
   }
 }
 
+/** The group for the pool. An earlier worker of this process, or its agent, may have left it. */
+function findParentGroup(controller: CgroupController): CgroupPath | null {
+  const own = findOwnCgroup(controller);
+  return own?.version === 2 && basename(own.directory) === WORKER_GROUP
+    ? { ...own, directory: dirname(own.directory) }
+    : own;
+}
+
+/**
+ * Must be called before a process starts children, if it or one of them will start a worker later.
+ * They would otherwise stay in its group, and prevent `enableChildLimits`.
+ */
+export function enterWorkerGroup(): void {
+  const parent = findParentGroup('memory');
+  try {
+    if (parent?.version === 2) enableChildLimits(parent.directory, '+memory +cpu');
+  } catch {
+    // The worker reports that it has no limits, and why.
+  }
+}
+
 /**
  * With version 2, a group can limit its children only if it has no processes itself. So this
  * process moves into a child group. If the group has other processes, the kernel refuses, and this
  * process moves back.
  */
 function enableChildLimits(directory: string, controllers: string): void {
-  const own = join(directory, `${PREFIX}worker`);
+  const own = join(directory, WORKER_GROUP);
   mkdirSync(own, { recursive: true });
   writeFileSync(join(own, 'cgroup.procs'), String(process.pid));
   try {

@@ -1,0 +1,78 @@
+/** The agent's own admin token, which it gets from its manager's membership. */
+import { atNextPeriod, systemClock } from '../clock.js';
+import type { Logger } from '../logger.js';
+import { readConsoleKey } from '../manager/keys/console.js';
+import { hasSecret } from '../manager/keys/token.js';
+import type { RunningManager } from '../manager/manager.js';
+import { isPermanent, type QuorateError } from '../protocol/errors.js';
+import { formatToken, parseToken, SECRET_LENGTH } from '../protocol/token.js';
+import { randomString, systemRandom } from '../random.js';
+import { readAccess } from './files.js';
+
+const CHECK_MS = 1000;
+const RETRY_MS = 100;
+
+/**
+ * Yields a valid token, and another whenever that one is revoked or the CA changes. Creating one
+ * waits for a leader. It ends when the manager stops. `joinToken` is needed only without TLS.
+ */
+export async function* watchOwnToken(
+  manager: RunningManager,
+  joinToken: string | undefined,
+  logger: Logger,
+): AsyncGenerator<string> {
+  const { replica, config } = manager;
+  let token = parseToken(readAccess(config.directory)?.token ?? '');
+  const isValid = (): boolean => {
+    const stored = replica.state.access.tokens.get(token?.id ?? '');
+    return token !== null && stored !== undefined && hasSecret(stored, token);
+  };
+  const readFingerprint = () =>
+    parseToken(readConsoleKey(config.directory)?.token ?? '')?.caFingerprint ?? null;
+  let caFingerprint = readFingerprint();
+  manager.keyring?.onChange(() => {
+    caFingerprint = readFingerprint();
+  });
+  // A repeated request has the same secret, and so creates no second token.
+  let secret: string | null = null;
+  let yielded: string | null = null;
+  let loggedCode: string | null = null;
+  while (!replica.isStopping) {
+    let waitMs = CHECK_MS;
+    try {
+      // This manager's state may be older than the token.
+      if (!isValid()) await replica.read();
+      if (!isValid()) {
+        secret ??= randomString(systemRandom, SECRET_LENGTH);
+        const created = await manager.createAgentToken(secret, joinToken);
+        if (token !== null)
+          logger.log(
+            'warn',
+            `token ${token.id} of this agent was revoked, so it has created another`,
+          );
+        token = parseToken(created);
+        secret = null;
+        loggedCode = null;
+      }
+      const text = token === null ? null : formatToken({ ...token, caFingerprint });
+      if (text !== null && text !== yielded) yield text;
+      yielded = text;
+    } catch (error) {
+      const { code, message } = error as QuorateError;
+      if (['noLeader', 'overloaded', 'outcomeUnknown', 'shuttingDown'].includes(code))
+        waitMs = RETRY_MS;
+      else if (code !== loggedCode) {
+        loggedCode = code;
+        const advice =
+          isPermanent(code) && manager.keyring === null
+            ? ' Without TLS, start it once with an admin token (--token-file).'
+            : '';
+        logger.log(
+          'error',
+          `this agent has no token, so only its manager works: ${message}.${advice}`,
+        );
+      }
+    }
+    await new Promise<void>((resolve) => atNextPeriod(systemClock, waitMs, resolve));
+  }
+}

@@ -1,0 +1,79 @@
+/** The worker of an agent. */
+import { getSocketPath } from '../client/unix-socket.js';
+import type { Logger } from '../logger.js';
+import { ConfigError } from '../manager/shared/config.js';
+import { systemRandom } from '../random.js';
+import { StoredIdentity } from '../worker/identity.js';
+import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
+import { Worker } from '../worker/worker.js';
+import { getAgentFolder } from './files.js';
+import type { ManagerInfo } from './messages.js';
+
+/** What a worker needs from its agent. It can be sent to another process as JSON. */
+export interface WorkerSetup extends ManagerInfo {
+  readonly volumesDir: string;
+}
+
+/** A worker in this process or in another. */
+export interface AgentWorker {
+  /** Final when `start` has resolved. */
+  readonly nodeId: string;
+  /** Resolves with the reason if a started worker has ended by itself. */
+  readonly failed: Promise<Error>;
+  /** Resolves when the node is registered. */
+  start(): Promise<void>;
+  setToken(token: string): void;
+  close(options?: WorkerCloseOptions): Promise<void>;
+}
+
+/** The code tells a service manager that a restart does not help. */
+const rejectOption = (subject: string) => (error: Error) =>
+  Promise.reject(new ConfigError(`${subject} ${error.message}`));
+
+export class InProcessWorker implements AgentWorker {
+  readonly worker: Worker;
+  readonly failed: Promise<Error>;
+  setToken!: (token: string) => void;
+
+  constructor(
+    { name, directory, address, token, volumesDir }: WorkerSetup,
+    options: Omit<WorkerOptions, 'managers' | 'token' | 'dataDir' | 'logger'>,
+    logger: Logger,
+  ) {
+    const { nodeId = name } = options;
+    this.worker = new Worker({
+      ...(getSocketPath(address) === null ? {} : { advertise: '127.0.0.1' }),
+      ...options,
+      nodeId,
+      managers: [address],
+      token,
+      watchToken: (listener) => {
+        this.setToken = listener;
+      },
+      // Not one for each address, as other workers have: the node must survive a move to TLS.
+      identity: new StoredIdentity(
+        getAgentFolder(directory),
+        null,
+        nodeId,
+        systemRandom,
+        volumesDir,
+      ),
+      logger,
+    });
+    this.failed = this.worker.failed;
+  }
+
+  get nodeId(): string {
+    return this.worker.nodeId;
+  }
+
+  async start(): Promise<void> {
+    await this.worker.isolation.catch(rejectOption('isolation:'));
+    await this.worker.handlers.catch(rejectOption('the handler module'));
+    await this.worker.start();
+  }
+
+  close(options?: WorkerCloseOptions): Promise<void> {
+    return this.worker.close(options);
+  }
+}

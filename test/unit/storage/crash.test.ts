@@ -503,7 +503,7 @@ t.test(
     t.match(lost, {
       code: 'storageDamaged',
       message:
-        /^Neither slot of the position file can be read\. It cannot be repaired: no slot .* not known\. Once the other managers have .* no quorum\.$/,
+        /^Neither slot of the position file can be read\. It cannot be repaired: no slot .* not known\. Once the other managers have .* no quorum\. If no other manager .* --salvage-to NEW_DIRECTORY`\.$/,
     });
     t.notMatch(
       (lost as StorageError).message,

@@ -12,6 +12,9 @@ import type { Scheduler } from '../../src/scheduler/scheduler.js';
 export type Build = typeof import('../../src/cluster/commands/apply.js') &
   typeof import('../../src/cluster/commands/spec.js') &
   typeof import('../../src/cluster/state/state.js') &
+  typeof import('../../src/cluster/state/usage.js') &
+  typeof import('../../src/cluster/queries/trouble.js') &
+  typeof import('../../src/scheduler/timers.js') &
   typeof import('../../src/model/model.js') & {
     /** Older builds have `plan` instead. */
     readonly Scheduler?: typeof Scheduler;
@@ -23,6 +26,9 @@ export async function loadBuild(root: string): Promise<Build> {
     'cluster/commands/apply',
     'cluster/commands/spec',
     'cluster/state/state',
+    'cluster/state/usage',
+    'cluster/queries/trouble',
+    'scheduler/timers',
     'model/model',
     'scheduler/scheduler',
     'scheduler/plan',

@@ -1,3 +1,4 @@
+import { getNodeReason } from '../src/cluster/queries/avoid.js';
 import type { GroupEntry, QueueEntry, TaskEntry } from '../src/cluster/state/entries.js';
 import { findGroupLimit } from '../src/cluster/state/queues/groups.js';
 import { delayReason, dueSinceMs } from '../src/cluster/state/queue.js';
@@ -89,7 +90,7 @@ function checkReasons(state: ClusterState, { name }: QueueEntry, tasks: readonly
   const counted = { ...queueView(state, name, nowMs, () => true).pendingReasons };
   for (const task of tasks)
     if (task.status.state === 'pending')
-      counted[findHold(state, task as TaskEntry, nowMs)?.reason ?? 'capacity']--;
+      counted[findHold(state, task as TaskEntry, nowMs)?.reason ?? getNodeReason(state, task)]--;
   for (const [reason, excess] of Object.entries(counted))
     invariant(excess === 0, 'the counts by reason equal a scan', name, reason, excess);
 }

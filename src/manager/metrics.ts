@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { findDegradedNodes, findStuckTasks } from '../cluster/queries/trouble.js';
+import { findDegradedNodes, findSlowedNodes, findStuckTasks } from '../cluster/queries/trouble.js';
 import { statfs } from 'node:fs/promises';
 import type { Histogram } from 'prom-client';
 import type { Storage } from '../../storage/storage.js';
@@ -89,6 +89,11 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   });
   gauge('tasks_stuck', 'Tasks whose code runs beyond its stop timeout', () =>
     lacksState() ? [] : findStuckTasks(replica.state).length,
+  );
+  gauge(
+    'nodes_slowed',
+    'Nodes that start some work only at intervals, because it fails there',
+    () => (lacksState() ? [] : findSlowedNodes(replica.state).length),
   );
   gauge(
     'node_degraded',

@@ -523,37 +523,42 @@ export const NODE_SPEC = {
 };
 export type NodeSpec = typeof NODE_SPEC;
 
-/** A node's failures at one kind of work since its last success at it (docs/decisions/attempts.md). */
-export interface FailureStreak {
+/** How often a node has lately failed one kind of work, and its peers (docs/decisions/attempts.md). */
+export interface FailureRate {
   readonly work: string;
-  /** Only attempts from this epoch on belong to the streak. */
+  /** Counts of attempts, in which older ones weigh less. 0 <= failures <= starts. */
+  starts: number;
+  failures: number;
+  /** The first and the newest attempt of the current failures. */
   firstEpoch: Epoch;
-  readonly firstFailedAt: ClusterTime;
+  lastEpoch: Epoch;
   lastFailedAt: ClusterTime;
-  /** The cluster's epoch at `lastFailedAt`. */
-  lastEpoch: number;
   /** How long the last failed attempt took. */
   failedAfterMs: number;
-  /** How many different tasks failed. */
-  tasks: number;
-  /** How many different kinds of work failed. Above 1 only in the streak for all work. */
-  kinds: number;
-  /** How many of those tasks then succeeded elsewhere, minus those that failed elsewhere too. */
-  confirmed: number;
-  /** How often a success elsewhere was followed by a new attempt that failed here. */
-  rounds: number;
-  /** The cluster's epoch at the success that began the current round, or 0. */
-  roundEpoch: number;
-  /** 0 unless the node is degraded for this work. */
-  degradedAt: ClusterTime;
-  /** The time between probes. 0 until the streak trips the node's circuit breaker. */
-  delayMs: number;
-  /** The cluster's epoch when it tripped. */
-  tripEpoch: number;
-  /** The longest of `getAllProbeWaits` that has passed since `lastProbeAt`, or 0. */
-  waitedMs: number;
-  /** When the last probe began or failed. */
-  lastProbeAt: ClusterTime;
+  /** How likely the successes since the last failure were at this rate; 1 if there are none. */
+  likelihood: number;
+  /** The share of attempts that fail on the other nodes that complete this work. */
+  peerShare: number;
+  /** The time between two starts on such a node while it is busy. */
+  peerIntervalMs: number;
+  /** The number of successes from which those two averages are taken. */
+  peerSuccesses: number;
+  /** The last success on a peer that is no outlier, or 0. */
+  peerSucceededAt: ClusterTime;
+  /** The successes of peers since this node last started such work. */
+  passedOver: number;
+  /** Whether it fails clearly more often than its peers. If not, the fields below are 0 or false. */
+  isOutlier: boolean;
+  /** When a peer first completed an attempt that began after `firstEpoch`, or 0. */
+  confirmedAt: ClusterTime;
+  /** Whether it went on failing after that, so that an operator should look at it. */
+  isDegraded: boolean;
+  /** The start of the attempt whose failure last slowed it, or 0. */
+  slowedAt: ClusterTime;
+  /** When the slowing ends unless the peers make progress. 0 while it is not slowed. */
+  reviewAt: ClusterTime;
+  /** When a slowed node may start its next such task. 0 once that time has come. */
+  pausedUntil: ClusterTime;
 }
 
 export interface Node extends NodeSpec {
@@ -565,9 +570,7 @@ export interface Node extends NodeSpec {
   draining: boolean;
   /** When the tasks of a draining node are stopped; 0 for never, and once that has happened. */
   drainDeadline: ClusterTime;
-  streaks: readonly FailureStreak[];
-  /** Kinds of work that went well here last time. The failures of other work do not slow them. */
-  goodWork: readonly string[];
+  failureRates: readonly FailureRate[];
   incarnation: string;
   session: Session;
   readonly registeredAt: ClusterTime;

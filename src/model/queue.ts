@@ -122,6 +122,7 @@ export const PENDING_REASONS = [
   'limit',
   'dependency',
   'capacity',
+  'nodeSlowed',
   'noSuchNode',
 ] as const;
 export type PendingReason = (typeof PENDING_REASONS)[number];
@@ -130,7 +131,13 @@ export type PendingReason = (typeof PENDING_REASONS)[number];
 export const PENDING_FILTERS = ['backlog', ...PENDING_REASONS] as const;
 export type PendingFilter = (typeof PENDING_FILTERS)[number];
 
-const BACKLOG_REASONS: readonly PendingReason[] = ['paused', 'limit', 'capacity', 'noSuchNode'];
+const BACKLOG_REASONS: readonly PendingReason[] = [
+  'paused',
+  'limit',
+  'capacity',
+  'nodeSlowed',
+  'noSuchNode',
+];
 
 export const matchesPendingFilter = (filter: PendingFilter, reason: PendingReason): boolean =>
   filter === 'backlog' ? BACKLOG_REASONS.includes(reason) : filter === reason;

@@ -57,7 +57,7 @@ const TaskQuerySchema = Query({
   }),
   pendingReason: Type.Enum([...PENDING_FILTERS], {
     description:
-      'Only pending tasks with this reason. backlog: paused, limit, capacity or noSuchNode',
+      'Only pending tasks with this reason. backlog: paused, limit, capacity, nodeSlowed or noSuchNode',
   }),
   nodeId: Id,
   handler: Id,

@@ -1,6 +1,5 @@
 import { canEverFit } from '../cluster/state/fit.js';
-import { findTripped, isDegraded } from '../cluster/state/health.js';
-import { excludesNode } from '../cluster/queries/avoid.js';
+import { excludesNode, isPaced } from '../cluster/queries/avoid.js';
 import { attemptLimit, getStopCause, type StopCause } from '../model/attempts.js';
 import { summarizeError } from '../model/error-text.js';
 import { findHold, type Hold } from '../cluster/state/queues/holds.js';
@@ -81,7 +80,7 @@ export function explain(
     );
     if (obstacle !== null) reasons.push(obstacle);
     if (excludesNode(state, task, node))
-      reasons.push(findTripped(node, task).some(isDegraded) ? DEGRADED : AVOIDED);
+      reasons.push(isPaced(state, task, node) ? SLOWED : AVOIDED);
     const other = reservations.find(({ nodeId, taskId }) => nodeId === node.id && taskId !== id);
     if (other !== undefined)
       reasons.push({ code: 'nodeReserved', detail: `it is reserved for ${formatHolder(other)}` });
@@ -162,14 +161,14 @@ const NOT_CONNECTED: Reason = {
     'its worker is not connected: it comes back, or the node is lost when its lease has run out',
 };
 
-const DEGRADED: Reason = {
-  code: 'nodeDegraded',
+const SLOWED: Reason = {
+  code: 'nodeSlowed',
   detail:
-    'the node is degraded: it fails such tasks while others complete them, and gets only probes',
+    'the node is slowed: it fails such tasks more often than others, and starts them at intervals',
 };
 const AVOIDED: Reason = {
   code: 'nodeAvoided',
-  detail: 'this node keeps failing, or one like it rejected the task, which waits for a better one',
+  detail: 'this node or one like it rejected the task, which waits for a better one',
 };
 
 const STOP_CAUSES: Record<StopCause, string> = {
@@ -283,6 +282,7 @@ function pendingSummary(
     sentences.push('Its worker process ended while it ran, so it must now run alone.');
   const fit = verdicts.filter(fitting).length;
   const busy = verdicts.filter(onlyBusy).length;
+  const slowed = verdicts.find(only('nodeSlowed'));
   const { run } = task;
   const had = run.type === 'handler' ? describeFormerWorkers(run.name) : '';
   if (verdicts.some(has('volumeBusy'))) sentences.push('Its volume has another writer.');
@@ -300,6 +300,10 @@ function pendingSummary(
   else if (verdicts.every(has('devicesInsufficient')))
     sentences.push(`No worker offers ${formatDevices(position.schedulingClass.options.devices)}.`);
   else if (fit > 0) sentences.push(`${count(fit, 'node')} of ${verdicts.length} could run it now.`);
+  else if (slowed !== undefined)
+    sentences.push(
+      `Node ${slowed.node.id} has room, but is slowed because such tasks have failed there.`,
+    );
   else if (busy > 0)
     sentences.push(
       `${count(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has free capacity now.`,
@@ -456,8 +460,9 @@ function advice(
     (id) => `Wait for the worker of node ${id} to connect again: ${suffices}.`,
   );
   adviseOn(
-    'nodeDegraded',
-    (id) => `Repair node ${id}: it gets such tasks again after a successful probe.`,
+    'nodeSlowed',
+    (id) =>
+      `Check the errors of node ${id}: it returns to full speed once such tasks succeed there, or its worker restarts.`,
   );
   if (verdicts.some(only('outOfScope')) && !verdicts.some(onlyBusy))
     help.push('Start a worker with a join token that covers its queue and its handler.');

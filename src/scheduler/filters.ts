@@ -23,7 +23,7 @@ export type ReasonCode =
   | 'nodeNotConnected'
   | 'nodeDraining'
   | 'nodePaused'
-  | 'nodeDegraded'
+  | 'nodeSlowed'
   | 'nodeAvoided'
   | 'handlerBusy'
   | 'noCapacity'

@@ -7,7 +7,6 @@ import type {
   TaskEntry,
 } from '../cluster/state/entries.js';
 import { addUsage, createLoad, isIdle } from '../cluster/state/fit.js';
-import { findStreaks } from '../cluster/state/health.js';
 import { anyPlaceable } from '../cluster/state/queue.js';
 import { findQueue, isInOrderedGroup } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -280,7 +279,7 @@ function readCommand(
     if (task?.status.epoch !== epoch) continue;
     if (end !== 'succeeded' || !isJob(task.options) || getStopCause(task) !== null) return false;
     // The success may open the node for tasks that have avoided it.
-    if (findStreaks(node, task).length > 0) return false;
+    if (node.failureRates.some(({ isOutlier }) => isOutlier)) return false;
     successes.push(task);
   }
   return true;

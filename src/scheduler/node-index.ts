@@ -1,5 +1,5 @@
 import { pickFields } from '../cluster/codec/fields.js';
-import { awaitsProbe } from '../cluster/queries/avoid.js';
+import { isPausedFor } from '../cluster/queries/avoid.js';
 import type { NodeEntry, NodeLoad, Requirements } from '../cluster/state/entries.js';
 import {
   addLoad,
@@ -176,7 +176,7 @@ export class NodeIndex {
       !isClosed &&
       canPlace(node, requirements, load) &&
       this.#isConnected(node.id) &&
-      (node.streaks.length === 0 || !awaitsProbe(this.#state, requirements, node)) &&
+      !isPausedFor(this.#state, requirements, node) &&
       (accepts === null || accepts(node))
     );
   }

@@ -1,4 +1,10 @@
-import { avoidsNode, excludesNode, isProbe } from '../cluster/queries/avoid.js';
+import {
+  avoidsNode,
+  excludesNode,
+  findNodesToTry,
+  hasBetterNode,
+  isPaced,
+} from '../cluster/queries/avoid.js';
 import type {
   NodeEntry,
   QueueEntry,
@@ -65,8 +71,8 @@ export class Pass {
   readonly #skipped = new Map<Requirements, number>();
   /** The reservations for which one start under the queue's limits has been set aside. */
   readonly #kept = new Set<Reservation>();
-  /** The nodes on which this pass has placed a probe. */
-  readonly #probed = new Set<NodeEntry>();
+  /** The tasks that this pass has placed on nodes that are outliers for them. */
+  readonly #onOutliers = new Map<NodeEntry, TaskSpec[]>();
   #reserving = 0;
   /** A reservation has ended that may have kept earlier tasks of this pass from starting. */
   #isOutdated = false;
@@ -155,16 +161,21 @@ export class Pass {
     let query = ofClass;
     let found: IndexedNode | null = null;
     const accepts = (node: NodeEntry): boolean =>
-      !excludesNode(state, task, node) && !(isProbe(state, task, node) && this.#isProbed(node));
+      !excludesNode(state, task, node) &&
+      !(isPaced(state, task, node) && this.#hasStart(node, isPaced));
+    const prefers = (node: NodeEntry): boolean =>
+      !hasBetterNode(state, task, node) &&
+      accepts(node) &&
+      !(hasAttempts(task) && avoidsNode(task, node));
     if (hasAttempts(task)) {
-      const prefers = (node: NodeEntry): boolean => accepts(node) && !avoidsNode(task, node);
       const parked = parkedTasks.get(task) ?? 0;
       const since = parked < this.#context.exclusionsChangedAt ? 0 : parked;
       query = { ...ofClass, since: Math.max(ofClass.since, since), accepts };
       found = this.#findNode(task, { ...query, accepts: prefers });
-    } else if (state.health.suspects.size > 0) {
+    } else if (state.health.outliers.size > 0) {
       query = { ...ofClass, accepts };
-      found = this.#findSuspect(task, query);
+      found =
+        this.#findOutlierToTry(task, query) ?? this.#findNode(task, { ...query, accepts: prefers });
     }
     found ??= this.#findNode(task, query);
     if (found !== null) {
@@ -208,24 +219,21 @@ export class Pass {
     this.#order.skipTask();
   }
 
-  /** A node that is due for a probe goes first, or it might never recover in a quiet cluster. */
-  #findSuspect(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
+  #findOutlierToTry(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
     const { state, nodes } = this.#context;
-    for (const [node] of state.health.findSuspects(spec)) {
+    for (const node of findNodesToTry(state, spec)) {
       const indexed = nodes.get(node);
-      if (indexed?.isReserved === false && isProbe(state, spec, node) && nodes.fits(indexed, query))
-        return indexed;
+      if (indexed?.isReserved !== false || !hasBetterNode(state, spec, node)) continue;
+      if (!this.#hasStart(node, hasBetterNode) && nodes.fits(indexed, query)) return indexed;
     }
     return null;
   }
 
-  /** Whether the node's probe is used up by an assignment that is not applied yet. */
-  #isProbed(node: NodeEntry): boolean {
+  /** Whether the outlier has an assignment that passes the test and is not applied yet. */
+  #hasStart(node: NodeEntry, test: typeof isPaced): boolean {
     const { state, inFlight } = this.#context;
-    return (
-      this.#probed.has(node) ||
-      [...inFlight.assignedTo(node)].some((task) => isProbe(state, task, node))
-    );
+    const starts = [...(this.#onOutliers.get(node) ?? []), ...inFlight.assignedTo(node)];
+    return starts.some((task) => test(state, task, node));
   }
 
   #findNode(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
@@ -240,7 +248,8 @@ export class Pass {
     const { node } = indexed;
     this.#pairs.push({ taskId: task.id, nodeId: node.id });
     this.#order.take();
-    if (isProbe(this.#context.state, task, node)) this.#probed.add(node);
+    if (hasBetterNode(this.#context.state, task, node))
+      this.#onOutliers.set(node, [...(this.#onOutliers.get(node) ?? []), task]);
     nodes.allocate(indexed, requirements);
     if (schedulingClass === null)
       nodes.packing.recordDemand(this.#queryOf(requirements, null).scope, requirements, 1);

@@ -1,4 +1,5 @@
 import type { SchedulingClass } from '../cluster/state/entries.js';
+import { getNodeReason } from '../cluster/queries/avoid.js';
 import { canEverFit } from '../cluster/state/fit.js';
 import { findHold } from '../cluster/state/queues/holds.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -20,7 +21,7 @@ export function findPendingReason(
   const hold = findHold(state, task, nowMs);
   if (hold !== null) return hold.reason;
   const isFeasible = scheduler?.isFeasible(schedulingClass) ?? scanNodes(state, schedulingClass);
-  return isFeasible ? 'capacity' : 'noSuchNode';
+  return isFeasible ? getNodeReason(state, schedulingClass) : 'noSuchNode';
 }
 
 /** PERF: the tasks of a list often share their class. */

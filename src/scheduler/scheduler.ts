@@ -196,8 +196,8 @@ export class Scheduler implements PlacementObserver, PassContext {
   /** Tasks avoid a node only while a better one exists, so a change of any node may open it. */
   #reviewExclusions(nowMs: ClusterTime, opened: Opening[]): void {
     if (this.#exclusionsVersion === this.nodes.version) return;
-    for (const suspects of this.state.health.suspects.values())
-      for (const [node, { waitedMs }] of suspects) if (waitedMs === 0) this.reopen(node);
+    for (const [{ pausedUntil }, node] of this.state.health.outliers)
+      if (pausedUntil > 0) this.reopen(node);
     this.#readNodes(nowMs, opened);
     this.#exclusionsVersion = this.nodes.version;
     this.exclusionsChangedAt = ++this.nodes.clock;

@@ -45,7 +45,7 @@ t.test('attempts on real processes', async (t) => {
   await t.test('one of four nodes fails every task, and none of 300 fails for good', async (t) => {
     const gate = join(directory, 'work');
     const all = runMany(300, 'work', { gate });
-    // Each probe doubles the wait for the next, so waiting for more retries would take a minute.
+    // The node is slowed, so waiting for more retries would take a minute.
     await waitFor('a retry to fail while the other nodes are full', async () => {
       const { tasks } = await client.listTasks({ state: 'pending', limit: 5, order: 'oldest' });
       return tasks.some(({ attempt }) => attempt === 2);

@@ -108,7 +108,7 @@ function simulate(seed: number, groupedQueue?: string) {
     const actual = started.map((pair) => pair.taskId);
     (batches.at(-1) as { isWrong: boolean }).isWrong ||= started.length < pairs.length;
     // A rejected pair leaves its slot to a later pass.
-    const isExact = !batches.some(({ isWrong }) => isWrong) && twin.state.health.streaks === 0;
+    const isExact = !batches.some(({ isWrong }) => isWrong) && twin.state.health.rates === 0;
     assert.deepEqual(actual, isExact ? expected : expected.slice(0, actual.length), `seed ${seed}`);
   };
   const propose = (commands: Command[]): void => {

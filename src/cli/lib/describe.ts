@@ -168,8 +168,8 @@ const formatDevices = ({ devices, usedDevices }: NodeView): string =>
     .map(([kind, ids]) => `${kind} ${usedDevices[kind] ?? 0}/${ids.length}`)
     .join(' ') || '-';
 
-const formatNodeState = ({ state, paused, degraded, busyMs }: NodeView): string =>
-  `${colorizeState(state)}${paused ? ', paused' : ''}${degraded.length > 0 ? ', degraded' : ''}${busyMs ? `, busy for ${formatDuration(busyMs)}` : ''}`;
+const formatNodeState = ({ state, paused, slowed, degraded, busyMs }: NodeView): string =>
+  `${colorizeState(state)}${paused ? ', paused' : ''}${slowed.length > 0 ? ', slowed' : ''}${degraded.length > 0 ? ', degraded' : ''}${busyMs ? `, busy for ${formatDuration(busyMs)}` : ''}`;
 
 const formatNodeMemory = ({ used, capacity }: NodeView): string =>
   `${formatMemory(used.memoryMiB)}/${formatMemory(capacity.memoryMiB)}`;

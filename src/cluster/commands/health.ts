@@ -1,80 +1,93 @@
-import { attemptLimit } from '../../model/attempts.js';
 import { isJob } from '../../model/kind.js';
-import type { FailureStreak } from '../../model/model.js';
-import { failsOnMostNodes, hasOtherNode, isProbe, regroupCandidate } from '../queries/avoid.js';
+import type { FailureRate } from '../../model/model.js';
 import {
-  ALL_WORK,
+  hasBetterNode,
+  hasHealthyPeer,
+  hasOtherNode,
+  isPaced,
+  regroupCandidate,
+} from '../queries/avoid.js';
+import {
   describeWork,
-  findStreak,
-  findStreaks,
-  findTripped,
-  getAllProbeWaits,
-  hasFailedIn,
+  expectedShare,
+  failedShare,
+  findOutlier,
+  findRate,
+  getExcess,
+  getPauseMs,
   isDegraded,
-  isSuspect,
-  LONG_DELAY_MS,
-  streakDueAt,
-  streakEndsAt,
+  isOfWork,
+  isProven,
+  isSlowed,
+  MIXED_WORK,
+  rateDueAt,
 } from '../state/health.js';
-import { goodWorkBytes, STREAK_BYTES } from '../state/sizes.js';
-import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
+import { FAILURE_RATE_BYTES } from '../state/sizes.js';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
 import { checkNodeSpace } from '../state/usage.js';
 
 /*
- * The circuit breaker of a node (docs/decisions/attempts.md). Failures in a row trip it, for one kind
- * of work or for all. The node then takes such tasks only as probes, at a delay that grows with
- * each failure. Two kinds of evidence also mark it as degraded. A *confirmation* is a task that
- * failed here and then succeeded elsewhere; a broken task gives none. A *round* is a success
- * elsewhere followed by a new failure here; an outage gives none.
+ * Outlier detection by failure rate (docs/decisions/attempts.md). A node that fails some work clearly
+ * more often than its peers is an *outlier*, and the last choice for that work. It is also *slowed*,
+ * which leaves slots free, but only for as long as its peers get that work done.
  */
 
-const TRIP_TASKS = 3;
-/** Three failures in a row are often chance, so they cost next to nothing. */
-const MIN_DELAY_MS = 2;
-/**
- * Each failure doubles the delay, or quadruples it below these and above LONG_DELAY_MS. A task with
- * several attempts is a cheap probe, which lets a node recover sooner.
- */
-const FAST_GROWTH_MS = { oneAttempt: 2000, several: 128 };
-/** The longest delay while most nodes fail, so that the end of an outage is noticed. */
-const SHARED_DELAY_MS = 2000;
-/** The delay grows to the time in which the cluster starts this many tasks, or to BUSY_DELAY_MS. */
-const STARTS_PER_PROBE = 60;
-const BUSY_DELAY_MS = 60_000;
-/** Work goes well on a node if an attempt outlasts a failed one that began this much later. */
-const OUTLASTS_MS = 1000;
-const MIN_CONFIRMED = 3;
-/** Confirmations are capped, so that old evidence cannot outweigh new evidence for long. */
-const MAX_CONFIRMED = 6;
-const MIN_ROUNDS = 2;
-/** The rounds needed without enough confirmations, as for tasks that are never retried. */
-const MIN_UNCONFIRMED_ROUNDS = 4;
-const MAX_STREAKS_PER_NODE = 64;
-const MAX_GOOD_WORK = 32;
+/** A rate covers about this many starts, and two more for each attempt that the node runs. */
+const WINDOW_STARTS = 24;
+/** The figures of the peers cover about this many of their successes. */
+const WINDOW_PEERS = 16;
+/** A node stays slowed for this long without a sign that its peers do better. */
+const REVIEW_MS = 30_000;
+const DEGRADED_REVIEW_MS = 300_000;
+/** This many attempts that do well on peers are no coincidence. */
+const MIN_PEER_ATTEMPTS = 2;
+/** A node is degraded only by comparison with at least this many successes. */
+const MIN_PEER_SUCCESSES = 8;
+/** The values of `getExcess` at which a node becomes an outlier, stays one, and is degraded. */
+const EXCESS = { becomes: 1, stays: 0.6, degraded: 1.4 };
+/** A record ends below this share of failures, or after successes that were this unlikely. */
+const MIN_SHARE = 0.08;
+const MIN_LIKELIHOOD = 0.002;
+/** If even the best node fails this share of its attempts, the cause is a shared one. */
+const OUTAGE_SHARE = 0.75;
+const MAX_RATES_PER_NODE = 128;
+
+/** Called before a task is assigned. It changes no verdict, so the rest of a plan stays valid. */
+export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  if (node.failureRates.length === 0 || !isJob(task.options)) return;
+  if (isPaced(context.state, task, node))
+    pause(context, node, findOutlier(node, task) as FailureRate);
+  const decay = 1 - 1 / (WINDOW_STARTS + 2 * node.assigned.size);
+  for (const rate of findCounting(node, describeWork(task))) {
+    rate.starts = rate.starts * decay + 1;
+    rate.failures *= decay;
+    rate.passedOver = 0;
+    save(context, node, rate);
+  }
+}
 
 /** Called before a successful attempt ends. */
 export function recordSuccess(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  // PERF: a healthy cluster has no failure streaks.
-  if (context.state.health.streaks > 0 && isJob(task.options)) weighSuccess(context, task, node);
-  addGoodWork(context, task, node);
-}
-
-function weighSuccess(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  const { state } = context;
-  const ended = findStreaks(node, task).filter(({ firstEpoch }) => task.status.epoch > firstEpoch);
-  // An outage is over, so the other nodes need not prove that one by one.
-  if (ended.some(isSuspect) && failsOnMostNodes(state, task))
-    for (const { work } of ended)
-      for (const [other, streak] of state.health.suspects.get(work) ?? [])
-        if (other !== node && !isDegraded(streak)) endStreaks(context, other, streak);
-  endStreaks(context, node, ...ended);
-  for (const [other, streak] of findRelatedStreaks(context, task, node)) {
-    const confirms = hasFailedIn(streak, task, other);
-    if (!confirms && streak.roundEpoch > 0) continue;
-    if (confirms) streak.confirmed = Math.min(MAX_CONFIRMED, streak.confirmed + 1);
-    streak.roundEpoch ||= state.epoch;
-    save(context, other);
+  // PERF: a cluster without recent failures has no rates.
+  if (context.state.health.rates === 0 || !isJob(task.options)) return;
+  const work = describeWork(task);
+  for (const each of [work, MIXED_WORK]) informPeers(context, task, node, each);
+  const before = findOutlier(node, task);
+  for (const rate of findCounting(node, work)) {
+    if (task.status.epoch > rate.lastEpoch)
+      rate.likelihood *= Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
+    if (failedShare(rate) < MIN_SHARE || rate.likelihood < MIN_LIKELIHOOD) {
+      removeRates(context, node, [rate]);
+      continue;
+    }
+    // The only node that gets the work done sets the standard for it.
+    if (rate.peerSucceededAt <= Math.max(0, assignedAt(task) - REVIEW_MS))
+      rate.peerShare += (failedShare(rate) - rate.peerShare) / (WINDOW_PEERS / 2);
+    if (rate.isOutlier) judge(context, task, node, rate);
+    if (rate.pausedUntil > 0) pause(context, node, rate, rate.pausedUntil);
+    save(context, node, rate);
   }
+  if (findOutlier(node, task) !== before) rankAgain(context, node);
 }
 
 /** Called before a failed attempt ends. Returns whether the node is to blame, not the task. */
@@ -82,247 +95,271 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
   const { state } = context;
   // A task that no other node could run says nothing about this one.
   if (!isJob(task.options) || !hasOtherNode(state, task, node)) return false;
-  if (findTripped(node, task).length === 0) weakenEvidence(context, task, node);
-  const work = describeWork(task);
-  if (node.goodWork.includes(work)) {
-    // If good work is lost too, the whole node may have broken. Trying each kind costs too much.
-    const keepsOthers =
-      task.status.attempt < attemptLimit(task) || !isSuspect(findStreak(node, ALL_WORK));
-    setGoodWork(context, node, keepsOthers ? node.goodWork.filter((each) => each !== work) : []);
+  const before = findOutlier(node, task);
+  const isToBlame = isDegraded(before) && isPaced(state, task, node);
+  for (const work of [describeWork(task), MIXED_WORK]) {
+    const rate = findRate(node, work) ?? addRate(context, task, node, work);
+    if (rate === null) break;
+    countFailure(context, task, node, rate);
+    if (rate.isOutlier) break;
   }
-  endStreaks(context, node, ...node.streaks.filter((each) => streakEndsAt(each) <= state.nowMs));
-  const all = findStreak(node, ALL_WORK);
-  if (all !== undefined && (findStreak(node, work)?.lastFailedAt ?? -1) < all.firstFailedAt)
-    all.kinds++;
-  for (const each of [work, ALL_WORK]) {
-    const streak = findStreak(node, each) ?? addStreak(context, task, node, each);
-    if (streak !== null) extendStreak(context, task, node, streak);
-  }
-  if (isSuspect(findStreak(node, ALL_WORK)))
-    for (const other of node.assigned.values())
-      if (assignedAt(other) + OUTLASTS_MS <= assignedAt(task) && other.status.stuckAt === 0)
-        addGoodWork(context, other, node);
-  return findTripped(node, task).some(isDegraded);
+  if (findOutlier(node, task) !== before) rankAgain(context, node);
+  return isToBlame;
 }
 
-/** Called before a task is assigned. Uses up the node's probe if the task needs it. */
-export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  if (!isProbe(context.state, task, node)) return;
-  for (const streak of findTripped(node, task)) {
-    // While a probe runs longer than the last failure took, the node may be working again.
-    const isPromising = [...node.assigned.values()].some(
-      (each) =>
-        assignedAt(each) > streak.lastFailedAt &&
-        assignedAt(each) + streak.failedAfterMs < context.state.nowMs &&
-        each.status.stuckAt === 0 &&
-        findTripped(node, each).includes(streak),
-    );
-    awaitProbe(context, node, streak, streak.delayMs / (isPromising ? 4 : 1));
+/** Ends the pauses, makes the reviews and removes the rates that are due. */
+export function advanceRates(context: ApplyContext, node: NodeEntry): void {
+  const { state } = context;
+  const { nowMs } = state;
+  for (const rate of node.failureRates) {
+    if (rateDueAt(rate) > nowMs) continue;
+    if (isSlowed(rate) && rate.reviewAt <= nowMs)
+      rate.reviewAt =
+        doPeersProgress(state, rate) || isSlowedForMixed(state, node) ? nowMs + REVIEW_MS : 0;
+    if (!isSlowed(rate) || rate.pausedUntil <= nowMs) rate.pausedUntil = 0;
+    if (rateDueAt(rate) <= nowMs) removeRates(context, node, [rate]);
+    notify(context, node);
   }
 }
 
-/** Allows the probes that are due, and ends expired streaks. */
-export function advanceStreaks(context: ApplyContext, node: NodeEntry): void {
-  const { nowMs, counts } = context.state;
-  for (const streak of node.streaks) {
-    if (streakDueAt(streak) > nowMs) continue;
-    // If the waiting tasks avoid the node, a time without failures says nothing about it.
-    if (streakEndsAt(streak) <= nowMs && node.assigned.size === 0 && counts.pending > 0)
-      awaitProbe(context, node, streak, streak.delayMs);
-    const passed = getAllProbeWaits(streak).filter((ms) => streak.lastProbeAt + ms <= nowMs);
-    streak.waitedMs = Math.max(0, ...passed);
-    if (streakEndsAt(streak) <= nowMs) endStreaks(context, node, streak);
-    saveAndNotify(context, node);
-  }
-}
-
-export function endStreaks(
+export function removeRates(
   context: ApplyContext,
   node: NodeEntry,
-  ...ended: FailureStreak[]
+  removed = node.failureRates,
 ): void {
-  if (ended.length === 0) return;
-  const wasSuspect = node.streaks.some(isSuspect);
-  const remaining = node.streaks.filter((streak) => !ended.includes(streak));
-  save(context, node, remaining);
-  if (wasSuspect) rankAgain(context, node);
-  else context.state.queues.observer?.exclusionsChanged();
-  if (ended.some(isDegraded)) context.state.recorder.recordNode(node);
+  if (removed.length === 0) return;
+  const { health, dirty, recorder } = context.state;
+  const wasOutlier = node.failureRates.some(({ isOutlier }) => isOutlier);
+  node.failureRates = node.failureRates.filter((rate) => !removed.includes(rate));
+  for (const rate of removed) health.remove(node, rate);
+  dirty.nodes.set(node.id, node);
+  if (wasOutlier) rankAgain(context, node);
+  if (removed.some(isDegraded)) recorder.recordNode(node);
 }
 
-function extendStreak(
+/** The rates in which an attempt counts. Work that stands out alone is left out of the mixed rate. */
+function findCounting(node: NodeEntry, work: string): FailureRate[] {
+  const own = findRate(node, work);
+  if (own?.isOutlier) return [own];
+  return [own, findRate(node, MIXED_WORK)].filter((rate) => rate !== undefined);
+}
+
+function countFailure(
   context: ApplyContext,
   task: TaskEntry,
   node: NodeEntry,
-  streak: FailureStreak,
+  rate: FailureRate,
 ): void {
   const { state } = context;
   const { epoch } = task.status;
-  if (epoch !== streak.firstEpoch && !hasFailedIn(streak, task, node)) streak.tasks++;
-  if (epoch < streak.firstEpoch) streak.firstEpoch = epoch;
-  const msPerStart = (state.nowMs - streak.lastFailedAt) / (state.epoch - streak.lastEpoch || 1);
-  streak.lastFailedAt = state.nowMs;
-  streak.lastEpoch = state.epoch;
-  streak.failedAfterMs = state.nowMs - assignedAt(task);
-  if (streak.roundEpoch > 0 && epoch > streak.roundEpoch) {
-    streak.roundEpoch = 0;
-    streak.rounds++;
-  }
-  const fastMs = FAST_GROWTH_MS[task.options.maxAttempts === 1 ? 'oneAttempt' : 'several'];
-  const growth = streak.delayMs < LONG_DELAY_MS ? 2 : 4;
-  const delayMs = Math.max(growth * streak.delayMs, Math.min(4 * streak.delayMs, fastMs));
-  if (!isSuspect(streak)) {
-    // One kind of work alone never trips the breaker for all.
-    if (streak.tasks >= TRIP_TASKS && (streak.work !== ALL_WORK || streak.kinds > 1)) {
-      streak.tripEpoch = state.epoch;
-      awaitProbe(context, node, streak, MIN_DELAY_MS);
-      rankAgain(context, node);
+  const isNewFault = assignedAt(task) - rate.lastFailedAt > REVIEW_MS;
+  const hasNews = !rate.isOutlier || isNewFault || rate.peerSucceededAt >= rate.lastFailedAt;
+  const followsSuccess = rate.likelihood < 1 && !rate.isOutlier;
+  if (epoch < rate.firstEpoch || followsSuccess || (isNewFault && !isSlowed(rate)))
+    rate.firstEpoch = epoch;
+  rate.failures = Math.min(rate.starts, rate.failures + 1);
+  rate.lastFailedAt = state.nowMs;
+  rate.failedAfterMs = state.nowMs - assignedAt(task);
+  if (epoch > rate.lastEpoch) rate.lastEpoch = epoch;
+  rate.likelihood = 1;
+  judge(context, task, node, rate);
+  if (rate.isOutlier && hasBetterNode(state, task, node)) {
+    // A slowing that has run out begins again only on new grounds.
+    if (
+      !isSlowed(rate) &&
+      hasNews &&
+      (hasComparison(state, task, rate) || isSlowedForMixed(state, node))
+    ) {
+      rate.slowedAt = assignedAt(task);
+      rate.reviewAt = state.nowMs + REVIEW_MS;
     }
-  } else if (epoch <= streak.tripEpoch) {
-    // Attempts that began together may fail for one brief cause.
-    if (delayMs <= fastMs) awaitProbe(context, node, streak, delayMs);
-  } else if (isProbe(state, task, node)) {
-    if (!isDegraded(streak) && isProven(streak, task, node)) {
-      streak.degradedAt = state.nowMs;
+    if (isSlowed(rate)) pause(context, node, rate);
+    if (!rate.isDegraded && isConfirmed(rate, task)) {
+      rate.isDegraded = true;
       rankAgain(context, node);
       state.recorder.recordNode(node);
     }
-    const isShared = !isDegraded(streak) && failsOnMostNodes(state, task);
-    const pacedMs = Math.max(BUSY_DELAY_MS, STARTS_PER_PROBE * msPerStart);
-    const maxDelayMs = isShared ? SHARED_DELAY_MS : pacedMs;
-    awaitProbe(context, node, streak, Math.min(delayMs, maxDelayMs));
   }
-  save(context, node);
+  save(context, node, rate);
 }
 
-function isProven(streak: FailureStreak, task: TaskEntry, node: NodeEntry): boolean {
-  const hasEvidence =
-    streak.rounds >= (streak.confirmed >= MIN_CONFIRMED ? MIN_ROUNDS : MIN_UNCONFIRMED_ROUNDS);
-  // Failures are often faster than successes, so an older attempt that is still running may yet
-  // succeed and end the streak.
-  const maySucceed = (each: TaskEntry): boolean =>
-    each.status.epoch > streak.firstEpoch &&
-    each.status.epoch < task.status.epoch &&
-    each.status.stuckAt === 0 &&
-    findStreaks(node, each).includes(streak);
-  return hasEvidence && ![...node.assigned.values()].some(maySucceed);
+/** Whether the node still fails after peers have completed newer tasks. That rules out an outage. */
+const isConfirmed = (rate: FailureRate, task: TaskEntry): boolean =>
+  rate.confirmedAt > 0 &&
+  assignedAt(task) >= rate.confirmedAt &&
+  rate.peerSuccesses >= MIN_PEER_SUCCESSES &&
+  getExcess(rate) >= EXCESS.degraded;
+
+/** Decides whether the node is an outlier. The two thresholds keep the verdict from flapping. */
+function judge(context: ApplyContext, task: TaskEntry, node: NodeEntry, rate: FailureRate): void {
+  const bar = rate.isOutlier ? EXCESS.stays : EXCESS.becomes;
+  // With hardly any results of peers, a minority of failures is taken for bad inputs.
+  const isJudged = rate.peerSuccesses >= MIN_PEER_ATTEMPTS || failedShare(rate) >= bar / 2;
+  const isOutlier = isJudged && getExcess(rate) >= bar;
+  if (isOutlier === rate.isOutlier) return;
+  // Bad inputs on the last healthy node must not put it level with the broken ones.
+  if (isOutlier && failedShare(rate) < OUTAGE_SHARE && !hasHealthyPeer(context.state, task, node))
+    return;
+  if (rate.isDegraded) context.state.recorder.recordNode(node);
+  Object.assign(rate, NO_VERDICT, { isOutlier });
+  rankAgain(context, node);
 }
 
-/** A task failed on a healthy node, which weakens the evidence against nodes that fail such work. */
-function weakenEvidence(context: ApplyContext, task: TaskEntry, healthy: NodeEntry): void {
-  for (const [node, streak] of findRelatedStreaks(context, task, healthy)) {
-    if (streak.confirmed > 0 && hasFailedIn(streak, task, node)) streak.confirmed--;
-    streak.rounds = Math.min(streak.rounds, streak.confirmed);
-    if (streak.confirmed === 0 && isDegraded(streak)) {
-      streak.degradedAt = 0;
-      rankAgain(context, node);
-      context.state.recorder.recordNode(node);
+const NO_VERDICT = {
+  isOutlier: false,
+  isDegraded: false,
+  confirmedAt: 0,
+  slowedAt: 0,
+  reviewAt: 0,
+  pausedUntil: 0,
+};
+
+/**
+ * Adds a success on `peer` to the comparison of the nodes that fail such work. Peers thus weigh by
+ * their successes, and broken ones do not excuse each other.
+ */
+function informPeers(context: ApplyContext, task: TaskEntry, peer: NodeEntry, work: string): void {
+  const { health, nowMs } = context.state;
+  for (const { node, rate } of health.sample(work, task.status.epoch)) {
+    if (node === peer || !isOfWork(node, rate, task)) continue;
+    const weight = 1 / Math.min(WINDOW_PEERS, ++rate.peerSuccesses);
+    const ranMs = nowMs - assignedAt(task);
+    const running = peer.assigned.size;
+    rate.peerShare +=
+      weight * (expectedShare(findRate(peer, work), running - 1, ranMs) - rate.peerShare);
+    rate.peerIntervalMs += weight * (ranMs / running - rate.peerIntervalMs);
+    rate.passedOver++;
+    if (findOutlier(peer, task) === undefined) {
+      rate.peerSucceededAt = nowMs;
+      if (rate.isOutlier && task.status.epoch > rate.firstEpoch) rate.confirmedAt ||= nowMs;
     }
-    save(context, node);
+    save(context, node, rate);
   }
 }
 
-/** The streaks of other nodes that an outcome of this task is evidence about, by node id. */
-function findRelatedStreaks(
-  { state }: ApplyContext,
-  task: TaskEntry,
-  reporter: NodeEntry,
-): [NodeEntry, FailureStreak][] {
-  const related = state.health.findSuspects(task);
-  for (const { nodeId } of task.status.attempts) {
-    const node = state.nodes.get(nodeId);
-    if (node === undefined || node === reporter) continue;
-    for (const streak of findStreaks(node, task))
-      if (!related.some(([, known]) => known === streak)) related.push([node, streak]);
-  }
-  return related.filter(([node]) => node !== reporter).sort(([a], [b]) => a.session - b.session);
+/** Whether a peer has lately started or completed the work. If not, waiting would show nothing. */
+function hasComparison(state: ClusterState, task: TaskEntry, rate: FailureRate): boolean {
+  const since = Math.max(0, assignedAt(task) - REVIEW_MS);
+  return (
+    rate.peerSucceededAt > since || doPeersRun(state, rate, 1, (each) => assignedAt(each) > since)
+  );
 }
+
+/**
+ * Whether the peers have completed the work lately or, as tasks may be long, still run attempts that
+ * began after the first one that failed here. Until a peer succeeds, only attempts count that began
+ * side by side with the failed ones, on peers with few failures: bad inputs would have hit those too.
+ */
+function doPeersProgress(state: ClusterState, rate: FailureRate): boolean {
+  const isRival = ({ status, schedulingClass }: TaskEntry): boolean =>
+    status.epoch > rate.firstEpoch &&
+    (rate.work === MIXED_WORK ? state : schedulingClass.queueEntry).counts.pending > 0;
+  if (isProven(rate)) {
+    const recentMs = rate.isDegraded ? DEGRADED_REVIEW_MS : REVIEW_MS;
+    return state.nowMs - rate.peerSucceededAt < recentMs || doPeersRun(state, rate, 1, isRival);
+  }
+  return doPeersRun(
+    state,
+    rate,
+    MIN_PEER_ATTEMPTS,
+    (task, peer) =>
+      isRival(task) &&
+      assignedAt(task) <= rate.slowedAt &&
+      failedShare(findRate(peer, rate.work)) < failedShare(rate) / 3,
+  );
+}
+
+/** A node that fails many kinds of work has too few rivals in each, so they share their grounds. */
+function isSlowedForMixed(state: ClusterState, node: NodeEntry): boolean {
+  const mixed = findRate(node, MIXED_WORK);
+  return mixed !== undefined && isSlowed(mixed) && doPeersProgress(state, mixed);
+}
+
+/**
+ * Whether nodes that are no outliers run at least `count` attempts of the work that pass the test.
+ * PERF: may visit all running attempts, but only when a slowing begins or is reviewed.
+ */
+function doPeersRun(
+  { nodes }: ClusterState,
+  { work }: FailureRate,
+  count: number,
+  test: (task: TaskEntry, peer: NodeEntry) => boolean,
+): boolean {
+  let found = 0;
+  for (const peer of nodes.values()) {
+    if (peer.assigned.size === 0 || findRate(peer, work)?.isOutlier) continue;
+    for (const task of peer.assigned.values())
+      if (test(task, peer) && countsFor(task, work) && ++found === count) return true;
+  }
+  return false;
+}
+
+const countsFor = (task: TaskEntry, work: string): boolean =>
+  isJob(task.options) && (work === MIXED_WORK || describeWork(task) === work);
 
 const assignedAt = ({ status }: TaskEntry): number => status.attempts.at(-1)?.assignedAt ?? 0;
 
-/** Exempts the task's work from the node's breaker for all work, until such a task fails there. */
-function addGoodWork(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  const { goodWork, streaks } = node;
-  // PERF: with more kinds than fit, each success would write the node's record.
-  if (!isJob(task.options) || (goodWork.length >= MAX_GOOD_WORK && streaks.length === 0)) return;
-  const work = describeWork(task);
-  if (!goodWork.includes(work) && findStreak(node, work) === undefined)
-    setGoodWork(context, node, [...goodWork, work].slice(-MAX_GOOD_WORK));
-}
-
-/** Does nothing if there is no space for it. */
-function setGoodWork(context: ApplyContext, node: NodeEntry, goodWork: readonly string[]): void {
-  const addedBytes = goodWorkBytes(goodWork) - goodWorkBytes(node.goodWork);
-  if (checkNodeSpace(context.state, addedBytes) !== null) return;
-  context.state.usage.nodeBytes += addedBytes;
-  node.goodWork = goodWork;
-  save(context, node);
-  if (isSuspect(findStreak(node, ALL_WORK))) rankAgain(context, node);
-}
-
 /** Returns null if there is no space for it. */
-function addStreak(
+function addRate(
   context: ApplyContext,
   task: TaskEntry,
   node: NodeEntry,
   work: string,
-): FailureStreak | null {
+): FailureRate | null {
   const { state } = context;
-  if (node.streaks.length >= MAX_STREAKS_PER_NODE && work !== ALL_WORK) {
-    const oldest = node.streaks.find((each) => each.work !== ALL_WORK) as FailureStreak;
-    endStreaks(context, node, oldest);
+  if (node.failureRates.length >= MAX_RATES_PER_NODE) {
+    const stalest = node.failureRates.reduce((a, b) => (b.lastFailedAt < a.lastFailedAt ? b : a));
+    removeRates(context, node, [stalest]);
   }
-  if (checkNodeSpace(state, STREAK_BYTES) !== null) return null;
-  const streak: FailureStreak = {
+  if (checkNodeSpace(state, FAILURE_RATE_BYTES) !== null) return null;
+  const rate: FailureRate = {
     work,
+    starts: [...node.assigned.values()].filter((each) => countsFor(each, work)).length,
+    failures: 0,
     firstEpoch: task.status.epoch,
-    firstFailedAt: state.nowMs,
+    lastEpoch: task.status.epoch,
     lastFailedAt: state.nowMs,
-    lastEpoch: state.epoch,
     failedAfterMs: 0,
-    tasks: 1,
-    kinds: 1,
-    confirmed: 0,
-    rounds: 0,
-    roundEpoch: 0,
-    degradedAt: 0,
-    delayMs: 0,
-    tripEpoch: 0,
-    waitedMs: 0,
-    lastProbeAt: state.nowMs,
+    likelihood: 1,
+    peerShare: 0,
+    peerIntervalMs: 0,
+    peerSuccesses: 0,
+    peerSucceededAt: 0,
+    passedOver: 0,
+    ...NO_VERDICT,
   };
-  save(context, node, [...node.streaks, streak]);
-  return streak;
+  node.failureRates = [...node.failureRates, rate];
+  state.health.rates++;
+  return rate;
 }
 
-function awaitProbe(
+/** Closes a slowed node for the work until its next start is due, at the latest until `latestAt`. */
+function pause(
   context: ApplyContext,
   node: NodeEntry,
-  streak: FailureStreak,
-  delayMs: number,
+  rate: FailureRate,
+  latestAt = Number.POSITIVE_INFINITY,
 ): void {
-  streak.delayMs = Math.max(MIN_DELAY_MS, Math.floor(delayMs));
-  streak.waitedMs = 0;
-  streak.lastProbeAt = context.state.nowMs;
-  saveAndNotify(context, node);
+  const { nowMs } = context.state;
+  const pauseMs = getPauseMs(rate, node.failureRates.filter(isSlowed).length);
+  rate.pausedUntil = Math.min(latestAt, nowMs + Math.max(1, Math.floor(pauseMs)));
+  notify(context, node);
 }
 
 /** Marks the node for writing and updates the health index. Unlike markNode, records no event. */
-function save({ state }: ApplyContext, node: NodeEntry, streaks = node.streaks): void {
-  const before = node.streaks;
-  node.streaks = streaks;
-  state.health.update(node, before);
+function save({ state }: ApplyContext, node: NodeEntry, rate: FailureRate): void {
+  state.health.updateRate(node, rate);
   state.dirty.nodes.set(node.id, node);
 }
 
 /** Called when the node has become better or worse than others for some work. */
 function rankAgain(context: ApplyContext, node: NodeEntry): void {
   regroupCandidate(context.state, node);
-  saveAndNotify(context, node);
+  notify(context, node);
 }
 
-function saveAndNotify(context: ApplyContext, node: NodeEntry): void {
-  save(context, node);
+function notify(context: ApplyContext, node: NodeEntry): void {
+  context.state.dirty.nodes.set(node.id, node);
   node.revision = context.index;
   context.state.queues.observer?.nodeChanged(node);
   context.placeable = true;

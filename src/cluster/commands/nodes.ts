@@ -1,7 +1,7 @@
 import { markNode, markNodeRemoved } from '../state/dirty-set.js';
 import { recountHandlers } from '../state/fit.js';
-import { advanceStreaks, endStreaks } from './health.js';
-import { streakDueAt } from '../state/health.js';
+import { advanceRates, removeRates } from './health.js';
+import { rateDueAt } from '../state/health.js';
 import type { Command, HeldAttempt, Outcome, CommandOf } from '../../model/command.js';
 import { session, parseBootId, parseWorkerId } from '../../model/ids.js';
 import { pickFields } from '../codec/fields.js';
@@ -38,8 +38,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   )
     return { code: 'sessionSuperseded', nodeId: command.nodeId };
   const spec: NodeSpec & Pick<Node, 'queues'> = normalizeSpec(command);
-  // A registration replaces the spec, and keeps `goodWork`.
-  const existingBytes = existing === undefined ? 0 : nodeBytes({ ...existing, goodWork: [] });
+  const existingBytes = existing === undefined ? 0 : nodeBytes(existing);
   const applyToken = (): void => {
     const token = state.access.nodeOwners.get(command.nodeId)?.token;
     spec.labels = sortedStrings(token?.labels ?? command.labels);
@@ -66,7 +65,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   addLabels(state.labels, node);
   node.state = node.draining ? 'draining' : 'ready';
   // A restart may have repaired the worker.
-  if (node.incarnation !== command.incarnation) endStreaks(context, node, ...node.streaks);
+  if (node.incarnation !== command.incarnation) removeRates(context, node);
   node.incarnation = command.incarnation;
   node.session = state.session;
   markChanged(context, node);
@@ -183,17 +182,17 @@ export function setDraining(
   return { code: 'ok', revision: context.index };
 }
 
-/** Applies the drain deadlines and probes that are due. */
+/** Applies the drain deadlines and the changes of failure rates that are due. */
 export function advanceNodes(context: ApplyContext): void {
   const { nodes, health, nowMs } = context.state;
   if (health.dueAt > nowMs) return;
   const isDrainDue = ({ drainDeadline }: NodeEntry) => drainDeadline > 0 && drainDeadline <= nowMs;
   const due = [...nodes.values()].filter(
-    (node) => isDrainDue(node) || node.streaks.some((streak) => streakDueAt(streak) <= nowMs),
+    (node) => isDrainDue(node) || node.failureRates.some((rate) => rateDueAt(rate) <= nowMs),
   );
   // The order of the map differs after a restart.
   for (const node of due.sort((a, b) => a.session - b.session)) {
-    advanceStreaks(context, node);
+    advanceRates(context, node);
     if (!isDrainDue(node)) continue;
     node.drainDeadline = 0;
     markChanged(context, node);
@@ -255,7 +254,7 @@ export function removeNode(
   for (const task of [...node.assigned.values()])
     abandonAttempt(context, task, 'lost', `node ${id} was removed`);
   removeLabels(state.labels, node);
-  endStreaks(context, node, ...node.streaks);
+  removeRates(context, node);
   state.nodes.delete(id);
   state.health.candidates.clear();
   state.usage.nodeBytes -= nodeBytes(node);

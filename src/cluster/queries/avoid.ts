@@ -1,24 +1,21 @@
 import { attemptLimit } from '../../model/attempts.js';
 import {
-  type FailureStreak,
+  type FailureRate,
   PLACEMENT_OPTIONS,
   type Resources,
   type Task,
   type TaskSpec,
 } from '../../model/model.js';
-import { queueOf } from '../../model/queue.js';
 import type { Requirements } from '../state/entries.js';
 import { canPlace, isSuitable, NO_LOAD } from '../state/fit.js';
 import {
   type Candidates,
   describeWork,
-  findStreak,
-  findStreaks,
-  findTripped,
-  getProbeWaits,
-  hasFailedIn,
-  isDegraded,
+  failedShare,
+  findOutlier,
   isFailure,
+  isSlowed,
+  MIXED_WORK,
 } from '../state/health.js';
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
@@ -31,11 +28,17 @@ import { getInstanceLoad } from './services.js';
  */
 
 /** Penalties of a node, as bits. Each is larger than the sum of those before it. */
-const SUSPECT = 1;
+const OUTLIER = 1;
 const DEGRADED = 2;
 const SAME_VARIANT = 4;
 const HAS_REJECTED = 8;
 const MAX_CACHED_REQUIREMENTS = 256;
+/**
+ * While other nodes have room, an outlier is tried after this many of their successes, and after
+ * this time or as long as its fault has lasted.
+ */
+const TRIAL_MS = 60_000;
+const TRIAL_SUCCESSES = 8;
 
 type AnyTask = Task | TaskSpec | Requirements;
 
@@ -47,85 +50,83 @@ export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
 
 /** Whether the task waits for a better node, even if this one is free. */
 export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntry): boolean {
-  if (node.streaks.length > 0 && isAtLastAttempt(task) && keepsLastAttempt(state, task, node))
-    return true;
   const penalty = getPenalty(task, node);
   if (penalty === 0) return false;
-  const mayProbe = findTripped(node, task).every(
-    (each) => each.waitedMs >= getProbeWait(state, task, node, each),
-  );
-  return hasNodeBelow(state, task, mayProbe ? penalty & ~(SUSPECT | DEGRADED) : penalty);
+  const rate = findOutlier(node, task);
+  const isClosed = isSlowed(rate) && (rate?.pausedUntil !== 0 || isKeptAway(task, node, rate));
+  return hasNodeBelow(state, task, isClosed ? penalty : penalty & ~(OUTLIER | DEGRADED));
 }
 
-const isAtLastAttempt = (task: Task | TaskSpec): task is Task =>
-  'status' in task && task.status.attempt + 1 >= attemptLimit(task);
-
-/**
- * Whether a task that has failed waits for a healthy node, however busy that is: this node's breaker
- * has tripped, or the task has failed twice, also here, and nothing has succeeded here since.
- */
-function keepsLastAttempt(state: ClusterState, task: Task, node: NodeEntry): boolean {
-  const hasFailedOn = (each: NodeEntry): boolean =>
-    findStreaks(each, task).some((streak) => hasFailedIn(streak, task, each));
-  const isHealthy = (each: NodeEntry): boolean =>
-    getPenalty(task, each) === 0 && !hasFailedOn(each) && couldRun(state, each, task);
-  const failures = task.status.attempts.filter(isFailure).length;
-  return (
-    (findTripped(node, task).length > 0 ? failures > 0 : failures > 1 && hasFailedOn(node)) &&
-    !failsOnMostNodes(state, task) &&
-    getCandidates(state, task).some((nodes) => some(nodes, isHealthy))
-  );
-}
-
-function getProbeWait(
-  state: ClusterState,
-  task: TaskSpec,
-  node: NodeEntry,
-  streak: FailureStreak,
-): number {
-  const isUntried = findStreak(node, describeWork(task)) === undefined;
-  const runsElsewhere = (state.queues.byName.get(queueOf(task))?.active ?? 0) > 0;
-  const hasOneAttempt = task.options.maxAttempts === 1;
-  // On a degraded node, a failure costs none of several attempts.
-  const isLast = isAtLastAttempt(task) && !isDegraded(streak);
-  const cost = hasOneAttempt ? 'singleAttempt' : isLast ? 'lastAttempt' : 'spareAttempts';
-  return getProbeWaits(streak, cost)[isUntried ? (runsElsewhere ? 2 : 1) : 0] as number;
+/** Whether a task that has failed stays off a slowed node, even between its pauses. */
+function isKeptAway(task: Task | TaskSpec, node: NodeEntry, rate: FailureRate): boolean {
+  if (!('status' in task)) return false;
+  const failures = task.status.attempts.filter(isFailure);
+  // A failure on a degraded node costs no attempt, but a bad input would hide a repair.
+  if (rate.isDegraded) return failures.some(({ nodeId }) => nodeId !== node.id);
+  const isLastAttempt = task.status.attempt + 1 >= attemptLimit(task);
+  return failures.length > 0 && isLastAttempt && failedShare(rate) > 0.5;
 }
 
 /**
  * Whether the node is closed to all such tasks, however much CPU and memory they ask for, until its
- * next probe. That lets the scheduler park them all at once.
+ * pause ends. That lets the scheduler park them all at once.
  */
-export function awaitsProbe(state: ClusterState, task: Requirements, node: NodeEntry): boolean {
-  if (!findTripped(node, task).some(({ waitedMs }) => waitedMs === 0)) return false;
+export function isPausedFor(state: ClusterState, task: Requirements, node: NodeEntry): boolean {
+  if (!findOutlier(node, task)?.pausedUntil) return false;
   const resources = { ...node.capacity, slots: task.options.resources.slots };
-  return isProbe(state, withResources(task, resources), node);
+  return hasBetterNode(state, withResources(task, resources), node);
 }
 
-/** Whether the task tests a node that keeps failing, although a better one could run it. */
-export const isProbe = (state: ClusterState, task: AnyTask, node: NodeEntry): boolean =>
-  findTripped(node, task).length > 0 && hasNodeBelow(state, task, getPenalty(task, node));
+/** Whether the node is an outlier for the task, and a better one could run it, now or later. */
+export const hasBetterNode = (state: ClusterState, task: AnyTask, node: NodeEntry): boolean =>
+  findOutlier(node, task) !== undefined && hasNodeBelow(state, task, getPenalty(task, node));
+
+/** Whether the node takes such tasks only one at a time, with a pause after each. */
+export const isPaced = (state: ClusterState, task: AnyTask, node: NodeEntry): boolean =>
+  isSlowed(findOutlier(node, task)) && hasBetterNode(state, task, node);
+
+/** Why due tasks wait that some node could run: all are full, or one with room is slowed. */
+export function getNodeReason(state: ClusterState, task: Requirements): 'capacity' | 'nodeSlowed' {
+  for (const [rate, node] of state.health.outliers)
+    if (isSlowed(rate) && canPlace(node, task) && isPaced(state, task, node)) return 'nodeSlowed';
+  return 'capacity';
+}
+
+/** Outliers that should get the task although other nodes have room, or they would never recover. */
+export const findNodesToTry = (
+  { health, epoch, nowMs }: ClusterState,
+  task: Requirements,
+): NodeEntry[] =>
+  [describeWork(task), MIXED_WORK]
+    .flatMap((work) => health.sample(work, epoch))
+    .filter(
+      ({ node, rate }) =>
+        findOutlier(node, task) === rate &&
+        (rate.likelihood < 1
+          ? rate.passedOver > 0
+          : rate.passedOver >= TRIAL_SUCCESSES &&
+            nowMs - rate.lastFailedAt >= Math.min(TRIAL_MS, rate.lastFailedAt - rate.confirmedAt)),
+    )
+    .map(({ node }) => node);
 
 /** Whether some node that has not rejected the task could run it. */
 export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
   hasNodeBelow(state, task, HAS_REJECTED);
+
+/** Whether another node that is no outlier is suitable for such tasks. */
+export const hasHealthyPeer = (state: ClusterState, task: Task, node: NodeEntry): boolean =>
+  getCandidates(state, task).some((nodes) =>
+    some(nodes, (other) => other !== node && findOutlier(other, task) === undefined),
+  );
 
 export const hasOtherNode = (state: ClusterState, task: Task, node: NodeEntry): boolean =>
   getCandidates(state, task).some((nodes) =>
     some(nodes, (other) => other !== node && couldRun(state, other, task)),
   );
 
-/** Whether most of the nodes for such tasks keep failing them, which points to a shared cause. */
-export function failsOnMostNodes(state: ClusterState, task: Task): boolean {
-  let lead = 0;
-  for (const nodes of getCandidates(state, task))
-    lead += findTripped(anyOf(nodes), task).length > 0 ? nodes.size : -nodes.size;
-  return lead > 0;
-}
-
 function getPenalty(task: AnyTask, node: NodeEntry): number {
-  const tripped = findTripped(node, task);
-  let penalty = tripped.length === 0 ? 0 : tripped.some(isDegraded) ? DEGRADED : SUSPECT;
+  const rate = findOutlier(node, task);
+  let penalty = rate === undefined ? 0 : rate.isDegraded ? DEGRADED : OUTLIER;
   for (const { nodeId, variant } of 'status' in task ? task.status.rejections : []) {
     if (variant === variantOf(node)) penalty |= SAME_VARIANT;
     else if (variant !== null) continue;

@@ -1,3 +1,4 @@
+import { getNodeReason } from './avoid.js';
 import { PENDING_REASONS, type PendingReason, QUEUE_SETTINGS } from '../../model/queue.js';
 import { toWallTime } from '../../model/dates.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -59,7 +60,8 @@ function countReasons(
   const reasons = { ...NO_REASONS, scheduled, backoff, suspended, dependency };
   const hold = findQueueHold(state, queue, nowMs);
   if (hold !== null) return { ...reasons, [hold.reason]: queue.due.size };
-  const nodeReason = (of: SchedulingClass) => (isFeasible(of) ? 'capacity' : 'noSuchNode');
+  const nodeReason = (of: SchedulingClass) =>
+    isFeasible(of) ? getNodeReason(state, of) : 'noSuchNode';
   let quarantined = queue.due.size;
   for (const schedulingClass of queue.classes) {
     const { placeable, heldByGroup } = schedulingClass;

@@ -1,6 +1,6 @@
 import type { Task } from '../../model/model.js';
 import { canSee, isWithin, type Scope } from '../../model/scope.js';
-import { isDegraded } from '../state/health.js';
+import { isDegraded, isSlowed } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 const MAX_NAMED = 5;
@@ -15,7 +15,15 @@ export function findStuckTasks({ nodes }: ClusterState): Task[] {
 
 /** The ready nodes that are degraded for some kind of work. */
 export const findDegradedNodes = ({ nodes }: ClusterState): NodeEntry[] =>
-  [...nodes.values()].filter(({ state, streaks }) => state === 'ready' && streaks.some(isDegraded));
+  [...nodes.values()].filter(
+    ({ state, failureRates }) => state === 'ready' && failureRates.some(isDegraded),
+  );
+
+/** The ready nodes that are slowed for some kind of work. */
+export const findSlowedNodes = ({ nodes }: ClusterState): NodeEntry[] =>
+  [...nodes.values()].filter(
+    ({ state, failureRates }) => state === 'ready' && failureRates.some(isSlowed),
+  );
 
 /** A degraded node or stuck task. `id` is null for a last entry that counts the unlisted ones. */
 export interface Trouble {
@@ -27,11 +35,11 @@ export interface Trouble {
 /** The degraded nodes and stuck tasks that a caller with this scope may see. */
 export function listTrouble(state: ClusterState, scope?: Scope): Trouble[] {
   const nodes = findDegradedNodes(state).filter(({ queues }) => isWithin(queues, scope));
-  const degraded = describe(nodes, 'node', 'degraded nodes', ({ id, streaks }) => {
-    const work = streaks.filter(isDegraded).map((streak) => streak.work);
+  const degraded = describe(nodes, 'node', 'degraded nodes', ({ id, failureRates }) => {
+    const work = failureRates.filter(isDegraded).map((rate) => rate.work);
     return {
       id,
-      text: `Node ${id} is degraded for ${work.join(', ')}: it fails tasks that other nodes complete, and gets only probes until one succeeds. Check its worker's log.`,
+      text: `Node ${id} is degraded for ${work.join(', ')}: it fails tasks that other nodes complete, and gets fewer of them until it does as well. Check its worker's log.`,
     };
   });
   const tasks = findStuckTasks(state).filter((task) => canSee(scope, task));

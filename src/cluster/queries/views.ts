@@ -1,6 +1,6 @@
 import { optionsOf, withOptions } from '../../model/spec.js';
 import { findFinished } from '../state/finished.js';
-import { isDegraded } from '../state/health.js';
+import { isDegraded, isSlowed } from '../state/health.js';
 import { attemptLimit } from '../../model/attempts.js';
 import { pickFields } from '../codec/fields.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -162,7 +162,8 @@ export function scheduledTaskView(
 }
 
 export interface NodeSnapshot
-  extends Omit<Node, 'queues' | 'draining' | 'streaks' | 'goodWork' | 'volumes'> {
+  extends Omit<Node, 'queues' | 'draining' | 'failureRates' | 'volumes'> {
+  slowed: string[];
   degraded: string[];
   stuckTasks: number;
   used: Resources;
@@ -180,7 +181,8 @@ export function nodeView(node: NodeEntry): NodeSnapshot {
     usedDevices: Object.fromEntries(node.usedDevices),
     tasks: node.assigned.size,
     stuckTasks: [...node.assigned.values()].filter((task) => task.status.stuckAt > 0).length,
-    degraded: node.streaks.filter(isDegraded).map(({ work }) => work),
+    slowed: node.failureRates.filter(isSlowed).map(({ work }) => work),
+    degraded: node.failureRates.filter(isDegraded).map(({ work }) => work),
     drainDeadline: node.drainDeadline,
     incarnation: node.incarnation,
     session: node.session,

@@ -64,8 +64,8 @@ export const NODES = collection<Node>({
   entries: ({ nodes }) => nodes,
   // The resources in use are not stored: they follow from the tasks.
   toStored(node) {
-    const { id, queues, state, draining, drainDeadline, streaks, incarnation, session } = node;
-    const { goodWork, registeredAt, updatedAt, revision } = node;
+    const { id, queues, state, draining, drainDeadline, failureRates, incarnation, session } = node;
+    const { registeredAt, updatedAt, revision } = node;
     return {
       id,
       ...pickFields(NODE_SPEC, node),
@@ -73,8 +73,7 @@ export const NODES = collection<Node>({
       state,
       draining,
       drainDeadline,
-      streaks,
-      goodWork,
+      failureRates,
       incarnation,
       session,
       registeredAt,
@@ -86,7 +85,8 @@ export const NODES = collection<Node>({
     const node = createNodeEntry(stored, stored.state);
     nodes.set(node.id, node);
     addLabels(labels, node);
-    health.update(node, []);
+    health.update(node);
+    health.rates += node.failureRates.length;
     usage.nodeBytes += nodeBytes(node);
   },
   logical: (node) => [omitDefaults(NODE_SPEC, node)],

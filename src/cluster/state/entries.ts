@@ -178,7 +178,7 @@ export interface Queues {
 export interface PlacementObserver {
   classChanged(schedulingClass: SchedulingClass): void;
   nodeChanged(node: NodeEntry): void;
-  /** Tasks may exclude other nodes than before, because a streak has ended or an instance begun. */
+  /** Tasks may exclude other nodes than before, because an instance has begun. */
   exclusionsChanged(): void;
   /** A limit or pause of the queue may have ended; null stands for all queues. */
   queueOpened(name: string | null): void;
@@ -325,8 +325,7 @@ const BLANK_NODE: NodeEntry = {
   queues: undefined,
   draining: false,
   drainDeadline: 0,
-  streaks: [],
-  goodWork: [],
+  failureRates: [],
   usedHandlers: null,
   incarnation: '',
   session: 0 as Session,

@@ -1,18 +1,15 @@
-import { type Attempt, type FailureStreak, NO_DEVICES, type Task } from '../../model/model.js';
+import { type Attempt, type FailureRate, NO_DEVICES } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeEntry, Requirements } from './entries.js';
 import { isJob } from '../../model/kind.js';
 
-/** The kind of work of the streak that counts all failures of a node. */
-export const ALL_WORK = 'all work';
-const MAX_COMPARED_SUSPECTS = 16;
-const MAX_SPARE_WAIT_MS = 30_000;
-const MIN_LAST_WAIT_MS = 60_000;
-export const LONG_DELAY_MS = 900_000;
-const NO_STREAKS: readonly FailureStreak[] = [];
+/** The rate that pools all kinds of work with too few failures for a verdict of their own. */
+export const MIXED_WORK = 'mixed work';
+/** One task is compared with at most this many nodes, which bounds the records that it changes. */
+const SAMPLE_SIZE = 4;
 
-/** The kind of work that a streak is about, such as `handler resize with gpu`. */
+/** The kind of work that a failure rate is about, such as `handler resize with gpu`. */
 export function describeWork(requirements: Requirements): string {
   const { run } = requirements;
   const { devices } = requirements.options;
@@ -23,74 +20,97 @@ export function describeWork(requirements: Requirements): string {
   return devices === NO_DEVICES ? work : [work, ...Object.keys(devices).slice(0, 1)].join(' with ');
 }
 
-export const findStreak = ({ streaks }: NodeEntry, work: string): FailureStreak | undefined =>
-  streaks.find((streak) => streak.work === work);
+export const findRate = ({ failureRates }: NodeEntry, work: string): FailureRate | undefined =>
+  failureRates.find((rate) => rate.work === work);
 
-/** The streaks that an outcome of such a task on the node belongs to. */
-export function findStreaks(node: NodeEntry, task: Requirements): readonly FailureStreak[] {
-  if (node.streaks.length === 0 || !isJob(task.options)) return NO_STREAKS;
-  const work = describeWork(task);
-  return node.streaks.filter((streak) => streak.work === work || streak.work === ALL_WORK);
+/** Whether a verdict on the rate holds for the task. Mixed work is what failed here last time. */
+export const isOfWork = (node: NodeEntry, { work }: FailureRate, task: Requirements): boolean =>
+  isJob(task.options) &&
+  (work === MIXED_WORK
+    ? findRate(node, describeWork(task))?.likelihood === 1
+    : work === describeWork(task));
+
+/** The rate by which the node is an outlier for such tasks, if it is one. */
+export function findOutlier(node: NodeEntry, task: Requirements): FailureRate | undefined {
+  if (node.failureRates.length === 0 || !isJob(task.options)) return undefined;
+  const own = findRate(node, describeWork(task));
+  if (own === undefined || own.isOutlier) return own;
+  const mixed = findRate(node, MIXED_WORK);
+  return mixed?.isOutlier && isOfWork(node, mixed, task) ? mixed : undefined;
 }
-
-/** The streaks that let the node take such tasks only as probes. */
-export function findTripped(node: NodeEntry, task: Requirements): readonly FailureStreak[] {
-  const streaks = findStreaks(node, task);
-  return streaks.some(isSuspect) && !node.goodWork.includes(describeWork(task))
-    ? streaks.filter(isSuspect)
-    : NO_STREAKS;
-}
-
-/** Whether the task is one of those that have failed in this streak of the node. */
-export const hasFailedIn = ({ firstEpoch }: FailureStreak, task: Task, node: NodeEntry): boolean =>
-  task.status.attempts.some(
-    (each) => each.nodeId === node.id && each.epoch >= firstEpoch && isFailure(each),
-  );
 
 export const isFailure = ({ outcome }: Attempt): boolean =>
   outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected';
 
-/** Whether the streak has tripped the breaker. That proves nothing against the node yet. */
-export const isSuspect = (streak: FailureStreak | undefined): boolean =>
-  streak !== undefined && streak.delayMs > 0;
+/*
+ * The arithmetic of outlier detection (docs/decisions/attempts.md). It uses only operations that
+ * IEEE 754 defines exactly, so all managers get the same results.
+ */
 
-export const isDegraded = (streak: FailureStreak | undefined): boolean =>
-  streak !== undefined && streak.degradedAt > 0;
+/** Fewer failures than this say nothing about a node. */
+const MIN_FAILURES = 3;
+/** The longest pause between starts until another node has succeeded with the work. */
+const MAX_UNPROVEN_PAUSE_MS = 5000;
+const MAX_PAUSE_MS = 180_000;
+/** An outlier is forgotten once its work has not been seen for this long. */
+const EXPIRY_MS = 3_600_000;
 
-/** The more a failure costs a task, the longer it waits before it may be a probe. */
-const PROBE_WAITS = {
-  spareAttempts: (delayMs: number) => Math.min(delayMs, MAX_SPARE_WAIT_MS),
-  singleAttempt: (delayMs: number) => delayMs,
-  lastAttempt: (delayMs: number) =>
-    Math.max(Math.min(8 * delayMs, LONG_DELAY_MS), MIN_LAST_WAIT_MS, delayMs),
-};
-type ProbeCost = keyof typeof PROBE_WAITS;
+/** From 0 to 1. An attempt counts as good while it runs, because failures tend to end sooner. */
+export const failedShare = (rate: FailureRate | undefined): number =>
+  rate === undefined ? 0 : Math.min(1, rate.failures / rate.starts);
 
 /**
- * The waits before a probe, for work that has failed on the node, for other work, and for other work
- * that runs elsewhere. Each gets its probe before the former, and the last two wait only for the
- * number of kinds that have failed. Otherwise a few bad handlers would keep the node from good ones.
+ * The share without those of the `running` attempts that may yet fail, if a success takes `ranMs`.
+ * Otherwise late failures would make a busy node look better than a slowed one.
  */
-export function getProbeWaits({ delayMs, kinds }: FailureStreak, cost: ProbeCost): number[] {
-  const getWait = PROBE_WAITS[cost];
-  const untriedMs = getWait(Math.min(delayMs, 2 ** kinds));
-  const all = [getWait(delayMs), Math.floor(0.875 * untriedMs), Math.floor(0.75 * untriedMs)];
-  return kinds > 1 ? all : all.fill(getWait(delayMs));
+export function expectedShare(
+  rate: FailureRate | undefined,
+  running: number,
+  ranMs: number,
+): number {
+  if (rate === undefined) return 0;
+  const undecided = running * Math.min(1, rate.failedAfterMs / Math.max(1, ranMs));
+  return Math.min(1, rate.failures / Math.max(rate.starts / 2, rate.starts - undecided));
 }
 
-/** All waits after which the node admits more tasks. */
-export const getAllProbeWaits = (streak: FailureStreak): number[] =>
-  (Object.keys(PROBE_WAITS) as ProbeCost[]).flatMap((cost) => getProbeWaits(streak, cost));
+/** The failures beyond those that the peers would have had, in units of what chance explains. */
+export function getExcess(rate: FailureRate): number {
+  const { starts, peerShare } = rate;
+  const deviation = Math.sqrt(starts * peerShare * (1 - peerShare));
+  const margin = (1 - peerShare) * (MIN_FAILURES + starts / 10) + 2 * deviation;
+  return (starts * (failedShare(rate) - peerShare)) / Math.max(1, margin);
+}
 
-/** A streak ends after an hour without a failure or probe, or after four delays if that is longer. */
-export const streakEndsAt = ({ lastFailedAt, lastProbeAt, delayMs }: FailureStreak): ClusterTime =>
-  Math.max(lastFailedAt, lastProbeAt) + 4 * Math.max(LONG_DELAY_MS, delayMs);
+export const isSlowed = (rate: FailureRate | undefined): boolean =>
+  rate !== undefined && rate.reviewAt > 0;
 
-/** When time alone changes the streak next. */
-export function streakDueAt(streak: FailureStreak): ClusterTime {
-  if (!isSuspect(streak)) return Number.POSITIVE_INFINITY;
-  const waitMs = Math.min(...getAllProbeWaits(streak).filter((ms) => ms > streak.waitedMs));
-  return Math.min(streak.lastProbeAt + waitMs, streakEndsAt(streak));
+export const isDegraded = (rate: FailureRate | undefined): boolean => rate?.isDegraded === true;
+
+/** Whether a peer has succeeded with the work since the node was slowed. */
+export const isProven = (rate: FailureRate): boolean => rate.peerSucceededAt > rate.slowedAt;
+
+/** The time between two starts on a node that is slowed for `kinds` kinds of work. */
+export function getPauseMs(rate: FailureRate, kinds: number): number {
+  const share = failedShare(rate);
+  const cube = share * share * share;
+  if (!isProven(rate)) return MAX_UNPROVEN_PAUSE_MS * Math.min(1, kinds * cube * cube);
+  const ratio = (1 - rate.peerShare) / Math.max(0.001, 1 - share);
+  // A brief fault must not cause a long pause.
+  const faultMs = Math.max(MAX_UNPROVEN_PAUSE_MS, rate.lastFailedAt - rate.slowedAt);
+  const pauseMs = Math.min(
+    kinds * rate.peerIntervalMs * Math.max(1, (ratio * ratio) / 2),
+    faultMs,
+    MAX_PAUSE_MS,
+  );
+  // Unexpected successes point to a repair.
+  return pauseMs * Math.min(1, 4 * rate.likelihood);
+}
+
+/** When time alone next changes the record: a pause ends, a review is due, or it expires. */
+export function rateDueAt(rate: FailureRate): ClusterTime {
+  if (!rate.isOutlier) return Number.POSITIVE_INFINITY;
+  if (isSlowed(rate)) return Math.min(rate.pausedUntil || rate.reviewAt, rate.reviewAt);
+  return Math.max(rate.lastFailedAt, rate.peerSucceededAt) + EXPIRY_MS;
 }
 
 /** The ready nodes that are suitable for some tasks, grouped by their health and variant. */
@@ -99,40 +119,61 @@ export interface Candidates {
   readonly groups: Map<string, Set<NodeEntry>>;
 }
 
-/** Indexes over the nodes' streaks and drain deadlines. All of it follows from the node records. */
+interface NodeRate {
+  readonly node: NodeEntry;
+  readonly rate: FailureRate;
+}
+
+/** Indexes over the nodes' failure rates and drain deadlines. All follow from the node records. */
 export class NodeHealth {
-  /** By kind of work. */
-  readonly suspects = new Map<string, Map<NodeEntry, FailureStreak>>();
+  readonly outliers = new Map<FailureRate, NodeEntry>();
   /** A cache for avoid.ts, by requirements. It is cleared whenever a node changes. */
   readonly candidates = new Map<string, Candidates>();
-  /** No streak or drain deadline is due before this time. */
+  /** No rate or drain deadline is due before this time. */
   dueAt: ClusterTime = Number.POSITIVE_INFINITY;
-  /** The number of streaks of all nodes. */
-  streaks = 0;
+  /** The number of failure rates of all nodes. */
+  rates = 0;
+  /** The rates with enough failures to be compared. */
+  readonly #compared = new Set<FailureRate>();
+  /** The same by kind of work, sorted by node id so that a restart keeps the order. */
+  readonly #byWork = new Map<string, NodeRate[]>();
 
-  /** The suspects for such tasks, unless there are too many to look at for each task. */
-  findSuspects(task: Requirements): [NodeEntry, FailureStreak][] {
-    if (this.suspects.size === 0 || !isJob(task.options)) return [];
-    return [describeWork(task), ALL_WORK].flatMap((work) => {
-      const nodes = this.suspects.get(work);
-      return nodes === undefined || nodes.size > MAX_COMPARED_SUSPECTS ? [] : [...nodes];
-    });
+  /** Some of the nodes that fail this work. Different values of `turn` reach all of them. */
+  sample(work: string, turn: number): readonly NodeRate[] {
+    const all = this.#byWork.get(work) ?? [];
+    if (all.length <= SAMPLE_SIZE) return all;
+    // The turn is scrambled, because the epochs of one node are often evenly spaced.
+    const first = Math.imul(turn, 0x9e3779b1) >>> 8;
+    return Array.from({ length: SAMPLE_SIZE }, (_, i) => all[(first + i) % all.length] as NodeRate);
   }
 
-  /** Reads a node again. `before` is its list of streaks at the last call. */
-  update(node: NodeEntry, before = node.streaks): void {
-    this.streaks += node.streaks.length - before.length;
-    for (const streak of before) {
-      if (node.streaks.includes(streak)) continue;
-      const nodes = this.suspects.get(streak.work);
-      if (nodes?.delete(node) === true && nodes.size === 0) this.suspects.delete(streak.work);
-    }
-    for (const streak of node.streaks) {
-      if (!isSuspect(streak)) continue;
-      const nodes = this.suspects.get(streak.work) ?? new Map();
-      this.suspects.set(streak.work, nodes.set(node, streak));
-      this.dueAt = Math.min(this.dueAt, streakDueAt(streak));
-    }
+  /** Reads a node again. */
+  update(node: NodeEntry): void {
+    for (const rate of node.failureRates) this.updateRate(node, rate);
     if (node.drainDeadline > 0) this.dueAt = Math.min(this.dueAt, node.drainDeadline);
+  }
+
+  updateRate(node: NodeEntry, rate: FailureRate): void {
+    if (rate.isOutlier) this.outliers.set(rate, node);
+    else this.outliers.delete(rate);
+    this.#setCompared(node, rate, rate.isOutlier || rate.failures > MIN_FAILURES - 1);
+    this.dueAt = Math.min(this.dueAt, rateDueAt(rate));
+  }
+
+  remove(node: NodeEntry, rate: FailureRate): void {
+    this.rates--;
+    this.outliers.delete(rate);
+    this.#setCompared(node, rate, false);
+  }
+
+  #setCompared(node: NodeEntry, rate: FailureRate, isCompared: boolean): void {
+    if (this.#compared.has(rate) === isCompared) return;
+    const all = (this.#byWork.get(rate.work) ?? []).filter((each) => each.rate !== rate);
+    if (isCompared) {
+      this.#compared.add(rate);
+      all.splice(all.findLastIndex((each) => each.node.id < node.id) + 1, 0, { node, rate });
+    } else this.#compared.delete(rate);
+    if (all.length > 0) this.#byWork.set(rate.work, all);
+    else this.#byWork.delete(rate.work);
   }
 }

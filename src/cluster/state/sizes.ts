@@ -53,7 +53,7 @@ export const LANE_BYTES = 384;
 const GROUP_BYTES = 512;
 const SCHEDULE_BYTES = 1280;
 const WAITING_RUNS_BYTES = 1024;
-export const STREAK_BYTES = 512;
+export const FAILURE_RATE_BYTES = 512;
 const NODE_BYTES = 2048;
 /** An entry in an index, such as that of the unique keys. */
 const ENTRY_BYTES = 320;
@@ -245,8 +245,6 @@ export const scheduleBytes = ({ id, trigger, task, catchUp }: ScheduleSpec): num
   valueBytes(trigger) +
   templateBytes(task);
 
-export const goodWorkBytes = (goodWork: Node['goodWork']): number => valueBytes(goodWork);
-
 export function nodeBytes({
   queues,
   labels,
@@ -255,14 +253,12 @@ export function nodeBytes({
   secrets,
   volumes,
   metrics,
-  goodWork = [],
-}: NodeSpec & Partial<Pick<Node, 'queues' | 'goodWork'>>): number {
+}: NodeSpec & Partial<Pick<Node, 'queues'>>): number {
   const indexed = Object.keys(labels).length + (capabilities?.handlers.length ?? 0);
   return (
     NODE_BYTES +
     valueBytes(queues) +
     (volumes?.length ? valueBytes(volumes) : 0) +
-    goodWorkBytes(goodWork) +
     indexed * ENTRY_BYTES +
     valueBytes(capabilities?.concurrency) +
     valueBytes(capabilities?.allows) +

@@ -157,7 +157,7 @@ export type ClusterEvent =
       readonly nodeId: NodeId;
       readonly taskId: TaskId;
       readonly queue: string;
-      /** As in a FailureStreak. */
+      /** As in a FailureRate. */
       readonly work: string;
       readonly outcome: 'failed' | 'timedOut' | 'rejected' | 'lost';
       readonly reason: string | null;

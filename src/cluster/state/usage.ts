@@ -6,7 +6,7 @@ import {
   expandedBytes,
   expandedPayloadBytes,
   specBytes,
-  STREAK_BYTES,
+  FAILURE_RATE_BYTES,
   TASK_BYTES,
 } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
@@ -106,7 +106,7 @@ export function checkRunSpace(state: ClusterState, { id, task }: ScheduleSpec): 
 export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null =>
   check(
     'nodes',
-    state.usage.nodeBytes + state.health.streaks * STREAK_BYTES,
+    state.usage.nodeBytes + state.health.rates * FAILURE_RATE_BYTES,
     bytes,
     getNodeLimit(state),
   );

@@ -4,6 +4,7 @@
  */
 import { ChunkReader } from '../../../storage/snapshots.js';
 import * as codec from '../../cluster/codec/records.js';
+import { NODES } from '../../cluster/state/entities.js';
 import type { Token } from '../../model/access.js';
 import type { Task } from '../../model/model.js';
 import { FIRST_VERSION } from '../../model/versions.js';
@@ -38,6 +39,14 @@ export function convertRecord(key: string, value: Uint8Array): Uint8Array {
   if (key === codec.ACCESS_KEY) {
     const access = codec.decodeAccess(value);
     return codec.encodeAccess({ ...access, tokens: access.tokens.map(convertToken) });
+  }
+  if (key.startsWith(NODES.range.gte)) {
+    const {
+      streaks: _,
+      goodWork: __,
+      ...node
+    } = codec.decodeRecord<Record<string, unknown>>(value, key);
+    return codec.encodeRecord({ ...node, failureRates: [] });
   }
   return value;
 }

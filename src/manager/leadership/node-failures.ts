@@ -1,8 +1,8 @@
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import { summarizeError } from '../../model/error-text.js';
 import type { NodeId } from '../../model/ids.js';
-import { ALL_WORK } from '../../cluster/state/health.js';
-import type { FailureStreak } from '../../model/model.js';
+import { MIXED_WORK } from '../../cluster/state/health.js';
+import type { FailureRate } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 
 const STEP_MS = 60_000;
@@ -30,7 +30,7 @@ interface History {
  */
 export class NodeFailures {
   readonly #byNode = new Map<NodeId, History>();
-  readonly #streakErrors = new WeakMap<FailureStreak, string>();
+  readonly #rateErrors = new WeakMap<FailureRate, string>();
 
   add(
     { nodeId, taskId, queue, work, outcome, reason }: AttemptFailed,
@@ -49,9 +49,9 @@ export class NodeFailures {
     // Copied, because a slice would keep the whole stack trace in memory.
     const error = reason === null ? null : Buffer.from(summarizeError(reason)).toString();
     if (last.unshift({ taskId, queue, outcome, error, at: nowMs }) > MAX_KEPT_FAILURES) last.pop();
-    for (const streak of node.streaks)
-      if (error !== null && [work, ALL_WORK].includes(streak.work))
-        this.#streakErrors.set(streak, error);
+    for (const rate of node.failureRates)
+      if (error !== null && [work, MIXED_WORK].includes(rate.work))
+        this.#rateErrors.set(rate, error);
   }
 
   /** How many failed in the last quarter of an hour. */
@@ -69,8 +69,8 @@ export class NodeFailures {
   }
 
   /** The last error of that kind of work, however much else has failed since. */
-  lastError(streak: FailureStreak): string | null {
-    return this.#streakErrors.get(streak) ?? null;
+  lastError(rate: FailureRate): string | null {
+    return this.#rateErrors.get(rate) ?? null;
   }
 
   remove(nodeId: NodeId): void {

@@ -53,21 +53,27 @@ export const NodeViewSchema = Type.Object({
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),
   stuckTasks: Type.Integer({ description: 'How many of its tasks run beyond their stop timeout' }),
+  slowed: Type.Array(Type.String(), {
+    description:
+      'The kinds of work that it starts only at intervals, if a node that fails them less often could run them',
+  }),
   degraded: Type.Array(Type.String(), {
     description: 'The kinds of work that it fails while other nodes complete them',
   }),
-  streaks: Type.Optional(
+  failureRates: Type.Optional(
     Type.Array(
       Type.Object({
         work: Type.String(),
-        tasks: Type.Integer({
-          description: 'How many different tasks failed since the last success',
+        share: Type.Number({
+          description: 'The share of its recent attempts that failed, from 0 to 1',
         }),
-        firstFailedAt: Type.Number(),
+        peerShare: Nullable(
+          Type.Number({ description: 'The same for other nodes, if any has succeeded since' }),
+        ),
         lastFailedAt: Type.Number(),
         lastError: Nullable(Type.String({ description: 'If this leader has seen one' })),
       }),
-      { description: 'The kinds of work of which it has failed at least three tasks in a row' },
+      { description: 'The kinds of work that it fails so often that other nodes are preferred' },
     ),
   ),
   recentFailures: Type.Optional(

@@ -23,6 +23,7 @@ const BottleneckSchema = Type.Object(
       'ordered',
       'perGroup',
       'capacity',
+      'nodeSlowed',
       'noSuchNode',
     ]),
     detail: Type.String({ description: 'For people, such as "rate limit: 2 a second"' }),
@@ -60,7 +61,7 @@ export const QueueViewSchema = Type.Object({
     { description: 'They add up to counts.pending' },
   ),
   backlog: Type.Integer({
-    description: 'Pending tasks that are due: paused + limit + capacity + noSuchNode',
+    description: 'Pending tasks that are due: paused + limit + capacity + nodeSlowed + noSuchNode',
   }),
   oldestDueAgeMs: Type.Integer({
     description: 'The longest wait in the backlog, up to a second too high; 0 without a backlog',

@@ -1,5 +1,5 @@
 import { canColocate, canEverFit, canPlace } from '../../../src/cluster/state/fit.js';
-import { awaitsProbe, excludesNode, isProbe } from '../../../src/cluster/queries/avoid.js';
+import { isPausedFor, excludesNode, isPaced } from '../../../src/cluster/queries/avoid.js';
 import { findHold } from '../../../src/cluster/state/queues/holds.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { fail } from '../failure.js';
@@ -26,9 +26,9 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
         !canPlace(node, task) ||
         !canColocate(node, task, state.nowMs) ||
         excludesNode(state, task, node) ||
-        // A probe is taken only by the first task of a class.
-        isProbe(state, task, node) ||
-        awaitsProbe(state, task, node) ||
+        // A slowed node is offered only to the first task of a class.
+        isPaced(state, task, node) ||
+        isPausedFor(state, task, node) ||
         quarantine.reserved?.node === node
       )
         continue;

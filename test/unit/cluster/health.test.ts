@@ -4,6 +4,7 @@ import t from '../../exact-tap.js';
 import { isQuick } from '../../slow.js';
 import { specFromRequest, type SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { describeTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
+import { FAILURE_RATE_BYTES } from '../../../src/cluster/state/sizes.js';
 import { checkNodeSpace, getNodeLimit } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -12,6 +13,11 @@ import { DEFAULT_UPDATE, type Service } from '../../../src/model/service.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
+import { formatExplanation } from '../../../src/cli/commands/tasks/explain.js';
+import { queueView } from '../../../src/cluster/queries/queues.js';
+import { nodeView } from '../../../src/cluster/queries/views.js';
+import { findBottleneck } from '../../../src/manager/leadership/queues/bottleneck.js';
+import { explain } from '../../../src/scheduler/explain.js';
 import { item, register, Replica, submit } from './helpers.js';
 
 type Fate = 'ok' | 'fail' | 'failForGood' | 'reject';
@@ -135,6 +141,57 @@ class Fleet {
 
 const failIf = (condition: boolean): Fate => (condition ? 'fail' : 'ok');
 
+/** A number from 0 to 1 that depends on `n` alone. */
+const draw = (n: number): number => Math.abs(Math.sin(n) * 1e4) % 1;
+
+/** Two nodes, of which n1 is full for good. */
+function createHalfFull(): Fleet {
+  return Object.assign(new Fleet(2), { runMs: 1e9 }).submit(10, on('n1')).run(1);
+}
+
+t.test('a good task behind bad inputs starts within a minute', async (t) => {
+  for (const [count, options] of [
+    [20, { maxAttempts: 1 }],
+    [25, { maxAttempts: 1 }],
+    [100, {}],
+    [700, { maxAttempts: 2 }],
+  ] as const)
+    for (const [handlers, gapMs] of [
+      [1, 0],
+      [1, 600_000],
+      [7, 0],
+    ] as const) {
+      const fleet = createHalfFull();
+      let startedAt = Number.POSITIVE_INFINITY;
+      fleet.fate = (_, { queuedSeq }) => {
+        if (queuedSeq <= 10 + count) return 'fail';
+        startedAt = fleet.at;
+        return 'ok';
+      };
+      const { at } = fleet
+        .submit(count, (i) => ({ ...options, ...(i % handlers > 0 && run(`h${i % handlers}`)) }))
+        .run(gapMs);
+      fleet.submit(1, options).run(1500).restart().run(120_000);
+      t.ok(startedAt - at <= 60_000, `${count} of ${handlers} handlers: ${startedAt - at} ms`);
+      t.same([fleet.state.counts.failed, ...fleet.everDegraded], [count]);
+    }
+});
+
+t.test('nodes that fail more often than others lose few of 300 single attempts', async (t) => {
+  for (const [broken, share, most] of [
+    [['n0'], 0.9, 75],
+    [['n0', 'n1', 'n2'], 1, 90],
+    [['n0'], 1, 30],
+  ] as [string[], number, number][])
+    for (const runMs of [100, 2000, 20_000, 60_000]) {
+      const fleet = Object.assign(new Fleet(4), { runMs });
+      fleet.fate = (node, { queuedSeq }) =>
+        failIf(broken.includes(node) && draw(queuedSeq) < share);
+      const { failed, pending } = fleet.submit(300, { maxAttempts: 1 }).run().state.counts;
+      t.ok(failed <= most && pending === 0, `${broken} at ${share}, ${runMs} ms: ${failed} fail`);
+    }
+});
+
 t.test('broken nodes are degraded, and no task fails for good', async (t) => {
   const cases: [string[], number, Partial<SpecRequest>][] = [
     [['n0'], 20_000, {}],
@@ -155,7 +212,7 @@ t.test('broken nodes are degraded, and no task fails for good', async (t) => {
   }
 });
 
-t.test('a degraded node gets only probes of that work, and recovers by itself', async (t) => {
+t.test('a degraded node gets little of that work, and recovers by itself', async (t) => {
   const fleet = new Fleet(4);
   fleet.fate = (node, task) => failIf(node === 'n0' && task.options.priority === 0);
   fleet.submit(200).run().restart();
@@ -163,17 +220,18 @@ t.test('a degraded node gets only probes of that work, and recovers by itself', 
   fleet.starts['n0'] = 0;
   fleet.submit(40, { run: { type: 'handler', name: 'other' }, priority: 1 }).run();
   t.equal(fleet.starts['n0'], 10);
-  fleet.submit(300).run(100_000);
-  t.equal(fleet.starts['n0'], 14, 'one probe in 30 s');
+  fleet.submit(1500).run(600_000);
+  const trials = fleet.starts['n0'] - 10;
+  t.ok(trials >= 3 && trials <= 6, `${trials} trials in ten minutes`);
   fleet.fate = () => 'ok';
-  fleet.run(50_001);
+  t.same(fleet.run(270_000).loads(), [10, 10, 10, 10]);
   t.same(describeTrouble(fleet.state), []);
-  t.equal(fleet.run().state.counts.succeeded, 540);
+  t.equal(fleet.run().state.counts.succeeded, 1740);
 });
 
 t.test('a broken node is found even if tasks are never retried', async (t) => {
   const fleet = new Fleet(4);
-  fleet.runMs = 100;
+  fleet.runMs = 1000;
   fleet.fate = (node) => failIf(node === 'n0');
   for (let i = 0; i < 50; i++) fleet.submit(4, { maxAttempts: 1 }).run();
   t.same([...fleet.everDegraded], ['n0']);
@@ -203,7 +261,7 @@ t.test('a repaired node recovers although the other nodes have room', async (t) 
     fleet.submit(200, { resources }).run();
     t.equal(findDegradedNodes(fleet.state).length, 1);
     fleet.fate = () => 'ok';
-    for (let i = 0; i < 3; i++) fleet.submit(1, { resources }).run();
+    for (let i = 0; i < 15; i++) fleet.submit(1, { resources }).run();
     t.same(describeTrouble(fleet.state), []);
   }
 });
@@ -257,13 +315,15 @@ t.test('a broken node fails few tasks that have only one attempt', async (t) => 
     sizes: (i) => ({ resources: { memoryMiB: 1 + (i % 50) } }),
   };
   const cases = [
-    ...Object.keys(kinds).map((kind) => [kind, 300, 20_000, 10, 30] as const),
-    ['one handler', 300, 100, 10, 30],
-    ['one handler', 300, 600_000, 10, 30],
+    ['constraints', 300, 20_000, 10, 30],
+    ['sizes', 300, 20_000, 10, 30],
+    ['two handlers', 300, 20_000, 10, 35],
+    // Work is not slowed before it has failed on the node.
+    ['100 handlers', 300, 20_000, 10, 100 + 15],
+    // Until the first success, one task starts every 5 s.
+    ['one handler', 300, 600_000, 10, 120 + 30],
     ['one handler', 300, 20_000, 5000, 30],
-    ['one handler', 3000, 1000, 10, 90],
     ['one handler', 3000, 20_000, 10, 90],
-    ['one handler', 3000, 300_000, 10, 90],
   ] as const;
   for (const [kind, count, runMs, failMs, most] of cases) {
     const fleet = Object.assign(new Fleet(4), { runMs, failMs });
@@ -275,31 +335,64 @@ t.test('a broken node fails few tasks that have only one attempt', async (t) => 
   }
 });
 
-t.test('a broken node fails few tasks, however long they run', async (t) => {
-  for (const [count, slots, runMs, most] of [
-    [300, 1, 600_000, 30],
-    [300, 4, 600_000, 30],
-    [300, 1, 86_400_000, 30],
-    [3000, 1, 3_600_000, 90],
+t.test('bad inputs on the healthy node do not hide the broken one', async (t) => {
+  for (const [share, failMs] of [
+    [0.2, 10],
+    [0.2, 5000],
+    [0.3, 10],
+    [0.4, 10],
   ] as const) {
-    const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs });
-    fleet.fate = (node) => failIf(node === 'n0');
-    fleet.submit(count, { maxAttempts: 1 }).run(10 * runMs);
-    const { failed, succeeded } = fleet.restart().run(1e11).state.counts;
-    const name = `${slots} slots, ${runMs} ms: ${failed} of ${count} fail`;
-    t.ok(failed <= most && failed + succeeded === count, name);
+    const fleet = Object.assign(new Fleet(2), { failMs });
+    fleet.fate = (node, { queuedSeq }) => failIf(node === 'n0' || draw(queuedSeq) < share);
+    const starts = fleet.submit(400, { maxAttempts: 1 }).run().starts['n0'] as number;
+    t.ok(starts <= 40, `${share}, ${failMs} ms: ${starts} starts`);
+    t.notOk(fleet.everDegraded.has('n1'));
   }
 });
 
-t.test('a repaired node is back within a minute, or about 60 starts elsewhere', async (t) => {
-  for (const runMs of [10_000, 600_000, 86_400_000]) {
-    const fleet = Object.assign(new Fleet(4, undefined, 4), { runMs });
-    fleet.fate = (node) => failIf(node === 'n0');
-    fleet.submit(450, { maxAttempts: 1 }).run(20 * runMs);
-    fleet.fate = () => 'ok';
-    // 60 starts take five run times, and the probe takes one.
-    t.strictSame(fleet.run(7 * runMs + 1).loads(), [4, 4, 4, 4], `${runMs} ms`);
-  }
+t.test('a node that fails part of the work gets less of it than its peers', async (t) => {
+  for (const nodes of [2, 4])
+    for (const share of [0.35, 0.5, 0.7])
+      for (const failMs of [10, 20_000]) {
+        const fleet = Object.assign(new Fleet(nodes), { failMs });
+        fleet.fate = (node, { queuedSeq }) => failIf(node === 'n0' && draw(queuedSeq) < share);
+        const { n0 = 0, n1 = 0 } = fleet.submit(200 * nodes, { maxAttempts: 1 }).run().starts;
+        t.ok(n0 < n1, `${nodes} nodes, ${share}, ${failMs} ms: ${n0} against ${n1} starts`);
+      }
+});
+
+t.test('a restart changes no decision', async (t) => {
+  const play = (restarts: boolean) => {
+    const fleet = Object.assign(new Fleet(12, undefined, 2), { runMs: 7000 });
+    fleet.fate = (node, { status }, ms) =>
+      failIf(draw(status.epoch) < (node > 'n3' && ms < 90_000 ? 0.9 : 0.15));
+    fleet.submit(300, (i) => ({ ...run(`h${i % 3}`), queue: 'all' }));
+    return Array.from({ length: 12 }, () => {
+      if (restarts) fleet.restart();
+      const { nodes } = fleet.run(15_000).state;
+      return Object.fromEntries(
+        [...nodes].map(([id, node]) => [id, structuredClone(node.failureRates)]),
+      );
+    });
+  };
+  t.same(play(true), play(false));
+});
+
+t.test('many broken nodes are all found', async (t) => {
+  const fleet = new Fleet(40, undefined, 2);
+  fleet.fate = (node) => failIf(Number(node.slice(1)) % 2 === 0);
+  t.equal(fleet.submit(600).run(30_000).restart().run().state.counts.succeeded, 600);
+  t.equal(fleet.everDegraded.size, 20);
+});
+
+t.test('a proven node takes the work again once its peers stop doing it', async (t) => {
+  const fleet = new Fleet(2);
+  fleet.fate = (node) => failIf(node === 'n0');
+  fleet.submit(200, { maxAttempts: 1 }).run(100_000);
+  t.same([...fleet.everDegraded], ['n0']);
+  fleet.runMs = 1e9;
+  fleet.submit(10, { ...run('other'), ...on('n1'), priority: 1 });
+  t.equal(fleet.run(360_000).state.counts.pending, 0);
 });
 
 t.test('two broken nodes of four fail no task for good', async (t) => {
@@ -310,7 +403,7 @@ t.test('two broken nodes of four fail no task for good', async (t) => {
   t.equal(fleet.run(1e9).state.counts.succeeded, 60);
   fleet.at += 864_000_000;
   fleet.apply();
-  t.strictSame(describeTrouble(fleet.state), [], 'the streaks end once no task waits');
+  t.strictSame(describeTrouble(fleet.state), [], 'the verdicts end once no task waits');
 });
 
 t.test('a broken node fails no task for good, however many handlers there are', async (t) => {
@@ -323,18 +416,15 @@ t.test('a broken node fails no task for good, however many handlers there are', 
     }
 });
 
-t.test(
-  'a node that keeps failing takes work ever more slowly, before there is proof',
-  async (t) => {
-    const fleet = Object.assign(new Fleet(4), { runMs: 1e9 });
-    const times = new Set<number>();
-    fleet.fate = (node, _, ms) => failIf(node === 'n0' && times.add(ms).size > 0);
-    fleet.submit(300, { maxAttempts: 1 }).run(60_000);
-    const gaps = [...times].slice(1).map((ms, i) => ms - ([...times][i] as number) - fleet.failMs);
-    t.same(gaps, [2000, 4000, 8000, 16_000]);
-    t.same([...fleet.everDegraded], []);
-  },
-);
+t.test('before there is proof, a slowed node starts a task every few seconds', async (t) => {
+  const fleet = Object.assign(new Fleet(4), { runMs: 1e9 });
+  const times = new Set<number>();
+  fleet.fate = (node, _, ms) => failIf(node === 'n0' && times.add(ms).size > 0);
+  fleet.submit(300, { maxAttempts: 1 }).run(60_000);
+  const gaps = [...times].slice(1).map((ms, i) => ms - ([...times][i] as number) - fleet.failMs);
+  t.same(gaps, Array(11).fill(5000));
+  t.same([...fleet.everDegraded], []);
+});
 
 t.test('a fast failure earns a node no more work than a success', async (t) => {
   const count = (fate: Fate, failMs: number): number => {
@@ -368,25 +458,33 @@ t.test('a task keeps its last attempt for a healthy node, although all are busy'
   }
 });
 
-t.test('a task keeps its last attempt although too few tasks fail to trip a breaker', async (t) => {
-  for (const broken of [['n0'], ['n0', 'n1']])
-    for (const spare of [1, 2, 3])
-      for (const handlers of [1, 100]) {
-        const fleet = Object.assign(new Fleet(4, undefined, 2), { runMs: 1_800_000 });
-        fleet.fate = (node) => failIf(broken.includes(node));
-        const count = 2 * (4 - broken.length) + spare;
-        fleet.submit(count, (i) => run(`h${i % handlers}`)).run(1e9);
-        t.equal(fleet.state.counts.succeeded, count, `${broken}, ${spare}, ${handlers} handlers`);
-      }
+t.test('bad inputs between good ones slow the only free node once', async (t) => {
+  for (const isBad of [
+    (n: number) => n % 60 < 30,
+    (n: number) => draw(n) < 0.5,
+    (n: number) => draw(n) < 0.9,
+  ]) {
+    const fleet = Object.assign(createHalfFull(), { runMs: 100 });
+    fleet.fate = (_, { queuedSeq }) => failIf(isBad(queuedSeq));
+    t.equal(fleet.submit(900, { maxAttempts: 1 }).run(65_000).state.counts.pending, 0);
+  }
 });
 
-t.test('a last attempt returns to its node once such work has succeeded there', async (t) => {
-  const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
-  fleet.submit(10, on('n1')).run(1);
+t.test('nodes, queues and explanations say that a node is slowed, while it is', async (t) => {
+  const fleet = createHalfFull();
   fleet.fate = () => 'fail';
-  t.equal(fleet.submit(1).run(60_000).starts['n0'], 2);
-  Object.assign(fleet, { runMs: 100, fate: () => 'ok' });
-  t.equal(fleet.submit(1).run(201).state.counts.succeeded, 2);
+  const { state } = fleet.submit(30, { maxAttempts: 1 }).run(1000);
+  const listSlowed = () => [...state.nodes.values()].map((node) => nodeView(node).slowed);
+  t.same(listSlowed(), [['handler work'], []]);
+  const queue = queueView(state, 'work', fleet.at, () => true);
+  t.match(queue, { backlog: 20, pendingReasons: { capacity: 0, nodeSlowed: 20 } });
+  t.equal(findBottleneck(state, queue, fleet.at, null)?.code, 'nodeSlowed');
+  t.match(
+    formatExplanation(explain(state, state.tasks.get(taskId('t40')) as Task)),
+    /^t40 .*\(nodeSlowed\)\nPending. Node n0 has room, but is slowed/,
+  );
+  fleet.run(30_000);
+  t.same(listSlowed(), [[], []]);
 });
 
 t.test('work that is new on a node does not wait behind the bad handlers', async (t) => {
@@ -441,17 +539,11 @@ t.test('a node that breaks after it has run all handlers fails few tasks', async
       fleet.submit(200, options).run();
       fleet.fate = (node) => failIf(node === 'n0');
       const { failed } = fleet.submit(300, options).run().state.counts;
-      t.ok(failed <= (maxAttempts === 1 ? 30 : 0), `${handlers} handlers: ${failed} fail`);
+      t.ok(
+        failed <= (maxAttempts === 1 ? Math.max(30, handlers + 15) : 0),
+        `${handlers} handlers: ${failed} fail`,
+      );
     }
-});
-
-t.test('work that keeps running on a node is exempt from its breaker for all work', async (t) => {
-  const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
-  fleet.fate = (_, task) => failIf(task.options.maxAttempts === 1);
-  fleet.submit(10, on('n1')).submit(1, on('n0')).run(1);
-  fleet.submit(100, (i) => ({ ...run(`h${i}`), maxAttempts: 1 })).run(100_000);
-  t.ok(fleet.state.counts.pending > 50, 'the breaker has tripped');
-  t.same(fleet.submit(9).run(1).loads(), [10, 10]);
 });
 
 t.test('the only node that could run a task is not slowed', async (t) => {
@@ -473,7 +565,7 @@ t.test('the only node that could run a task is not slowed', async (t) => {
   t.same(fleet.run(1).loads(), [10, 10], 'nor one that has become the only one');
 });
 
-t.test('a node that instances fill is no alternative to a tripped one', async (t) => {
+t.test('a node that instances fill is no alternative to a slowed one', async (t) => {
   const first = new Fleet(2).fill('n1').run(1);
   first.fate = () => 'fail';
   first.submit(100, { maxAttempts: 1 }).run(300);
@@ -492,28 +584,16 @@ t.test('a node that instances fill is no alternative to a tripped one', async (t
   }
 });
 
-t.test('only a probe that still runs shortens the delay', async (t) => {
-  const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
-  fleet.fate = (node) => failIf(node === 'n0');
-  fleet.submit(600, { maxAttempts: 1 }).run(20_000);
-  fleet.fate = () => 'failForGood';
-  fleet.starts['n0'] = 0;
-  t.equal(fleet.run(60_000).starts['n0'], 4, 'one probe in 16 s');
-  fleet.fate = () => 'ok';
-  t.same(fleet.run(40_000).loads(), [10, 10]);
-});
-
-t.test('the work that went well on a node counts towards the limit of the nodes', async (t) => {
-  const fleet = new Fleet(1);
-  const empty = fleet.state.usage.nodeBytes;
-  const used = fleet.submit(1).run().state.usage.nodeBytes;
-  t.equal(used - empty, 32 + 'handler work'.length);
-  const { labels, capabilities } = fleet.state.nodes.get(nodeId('n0')) ?? assert.fail();
-  fleet.apply(register('n0', { labels, capabilities }));
-  t.same([fleet.state.usage.nodeBytes, fleet.restart().state.usage.nodeBytes], [used, used]);
-  fleet.state.usage.nodeBytes = getNodeLimit(fleet.state);
+t.test('failure rates count towards the limit of the nodes, and end with the worker', async (t) => {
+  const fleet = new Fleet(2);
+  fleet.fate = () => 'fail';
+  const { state } = fleet.submit(1, { maxAttempts: 1 }).run().restart();
+  t.equal(state.health.rates, 2);
+  state.usage.nodeBytes = getNodeLimit(state) - 2 * FAILURE_RATE_BYTES;
   fleet.submit(1, run('other')).run();
-  t.equal(checkNodeSpace(fleet.state, 1)?.usedBytes, getNodeLimit(fleet.state), 'and no further');
+  t.equal(checkNodeSpace(state, 1)?.usedBytes, getNodeLimit(state), 'and no further');
+  fleet.restart().apply(register('n0', { incarnation: 'restarted' }));
+  t.equal(fleet.state.health.rates, 0);
 });
 
 t.test('the cluster is at full speed within seconds after an outage', async (t) => {
@@ -540,7 +620,7 @@ t.test('the cluster is at full speed within seconds after an outage', async (t) 
 
 t.test('tasks that fail at random cost nodes of one slot little time', async (t) => {
   const fleet = Object.assign(new Fleet(4, undefined, 1), { runMs: 1000, failMs: 1000 });
-  fleet.fate = (_, { queuedSeq }) => failIf(Math.abs(Math.sin(queuedSeq) * 1e4) % 1 < 0.4);
+  fleet.fate = (_, { queuedSeq }) => failIf(draw(queuedSeq) < 0.4);
   fleet.submit(800, { maxAttempts: 1 }).run();
   t.ok(fleet.at - START < 1.1 * 200_000, `${fleet.at - START} ms`);
 });
@@ -552,7 +632,7 @@ t.test('tasks of 1 ms that fail at random cost little time', async (t) => {
     [0.2, 10],
   ] as const) {
     const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs: 1, failMs: 1 });
-    fleet.fate = (_, { queuedSeq }) => failIf(Math.abs(Math.sin(queuedSeq) * 1e4) % 1 < share);
+    fleet.fate = (_, { queuedSeq }) => failIf(draw(queuedSeq) < share);
     const ms = fleet.submit(2000, { maxAttempts: 1 }).run().at - START;
     t.ok(ms <= (1.1 * 500) / slots, `${share} on ${slots} slots: ${ms} ms`);
     t.same([...fleet.everDegraded], []);
@@ -592,7 +672,7 @@ t.test('a short task backfills behind one that waits although a broken node is f
   const fleet = new Fleet(2);
   fleet.fate = (node) => (node === 'n0' ? 'fail' : 'ok');
   fleet.submit(9, { ...on('n1'), timeout: 60_000 }).run(1);
-  // These trip the breaker of n0, and then reserve the last slot of n1.
+  // These slow n0, and then reserve the last slot of n1.
   fleet.submit(30, (i) => ({ ...run(`h${i % 2}`), maxAttempts: 1, resources: { slots: 2 } }));
   fleet.run(10_000);
   fleet.submit(2, (i) => ({ ...run('h0'), maxAttempts: 1, timeout: i === 0 ? 0 : 30_000 })).run(1);

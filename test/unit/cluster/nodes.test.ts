@@ -59,6 +59,7 @@ t.test('every registration gets a new session, and sets labels and capacity', as
     stopping: false,
     restarting: false,
     paused: false,
+    slowed: [],
     degraded: [],
     stuckTasks: 0,
     drainDeadline: 0,

@@ -412,6 +412,7 @@ t.test(
         limit: 2,
         dependency: 1,
         capacity: 1,
+        nodeSlowed: 0,
         noSuchNode: 1,
       },
       backlog: 4,

@@ -32,7 +32,7 @@ t.test('a broken node has its failures and an alert, though no task has failed',
   t.same((await client.listTasks({ state: 'failed' })).tasks, []);
 
   const broken = await client.getNode('b');
-  t.match(broken, { degraded: ['handler resize'], streaks: [{ work: 'handler resize' }] });
+  t.match(broken, { degraded: ['handler resize'], failureRates: [{ work: 'handler resize' }] });
   t.ok((broken.recentFailures ?? 0) >= 3);
   t.equal(broken.lastFailures?.length, Math.min(10, broken.recentFailures ?? 0));
   t.equal(broken.lastFailures?.[0]?.error, 'Error: write failed, caused by Error: ENOSPC');
@@ -61,7 +61,7 @@ t.test('a broken node has its failures and an alert, though no task has failed',
   t.match(await client.getNode('b'), {
     recentFailures: 0,
     lastFailures: { 0: { error: 'Error: other' } },
-    streaks: [{ lastError: /ENOSPC/ }],
+    failureRates: [{ lastError: /ENOSPC/ }],
   });
 });
 
@@ -156,7 +156,7 @@ t.test('a token that is limited to queues gets no alert about others', async (t)
   c.place();
   const [node] = c.state.nodes.values();
   for (const task of node?.assigned.values() ?? []) Object.assign(task.status, { stuckAt: 1 });
-  if (node !== undefined) node.streaks = [{ work: 'handler x', degradedAt: 1 } as never];
+  if (node !== undefined) node.failureRates = [{ work: 'handler x', isDegraded: true } as never];
   const task = { options: { queue: 'images' }, run: { type: 'handler', name: 'x' } };
   c.state.schedules.failing.add({ id: 's', task, recentOutcomes: ['overlap'] } as never);
   const pages = (scope?: string[]) => computeStateAlerts(c.state, scope).map(({ about }) => about);

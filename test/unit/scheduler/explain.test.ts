@@ -34,7 +34,8 @@ t.test('a pending task has one reason, on leader and follower', async (t) => {
     submit('capacity', { resources, priority: -1 }),
   );
   c.place();
-  for (const reason of PENDING_REASONS) {
+  // A slowed node needs peers, so cluster/health.test.ts covers that reason.
+  for (const reason of PENDING_REASONS.filter((each) => each !== 'nodeSlowed')) {
     const { id } = c.task(reason);
     t.equal(findPendingReason(c.state, id, c.at, c.scheduler), reason);
     t.equal(findPendingReason(c.follower.state, id, c.at, null), reason);

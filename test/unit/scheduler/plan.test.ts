@@ -396,7 +396,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
           devices,
           secrets,
           usedDevices: new Map([['gpu', gpus]]),
-          streaks: [],
+          failureRates: [],
         };
         const node = offer as unknown as Parameters<typeof canPlace>[0];
         const requirements: Requirements = {

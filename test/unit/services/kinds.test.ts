@@ -119,7 +119,10 @@ t.test('a service whose instances fail is no queue, and harms no figure of jobs'
     overview.alerts.filter(({ about }) => about?.startsWith('failures')),
     [],
   );
-  t.match(await c.call('getNode', { params: { id: 'w1' } }), { streaks: [], recentFailures: 0 });
+  t.match(await c.call('getNode', { params: { id: 'w1' } }), {
+    failureRates: [],
+    recentFailures: 0,
+  });
   t.same((await c.call('listFailures')).groups, []);
   t.match((await c.call('listFailures', { query: { kind: 'instance' } })).groups, [
     { kind: 'instance', count: 3 },

@@ -11,7 +11,7 @@ import type { ClusterState } from '../state.js';
 
 /** Why a pending task may not start on any node. */
 export interface Hold {
-  readonly reason: Exclude<PendingReason, 'capacity' | 'noSuchNode'>;
+  readonly reason: Exclude<PendingReason, 'capacity' | 'nodeSlowed' | 'noSuchNode'>;
   /** With reason `limit`: the setting that binds, or the hold of a handler on the queue or group. */
   readonly limit: 'postponed' | 'concurrency' | 'rateLimit' | ReturnType<typeof findGroupLimit>;
   /** When it ends by itself, or null. */

@@ -16,6 +16,7 @@ const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   ordered: 'A slow or delayed task holds up the later ones of its group.',
   perGroup: 'More workers would not help; a higher limit for each group would.',
   capacity: 'More workers would help, or a higher weight than that of other queues.',
+  nodeSlowed: 'The page of that node shows its errors.',
   noSuchNode: 'The page of a pending task says what is missing.',
 };
 
@@ -40,7 +41,7 @@ export function Cause({
           {rate !== null &&
             `At this rate the last of them starts in about ${duration((backlog * rate.per) / rate.max)}. `}
           {REMEDIES[bottleneck.code]}{' '}
-          {bottleneck.code === 'capacity' && seesNodes ? (
+          {['capacity', 'nodeSlowed'].includes(bottleneck.code) && seesNodes ? (
             <a href={linkTo(['nodes'])}>Show the nodes</a>
           ) : (
             backlog > 0 && (
@@ -70,6 +71,7 @@ export function Cause({
 const REASONS: { readonly [Reason in PendingReason]: string } = {
   limit: 'Backlog: held by a limit',
   capacity: 'Backlog: no node has room',
+  nodeSlowed: 'Backlog: a node with room is slowed',
   noSuchNode: 'Backlog: no node can run them',
   paused: 'Backlog: paused',
   scheduled: 'Delayed: not due yet',

@@ -33,11 +33,12 @@ export function listUsage({ used, capacity, devices, usedDevices }: NodeView): U
   ];
 }
 
-export function NodeState({ node: { state, degraded } }: { readonly node: NodeView }) {
+export function NodeState({ node: { state, slowed, degraded } }: { readonly node: NodeView }) {
   const condition = toCondition(state, degraded.length > 0);
   return (
     <span class="node-state">
       <State of={condition} />
+      {condition === 'ready' && slowed.length > 0 && <State of="slowed" />}
       {state === 'draining' && condition !== state && <State of={state} />}
     </span>
   );

@@ -19,7 +19,7 @@ const Notice = ({
 
 /** Why the node gets no tasks, or fewer than others (docs/guides/attempts.md). */
 export function Notices({ node }: { readonly node: NodeView }) {
-  const { state, degraded, streaks = [], stuckTasks, busyMs } = node;
+  const { state, slowed, degraded, failureRates: rates = [], stuckTasks, busyMs } = node;
   if (state === 'lost')
     return (
       <Notice level="bad" title="Lost.">
@@ -27,24 +27,25 @@ export function Notices({ node }: { readonly node: NodeView }) {
         nodes. It is ready again when its worker reconnects.
       </Notice>
     );
-  const suspect = streaks.filter(({ work }) => !degraded.includes(work));
+  const suspect = rates.filter(({ work }) => !degraded.includes(work));
   return (
     <>
       {degraded.length > 0 && (
         <Notice level="bad" title="This node fails tasks that other nodes complete.">
-          <Streaks streaks={streaks.filter(({ work }) => degraded.includes(work))} />
+          <Rates rates={rates.filter(({ work }) => degraded.includes(work))} />
           <p class="quiet">
-            It now gets such tasks only occasionally, as a test. It recovers with its first success,
-            or when its worker restarts. Drain it to keep all work away.
+            It gets fewer such tasks until it does as well as they do, or its worker restarts. Drain
+            it to keep all work away.
           </p>
         </Notice>
       )}
       {suspect.length > 0 && (
         <Notice level="warn" title="Some work keeps failing here.">
-          <Streaks streaks={suspect} />
+          <Rates rates={suspect} />
           <p class="quiet">
-            The cause may be the tasks, not the node. It gets such tasks slowly, unless other nodes
-            fail them as well.
+            The cause may be the tasks, not the node. Other nodes are preferred for them.
+            {suspect.some(({ work }) => slowed.includes(work)) &&
+              ' It is slowed: it starts them only at intervals.'}
           </p>
         </Notice>
       )}
@@ -68,12 +69,13 @@ export function Notices({ node }: { readonly node: NodeView }) {
   );
 }
 
-const Streaks = ({ streaks }: { readonly streaks: NonNullable<NodeView['streaks']> }) => (
+const Rates = ({ rates }: { readonly rates: NonNullable<NodeView['failureRates']> }) => (
   <ul>
-    {streaks.map(({ work, tasks, firstFailedAt, lastFailedAt, lastError }) => (
+    {rates.map(({ work, share, peerShare, lastFailedAt, lastError }) => (
       <li key={work}>
-        {pluralize(tasks, 'task')} in a row failed for {work}, the first <Ago at={firstFailedAt} />{' '}
-        and the last <Ago at={lastFailedAt} />.
+        {Math.round(100 * share)}% of its recent attempts failed for {work}, the last{' '}
+        <Ago at={lastFailedAt} />.
+        {peerShare !== null && ` On other nodes, ${Math.round(100 * peerShare)}% fail.`}
         {lastError !== null && (
           <p>
             Last error: <code>{lastError}</code>

@@ -25,6 +25,7 @@ const WAITS: { readonly [Reason in PendingReason]: string } = {
   limit: 'Waits for a limit of its queue',
   dependency: 'Waits for another task',
   capacity: 'Waits for free capacity',
+  nodeSlowed: 'A node with room is slowed',
   noSuchNode: 'No node can run it',
 };
 

@@ -14,6 +14,7 @@ const PENDING_TITLES: { readonly [Name in PendingFilter]: string } = {
   limit: 'held by a limit',
   dependency: 'waiting for a task',
   capacity: 'waiting for capacity',
+  nodeSlowed: 'a node with room is slowed',
   noSuchNode: 'no node can run it',
 };
 

@@ -32,13 +32,16 @@ export function findBottleneck(
   const { concurrency, rateLimit, ordered, perGroup } = settings;
   if (hold === 'concurrency')
     return { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` };
-  const { limit, capacity, noSuchNode } = pendingReasons;
+  const { limit, nodeSlowed, noSuchNode } = pendingReasons;
+  const capacity = pendingReasons.capacity + nodeSlowed;
   if (noSuchNode > Math.max(limit, capacity))
     return { code: 'noSuchNode', detail: 'no node can run its tasks' };
   const opensAt = rateOpensAt(queue.bucket, rateLimit);
   const isThrottled = opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS && capacity >= limit;
   if (hold === 'rateLimit' || isThrottled)
     return { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
+  if (capacity > limit && nodeSlowed >= pendingReasons.capacity)
+    return { code: 'nodeSlowed', detail: 'a node with room is slowed after failures' };
   if (capacity > limit) return { code: 'capacity', detail: 'no node has room' };
   if (ordered) return { code: 'ordered', detail: 'order: one task at a time in each group' };
   const limits = formatLimits(perGroup);

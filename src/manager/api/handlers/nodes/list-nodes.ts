@@ -23,7 +23,8 @@ export interface NodeSelection {
   readonly after: string | null;
 }
 
-const conditionOf = ({ state, streaks }: NodeEntry) => toCondition(state, streaks.some(isDegraded));
+const conditionOf = ({ state, failureRates }: NodeEntry) =>
+  toCondition(state, failureRates.some(isDegraded));
 
 /** The matching nodes after a position, in order. `total` also counts those before it. */
 export function selectNodes(

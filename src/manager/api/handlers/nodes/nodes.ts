@@ -1,6 +1,6 @@
 import { nodeId as toNodeId } from '../../../../model/ids.js';
 import { requireDuration } from '../task-options.js';
-import { isSuspect } from '../../../../cluster/state/health.js';
+import { failedShare } from '../../../../cluster/state/health.js';
 import { toWallTime } from '../../../../model/dates.js';
 import type { NodeEntry } from '../../../../cluster/state/state.js';
 import { nodeWithDates } from '../../../../cluster/queries/dates.js';
@@ -30,7 +30,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
       ...nodeWithDates(nodeView(node), replica.state.clockSegments),
       ...(node.queues && { queues: node.queues }),
       ...(recentFailures !== undefined && { recentFailures }),
-      streaks: listStreaks(replica, node),
+      failureRates: listFailureRates(replica, node),
       joinToken: token === undefined ? null : { id: token.id, name: token.name },
       busyMs:
         leadership === null ? null : leadership.busy.busyMs(node.id, node.session, clock.nowMs()),
@@ -99,15 +99,17 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
   });
 }
 
-function listStreaks(
+function listFailureRates(
   { state, leadership }: Replica,
   node: NodeEntry,
-): NonNullable<NodeView['streaks']> {
-  return node.streaks.filter(isSuspect).map((streak) => ({
-    work: streak.work,
-    tasks: streak.tasks,
-    firstFailedAt: toWallTime(state.clockSegments, streak.firstFailedAt),
-    lastFailedAt: toWallTime(state.clockSegments, streak.lastFailedAt),
-    lastError: leadership?.nodeFailures.lastError(streak) ?? null,
-  }));
+): NonNullable<NodeView['failureRates']> {
+  return node.failureRates
+    .filter(({ isOutlier }) => isOutlier)
+    .map((rate) => ({
+      work: rate.work,
+      share: failedShare(rate),
+      peerShare: rate.peerSuccesses > 0 ? rate.peerShare : null,
+      lastFailedAt: toWallTime(state.clockSegments, rate.lastFailedAt),
+      lastError: leadership?.nodeFailures.lastError(rate) ?? null,
+    }));
 }

@@ -136,7 +136,7 @@ function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
     states: nodes.map(({ state }) => state[0]).join(''),
     tasks: nodes.map(({ assigned }) => assigned.size),
     utilization: nodes.map(utilizationPercent),
-    degraded: nodes.filter(({ streaks }) => streaks.some(isDegraded)).map(({ id }) => id),
+    degraded: nodes.filter(({ failureRates }) => failureRates.some(isDegraded)).map(({ id }) => id),
   };
 }
 

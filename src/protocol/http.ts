@@ -57,7 +57,7 @@ const TaskQuerySchema = Query({
   }),
   pendingReason: Type.Enum([...PENDING_FILTERS], {
     description:
-      'Only pending tasks with this reason. backlog: paused, limit, capacity or noSuchNode',
+      'Only pending tasks with this reason. backlog: paused, limit, capacity, nodeSlowed or noSuchNode',
   }),
   nodeId: Id,
   handler: Id,
@@ -385,6 +385,10 @@ const ROWS = {
     response: Type.Object({ tokens: Type.Array(access.TokenViewSchema) }),
   },
   createToken: { body: access.CreateTokenBodySchema, response: access.CreatedTokenSchema },
+  createAgentToken: {
+    body: access.CreateAgentTokenBodySchema,
+    response: access.CreatedTokenSchema,
+  },
   revokeToken: {
     response: Type.Object({ revision: Type.Integer(), schedules: Type.Array(Type.String()) }),
   },

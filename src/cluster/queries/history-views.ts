@@ -2,9 +2,9 @@ import { toWallTime } from '../../model/dates.js';
 import type { Task } from '../../model/model.js';
 import type { SerializedValue } from '../../model/payload.js';
 import { isWait, type VIEW_KINDS } from '../../model/steps/history.js';
-import { type HistoryHead, plainBytes } from '../../model/steps/stored.js';
+import { type HistoryHeader, plainBytes } from '../../model/steps/stored.js';
 import type { ClusterTime } from '../../model/time.js';
-import { headOf, readEntry, readRow } from '../state/history/records.js';
+import { headerOf, readEntry, readRow } from '../state/history/records.js';
 import type { Reader } from './workflows.js';
 
 /** A CheckpointView (src/protocol) in cluster time, without its empty fields. */
@@ -32,17 +32,17 @@ const MAX_OPEN = 100;
  * `next` is the position for the page before it, or null.
  */
 export function checkpointViews(reader: Reader, task: Task, limit: number, before: number[]) {
-  const head = headOf(task);
+  const header = headerOf(task);
   const lists = [
-    { size: head.length, read: entryRow },
-    { size: head.counts.value, read: valueRow },
-    { size: head.unusedSignals > 0 ? head.counts.signal : 0, read: signalRow },
+    { size: header.length, read: entryRow },
+    { size: header.counts.value, read: valueRow },
+    { size: header.unusedSignals > 0 ? header.counts.signal : 0, read: signalRow },
   ].map(({ size, read }, list) => ({ read, position: Math.min(size, before[list] ?? size) }));
   const rows: Row[] = [];
   let [visited, bytes] = [0, 0];
   for (const list of lists.toReversed())
     while (list.position > 0 && rows.length < limit && bytes < MAX_BYTES && visited < MAX_VISITED) {
-      const row = list.read(reader, head, --list.position);
+      const row = list.read(reader, header, --list.position);
       if (row !== null) rows.push(row);
       visited++;
       bytes += plainBytes(row?.payload);
@@ -50,15 +50,15 @@ export function checkpointViews(reader: Reader, task: Task, limit: number, befor
   const open = reader.state.histories.listWaits(task.id).slice(-MAX_OPEN);
   return {
     checkpoints: rows.reverse().map((row) => toView(reader, row)),
-    open: open.map(({ index }) => toView(reader, entryRow(reader, head, index) as Row)),
-    steps: head.steps,
+    open: open.map(({ index }) => toView(reader, entryRow(reader, header, index) as Row)),
+    steps: header.steps,
     next: lists.some(({ position }) => position > 0) ? lists.map(({ position }) => position) : null,
   };
 }
 
 /** A wait and its end are one row. Returns null for the entries that only a replay needs. */
-function entryRow(reader: Reader, head: HistoryHead, index: number): Row | null {
-  const { entry, at, until, workflowId, end } = readEntry(reader, head, index);
+function entryRow(reader: Reader, header: HistoryHeader, index: number): Row | null {
+  const { entry, at, until, workflowId, end } = readEntry(reader, header, index);
   const { kind, name, tries, elapsedMs, error, payload } = entry;
   if (kind === 'step') return { kind, name, at, endedAt: at, tries, elapsedMs, payload };
   if (kind === 'failure' || kind === 'cancel')
@@ -66,17 +66,17 @@ function entryRow(reader: Reader, head: HistoryHead, index: number): Row | null 
   if (!isWait(kind)) return null;
   const row = { kind, name, at, until, workflowId, tries, elapsedMs, error };
   if (end === undefined) return row;
-  const { entry: last, at: endedAt } = readEntry(reader, head, end);
+  const { entry: last, at: endedAt } = readEntry(reader, header, end);
   return { ...row, endedAt, error: error ?? last.error, payload: last.payload };
 }
 
-function valueRow(reader: Reader, head: HistoryHead, position: number): Row {
-  const { name, at, payload } = readRow(reader, head, 'value', position);
+function valueRow(reader: Reader, header: HistoryHeader, position: number): Row {
+  const { name, at, payload } = readRow(reader, header, 'value', position);
   return { kind: 'value', name, at, endedAt: at, payload };
 }
 
-function signalRow(reader: Reader, head: HistoryHead, position: number): Row | null {
-  const signal = readRow(reader, head, 'signal', position);
+function signalRow(reader: Reader, header: HistoryHeader, position: number): Row | null {
+  const signal = readRow(reader, header, 'signal', position);
   return signal.payload === undefined ? null : { kind: 'signal', ...signal };
 }
 

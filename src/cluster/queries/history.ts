@@ -3,7 +3,7 @@ import type { Task } from '../../model/model.js';
 import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../model/steps/history.js';
 import { compressedBytes } from '../../model/steps/stored.js';
 import { findRemains } from '../state/finished.js';
-import { findRow, headOf, readEntry, readRow } from '../state/history/records.js';
+import { findRow, headerOf, readEntry, readRow } from '../state/history/records.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { listMembers, type Reader, resultView } from './workflows.js';
 
@@ -52,20 +52,20 @@ export function readHistory(
   { from, valuesFrom }: { readonly from: number; readonly valuesFrom?: number },
   maxBytes: number,
 ): HistoryPage {
-  const head = headOf(task);
-  const valueCount = head.counts.value;
+  const header = headerOf(task);
+  const valueCount = header.counts.value;
   const entries: HistoryEntry[] = [];
   const values: CheckpointValue[] = [];
   let bytes = 0;
-  for (let index = from; index < head.length && bytes < maxBytes; index++) {
-    const { entry } = readEntry(reader, head, index);
+  for (let index = from; index < header.length && bytes < maxBytes; index++) {
+    const { entry } = readEntry(reader, header, index);
     entries.push(entry);
     bytes += READ_BYTES + compressedBytes(entry.payload);
   }
   for (let index = valuesFrom ?? valueCount; index < valueCount && bytes < maxBytes; index++) {
-    const { at: _, ...value } = readRow(reader, head, 'value', index);
+    const { at: _, ...value } = readRow(reader, header, 'value', index);
     values.push(value);
     bytes += READ_BYTES + compressedBytes(value.payload);
   }
-  return { length: head.length, valueCount, entries, values };
+  return { length: header.length, valueCount, entries, values };
 }

@@ -4,6 +4,7 @@
  */
 import { ChunkReader } from '../../../storage/snapshots.js';
 import * as codec from '../../cluster/codec/records.js';
+import { NODES } from '../../cluster/state/entities.js';
 import { decodeTask, encodeTask } from '../../cluster/codec/task-record.js';
 import { FinishedPack } from '../../cluster/state/finished-pack.js';
 import type { Token } from '../../model/access.js';
@@ -43,6 +44,14 @@ export function convertRecord(key: string, value: Uint8Array): Uint8Array {
     const access = codec.decodeAccess(value);
     return codec.encodeAccess({ ...access, tokens: access.tokens.map(convertToken) });
   }
+  if (key.startsWith(NODES.range.gte)) {
+    const {
+      streaks: _,
+      goodWork: __,
+      ...node
+    } = codec.decodeRecord<Record<string, unknown>>(value, key);
+    return codec.encodeRecord({ ...node, failureRates: [] });
+  }
   return key.startsWith(codec.FINISHED_RANGE.gte) ? discardSteps(value) : value;
 }
 
@@ -57,7 +66,9 @@ function discardSteps(record: Uint8Array): Uint8Array {
     .map((line) => {
       const task = line && decodeTask(Buffer.from(line), 0, Buffer.byteLength(line));
       // The encoder leaves out the fields that this version does not have.
-      return task && hasSteps(task) ? encodeTask(withStatus(task, { history, inProgress: true })) : line;
+      return task && hasSteps(task)
+        ? encodeTask(withStatus(task, { history, inProgress: true }))
+        : line;
     });
   return codec.encodeFinishedPack(header, Buffer.from(converted.join('\n')));
 }

@@ -55,8 +55,8 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   const stepKey = getStepKey(reader.state, task);
   if (stepKey !== task.id) Object.assign(assignment, { stepKey });
   if (!sameJson(backoff, TASK_OPTIONS.backoff)) Object.assign(assignment, { backoff });
-  const { history: head, state } = task.status;
-  if (head === null || head.length + head.counts.value === 0) return;
+  const { history: header, state } = task.status;
+  if (header === null || header.length + header.counts.value === 0) return;
   // The worker of a running attempt has its history already.
   const maxBytes = state === 'running' ? 0 : FIRST_PAGE_BYTES;
   const history = readHistory(reader, task, { from: 0, valuesFrom: 0 }, maxBytes);

@@ -39,13 +39,13 @@ export const NEW_HISTORY = {
   /** Its records were not imported from an older version, so the task can only start afresh. */
   isDiscarded: false,
 };
-export type HistoryHead = Readonly<typeof NEW_HISTORY>;
+export type HistoryHeader = Readonly<typeof NEW_HISTORY>;
 
 /** The record of an entry. Workers get only `entry`, which never changes. */
 export interface EntryRecord {
   readonly entry: HistoryEntry;
   readonly at: ClusterTime;
-  /** For an error: the head's `lastError` before it. */
+  /** For an error: the header's `lastError` before it. */
   readonly previousError?: number;
   /** For a wait with a time limit: its duration in milliseconds, and its end. */
   readonly delay?: number;
@@ -109,9 +109,9 @@ export const plainBytes = (payload: SerializedValue = ''): number =>
 export const HISTORY_RECORD_BYTES = 128;
 
 /** What a history counts towards the limit of payloads on disk. */
-export function historyBytes(head: HistoryHead | null): number {
-  if (head === null) return 0;
-  const { length, counts, bytes, unusedSignalBytes } = head;
+export function historyBytes(header: HistoryHeader | null): number {
+  if (header === null) return 0;
+  const { length, counts, bytes, unusedSignalBytes } = header;
   const records = length + counts.value + counts.signal;
   return bytes + unusedSignalBytes + records * HISTORY_RECORD_BYTES;
 }

@@ -1,6 +1,6 @@
 import type { TaskId } from '../../../model/ids.js';
 import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/steps/history.js';
-import type { HistoryHead } from '../../../model/steps/stored.js';
+import type { HistoryHeader } from '../../../model/steps/stored.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
 import { hasRoomForHistory, mayOverdraw } from '../../state/usage.js';
 
@@ -11,9 +11,9 @@ const MAX_OVERDRAFT = 0.5;
 /** A task may always have this many open waits, just as it may always have its attempts. */
 const GUARANTEED_WAITS = 2;
 
-export const fitsHistory = (head: HistoryHead, bytes: number, expandedBytes: number): boolean =>
-  head.bytes + bytes <= MAX_HISTORY_BYTES &&
-  head.expandedBytes + expandedBytes <= MAX_EXPANDED_BYTES;
+export const fitsHistory = (header: HistoryHeader, bytes: number, expandedBytes: number): boolean =>
+  header.bytes + bytes <= MAX_HISTORY_BYTES &&
+  header.expandedBytes + expandedBytes <= MAX_EXPANDED_BYTES;
 
 export const hasRoomForSignal = (state: ClusterState, task: TaskEntry, bytes: number): boolean =>
   hasRoomForHistory(state, bytes) && (task.status.history !== null || mayOverdraw(state, 0));

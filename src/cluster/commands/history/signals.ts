@@ -2,7 +2,7 @@ import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.j
 import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/steps/history.js';
 import { compressedBytes, plainBytes, signalKey } from '../../../model/steps/stored.js';
 import { findTask } from '../../queries/views.js';
-import { changeHead, findRow, headOf, putRow } from '../../state/history/records.js';
+import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { fitsHistory, hasRoomForSignal } from './limits.js';
 import { endWait } from './waits.js';
@@ -33,22 +33,22 @@ function accept(
   { name, payload }: CommandOf<'signal'>,
 ): SignalRefusal | null {
   const { state } = context;
-  const head = headOf(task);
+  const header = headerOf(task);
   const bytes = plainBytes(payload);
   const wait = findWait(context, task, 'wait', name);
   // Neither unused signals nor a full state keep a task from getting the one that it waits for.
   if (wait !== undefined) {
-    if (!fitsHistory(head, compressedBytes(payload), bytes)) return 'tooLarge';
+    if (!fitsHistory(header, compressedBytes(payload), bytes)) return 'tooLarge';
     endWait(context, task, wait, { payload });
     return null;
   }
-  const unusedSignals = head.unusedSignals + 1;
-  const unusedSignalBytes = head.unusedSignalBytes + bytes;
+  const unusedSignals = header.unusedSignals + 1;
+  const unusedSignalBytes = header.unusedSignalBytes + bytes;
   if (unusedSignals > MAX_UNUSED_SIGNALS || unusedSignalBytes > MAX_UNUSED_SIGNAL_BYTES)
     return 'tooMany';
   if (!hasRoomForSignal(state, task, bytes)) return 'stateFull';
-  const { sent, taken } = findRow(context, head, 'inbox', name) ?? { sent: 0, taken: 0 };
-  changeHead(context, task, { unusedSignals, unusedSignalBytes });
+  const { sent, taken } = findRow(context, header, 'inbox', name) ?? { sent: 0, taken: 0 };
+  changeHeader(context, task, { unusedSignals, unusedSignalBytes });
   putRow(context, task, 'signal', signalKey(name, sent), { name, at: state.nowMs, payload });
   putRow(context, task, 'inbox', name, { sent: sent + 1, taken });
   return null;

@@ -19,9 +19,9 @@ import { getCause } from '../../../model/workflow.js';
 import { changeTask } from '../../state/change-task.js';
 import { findRemains } from '../../state/finished.js';
 import {
-  changeHead,
+  changeHeader,
   findRow,
-  headOf,
+  headerOf,
   putEntry,
   putRow,
   readEntry,
@@ -40,16 +40,16 @@ const MAX_ENDS_PER_BATCH = 1000;
 /** Appends an entry without checking any limit, and returns its index. */
 export function append(context: ApplyContext, task: TaskEntry, record: EntryRecord): number {
   const { kind, code, payload, error } = record.entry;
-  const { length, bytes, expandedBytes, lastError } = headOf(task);
+  const { length, bytes, expandedBytes, lastError } = headerOf(task);
   const isError = kind === 'failure' || kind === 'cancel' || code !== undefined;
-  changeHead(context, task, {
+  changeHeader(context, task, {
     length: length + 1,
     bytes: bytes + compressedBytes(payload) + compressedBytes(error),
     expandedBytes: expandedBytes + plainBytes(payload),
     lastError: isError ? length : lastError,
   });
   const linked = isError ? { ...record, previousError: lastError } : record;
-  putEntry(context, headOf(task), length, linked);
+  putEntry(context, headerOf(task), length, linked);
   return length;
 }
 
@@ -69,7 +69,7 @@ export function deliver(context: ApplyContext, task: TaskEntry, entry: HistoryEn
 
 /** Whether a cancel of the task applies to this wait. */
 export const isCancelled = (task: Task, { nonCancellable }: OpenWait): boolean =>
-  headOf(task).isCancelled && !nonCancellable;
+  headerOf(task).isCancelled && !nonCancellable;
 
 /** Opens the wait that the entry at `index` has begun. Unless it is for children, it may end at once. */
 export function openWait(
@@ -103,16 +103,16 @@ function takeSignal(
   task: TaskEntry,
   name: string,
 ): SerializedValue | undefined {
-  const head = headOf(task);
-  const inbox = findRow(context, head, 'inbox', name);
+  const header = headerOf(task);
+  const inbox = findRow(context, header, 'inbox', name);
   if (inbox === undefined || inbox.taken === inbox.sent) return undefined;
   const key = signalKey(name, inbox.taken);
-  const { payload, ...taken } = findRow(context, head, 'signal', key) as HistoryTables['signal'];
+  const { payload, ...taken } = findRow(context, header, 'signal', key) as HistoryTables['signal'];
   putRow(context, task, 'signal', key, taken);
   putRow(context, task, 'inbox', name, { ...inbox, taken: inbox.taken + 1 });
-  changeHead(context, task, {
-    unusedSignals: head.unusedSignals - 1,
-    unusedSignalBytes: head.unusedSignalBytes - plainBytes(payload),
+  changeHeader(context, task, {
+    unusedSignals: header.unusedSignals - 1,
+    unusedSignalBytes: header.unusedSignalBytes - plainBytes(payload),
   });
   return payload;
 }
@@ -121,7 +121,7 @@ export function endWait(context: ApplyContext, task: TaskEntry, wait: OpenWait, 
   const { index } = wait;
   context.state.histories.removeWait(wait);
   const end = deliver(context, task, { kind: 'end', name: '', ref: index, ...how });
-  putEntry(context, headOf(task), index, { ...readEntry(context, headOf(task), index), end });
+  putEntry(context, headerOf(task), index, { ...readEntry(context, headerOf(task), index), end });
 }
 
 /** Ends the sleeps, backoffs and waits for signals whose time is over, the earliest first. */
@@ -163,8 +163,8 @@ function describeCause(context: ApplyContext, workflow: Task | null): string {
  * the caller must cancel. The wait for them ends when they have stopped.
  */
 export function cancelHistory(context: ApplyContext, task: TaskEntry): TaskId[] {
-  if (headOf(task).isCancelled) return [];
-  changeHead(context, task, { isCancelled: true });
+  if (headerOf(task).isCancelled) return [];
+  changeHeader(context, task, { isCancelled: true });
   deliver(context, task, { kind: 'cancel', name: '' });
   const waits = context.state.histories.listWaits(task.id).filter((wait) => !wait.nonCancellable);
   for (const wait of waits) if (wait.workflowId === null) endWait(context, task, wait, CANCELLED);

@@ -18,7 +18,7 @@ import {
   plainBytes,
 } from '../../../model/steps/stored.js';
 import { changeTask } from '../../state/change-task.js';
-import { changeHead, findRow, headOf, putRow } from '../../state/history/records.js';
+import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.js';
 import { abandonAttempt, applyDelay, cancel, endAttempt, markInProgress } from '../tasks.js';
 import { submitChildren } from './children.js';
@@ -40,16 +40,17 @@ export function writeHistory(
   const { state } = context;
   const { seq, entries } = write;
   const { epoch } = task.status;
-  const head = headOf(task);
-  if (head.epoch === epoch && head.seq >= seq) return null;
+  const header = headerOf(task);
+  if (header.epoch === epoch && header.seq >= seq) return null;
   const bytes = measureGrowth(context, task, write);
   if (bytes === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
-  if (head.length === 0 && entries.length > 0 && task.status.cancelRequested) {
+  if (header.length === 0 && entries.length > 0 && task.status.cancelRequested) {
     // The cancel came before the first step, so nothing would undo that step.
     abandonAttempt(context, task, 'cancelled', null);
     return { verdict: 'superseded' };
   }
-  if (head.length === 0 && entries.length > 0 && !mayBegin(state, task)) return postpone(context, task);
+  if (header.length === 0 && entries.length > 0 && !mayBegin(state, task))
+    return postpone(context, task);
   if (!mayWrite(state, node, task, bytes)) return { verdict: 'stateFull' };
   if (entries.length > 0) markInProgress(context, task);
   const waits = entries.filter(({ kind }) => isWait(kind)).length;
@@ -58,7 +59,7 @@ export function writeHistory(
     ? children && submitChildren(context, task, children)
     : ({ verdict: 'stateFull' } as const);
   if (refusal?.verdict === 'childRefused') return refusal;
-  changeHead(context, task, { epoch, seq });
+  changeHeader(context, task, { epoch, seq });
   // If the waits find no room, the rest is still stored, so that no finished step runs again.
   store(context, task, refusal ? entries.filter(({ kind }) => !isWait(kind)) : entries);
   for (const value of write.values) storeValue(context, task, value);
@@ -67,28 +68,28 @@ export function writeHistory(
 
 /** The bytes that a write adds on disk, or null if it exceeds the limits of its task. */
 function measureGrowth(context: ApplyContext, task: TaskEntry, write: Write): number | null {
-  const head = headOf(task);
+  const header = headerOf(task);
   let [bytes, expandedBytes, newValues] = [0, 0, 0];
   for (const { payload, error } of write.entries) {
     bytes += compressedBytes(payload) + compressedBytes(error);
     expandedBytes += plainBytes(payload);
   }
   for (const [name, payload] of new Map(write.values.map((each) => [each.name, each.payload]))) {
-    const before = findRow(context, head, 'value', name)?.payload;
+    const before = findRow(context, header, 'value', name)?.payload;
     if (before === undefined) newValues++;
     bytes += compressedBytes(payload) - compressedBytes(before);
     expandedBytes += plainBytes(payload) - plainBytes(before);
   }
   const fits =
-    head.length + write.entries.length <= MAX_ENTRIES &&
-    head.counts.value + newValues <= MAX_STEPS &&
-    fitsHistory(head, bytes, expandedBytes);
+    header.length + write.entries.length <= MAX_ENTRIES &&
+    header.counts.value + newValues <= MAX_STEPS &&
+    fitsHistory(header, bytes, expandedBytes);
   return fits ? bytes + (write.entries.length + newValues) * HISTORY_RECORD_BYTES : null;
 }
 
 /** The entries of a write are consecutive. The ends of waits that are over at once follow them. */
 function store(context: ApplyContext, task: TaskEntry, entries: Write['entries']): void {
-  const first = headOf(task).length;
+  const first = headerOf(task).length;
   const records = entries.map((entry) => storeEntry(context, task, entry));
   for (const [offset, record] of records.entries()) {
     if (!isWait(record.entry.kind)) continue;
@@ -106,29 +107,29 @@ function storeEntry(
 ): EntryRecord {
   const at = context.state.nowMs;
   const { kind, name, seen = 0 } = entry;
-  const { actedOn, steps, length } = headOf(task);
+  const { actedOn, steps, length } = headerOf(task);
   const end = children
     ? { workflowId: children.id }
     : delay !== undefined && { delay, until: at + delay };
   const record = { entry, at, ...end };
   append(context, task, record);
   if (kind === 'begin' || kind === 'children')
-    changeHead(context, task, { actedOn: Math.max(actedOn, Math.min(seen, length)) });
+    changeHeader(context, task, { actedOn: Math.max(actedOn, Math.min(seen, length)) });
   else if (kind === 'step' || kind === 'failure') {
     const lostBefore = task.status.lostAttempts;
-    changeHead(context, task, { steps: steps + 1, lastStep: name, lostBefore });
+    changeHeader(context, task, { steps: steps + 1, lastStep: name, lostBefore });
   } else if (held !== undefined && delay !== undefined)
     applyDelay(context, task, { delay, queue: held === 'queue', group: held === 'group' });
   return record;
 }
 
 function storeValue(context: ApplyContext, task: TaskEntry, value: CheckpointValue): void {
-  const head = headOf(task);
-  const before = findRow(context, head, 'value', value.name)?.payload;
+  const header = headerOf(task);
+  const before = findRow(context, header, 'value', value.name)?.payload;
   putRow(context, task, 'value', value.name, { ...value, at: context.state.nowMs });
-  changeHead(context, task, {
-    bytes: head.bytes + compressedBytes(value.payload) - compressedBytes(before),
-    expandedBytes: head.expandedBytes + plainBytes(value.payload) - plainBytes(before),
+  changeHeader(context, task, {
+    bytes: header.bytes + compressedBytes(value.payload) - compressedBytes(before),
+    expandedBytes: header.expandedBytes + plainBytes(value.payload) - plainBytes(before),
   });
 }
 
@@ -154,7 +155,7 @@ export function suspend(
   const { state } = context;
   markInProgress(context, task);
   const waits = state.histories.listWaits(task.id);
-  const isDue = waits.length === 0 || headOf(task).length > length;
+  const isDue = waits.length === 0 || headerOf(task).length > length;
   changeTask(context, task, {
     begunPlace: Math.min(place, ++state.queuedSeq),
     suspension: { until: isDue ? state.nowMs : FOREVER },

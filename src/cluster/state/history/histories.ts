@@ -1,7 +1,7 @@
 import type { TaskId } from '../../../model/ids.js';
 import { addTo, deleteFrom } from '../../../model/maps/multimap.js';
 import { FOREVER } from '../../../model/steps/history.js';
-import type { HistoryHead, OpenWait } from '../../../model/steps/stored.js';
+import type { HistoryHeader, OpenWait } from '../../../model/steps/stored.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { formatSeq } from '../../codec/records.js';
 import type { TaskEntry } from '../entries.js';
@@ -14,7 +14,7 @@ interface Timer {
 }
 
 /** The records that are left of a history which no task has any more. */
-export type DroppedHistory = Pick<HistoryHead, 'id' | 'length' | 'counts'>;
+export type DroppedHistory = Pick<HistoryHeader, 'id' | 'length' | 'counts'>;
 
 /** A total order, so that all replicas end the same waits in a batch. */
 function endsFirst({ wait: a }: Timer, { wait: b }: Timer): boolean {

@@ -1,7 +1,7 @@
 import { invariant } from '../../../model/invariant.js';
 import {
   type EntryRecord,
-  type HistoryHead,
+  type HistoryHeader,
   type HistoryTable,
   type HistoryTables,
   NEW_HISTORY,
@@ -16,7 +16,7 @@ import type { ApplyContext, TaskEntry } from '../state.js';
  */
 
 type Source = Pick<ApplyContext, 'state' | 'lookup'>;
-type Ref = Pick<HistoryHead, 'id'>;
+type Ref = Pick<HistoryHeader, 'id'>;
 
 const entryKey = ({ id }: Ref, index: number): string => `${payloadKey(id)}/${index}`;
 /** This record holds the name of a table's row, so that the rows can be listed without a scan. */
@@ -37,36 +37,38 @@ function read<Value>(source: Source, key: string): Value {
   return value;
 }
 
-/** 0 <= index < head.length. */
-export const readEntry = (source: Source, head: Ref, index: number): EntryRecord =>
-  read(source, entryKey(head, index));
+/** 0 <= index < header.length. */
+export const readEntry = (source: Source, header: Ref, index: number): EntryRecord =>
+  read(source, entryKey(header, index));
 
 export const findRow = <Table extends HistoryTable>(
   source: Source,
-  head: HistoryHead | null,
+  header: HistoryHeader | null,
   table: Table,
   name: string,
 ): HistoryTables[Table] | undefined =>
-  head === null || head.counts[table] === 0 ? undefined : find(source, rowKey(head, table, name));
+  header === null || header.counts[table] === 0
+    ? undefined
+    : find(source, rowKey(header, table, name));
 
-/** Rows are in the order of their creation: 0 <= position < head.counts[table]. */
+/** Rows are in the order of their creation: 0 <= position < header.counts[table]. */
 export const readRow = <Table extends HistoryTable>(
   source: Source,
-  head: Ref,
+  header: Ref,
   table: Table,
   position: number,
 ): HistoryTables[Table] =>
-  read(source, rowKey(head, table, read(source, positionKey(head, table, position))));
+  read(source, rowKey(header, table, read(source, positionKey(header, table, position))));
 
-/** The head of the task's history, which is empty if it has none. */
-export const headOf = ({ status }: Pick<TaskEntry, 'status'>): HistoryHead =>
+/** The header of the task's history, which is empty if it has none. */
+export const headerOf = ({ status }: Pick<TaskEntry, 'status'>): HistoryHeader =>
   status.history ?? NEW_HISTORY;
 
-/** Changes the head, and creates the history if the task has none. */
-export function changeHead(
+/** Changes the header, and creates the history if the task has none. */
+export function changeHeader(
   context: ApplyContext,
   task: TaskEntry,
-  changes: Partial<HistoryHead>,
+  changes: Partial<HistoryHeader>,
 ): void {
   const before = task.status.history ?? {
     ...NEW_HISTORY,
@@ -76,8 +78,8 @@ export function changeHead(
   changeTask(context, task, { history: { ...before, ...changes } });
 }
 
-export function putEntry({ state }: Source, head: Ref, index: number, record: EntryRecord): void {
-  state.payloads.put(entryKey(head, index), encodeRecord(record));
+export function putEntry({ state }: Source, header: Ref, index: number, record: EntryRecord): void {
+  state.payloads.put(entryKey(header, index), encodeRecord(record));
 }
 
 /** Adds a row, or replaces the one with this name. */
@@ -90,11 +92,11 @@ export function putRow<Table extends HistoryTable>(
 ): void {
   const { payloads } = context.state;
   if (findRow(context, task.status.history, table, name) === undefined) {
-    const { counts } = headOf(task);
-    changeHead(context, task, { counts: { ...counts, [table]: counts[table] + 1 } });
-    payloads.put(positionKey(headOf(task), table, counts[table]), encodeRecord(name));
+    const { counts } = headerOf(task);
+    changeHeader(context, task, { counts: { ...counts, [table]: counts[table] + 1 } });
+    payloads.put(positionKey(headerOf(task), table, counts[table]), encodeRecord(name));
   }
-  payloads.put(rowKey(headOf(task), table, name), encodeRecord(row));
+  payloads.put(rowKey(headerOf(task), table, name), encodeRecord(row));
 }
 
 const TABLES = Object.keys(NEW_HISTORY.counts) as HistoryTable[];
@@ -105,16 +107,17 @@ const MAX_DELETED_PER_BATCH = 2000;
 export function deleteDroppedHistories(source: Source): void {
   const { histories, payloads } = source.state;
   for (let budget = MAX_DELETED_PER_BATCH; budget > 0 && histories.dropped.first !== undefined; ) {
-    const head = { ...histories.dropped.first, counts: { ...histories.dropped.first.counts } };
+    const header = { ...histories.dropped.first, counts: { ...histories.dropped.first.counts } };
     histories.dropped.remove();
-    for (; budget > 0 && head.length > 0; budget--) payloads.delete(entryKey(head, --head.length));
+    for (; budget > 0 && header.length > 0; budget--)
+      payloads.delete(entryKey(header, --header.length));
     for (const table of TABLES)
-      for (; budget > 0 && head.counts[table] > 0; budget--) {
-        const key = positionKey(head, table, --head.counts[table]);
-        payloads.delete(rowKey(head, table, read(source, key)));
+      for (; budget > 0 && header.counts[table] > 0; budget--) {
+        const key = positionKey(header, table, --header.counts[table]);
+        payloads.delete(rowKey(header, table, read(source, key)));
         payloads.delete(key);
       }
-    if (budget === 0) histories.drop(head);
-    else histories.dirtyDropped.set(head.id, null);
+    if (budget === 0) histories.drop(header);
+    else histories.dirtyDropped.set(header.id, null);
   }
 }

@@ -10,7 +10,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'retry-forgets-steps',
     'a retry runs the stored steps again',
-    `${HISTORY}/retry.ts`,
+    `${HISTORY}/reopen.ts`,
     '  return withdrawn.length + waits.length;',
     '  dropHistory(context, task);\n  return 0;',
     unit("a plain retry reopens a child's failed step"),

@@ -1,7 +1,7 @@
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../model/steps/history.js';
-import { compressedBytes } from '../../model/steps/stored.js';
+import { compressedBytes } from '../state/history/value-bytes.js';
 import { findRemains } from '../state/finished.js';
 import { findRow, headOf, readEntry, readRow } from '../state/history/records.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';

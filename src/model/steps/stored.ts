@@ -94,15 +94,6 @@ export interface Suspension {
   readonly until: ClusterTime;
 }
 
-/** The size of a value after compression, without base64. */
-export const compressedBytes = (payload: SerializedValue = ''): number =>
-  typeof payload === 'string'
-    ? Buffer.byteLength(payload)
-    : Buffer.byteLength(payload.data, 'base64');
-
-export const plainBytes = (payload: SerializedValue = ''): number =>
-  Math.max(compressedBytes(payload), payload.length);
-
 /** What a record takes on disk beside its value, roughly. */
 export const HISTORY_RECORD_BYTES = 128;
 

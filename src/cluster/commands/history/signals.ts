@@ -1,6 +1,7 @@
 import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.js';
 import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/steps/history.js';
-import { compressedBytes, plainBytes, signalKey } from '../../../model/steps/stored.js';
+import { signalKey } from '../../../model/steps/stored.js';
+import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { findTask } from '../../queries/views.js';
 import { changeHead, findRow, headOf, putRow } from '../../state/history/records.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';

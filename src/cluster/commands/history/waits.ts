@@ -8,13 +8,12 @@ import {
   type WaitKind,
 } from '../../../model/steps/history.js';
 import {
-  compressedBytes,
   type EntryRecord,
   type HistoryTables,
   type OpenWait,
-  plainBytes,
   signalKey,
 } from '../../../model/steps/stored.js';
+import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { getCause } from '../../../model/workflow.js';
 import { changeTask } from '../../state/change-task.js';
 import { findRemains } from '../../state/finished.js';

@@ -11,12 +11,8 @@ import {
   MAX_ENTRIES,
   MAX_STEPS,
 } from '../../../model/steps/history.js';
-import {
-  compressedBytes,
-  type EntryRecord,
-  HISTORY_RECORD_BYTES,
-  plainBytes,
-} from '../../../model/steps/stored.js';
+import { type EntryRecord, HISTORY_RECORD_BYTES } from '../../../model/steps/stored.js';
+import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { changeTask } from '../../state/change-task.js';
 import { changeHead, findRow, headOf, putRow } from '../../state/history/records.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.js';

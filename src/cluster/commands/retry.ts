@@ -235,7 +235,7 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh
   const workflow = workflowOf(finished);
   markRetried(context, finished);
   state.graph.onRetried(finished);
-  for (const log of fresh ? [] : finished.status.logs) state.attemptLogs.add(finished.id, log);
+  for (const log of finished.status.logs) state.attemptLogs.add(finished.id, log);
   if (workflow !== undefined) state.graph.openWorkflow(finished.id, workflow, getTally(finished));
   const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
   const spec = withOptions(finished, {

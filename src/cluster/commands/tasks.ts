@@ -142,8 +142,9 @@ export function cancelChildren(
   reason: string,
   force = false,
 ): void {
-  for (const { id } of listOpenChildren(context.state, task))
-    cancel(context, id, `its parent ${task.id} ${reason}`, force);
+  // Sorted, because a restart may list them in another order, which the events would show.
+  const workflows = listOpenChildren(context.state, task).sort((a, b) => a.queuedSeq - b.queuedSeq);
+  for (const { id } of workflows) cancel(context, id, `its parent ${task.id} ${reason}`, force);
 }
 
 /** Lets a pending task take its unique key or wait for it, or makes it give up that wait. */

@@ -392,3 +392,33 @@ t.test('the pages of the view have each row once, the last first', async (t) => 
   }
   t.same(pages, [['value 3', 'signal 2'], ['wait 1', 'sleep '], ['step 1']]);
 });
+
+t.test('a cancel that comes before the first step keeps that step from running', async (t) => {
+  const { c, entries } = start();
+  c.one({ type: 'cancel', taskId: A, reason: '' }, 'ok');
+  t.equal(c.write('a', [begin('charge')]), 'superseded');
+  t.same([c.stateOf('a'), entries()], ['cancelled', []]);
+});
+
+t.test('an undoing task, its log and its wait for children survive restarts', async (t) => {
+  const { c, countRecords } = start();
+  const countLogs = () => [...c.restarted.records.keys()].filter((key) => /^tl\//.test(key)).length;
+  c.write('a', [children('a', 'w', {})]);
+  c.place();
+  c.one({ type: 'cancel', taskId: A, reason: '' }, 'ok');
+  c.report('a', 'released', { output: 'one' });
+  t.same([c.place(), countLogs()], [{ a: 'n' }, 1]);
+  const { input: payload } = (
+    submit('large', {
+      run: { type: 'handler', name: 'work', input: 'x'.repeat(100_000) },
+    }) as CommandOf<'submit'>
+  ).task;
+  c.report('a', 'succeeded', { payload });
+  t.same([c.place(), c.stateOf('a')], [{}, 'pending']);
+  c.one({ type: 'deleteTask', taskId: A, retryWindowMs: 0 }, 'taskNotFinished');
+  c.report('w:0', 'cancelled');
+  t.match(c.task('a').status, { state: 'succeeded', logs: [{ tail: { output: 'one' } }] });
+  c.apply({ type: 'purge', upTo: 100 });
+  c.apply(TICK);
+  t.same([countLogs(), countRecords(), stateBytes(c.state)], [0, 0, 0]);
+});

@@ -121,6 +121,7 @@ export function dropHistory(context: ApplyContext, task: TaskEntry): void {
   if (history === null) return;
   for (const wait of histories.listWaits(task.id)) histories.removeWait(wait);
   histories.drop(history);
+  context.state.attemptLogs.take(task.id);
   const hasBegun = headOf(task).length > 0;
   changeTask(context, task, { history: null, generation: generation + (hasBegun ? 1 : 0) });
 }

@@ -115,6 +115,7 @@ export function dropHistory(context: ApplyContext, task: TaskEntry): void {
   if (history === null) return;
   for (const wait of histories.listWaits(task.id)) histories.removeWait(wait);
   histories.drop(history);
+  context.state.attemptLogs.take(task.id);
   const hasBegun = history.length > 0 || history.isDiscarded;
   changeTask(context, task, { history: null, generation: generation + (hasBegun ? 1 : 0) });
 }

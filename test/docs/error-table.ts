@@ -365,7 +365,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   storageDamaged: [
     'startup',
     'The data is too corrupted for an automatic repair',
-    '`quorate join HOST:PORT --rejoin`: [runbook.md](../operations/runbook.md#quoratemanagerdown)',
+    '`quorate join HOST:PORT --rejoin`: [runbook.md](../operations/runbook.md#quoratemanagerdown). For a single manager or agent, `quorate recover --salvage-to NEW`: [backup.md](../operations/backup.md#salvage-a-damaged-directory)',
   ],
   snapshotDamaged: [
     'startup',
@@ -427,6 +427,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'startup',
     'The backup has a format that this release cannot read',
     'Restore it with the release that made it',
+  ],
+  backupHasSteps: [
+    'startup',
+    'A backup of 0.3.0 has tasks in the middle of their steps',
+    'Let them finish under 0.3.0, or cancel them, and make a new backup',
   ],
   recoveryKeyWrong: [
     'startup',

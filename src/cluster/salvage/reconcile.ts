@@ -9,8 +9,8 @@ import {
   type TaskState,
 } from '../../model/model.js';
 import type { Schedule } from '../../model/schedule.js';
-import type { Instance, Service } from '../../model/service.js';
 import { withStatus } from '../../model/spec.js';
+import type { Instance, Service } from '../../model/service.js';
 import {
   dependencyId,
   getEnding,
@@ -20,10 +20,13 @@ import {
   type WorkflowRecord,
   workflowSize,
 } from '../../model/workflow.js';
-import { decodeMeta, encodeMeta, META_KEY } from '../codec/records.js';
+import { decodeMeta, encodeMeta, META_KEY, rangeOf } from '../codec/records.js';
 import { NODES } from '../state/entities.js';
 import { createNodeEntry } from '../state/entries.js';
 import type { EarlyEnd } from '../state/graph.js';
+import type { AttemptLogRecord } from '../state/history/attempt-logs.js';
+import { Histories } from '../state/history/histories.js';
+import { readHistory } from './histories.js';
 import { createState } from '../state/state.js';
 import { isLater, scopedKey, toClaim } from '../state/unique-keys.js';
 import { reconcileEvents } from './events.js';
@@ -63,9 +66,10 @@ export function reconcile(records: Records, revision: Revision): Reconciliation 
     failInstances,
     freeUniqueKeys,
     failOrphans,
+    rebuildWaits,
     addDependencies,
     countMembers,
-    wakeParents,
+    dropAttemptLogs,
     addNodes,
     updateSchedules,
   ])
@@ -216,22 +220,31 @@ function countMembers({ records, tasks }: Context): void {
   }
 }
 
-/** A suspended task may have missed the end of its children. */
-function wakeParents({ tasks, counters: { nowMs } }: Context): void {
+/** Derives the open waits from the histories. A task fails if it has missed the end of its children. */
+function rebuildWaits({ records, tasks, counters: { nowMs } }: Context): void {
+  for (const key of records.keys(rangeOf('w'))) records.set(key, null);
+  const owners = new Set(Array.from(tasks.unfinished.values(), ({ own }) => own.links?.owner));
+  const histories = new Histories();
   for (const task of tasks.unfinished.values()) {
-    const { suspension, checkpoints } = task.status;
-    const children =
-      suspension?.waitsFor.flatMap((index) => checkpoints[index]?.workflowId ?? []) ?? [];
-    if (
-      suspension !== null &&
-      suspension.until > nowMs &&
-      children.some((id) => !tasks.unfinished.has(id))
-    )
-      tasks.unfinished.set(
-        task.id,
-        withStatus(task, { suspension: { ...suspension, until: nowMs } }),
-      );
+    const { closing, history, suspension } = task.status;
+    const waits = readHistory(records, task)?.waits ?? [];
+    const lacksChildren =
+      closing === null
+        ? !history?.retriesChildren &&
+          waits.some(({ workflowId }) => workflowId !== null && !tasks.unfinished.has(workflowId))
+        : !owners.has(task.id);
+    if (lacksChildren) tasks.fail(task.id, 'a record of its children is unreadable');
+    // The stored time may be older than the moment at which the task was resumed.
+    else if (closing === null && waits.length === 0 && (suspension?.until ?? 0) > nowMs)
+      tasks.unfinished.set(task.id, withStatus(task, { suspension: { until: nowMs } }));
+    else for (const wait of waits) histories.addWait(wait);
   }
+  for (const [id, wait] of histories.waits()) records.setEntity(`w/${id}`, wait);
+}
+
+function dropAttemptLogs({ records, tasks }: Context): void {
+  for (const [key, [id]] of records.entities<AttemptLogRecord>('tl'))
+    if (!tasks.unfinished.has(id)) records.set(key, null);
 }
 
 /** An open attempt needs a live node, whose loss then ends it in the usual way. */

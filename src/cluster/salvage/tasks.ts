@@ -12,6 +12,7 @@ import { FinishedPack } from '../state/finished-pack.js';
 import { addFinished, createFinishedTasks, takeFinished } from '../state/finished.js';
 import { payloadsOf } from '../state/payloads.js';
 import { createState } from '../state/state.js';
+import { readHistory } from './histories.js';
 import type { Records } from './records.js';
 
 export interface TaskLoss {
@@ -127,7 +128,7 @@ export class SalvagedTasks {
     this.losses.push({ id, isFailed: true, reason });
   }
 
-  /** Also counts the jobs, and deletes the payloads that no task refers to. */
+  /** Also counts the jobs, and deletes the payloads and histories that no task refers to. */
   write(): void {
     const records = this.#records;
     const counters = this.#counters;
@@ -135,6 +136,8 @@ export class SalvagedTasks {
     const unused = new Set(records.keys(codec.PAYLOAD_RANGE));
     const keep = (task: Task, isDeleted = false): void => {
       if (!isDeleted && isJob(task.options)) counts[task.status.state]++;
+      for (const key of readHistory(records, task)?.keys ?? []) unused.delete(key);
+      counters.payloadSeq = Math.max(counters.payloadSeq, task.status.history?.id ?? 0);
       for (const { id } of payloadsOf(task)) {
         unused.delete(codec.payloadKey(id));
         counters.payloadSeq = Math.max(counters.payloadSeq, id);
@@ -171,7 +174,7 @@ export class SalvagedTasks {
     }
     for (const [key, tasks] of packs)
       records.set(key, tasks.length === 0 ? null : codec.encodeUnfinishedPack(tasks));
-    for (const key of unused) records.set(key, null);
+    for (const key of [...unused, ...records.keys(codec.rangeOf('wd'))]) records.set(key, null);
     counters.counts = counts;
   }
 
@@ -212,7 +215,10 @@ export class SalvagedTasks {
   }
 
   #isComplete(task: Task): boolean {
-    return payloadsOf(task).every((payload) => this.#isReadable(payload));
+    return (
+      payloadsOf(task).every((payload) => this.#isReadable(payload)) &&
+      readHistory(this.#records, task) !== null
+    );
   }
 
   #withReadableInput(task: Task): Task {
@@ -222,9 +228,9 @@ export class SalvagedTasks {
   #dropLostPayloads(id: TaskId): void {
     const task = this.unfinished.get(id) ?? (this.#readSlot(id) as Task);
     if (this.#isComplete(task)) return;
-    const { result, checkpoints } = task.status;
+    const { result, history } = task.status;
     const hasResult = this.#isReadable(result?.payload);
-    const part = !hasResult ? 'result' : this.#isReadable(task.input) ? 'checkpoint' : 'input';
+    const part = !hasResult ? 'result' : this.#isReadable(task.input) ? 'history' : 'input';
     const reason = `its ${part} is unreadable`;
     const slot = this.#slots.get(id);
     if (slot === undefined || !hasResult) {
@@ -234,7 +240,7 @@ export class SalvagedTasks {
     // The outcome stands. The error only prevents a retry.
     const rest = this.#withReadableInput(task);
     const kept = withStatus(rest, {
-      checkpoints: this.#isComplete(rest) ? checkpoints : [],
+      history: this.#isComplete(rest) ? history : null,
       result: {
         ...(result ?? NO_RESULT),
         errors: [...(result?.errors ?? []), { ...RECORD_LOST, message: reason }],

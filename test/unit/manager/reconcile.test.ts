@@ -1,5 +1,6 @@
 /** Random states lose records or get old ones back, and a real manager then works on the result. */
 import assert from 'node:assert/strict';
+import { payloadKey, rangeOf } from '../../../src/cluster/codec/records.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { EventTail } from '../../../src/cluster/queries/events.js';
@@ -107,6 +108,17 @@ for (let seed = 1; seed <= SEEDS; seed++)
           losses.some((loss) => loss.id === id),
           id,
         );
+      }
+    }
+
+    for (const { id, status } of before.tasks.values()) {
+      if (status.history === null) continue;
+      for (const key of intact.keys(rangeOf(payloadKey(status.history.id)))) {
+        records = new Records(new Map(intact.readers));
+        records.set(key, null);
+        t.same(reconcile(records, before.revision).losses, [
+          { id, isFailed: true, reason: 'its history is unreadable' },
+        ]);
       }
     }
 

@@ -71,22 +71,28 @@ export function deliver(context: ApplyContext, task: TaskEntry, entry: HistoryEn
 export const isCancelled = (task: Task, { nonCancellable }: OpenWait): boolean =>
   headOf(task).isCancelled && !nonCancellable;
 
+export const toOpenWait = (
+  taskId: TaskId,
+  index: number,
+  { entry, until = FOREVER, workflowId }: EntryRecord,
+): OpenWait => ({
+  taskId,
+  index,
+  kind: entry.kind as WaitKind,
+  name: entry.name,
+  until,
+  workflowId: workflowId ?? null,
+  nonCancellable: entry.nonCancellable === true,
+});
+
 /** Opens the wait that the entry at `index` has begun. Unless it is for children, it may end at once. */
 export function openWait(
   context: ApplyContext,
   task: TaskEntry,
   index: number,
-  { entry, until = FOREVER, workflowId }: EntryRecord,
+  record: EntryRecord,
 ): OpenWait {
-  const wait: OpenWait = {
-    taskId: task.id,
-    index,
-    kind: entry.kind as WaitKind,
-    name: entry.name,
-    until,
-    workflowId: workflowId ?? null,
-    nonCancellable: entry.nonCancellable === true,
-  };
+  const wait = toOpenWait(task.id, index, record);
   context.state.histories.addWait(wait);
   if (wait.kind === 'children') return wait;
   if (isCancelled(task, wait)) endWait(context, task, wait, CANCELLED);

@@ -18,12 +18,12 @@ import type { ApplyContext, TaskEntry } from '../state.js';
 type Source = Pick<ApplyContext, 'state' | 'lookup'>;
 type Ref = Pick<HistoryHead, 'id'>;
 
-const entryKey = ({ id }: Ref, index: number): string => `${payloadKey(id)}/${index}`;
+export const entryKey = ({ id }: Ref, index: number): string => `${payloadKey(id)}/${index}`;
 /** This record holds the name of a table's row, so that the rows can be listed without a scan. */
-const positionKey = ({ id }: Ref, table: HistoryTable, position: number): string =>
+export const positionKey = ({ id }: Ref, table: HistoryTable, position: number): string =>
   `${payloadKey(id)}/${table}/${position}`;
 /** Keys are ASCII. JSON keeps names apart that differ in half of a surrogate pair. */
-const rowKey = ({ id }: Ref, table: HistoryTable, name: string): string =>
+export const rowKey = ({ id }: Ref, table: HistoryTable, name: string): string =>
   `${payloadKey(id)}/${table}:${Buffer.from(JSON.stringify(name)).toString('base64url')}`;
 
 function find<Value>({ state, lookup }: Source, key: string): Value | undefined {
@@ -97,7 +97,7 @@ export function putRow<Table extends HistoryTable>(
   payloads.put(rowKey(headOf(task), table, name), encodeRecord(row));
 }
 
-const TABLES = Object.keys(NEW_HISTORY.counts) as HistoryTable[];
+export const TABLES = Object.keys(NEW_HISTORY.counts) as HistoryTable[];
 /** Limits the work of one batch. If more is left, the leader proposes another `tick`. */
 const MAX_DELETED_PER_BATCH = 2000;
 

@@ -40,8 +40,8 @@ export function traceSubmits(): ClientMiddleware {
 
 /**
  * Handler middleware: a consumer span for each attempt, as `context.span`. Its parent is the
- * submit. A task without a trace, such as the run of a schedule, begins a new one. Each step whose
- * body runs has a span, and children continue the trace.
+ * submit. A task without a trace, such as the run of a schedule, begins a new one. Each try of a
+ * step has a span, and children continue the trace.
  */
 export function traceAttempts(): Middleware<{ readonly span: Span }> {
   return (_input, given, next) => {
@@ -74,11 +74,14 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
 
 function traceSteps({ step, runChildren }: HandlerContext): object {
   const traced: Pick<HandlerContext, 'step' | 'runChildren'> = {
-    step: (name, body) =>
-      step(name, (own) =>
-        trace
-          .getTracer('quorate')
-          .startActiveSpan(`step ${name}`, (span) => record(span, async () => body(own))),
+    step: (name, body, options) =>
+      step(
+        name,
+        (own) =>
+          trace
+            .getTracer('quorate')
+            .startActiveSpan(`step ${name}`, (span) => record(span, async () => body(own))),
+        options,
       ) as never,
     runChildren(name, children) {
       const headers = {};

@@ -10,6 +10,7 @@ import {
   StoppedError,
   withMiddleware,
 } from '../../../src/index.js';
+import { traceAttempts } from '../../../src/opentelemetry/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 
 /** A cluster for the task `main`. `effect` makes a body that logs its run. */
@@ -67,6 +68,16 @@ t.test('a step has its own count and backoff, which its errors can override', as
   await after('1s');
   t.same(log.length, 6, 'a retry reopens the step');
   t.match(String(log[5]), /^1,/);
+});
+
+t.test('a traced step keeps its options', async (t) => {
+  const { log, submit, after } = await start(t);
+  const { main } = withMiddleware(traceAttempts()).defineHandlers({
+    main: (_: unknown, { step }) => step('once', () => Promise.reject(log.push('try')), ONCE),
+  });
+  await submit(main);
+  t.equal(await after('1m'), 'failed');
+  t.same(log, ['try']);
 });
 
 t.test('a step that has lost a race is still retried, but nothing follows it', async (t) => {
@@ -287,6 +298,31 @@ for (const [where, expected] of [
     t.equal(await after('1m'), 'cancelled');
     t.same(log, expected);
   });
+
+t.test('a handler that reacts to the shutdown of its worker starts no children', async (t) => {
+  const { cluster, client, deploy, submit, after } = await start(t);
+  const main: Handler = async (_, { step, runChildren, signal }) => {
+    await step('charge', () => cluster.sleep('2s'));
+    if (signal.aborted) await runChildren('refund', [{ name: 'echo' }]);
+  };
+  await submit(main);
+  await after('1s');
+  void cluster.workers[0]?.close({ timeout: 0 });
+  await deploy(main);
+  t.equal(await after('1m'), null);
+  t.match(await client.checkpoints('main'), [{ name: 'charge' }]);
+});
+
+t.test('a lost worker is not thrown by a checkpoint between steps', async (t) => {
+  const { cluster, log, effect, submit, after } = await start(t);
+  await submit(async (_, { step, setCheckpoint, attempt }) => {
+    await step('first', () => 1);
+    if (attempt === 1) await cluster.loseWorker();
+    await setCheckpoint('a', 1).then(effect('stored'), effect('caught'));
+  });
+  t.equal(await after('1s'), null);
+  t.same(log, ['stored']);
+});
 
 t.test('an endless loop hands over to one successor, also if its worker is lost', async (t) => {
   const { cluster, client, log, submit, after } = await start(t);

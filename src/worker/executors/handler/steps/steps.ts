@@ -227,13 +227,18 @@ export class Steps {
         payload,
         this.#seen,
       );
+      // Only code that is never replayed learns that its attempt is over.
+      const mayCatch = this.#isInBody || this.#deferredNotes !== null;
       return this.inTurn(
         new Promise((resolve, reject) => {
           if (written === null) resolve();
           else
             this.#sync.write(written, (isStored) => {
               if (isStored) resolve();
-              else
+              else if (!mayCatch) {
+                this.#abortion ??= { type: 'stopped', reason: 'superseded' };
+                this.#schedule();
+              } else
                 reject(
                   new StoppedError('superseded', `'${name}' was not stored: its attempt is over`),
                 );
@@ -333,7 +338,8 @@ export class Steps {
       if (isCancellable && this.#cancel !== null && (stored?.nonCancellable ?? true))
         this.#rejectAsCancelled(call);
       else {
-        begin(call, stored === undefined);
+        // A handler that has noticed its stop may be on a path that its next run does not take.
+        if (stored !== undefined || this.#stopReason === null) begin(call, stored === undefined);
         this.#open.set(key, call);
         this.#follow(call);
       }
@@ -416,11 +422,10 @@ export class Steps {
     if (kind !== 'step') this.#beginsAt = this.#seen;
     if (code === 'cancelled' && this.#cancel !== null) call.reject(this.#cancel);
     else if (kind === 'failure' || code !== undefined) {
-      const subject = call.kind === 'wait' ? 'signal' : call.kind;
       const thrown =
-        code === undefined
+        kind === 'failure'
           ? restoreError(decodeValue(payload) as StoredError, this.#host.errorClasses)
-          : codedError(code, `${subject} '${call.name}': ${error}`);
+          : toWaitError(call, error);
       this.#storedErrors.add(thrown);
       call.reject(thrown);
     } else if (call.kind === 'sleep') call.resolve(undefined);
@@ -611,6 +616,11 @@ export class Steps {
 
 const toEntry = (note: Note) =>
   ({ kind: 'note', payload: encodeValue(note) as SerializedValue }) as const;
+
+const toWaitError = ({ kind, name }: Call, why: string | undefined): Error =>
+  kind === 'children'
+    ? codedError('childFailed', `children '${name}': ${why}`)
+    : codedError('signalTimeout', `signal '${name}': ${why}`);
 
 const toEngineError = (name: string, error: unknown): Error =>
   error instanceof NonRetryableError

@@ -126,7 +126,7 @@ const ROWS = {
         description: 'What happens to the tasks that ended because of it. Default: report',
       }),
       checkpoints: Type.Enum(['keep', 'drop'], {
-        description: 'drop: a handler starts afresh. Default: keep',
+        description: 'drop: a handler starts afresh, and its effects repeat. Default: keep',
       }),
     }),
     response: tasks.RetriedTaskSchema,

@@ -256,6 +256,7 @@ export abstract class TaskClient<
   /**
    * Cancels a task; a string is the reason. A running task ends when its code has stopped. With
    * `force` it ends at once, and releases its slots, key and limits even if the code still runs.
+   * Without it, a handler that has begun its steps runs on until it has undone its work.
    *
    * @throws QuorateError taskNotFound; taskFinished if it has succeeded or failed. To cancel a task
    * twice is no error.
@@ -320,7 +321,8 @@ export abstract class TaskClient<
    * Reruns a failed or cancelled task with all its attempts, or ends a pending task's backoff. Of a
    * workflow or array it reruns what did not succeed. The response names the tasks that ended
    * because of it, and `dependents: true` reruns those too. A handler continues after its finished
-   * steps; with `fresh: true` it loses its checkpoints and signals.
+   * steps; with `fresh: true` it loses its steps, checkpoints and signals, and gets new
+   * idempotency keys, so its effects repeat.
    *
    * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
    * is being cancelled; retryRejected, and what `submit` throws.

@@ -173,9 +173,9 @@ const cluster: readonly Mutant[] = [
     edits: [
       {
         file: 'src/cluster/commands/tasks.ts',
-        find: '  else releaseUsage(context, task);\n  changeTask',
+        find: '  else releaseUsage(context, task);\n  if (hasHistory',
         replace:
-          "  else if (finalState !== 'succeeded') releaseUsage(context, task);\n  changeTask",
+          "  else if (finalState !== 'succeeded') releaseUsage(context, task);\n  if (hasHistory",
       },
       {
         file: 'src/cluster/commands/tasks.ts',

@@ -3,7 +3,7 @@
  * begins. One manager has the durability of that database; three also survive a machine. The sides
  * alternate. Before that, it counts the bytes that a manager writes, beside the build in `--base`.
  * `node dist/bench/steps.js [--rounds 5] [--warm 1] [--seconds 4] [--tasks 64] [--steps 10]
- * [--base CLONE] [--only-bytes]`
+ * [--base CLONE] [--only-bytes] [--sleep-ms 100]`
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -13,7 +13,7 @@ import { startPostgres } from './support/postgres.js';
 import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
-import { LOADS, type Load, measureStepBytes } from './support/step-bytes.js';
+import { LOADS, type Load, measureStepBytes, type Written } from './support/step-bytes.js';
 import type { StepLoad, StepTiming } from './support/step-load.js';
 
 const { values } = parseArgs({
@@ -23,6 +23,7 @@ const { values } = parseArgs({
     seconds: { type: 'string', default: '4' },
     tasks: { type: 'string', default: '64' },
     steps: { type: 'string', default: '10' },
+    'sleep-ms': { type: 'string', default: '100' },
     base: { type: 'string' },
     'only-bytes': { type: 'boolean', default: false },
   },
@@ -39,17 +40,22 @@ const MAX_GROWTH = 1.2;
 const MAX_SHARE_OF_BASE = 0.1;
 
 async function compareBytes(): Promise<void> {
+  const sleepMs = Number(values['sleep-ms']);
   const [own, base] = await Promise.all([
-    measureStepBytes(packageRoot()),
-    values.base === undefined ? null : measureStepBytes(resolve(values.base)),
+    measureStepBytes(packageRoot(), sleepMs),
+    values.base === undefined ? null : measureStepBytes(resolve(values.base), sleepMs),
   ]);
-  const judge = (ratio: number, max: number, of: string): string =>
-    `${ratio.toFixed(2)} of ${of}, at most ${max}: ${ratio <= max ? 'met' : 'MISSED'}`;
+  const judge = (actual: Written, other: Written, max: number, of: string): string => {
+    const verdicts = [actual.disk / other.disk, actual.calls / other.calls].map(
+      (ratio) => `${ratio.toFixed(2)} ${ratio <= max ? 'met' : 'MISSED'}`,
+    );
+    return `${max} of ${of}: ${verdicts.join(', ')}`;
+  };
   const goals: Partial<Record<Load, string>> = {
-    late: judge(own.late.disk / own.early.disk, MAX_GROWTH, 'the first 100'),
+    late: judge(own.late, own.early, MAX_GROWTH, 'the first 100'),
   };
   for (const name of ['rounds', 'smallRounds'] as const)
-    if (base) goals[name] = judge(own[name].disk / base[name].disk, MAX_SHARE_OF_BASE, 'base');
+    if (base) goals[name] = judge(own[name], base[name], MAX_SHARE_OF_BASE, 'base');
   const rows = (Object.keys(LOADS) as Load[]).map((name) => ({
     name,
     quorate: own[name],
@@ -66,7 +72,7 @@ async function compareBytes(): Promise<void> {
       goals[name] ?? '',
     ]),
   );
-  writeResult('step-bytes', { rows });
+  writeResult('step-bytes', { sleepMs, rows });
 }
 
 await compareBytes();

@@ -29,7 +29,10 @@ const STATE_WRITE_MS = 1500;
 const createText = (bytes: number): string => randomBytes(0.75 * bytes).toString('base64');
 
 /** `root` is the folder of the build whose manager, worker and client are used. */
-export async function measureStepBytes(root: string): Promise<Record<Load, Written>> {
+export async function measureStepBytes(
+  root: string,
+  sleepMs: number,
+): Promise<Record<Load, Written>> {
   const launcher: typeof import('./quorate.js') = await import(script(root, 'quorate.js'));
   const sdk: typeof import('../../src/index.js') = await import(join(root, 'dist/src/index.js'));
   const cluster = await launcher.QuorateProcesses.start({ managers: 1 });
@@ -50,7 +53,7 @@ export async function measureStepBytes(root: string): Promise<Record<Load, Writt
     async rounds(bytes: number, { step, sleep }: HandlerContext) {
       for (let round = 0; round < 300; round++) {
         await step(`step ${round}`, () => createText(bytes));
-        await sleep(`sleep ${round}`, 100);
+        await sleep(`sleep ${round}`, sleepMs);
       }
     },
     async chain(_: null, { step }: HandlerContext) {

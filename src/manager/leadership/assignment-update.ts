@@ -48,6 +48,8 @@ export function withContext(given: Assignment, spec: Task, { state, lookup }: Re
 
 /** A worker reads the rest of a longer history itself, so that an update stays small. */
 const FIRST_PAGE_BYTES = 32 << 10;
+/** With more entries the worker must ask anyway, and may have the first ones from an earlier run. */
+const MAX_INLINE_ENTRIES = 32;
 
 /** Adds what the steps of a handler need. PERF: changes the assignment, as `withSubmit` does. */
 function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
@@ -58,7 +60,7 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   const { history: header, state } = task.status;
   if (header === null || header.length + header.counts.value === 0) return;
   // The worker of a running attempt has its history already.
-  const maxBytes = state === 'running' ? 0 : FIRST_PAGE_BYTES;
+  const maxBytes = state === 'running' || header.length > MAX_INLINE_ENTRIES ? 0 : FIRST_PAGE_BYTES;
   const history = readHistory(reader, task, { from: 0, valuesFrom: 0 }, maxBytes);
   Object.assign(assignment, { history });
 }

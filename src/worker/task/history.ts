@@ -35,22 +35,27 @@ export class RemoteHistory implements HistoryPort {
   }
 
   read(from: number, valuesFrom?: number): Promise<HistoryPage> {
-    const range = { from, ...(valuesFrom !== undefined && { valuesFrom }) };
-    return fetchHistory(
-      this.#options.resultSource(),
-      this.#assignment,
-      range,
-      this.#closing.signal,
+    const { resultSource, resultCache } = this.#options;
+    const fetch = (range: { from: number; valuesFrom?: number }) =>
+      fetchHistory(resultSource(), this.#assignment, range, this.#closing.signal);
+    // Only the reads at the start of a run ask for values, and only those are repeated by the next.
+    if (valuesFrom === undefined) return fetch({ from });
+    return resultCache.getHistory(this.#cacheKey(), from, (next) =>
+      fetch({ from: next, valuesFrom }),
     );
   }
 
   readChildren(name: string, cursor: string | null): Promise<ResultsPage> {
     const { resultSource, resultCache } = this.#options;
-    // The date tells apart tasks with one id, and the key of the steps changes with a fresh start.
-    const { taskId, submittedAt, stepKey } = this.#assignment;
-    return resultCache.get(JSON.stringify([taskId, submittedAt, stepKey, name, cursor]), () =>
+    return resultCache.get(this.#cacheKey(name, cursor), () =>
       fetchResults(resultSource(), this.#assignment, cursor, this.#closing.signal, name),
     );
+  }
+
+  /** The date tells apart tasks with one id, and the key of the steps changes with a fresh start. */
+  #cacheKey(...parts: (string | null)[]): string {
+    const { taskId, submittedAt, stepKey } = this.#assignment;
+    return JSON.stringify([taskId, submittedAt, stepKey, ...parts]);
   }
 
   watch(listener: (length: number) => void): void {

@@ -271,6 +271,21 @@ t.test('J15: a deploy may reorder steps, but other children fail the task', asyn
   t.same(s.effects.sort(), ['ann', 'bob', 'cy', 'pay ann', 'pay bob']);
 });
 
+t.test('a fresh start gets nothing of a long history that its worker has kept', async (t) => {
+  let version = 'old';
+  const s: Story = await start(t, async (_, { step, sleep }) => {
+    const [first] = await Promise.all(range(40).map((n) => step(`step ${n}`, () => version)));
+    await sleep('nap', '1s');
+    await step('ship', s.effect('ship', 400));
+    return first;
+  });
+  await s.submit();
+  t.equal(await s.after('1m'), 'failed');
+  version = 'new';
+  await s.client.retry('task', { fresh: true });
+  t.equal(await s.after('1m'), 'new');
+});
+
 // --- errors of the engine ---
 
 t.test('a name that is used twice sends no second reminder, despite a catch', async (t) => {

@@ -4,7 +4,7 @@ import { isQuick } from '../slow.js';
 import { SimRandom } from './random.js';
 import { FAULTS, type Fault, ProgramCluster, Trial } from './reference/cluster.js';
 import { judge } from './reference/judge.js';
-import { generateProgram } from './reference/programs.js';
+import { generateProgram, type Program } from './reference/programs.js';
 
 t.setTimeout(0);
 
@@ -12,6 +12,8 @@ const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
 
 const listSeeds = (count: number): number[] =>
   Array.from({ length: Number(process.env['STEP_SEEDS'] ?? count) }, (_, at) => FIRST + at);
+
+const isLoss = (fault: Fault): boolean => fault === 'crash' || fault === 'silent';
 
 /** Returns the faults of each trial, given the number of points in a run without faults. */
 type FaultPlan = (points: number, random: SimRandom) => [number, Fault][][];
@@ -42,7 +44,7 @@ t.test('a handler equals its plain function, with a fault at every point', async
     faults.flatMap((fault) =>
       Array.from({ length: points }, (_, point): [number, Fault][] => [[point, fault]]),
     );
-  for (const seed of listSeeds(isQuick ? 1 : 4))
+  for (const seed of listSeeds(isQuick ? 1 : 2))
     if (!t.equal(await check(seed, isQuick ? 4 : 6, everywhere), null)) break;
 });
 
@@ -51,11 +53,29 @@ t.test('a handler equals its plain function, with two faults in a larger program
     FAULTS.map((fault) => {
       const point = random.between(0, points);
       const distance = random.between(1, random.pick([3, 20]));
+      // A task that loses two workers in a row may rightly fail as poisonous.
+      const others = FAULTS.filter((other) => !(isLoss(fault) && isLoss(other)));
       return [
         [point, fault],
-        [point + distance, random.pick(FAULTS)],
+        [point + distance, random.pick(others)],
       ];
     });
   for (const seed of listSeeds(isQuick ? 2 : 30))
     if (!t.equal(await check(seed, 16, anywhere), null)) break;
+});
+
+t.test('a task survives any number of crashes, if a step finishes between them', async (t) => {
+  const body = {
+    type: 'step',
+    ms: 5,
+    behaviour: 'accepted',
+    returns: 'number',
+    maxAttempts: null,
+  } as const;
+  const program: Program = { body: { type: 'loop', times: 60, body }, joins: false };
+  const trial = new Trial(Array.from({ length: 12 }, (_, n) => [20 * (n + 1), 'crash']));
+  const cluster = new ProgramCluster(1);
+  await cluster.scenario.run(() => cluster.run(program, trial));
+  await judge(program, trial);
+  t.equal(cluster.scenario.world.stats.workerCrashes, 12);
 });

@@ -91,6 +91,7 @@ const NEVER = Number.POSITIVE_INFINITY;
  * their outcomes and the changed records.
  */
 export class Ledger {
+  readonly #cancelledEpochs = new Set<number>();
   readonly accounts = new Map<string, Account>();
   /** For each task that has failed or was cancelled, the log index at which it came back. */
   readonly unsuccessfulUntil = new Map<string, number>();
@@ -310,8 +311,10 @@ export class Ledger {
         return;
       }
       case 'cancel':
-        if (outcome.code === 'ok') this.stats.cancels++;
-        if (outcome.code === 'ok' && command.force === true)
+        if (outcome.code !== 'ok') return;
+        this.stats.cancels++;
+        this.#cancelledEpochs.add(this.accounts.get(command.taskId)?.epoch ?? 0);
+        if (command.force === true)
           this.#close(({ id }) => id === command.taskId, 'cancelled', NEVER);
         return;
       case 'expireLease': {
@@ -459,6 +462,9 @@ export class Ledger {
   #report(item: ReportItem, verdict: string, nodeId: string, index: number): void {
     if (verdict === 'superseded') {
       this.stats.superseded++;
+      // The first write of a task that was cancelled before it began ends its attempt.
+      if (item.state === 'running' && item.write && this.#cancelledEpochs.has(item.epoch))
+        this.#close(({ epoch }) => epoch === item.epoch, 'cancelled', NEVER);
       return;
     }
     if (verdict === 'unknown') {

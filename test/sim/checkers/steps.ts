@@ -88,8 +88,10 @@ export class StepChecker {
     const CHECK = 'nothing stays suspended without a reason';
     const { suspension, state, closing } = status;
     const waits = histories.listWaits(id);
+    // After a retry, the next attempt reopens the children.
+    const reopensChildren = status.history?.retriesChildren && (suspension?.until ?? 0) <= nowMs;
     for (const { kind, name, until, workflowId } of waits)
-      if (workflowId === null ? until < nowMs : !tasks.has(workflowId))
+      if (workflowId === null ? until < nowMs : !tasks.has(workflowId) && !reopensChildren)
         fail(CHECK, `${id} waits past the end of ${kind} ${name}`);
     if (suspension === null || closing !== null) return;
     if (state !== 'pending') fail(CHECK, `${id} is suspended, and ${state}`);

@@ -1,6 +1,6 @@
 import { changeTask } from '../state/change-task.js';
 import type { TaskEntry, ApplyContext } from '../state/state.js';
-import { abandonAttempt, lastAttempt, wasLostBefore } from './tasks.js';
+import { abandonAttempt, countLosses, lastAttempt, wasLostBefore } from './tasks.js';
 import type { ClusterTime } from '../../model/time.js';
 import { isJob } from '../../model/kind.js';
 
@@ -60,8 +60,10 @@ export function loseTasks(
   for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
   const quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
   for (const task of tasks) {
+    // A task that has finished a step since its last loss has none that counts.
+    const losses = countLosses(task);
     const isExcused =
-      lastAttempt(task).assignedAt <= outageAt && task.status.lostAttempts < MAX_EXCUSED_LOSSES;
+      losses === 0 || (lastAttempt(task).assignedAt <= outageAt && losses < MAX_EXCUSED_LOSSES);
     const isPoison = cause === 'restarted' && task.status.quarantinedUntil > nowMs && !isExcused;
     if (suspects.has(task)) changeTask(context, task, { quarantinedUntil });
     abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison);

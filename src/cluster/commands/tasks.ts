@@ -488,7 +488,7 @@ function keepLog(
 const LOG_OVERDRAFT = 0.01;
 
 /** The lost attempts that count: each newly finished step renews the budget. */
-const countLosses = ({ status }: TaskEntry): number =>
+export const countLosses = ({ status }: TaskEntry): number =>
   status.lostAttempts - (status.history?.lostBefore ?? 0);
 
 /** Whether another attempt may follow. Losses and failures have separate budgets. */

@@ -88,10 +88,14 @@ export class StepChecker {
     const CHECK = 'nothing stays suspended without a reason';
     const { suspension, state, closing } = status;
     const waits = histories.listWaits(id);
-    // After a retry, the next attempt reopens the children.
+    // After a retry, the next batch ends an overdue sleep, and the next attempt reopens children.
     const reopensChildren = status.history?.retriesChildren && (suspension?.until ?? 0) <= nowMs;
     for (const { kind, name, until, workflowId } of waits)
-      if (workflowId === null ? until < nowMs : !tasks.has(workflowId) && !reopensChildren)
+      if (
+        workflowId === null
+          ? until < nowMs && status.retriedAt < nowMs
+          : !tasks.has(workflowId) && !reopensChildren
+      )
         fail(CHECK, `${id} waits past the end of ${kind} ${name}`);
     if (suspension === null || closing !== null) return;
     if (state !== 'pending') fail(CHECK, `${id} is suspended, and ${state}`);

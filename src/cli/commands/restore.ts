@@ -3,7 +3,12 @@ import { Command } from 'commander';
 import { systemClock } from '../../clock.js';
 import { type Backup, openBackup } from '../../manager/backup/file.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
-import { decryptCas, type RestoreOptions, restore } from '../../manager/bootstrap/restore.js';
+import {
+  decryptCas,
+  readStoredCas,
+  type RestoreOptions,
+  restore,
+} from '../../manager/bootstrap/restore.js';
 import { systemRandom } from '../../random.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
 import { confirm } from '../lib/confirm.js';
@@ -110,11 +115,14 @@ async function run(
     );
     return;
   }
-  if (header.tls && cas === null) {
+  const storedCas = cas === null ? readStoredCas(header, dataDir) : null;
+  if (header.tls && storedCas !== null)
+    printStderr(`The cluster keeps the CA that is in ${dataDir}.`);
+  else if (header.tls && cas === null) {
     printStderr(formatMissingCaWarning(header, recoveryKeyFile));
     if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
   }
-  const { directory, timeline } = await restoreAs({ takeOver: { cas } });
+  const { directory, timeline } = await restoreAs({ takeOver: { cas: cas ?? storedCas } });
   for (const path of findLeftVolumes(directory, managerName))
     printStderr(
       `Agent ${managerName} has volumes in ${path}. To keep using them, run this before you start it: mv ${path} ${findVolumesDir(directory)}`,

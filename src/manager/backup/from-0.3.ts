@@ -32,13 +32,18 @@ export async function requireConvertible(backup: Backup): Promise<void> {
   );
 }
 
-/** Returns the record as this version would have stored it. */
-export function convertRecord(key: string, value: Uint8Array): Uint8Array {
+/** Returns the record as this version would have stored it. `managers` are those of the backup. */
+export function convertRecord(
+  key: string,
+  value: Uint8Array,
+  managers: readonly string[],
+): Uint8Array {
   if (key === codec.META_KEY)
     return codec.encodeMeta({ ...codec.decodeMeta(value), version: FIRST_VERSION });
   if (key === codec.ACCESS_KEY) {
     const access = codec.decodeAccess(value);
-    return codec.encodeAccess({ ...access, tokens: access.tokens.map(convertToken) });
+    const tokens = access.tokens.map((token) => convertToken(token, managers));
+    return codec.encodeAccess({ ...access, tokens });
   }
   if (key.startsWith(NODES.range.gte)) {
     const {
@@ -52,7 +57,9 @@ export function convertRecord(key: string, value: Uint8Array): Uint8Array {
 }
 
 /** In 0.3.0, only its name tied a token to its agent. */
-function convertToken(token: Token): Token {
-  const manager = /^agent-(.+)-[a-z0-9]{4}$/.exec(token.name)?.[1];
+function convertToken(token: Token, managers: readonly string[]): Token {
+  const name = /^agent-(.+)-[a-z0-9]{4}$/.exec(token.name)?.[1];
+  // A user's token may have such a name too, and would be invalid without its manager.
+  const manager = managers.find((other) => other === name);
   return { ...token, ...(token.role === 'admin' && manager !== undefined && { manager }) };
 }

@@ -14,7 +14,8 @@ import type { Backup } from '../backup/file.js';
 import { convertRecord, requireConvertible } from '../backup/from-0.3.js';
 import { BackupError, type BackupHeader, FORMAT_OF_0_3 } from '../backup/header.js';
 import { decrypt } from '../keys/recovery-key.js';
-import { writeKeyring } from '../keys/keyring.js';
+import { isCaOf } from '../keys/certificates.js';
+import { readKeyring, writeKeyring } from '../keys/keyring.js';
 import { parseAddressBook, encodeAddressBook, type ManagerEntry } from '../members/address-book.js';
 import { createTimelineEntries } from './timeline.js';
 import { createInitialCa } from './keyring.js';
@@ -39,6 +40,16 @@ export function decryptCas(
       'this is not the recovery key of the cluster in this backup. Nothing was changed',
     );
   return JSON.parse(text) as CertificateAuthority[];
+}
+
+/** The CAs of the backup's cluster, if `directory` still has them with their keys. Otherwise null. */
+export function readStoredCas(
+  { clusterId }: BackupHeader,
+  directory: string,
+): readonly CertificateAuthority[] | null {
+  const cas = readKeyring(directory)?.cas ?? [];
+  const newest = cas.at(-1);
+  return newest !== undefined && newest.key !== '' && isCaOf(newest, clusterId) ? cas : null;
 }
 
 export interface RestoreOptions {
@@ -134,6 +145,8 @@ export async function restore(
   );
   if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
   else writeKeyring(directory, { cas, own: null });
+  const managers = oldBook.managers.map((manager) => manager.name);
+  const mapValue = (key: string, value: Uint8Array) => convertRecord(key, value, managers);
   const entries = () =>
     createTimelineEntries({ after: meta.index, term: newTerm, self, book }, commands);
   new PeerStore(directory).saveBook({ index: plus(meta.index, 1), text: book });
@@ -147,7 +160,7 @@ export async function restore(
     },
     {
       meta,
-      source: { clusterId: originId, filter, ...(isOld && { mapValue: convertRecord }) },
+      source: { clusterId: originId, filter, ...(isOld && { mapValue }) },
       chunks: backup.chunks(),
       createWrite: () => ({
         seq: 1 as WriteSeq,

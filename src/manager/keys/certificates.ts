@@ -67,7 +67,7 @@ export function createCa(
 ): CertificateAuthority {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   // All CAs of a cluster have the same name: key identifiers tell them apart.
-  const name = `Quorate ${clusterId}`;
+  const name = formatCaName(clusterId);
   const signedBy = (signer: KeyObject): string =>
     signCertificate(
       random,
@@ -120,7 +120,7 @@ export function issueCertificate(
         ),
     ),
   ];
-  const issuer = `Quorate ${holder.clusterId}`;
+  const issuer = formatCaName(holder.clusterId);
   const signer = createPrivateKey(ca.key);
   return signCertificate(
     random,
@@ -236,3 +236,8 @@ const normalizeIpv6 = (ipv6: string): string =>
 /** Copies the bytes, because Node's small buffers are views of a larger one. */
 const toArrayBuffer = (bytes: Uint8Array): ArrayBuffer =>
   new Uint8Array(bytes).buffer as ArrayBuffer;
+
+const formatCaName = (clusterId: string): string => `Quorate ${clusterId}`;
+
+export const isCaOf = ({ certificate }: CertificateAuthority, clusterId: string): boolean =>
+  new X509Certificate(certificate).subject === `CN=${formatCaName(clusterId)}`;

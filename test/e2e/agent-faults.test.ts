@@ -54,6 +54,8 @@ t.test('handlers end only their own process, which does not outlive its agent', 
   }
   const worker = await client.run('pid', null);
   t.same([hasEnded(pid), (await client.leader()).term], [false, term]);
+  process.kill(worker as number, 'SIGTERM');
+  t.equal(await client.run('pid', null), worker, 'only its agent stops the worker');
 
   await client.revokeToken(idOf(token));
   await waitFor('a new token', () => readAccess(at('data'))?.token !== token);

@@ -144,6 +144,8 @@ export function serveAgent<Flags>(
     process.exit(0);
   };
   raiseOomScore();
+  // By default, systemd signals all processes of a unit. The agent must get to drain its tasks.
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {});
   process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
   process.on('message', (request: Request<Flags>) => {
     if (request.type === 'start') run(request.setup, request.flags).catch(fail);

@@ -1,5 +1,6 @@
 /** What an agent keeps beside its manager's data. Short commands load this, so it imports little. */
 import {
+  existsSync,
   readFileSync,
   readlinkSync,
   renameSync,
@@ -14,6 +15,10 @@ import { join } from 'node:path';
  * the Unix socket, and a file for each field of `AgentAccess`. storage/directory.ts ignores it.
  */
 export const getAgentFolder = (dataDir: string): string => join(dataDir, 'agent');
+
+/** The command that starts this data directory. */
+export const getStartCommand = (dataDir: string): 'agent' | 'manager' =>
+  existsSync(getAgentFolder(dataDir)) ? 'agent' : 'manager';
 
 /** How an agent's worker, its client and its owner's commands reach its manager. */
 export interface AgentAccess {

@@ -87,7 +87,10 @@ t.test('volumes leave the data directory, and outlive it', async (t) => {
     new RegExp(`mv ${at('data/volumes')} ${at('other-volumes')}`),
   );
   await t.rejects(restore('--data-dir data'), /restore --replace/);
-  await restore('--data-dir data --replace');
+  t.match(
+    await terminal.run('quorate restore backup --take-over --replace --data-dir data'),
+    /quorate agent --data-dir \S+ --name a /,
+  );
   t.equal(await appendOnce('b'), 'ab');
   fs.rmSync(at('data'), { recursive: true });
   await restore('--data-dir data');

@@ -1,4 +1,5 @@
 import { Command } from 'commander';
+import { getStartCommand } from '../../agent/files.js';
 import { createHttpTransport } from '../../client/http-call.js';
 import { writeJoinToken } from '../../manager/bootstrap/enter.js';
 import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
@@ -44,7 +45,7 @@ export const command = (): Command =>
         announce(
           json === true,
           { event: 'prepared', cluster, data: directory, aside },
-          `${directory} is ready. Its manager joins cluster ${cluster} when you start it: quorate manager --data-dir ${directory} --name NAME --listen HOST:PORT${aside === null ? '' : ` (its old data is in ${aside})`}`,
+          `${directory} is ready. Its manager joins cluster ${cluster} when you start it: quorate ${getStartCommand(directory)} --data-dir ${directory} --name NAME --listen HOST:PORT${aside === null ? '' : ` (its old data is in ${aside})`}`,
         );
       } finally {
         await transport.close();

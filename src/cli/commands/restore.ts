@@ -1,5 +1,6 @@
 import { hostname } from 'node:os';
 import { Command } from 'commander';
+import { getStartCommand } from '../../agent/files.js';
 import { systemClock } from '../../clock.js';
 import { type Backup, openBackup } from '../../manager/backup/file.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
@@ -9,6 +10,7 @@ import {
   type RestoreOptions,
   restore,
 } from '../../manager/bootstrap/restore.js';
+import { parseAddressBook } from '../../manager/members/address-book.js';
 import { systemRandom } from '../../random.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
 import { confirm } from '../lib/confirm.js';
@@ -44,7 +46,10 @@ export const command = (): Command =>
       '--replace',
       'for the directory of a stopped manager or agent: move its data into a subdirectory first. An agent keeps its volumes',
     )
-    .option('--name <name>', 'the name of the manager (default: the name of this machine)')
+    .option(
+      '--name <name>',
+      'the name of the manager (default: the name of this machine, or its previous name with --take-over --replace)',
+    )
     .option(
       '--out <file>',
       'write the new admin token into this file, which only you can read, instead of printing it',
@@ -68,11 +73,14 @@ async function run(
 ): Promise<void> {
   if (takeOver === true && out !== undefined)
     throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
-  const managerName = parseId(name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-'), '--name');
   const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(
     rethrowReadError(file),
   );
   const { header, bytes } = backup;
+  const managerName = parseId(
+    name ?? getDefaultName(header, takeOver === true && replace === true),
+    '--name',
+  );
   const cas =
     recoveryKeyFile === undefined ? null : decryptCas(header, readRecoveryKey(recoveryKeyFile));
   if (json !== true) print(formatBackup(header, bytes));
@@ -131,11 +139,20 @@ async function run(
     json === true,
     { ...event, cluster: header.clusterId, timeline, data: directory },
     [
-      `Timeline ${timeline} begins when its manager starts: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
+      `Timeline ${timeline} begins when its manager starts: quorate ${getStartCommand(directory)} --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
       'No task is started before you run: quorate resume',
       'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
     ].join('\n'),
   );
+}
+
+/** A manager that is restored in place keeps its name, because an agent's token is tied to that. */
+function getDefaultName({ meta }: BackupHeader, isInPlace: boolean): string {
+  const host = hostname().replace(/[^A-Za-z0-9._:-]/g, '-');
+  const names = parseAddressBook(meta.configuration).managers.map(({ name }) => name);
+  if (!isInPlace || names.includes(host)) return host;
+  if (names.length === 1) return names[0] as string;
+  throw new UsageError(`give this manager's name with --name. The backup has ${names.join(', ')}`);
 }
 
 /** Reports how many uncompressed bytes of the state were read. */

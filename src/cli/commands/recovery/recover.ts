@@ -1,4 +1,5 @@
 import { Command, Option } from 'commander';
+import { getStartCommand } from '../../../agent/files.js';
 import { logIndex } from '../../../../raft/ids.js';
 import { Recovery, type Survivor } from '../../../manager/bootstrap/recover.js';
 import type { ReplayFailure } from '../../../manager/bootstrap/replay.js';
@@ -74,7 +75,7 @@ export const command = (): Command =>
         if (json === true) printJson({ event: 'recovered', timeline, backup });
         else
           print(
-            `${backup === null ? '' : `The data as it was before is in ${backup}.\n`}Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate manager --data-dir ${dataDir} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
+            `${backup === null ? '' : `The data as it was before is in ${backup}.\n`}Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate ${getStartCommand(dataDir)} --data-dir ${dataDir} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
           );
       } finally {
         await recovery.close();

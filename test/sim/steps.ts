@@ -84,10 +84,18 @@ export class StepWorkload {
         signalTimeout: random.pick([200, 5000]),
       };
       const id = `flow-${this.#name}-${++this.#count}`;
-      return client.submit({ id, run: { type: 'handler', name: 'flow', input } });
+      await client.submit({ id, run: { type: 'handler', name: 'flow', input } });
+      if (input.ms > 1) return;
+      // Its steps are quick, so one of its writes is probably on its way when the cancel arrives.
+      for (let reads = 0; reads < 10; reads++)
+        if ((await client.getTask(id)).state === 'running') break;
+      return this.#restart(id);
     }
-    // The code of the old attempt runs on, and tries to store its step.
-    await client.cancel(recent, { force: true });
-    return client.retry(recent);
+    return this.#restart(recent);
+  }
+
+  async #restart(id: string): Promise<void> {
+    await this.#client.cancel(id, { force: true });
+    await this.#client.retry(id);
   }
 }

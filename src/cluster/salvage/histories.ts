@@ -2,7 +2,7 @@ import type { Task } from '../../model/model.js';
 import { isWait } from '../../model/steps/history.js';
 import type {
   EntryRecord,
-  HistoryHead,
+  HistoryHeader,
   HistoryTable,
   HistoryTables,
   OpenWait,
@@ -76,7 +76,7 @@ function hasCurrentEnds(entries: readonly EntryRecord[]): boolean {
   return entries.every(({ end }, index) => end === ends.get(index));
 }
 
-const hasCurrentSignals = ({ unusedSignals }: HistoryHead, { inbox, signal }: Rows): boolean =>
+const hasCurrentSignals = ({ unusedSignals }: HistoryHeader, { inbox, signal }: Rows): boolean =>
   inbox.reduce((sum, { sent }) => sum + sent, 0) === signal.length &&
   inbox.reduce((sum, { sent, taken }) => sum + sent - taken, 0) === unusedSignals &&
   signal.filter(({ payload }) => payload !== undefined).length === unusedSignals;

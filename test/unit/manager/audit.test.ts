@@ -153,12 +153,14 @@ const boss: Caller = {
 t.test('each route that changes something is recorded with its caller', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const leader = sim.leading as VirtualManager;
-  const { session } = await sim.wait(sim.register(leader, 'n1'));
+  // The sleeping task fills a node of its own, so that the removal of n1 does not change it.
+  const { session } = await sim.wait(sim.register(leader, 'n3', { slots: 1 }));
   await sim.wait(sim.submit(leader, { id: 'z' }));
   await sim.until(() => leader.replica.state.counts.assigned === 1, 'it is assigned');
   const write = { seq: 1, entries: [{ kind: 'sleep', name: 'nap', delay: 1e6 }], values: [] };
   const item = { taskId: 'z', epoch: 1, state: 'running', progress: null, write };
-  await sim.wait(sim.report(leader, 'n1', session, [item]));
+  await sim.wait(sim.report(leader, 'n3', session, [item]));
+  await sim.wait(sim.register(leader, 'n1'));
   const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   const volumes = [{ name: 'found', id: '1' }];
   const body = { id: 'n2', incarnation: 'i', held: [], capacity, volumes };

@@ -40,6 +40,7 @@ t.test('a request that is too large as stored does not reach the log', async (t)
   const cluster = await VirtualCluster.open();
   const { leader } = cluster;
   const { session } = await cluster.wait(cluster.register(leader, 'n1'));
+  await cluster.wait(cluster.submit(leader, { id: 'held' }));
   await cluster.elapse(100);
   const { revision } = leader.replica.state;
   const tasks = (count: number) =>
@@ -87,9 +88,13 @@ t.test('a request that is too large as stored does not reach the log', async (t)
 
   const running = { taskId: 'unknown', epoch: 1, state: 'running', progress: null };
   const payload = withData('A'.repeat(24e6));
-  const large = { ...running, checkpoint: { kind: 'step', name: 'a', seq: 1, payload } };
+  const write = { seq: 1, entries: [{ kind: 'step', name: 'a', payload }], values: [] };
+  const large = { ...running, taskId: 'held', write };
   const report = (...items: object[]) => cluster.wait(cluster.report(leader, 'n1', session, items));
-  t.same(await report(large), { verdicts: ['tooLarge'], revision });
+  t.match(await report(large, { ...running, write }), {
+    verdicts: ['tooLarge', 'superseded'],
+    revision,
+  });
   t.same((await report(large, running, large, running)).verdicts, [
     'tooLarge',
     'unknown',

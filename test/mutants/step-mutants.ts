@@ -1,6 +1,5 @@
 import { type Mutant, mutant, unit } from './mutant.js';
 
-const SIMULATION = unit('steps run once when stored');
 const REFERENCE = unit('a handler equals its plain function, with two faults');
 const WORKER = 'src/worker/executors/handler/steps';
 const HISTORY = 'src/cluster/commands/history';
@@ -23,7 +22,7 @@ export const STEPS: readonly Mutant[] = [
     `  if (existing === null) return 'unknown';
   if (item.state === 'running' && item.write && context.state.tasks.has(item.taskId))
     writeHistory(context, node, existing as TaskEntry, item.write);`,
-    SIMULATION,
+    unit('an attempt that was given up appends nothing'),
   ),
   mutant(
     'resent-write-stored-twice',
@@ -31,7 +30,7 @@ export const STEPS: readonly Mutant[] = [
     `${HISTORY}/write.ts`,
     'header.seq >= seq',
     'header.seq > seq',
-    REFERENCE,
+    unit('a repeated write changes nothing'),
   ),
   mutant(
     'wake-up-lost',

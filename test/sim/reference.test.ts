@@ -60,7 +60,7 @@ t.test('a handler equals its plain function, with two faults in a larger program
         [point + distance, random.pick(others)],
       ];
     });
-  for (const seed of listSeeds(isQuick ? 2 : 30))
+  for (const seed of listSeeds(isQuick ? 2 : 32))
     if (!t.equal(await check(seed, 16, anywhere), null)) break;
 });
 

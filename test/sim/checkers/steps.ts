@@ -2,7 +2,7 @@ import type { Reader } from '../../../src/cluster/queries/workflows.js';
 import { readEntry } from '../../../src/cluster/state/history/records.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { CommandBatch, Outcome, ReportItem } from '../../../src/model/command.js';
-import type { HistoryEntry } from '../../../src/model/steps/history.js';
+import { APPENDED_KINDS, type HistoryEntry } from '../../../src/model/steps/history.js';
 import type { Task } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
 
@@ -15,6 +15,8 @@ export class StepChecker {
   /** The epoch of each step whose write was accepted, by `TASK NAME`. */
   readonly #stored = new Map<string, number>();
   readonly #started = new Set<string>();
+  /** Every accepted entry, as `KIND TASK NAME`. */
+  readonly #accepted = new Set<string>();
   readonly #appended = new Set<string>();
   /** How many entries of each task's history were checked. */
   readonly #lengths = new Map<string, number>();
@@ -63,6 +65,7 @@ export class StepChecker {
     const key = `${taskId} ${name}`;
     if (this.#open.get(taskId) !== epoch)
       fail('a stale attempt writes nothing', `${kind} ${key} is accepted from epoch ${epoch}`);
+    this.#accepted.add(`${kind} ${key}`);
     if (kind !== 'step' || this.#stored.has(key)) return;
     this.#stored.set(key, epoch);
     this.stats.stored++;
@@ -75,9 +78,9 @@ export class StepChecker {
       const { kind, name } = readEntry(reader, history, index).entry;
       const key = `${id} ${name}`;
       if (kind === 'children') this.stats.children++;
-      if (kind !== 'step') continue;
-      if (!this.#stored.has(key))
+      if (APPENDED_KINDS.some((each) => each === kind) && !this.#accepted.has(`${kind} ${key}`))
         fail('a stale attempt writes nothing', `${key} is stored, but was never accepted`);
+      if (kind !== 'step') continue;
       if (this.#appended.has(key)) fail('a step is stored once', `${key} has a second entry`);
       this.#appended.add(key);
     }

@@ -123,7 +123,6 @@ export class ProgramCluster {
       // Throwing into the worker would only fail the attempt.
       this.scenario.world.scheduler.breakWith(new SimFailure(check, `${job.path} ${name} ${text}`));
     let position = 0;
-    let isStale = false;
     this.#nodeId = process.name;
     this.#passPoint();
     return interpret(job, {
@@ -155,9 +154,6 @@ export class ProgramCluster {
       getCheckpoint: () => context.getCheckpoint('cursor'),
       nonCancellable: (body) => context.nonCancellable(body),
       observe: (name, outcome) => {
-        // `setCheckpoint` throws in a stale attempt. The bank shows if that leads to any step.
-        isStale ||= outcome === 'error superseded';
-        if (isStale) return;
         if (!seen.has(name)) {
           seen.set(name, outcome);
           this.#passPoint();

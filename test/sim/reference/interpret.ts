@@ -70,6 +70,12 @@ export async function interpret({ path, program }: Job, machine: Machine): Promi
     }
   }
 
+  /** Before its first step or wait, a handler is told if its attempt does not count any more. */
+  function giveUp(error: unknown): never {
+    hasEnded = true;
+    throw error;
+  }
+
   function fork(statements: Statement[], name: string, start = run): Promise<void>[] {
     const started = statements.map((each, index) => start(each, `${name}.${index}`));
     branches.push(...started);
@@ -94,7 +100,7 @@ export async function interpret({ path, program }: Job, machine: Machine): Promi
         // Until the first step or wait, a new run is meant to read what the last one has stored.
         if (hasHistory) memo = hashText(`read ${machine.getCheckpoint()}`, memo);
         usesCheckpoint = true;
-        return see(name, machine.setCheckpoint(name, memo));
+        return see(name, machine.setCheckpoint(name, memo).catch(hasHistory ? null : giveUp));
       case 'children': {
         const jobs = statement.of.map((program, index) => ({
           path: `${path}/${name}[${index}]#${memo}`,

@@ -19,6 +19,7 @@ export async function judge(
   { seen, bank, result, faults }: Trial,
 ): Promise<void> {
   const hasCancel = [...faults.values()].includes('cancel');
+  const hasStaleRuns = [...faults.values()].includes('silent');
   const reference = new Reference((path) =>
     [...(seen.get(path) ?? [])].map(([name, outcome]) => ({
       name,
@@ -41,7 +42,10 @@ export async function judge(
   for (const transfer of [...bank.requests, ...reference.bank.requests]) {
     const outcome = reference.outcomes.get(transfer.id);
     const isCancelled = outcome === CANCELLED;
-    if (isCancelled && transfer.behaviour !== 'lostResponse' && count(bank.ledger, transfer) > 0)
+    // A cancel ends a backoff. The failed try may have had its effect, or a stale one has it later.
+    const mayBeUnnoticed =
+      transfer.behaviour === 'lostResponse' || (transfer.behaviour === 'flaky' && hasStaleRuns);
+    if (isCancelled && !mayBeUnnoticed && count(bank.ledger, transfer) > 0)
       fail('ledger', `${transfer.id} has succeeded, but its handler got the cancel`);
     // A child is also cancelled if its parent ends first.
     const mayStopEarly =

@@ -101,6 +101,24 @@ t.test('a repeated write changes nothing, and a value replaces the one before', 
   t.equal(c.task('a').status.history?.bytes, 4);
 });
 
+t.test('an attempt that was given up appends nothing to the retried task', async (t) => {
+  const { c, entries } = start();
+  c.write('a', [step('one')]);
+  const { id: taskId, status } = c.task('a');
+  const { epoch } = status;
+  const [node] = [...c.state.nodes.values()].filter(({ id }) => id === status.nodeId);
+  if (node === undefined) throw new Error('the task is on no node');
+  c.one({ type: 'cancel', taskId, reason: '', force: true }, 'ok');
+  c.apply({ type: 'retry', taskId });
+  t.equal(c.task('a').status.state, 'pending');
+  const write = { seq: 1_000_000, entries: [step('late')], values: [] };
+  const items = [{ taskId, epoch, state: 'running', progress: null, write } as const];
+  t.match(c.one({ type: 'report', nodeId: node.id, session: node.session, items }, 'reported'), {
+    verdicts: ['superseded'],
+  });
+  t.same(entries(), ['step one']);
+});
+
 t.test('waits end in the order of their times, also while the attempt runs', async (t) => {
   const { c, entries } = start();
   c.write('a', [sleep('long', 300), wait('go', 200), sleep('short', 100)]);

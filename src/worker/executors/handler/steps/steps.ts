@@ -227,6 +227,8 @@ export class Steps {
         payload,
         this.#seen,
       );
+      // The first step appends its `begin` later, and what was read must be stored before it changes.
+      if (this.#callCount > 0) this.#writeDeferredNotes();
       // Only code that is never replayed learns that its attempt is over.
       const mayCatch = this.#isInBody || this.#deferredNotes !== null;
       return this.inTurn(
@@ -383,9 +385,7 @@ export class Steps {
   }
 
   #append({ name, isCancellable }: Call, fields: Omit<NewEntry, 'name'>): void {
-    const notes = this.#deferredNotes ?? [];
-    this.#deferredNotes = null;
-    for (const note of notes) this.#writeNote(note);
+    this.#writeDeferredNotes();
     this.#sync.write({
       seen: this.#seen,
       ...fields,
@@ -398,6 +398,12 @@ export class Steps {
     const entry = { ...toEntry(note), name, ...(note.type === 'logged' && { seen: this.#seen }) };
     if (this.#deferredNotes === null) this.#writeNote(entry);
     else this.#deferredNotes.push(entry);
+  }
+
+  #writeDeferredNotes(): void {
+    const notes = this.#deferredNotes ?? [];
+    this.#deferredNotes = null;
+    for (const note of notes) this.#writeNote(note);
   }
 
   #writeNote(entry: NewEntry): void {

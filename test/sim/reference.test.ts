@@ -10,6 +10,9 @@ t.setTimeout(0);
 
 const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
 
+/** These seeds have found bugs: a checkpoint beside the first step, and a cancel during a shutdown. */
+const REGRESSIONS = [31, 119];
+
 const listSeeds = (count: number): number[] =>
   Array.from({ length: Number(process.env['STEP_SEEDS'] ?? count) }, (_, at) => FIRST + at);
 
@@ -60,7 +63,7 @@ t.test('a handler equals its plain function, with two faults in a larger program
         [point + distance, random.pick(others)],
       ];
     });
-  for (const seed of listSeeds(isQuick ? 2 : 32))
+  for (const seed of [...listSeeds(isQuick ? 2 : 30), ...(isQuick ? [] : REGRESSIONS)])
     if (!t.equal(await check(seed, 16, anywhere), null)) break;
 });
 

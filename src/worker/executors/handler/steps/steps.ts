@@ -341,7 +341,8 @@ export class Steps {
         this.#rejectAsCancelled(call);
       else {
         // A handler that has noticed its stop may be on a path that its next run does not take.
-        if (stored !== undefined || this.#stopReason === null) begin(call, stored === undefined);
+        if (kind === 'step' || stored !== undefined || this.#stopReason === null)
+          begin(call, stored === undefined);
         this.#open.set(key, call);
         this.#follow(call);
       }

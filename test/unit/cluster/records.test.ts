@@ -87,8 +87,7 @@ t.test('each record is written once, however often it changed', async (t) => {
     session: session(1),
     items: [item('a', 1, 'succeeded')],
   });
-  // The node records its first success at this kind of work.
-  t.same(keys(state), [F(1), 'm', 'n/n', T0], 'the remaining task is written again');
+  t.same(keys(state), [F(1), 'm', T0], 'the remaining task is written again');
   apply(cancel('b'));
   t.same(keys(state), [`-${T0}`, F(2), 'm']);
   apply({ type: 'removeNode', nodeId: nodeId('n') }, forget(1));

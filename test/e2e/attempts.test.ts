@@ -50,6 +50,8 @@ t.test('attempts on real processes', async (t) => {
       const { tasks } = await client.listTasks({ state: 'pending', limit: 5, order: 'oldest' });
       return tasks.some(({ attempt }) => attempt === 2);
     });
+    t.match(await metrics(), /^quorate_nodes_slowed 1$/m);
+    t.same((await cluster.cli('nodes')).stdout.match(/^\S+(?= +ready, slowed)/gm), ['broken']);
     writeFileSync(gate, '');
     t.same(
       (await all).filter(({ state }) => state !== 'succeeded'),
@@ -67,6 +69,7 @@ t.test('attempts on real processes', async (t) => {
     ]);
     writeFileSync(`${gate}.repaired`, '');
     await waitFor('the node to recover', async () => !(await isDegraded()));
+    t.match(await metrics(), /^quorate_nodes_slowed 0$/m);
   });
 
   await t.test('tasks that only the newer worker accepts go there', async (t) => {

@@ -9,12 +9,14 @@ import {
 } from '../queries/avoid.js';
 import {
   describeWork,
+  EXCESS,
   expectedShare,
   failedShare,
   findOutlier,
   findRate,
   getExcess,
   getPauseMs,
+  isDegradable,
   isDegraded,
   isOfWork,
   isProven,
@@ -41,10 +43,6 @@ const REVIEW_MS = 30_000;
 const DEGRADED_REVIEW_MS = 300_000;
 /** This many attempts that do well on peers are no coincidence. */
 const MIN_PEER_ATTEMPTS = 2;
-/** A node is degraded only by comparison with at least this many successes. */
-const MIN_PEER_SUCCESSES = 8;
-/** The values of `getExcess` at which a node becomes an outlier, stays one, and is degraded. */
-const EXCESS = { becomes: 1, stays: 0.6, degraded: 1.4 };
 /** A record ends below this share of failures, or after successes that were this unlikely. */
 const MIN_SHARE = 0.08;
 const MIN_LIKELIHOOD = 0.002;
@@ -96,15 +94,16 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
   // A task that no other node could run says nothing about this one.
   if (!isJob(task.options) || !hasOtherNode(state, task, node)) return false;
   const before = findOutlier(node, task);
-  const isToBlame = isDegraded(before) && isPaced(state, task, node);
+  const wasPaced = isPaced(state, task, node);
   for (const work of [describeWork(task), MIXED_WORK]) {
     const rate = findRate(node, work) ?? addRate(context, task, node, work);
     if (rate === null) break;
     countFailure(context, task, node, rate);
-    if (rate.isOutlier) break;
+    // A start that has counted in the mixed verdict must not pass there as a success.
+    if (rate.isOutlier && before?.work !== MIXED_WORK) break;
   }
   if (findOutlier(node, task) !== before) rankAgain(context, node);
-  return isToBlame;
+  return wasPaced && isDegraded(before);
 }
 
 /** Ends the pauses, makes the reviews and removes the rates that are due. */
@@ -185,10 +184,7 @@ function countFailure(
 
 /** Whether the node still fails after peers have completed newer tasks. That rules out an outage. */
 const isConfirmed = (rate: FailureRate, task: TaskEntry): boolean =>
-  rate.confirmedAt > 0 &&
-  assignedAt(task) >= rate.confirmedAt &&
-  rate.peerSuccesses >= MIN_PEER_SUCCESSES &&
-  getExcess(rate) >= EXCESS.degraded;
+  isDegradable(rate) && assignedAt(task) >= rate.confirmedAt;
 
 /** Decides whether the node is an outlier. The two thresholds keep the verdict from flapping. */
 function judge(context: ApplyContext, task: TaskEntry, node: NodeEntry, rate: FailureRate): void {

@@ -13,6 +13,7 @@ import {
   describeWork,
   failedShare,
   findOutlier,
+  isDegradable,
   isFailure,
   isSlowed,
   MIXED_WORK,
@@ -62,7 +63,8 @@ function isKeptAway(task: Task | TaskSpec, node: NodeEntry, rate: FailureRate): 
   if (!('status' in task)) return false;
   const failures = task.status.attempts.filter(isFailure);
   // A failure on a degraded node costs no attempt, but a bad input would hide a repair.
-  if (rate.isDegraded) return failures.some(({ nodeId }) => nodeId !== node.id);
+  if (rate.isDegraded || isDegradable(rate))
+    return failures.some(({ nodeId }) => nodeId !== node.id);
   const isLastAttempt = task.status.attempt + 1 >= attemptLimit(task);
   return failures.length > 0 && isLastAttempt && failedShare(rate) > 0.5;
 }

@@ -51,7 +51,15 @@ export const isFailure = ({ outcome }: Attempt): boolean =>
 const MIN_FAILURES = 3;
 /** The longest pause between starts until another node has succeeded with the work. */
 const MAX_UNPROVEN_PAUSE_MS = 5000;
+/** Without such a success, the pauses end after this time. */
+const MAX_UNPROVEN_MS = 60_000;
+/** The longest pause until the node is degraded, since chance or an outage may have slowed it. */
+const MAX_UNCONFIRMED_PAUSE_MS = 30_000;
 const MAX_PAUSE_MS = 180_000;
+/** A node is degraded only by comparison with at least this many successes. */
+const MIN_PEER_SUCCESSES = 8;
+/** The values of `getExcess` at which a node becomes an outlier, stays one, and is degraded. */
+export const EXCESS = { becomes: 1, stays: 0.6, degraded: 1.4 };
 /** An outlier is forgotten once its work has not been seen for this long. */
 const EXPIRY_MS = 3_600_000;
 
@@ -86,6 +94,12 @@ export const isSlowed = (rate: FailureRate | undefined): boolean =>
 
 export const isDegraded = (rate: FailureRate | undefined): boolean => rate?.isDegraded === true;
 
+/** Whether the failure of an attempt that starts now would degrade the node. */
+export const isDegradable = (rate: FailureRate): boolean =>
+  rate.confirmedAt > 0 &&
+  rate.peerSuccesses >= MIN_PEER_SUCCESSES &&
+  getExcess(rate) >= EXCESS.degraded;
+
 /** Whether a peer has succeeded with the work since the node was slowed. */
 export const isProven = (rate: FailureRate): boolean => rate.peerSucceededAt > rate.slowedAt;
 
@@ -93,14 +107,15 @@ export const isProven = (rate: FailureRate): boolean => rate.peerSucceededAt > r
 export function getPauseMs(rate: FailureRate, kinds: number): number {
   const share = failedShare(rate);
   const cube = share * share * share;
-  if (!isProven(rate)) return MAX_UNPROVEN_PAUSE_MS * Math.min(1, kinds * cube * cube);
+  const faultMs = rate.lastFailedAt - rate.slowedAt;
+  if (!isProven(rate))
+    return faultMs > MAX_UNPROVEN_MS ? 0 : MAX_UNPROVEN_PAUSE_MS * Math.min(1, kinds * cube * cube);
   const ratio = (1 - rate.peerShare) / Math.max(0.001, 1 - share);
-  // A brief fault must not cause a long pause.
-  const faultMs = Math.max(MAX_UNPROVEN_PAUSE_MS, rate.lastFailedAt - rate.slowedAt);
   const pauseMs = Math.min(
     kinds * rate.peerIntervalMs * Math.max(1, (ratio * ratio) / 2),
-    faultMs,
-    MAX_PAUSE_MS,
+    // A brief fault must not cause a long pause.
+    Math.max(MAX_UNPROVEN_PAUSE_MS, faultMs),
+    rate.isDegraded ? MAX_PAUSE_MS : MAX_UNCONFIRMED_PAUSE_MS,
   );
   // Unexpected successes point to a repair.
   return pauseMs * Math.min(1, 4 * rate.likelihood);

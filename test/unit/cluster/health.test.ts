@@ -1,6 +1,9 @@
 /** Broken nodes and rejections, over the real `apply` and a leader's scheduler. */
 import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
+import { loadBuild } from '../../../bench/scheduler/cluster.js';
+import { drawSituation, playSituation } from '../../../bench/scheduler/situations.js';
+import { packageRoot } from '../../package-root.js';
 import { isQuick } from '../../slow.js';
 import { specFromRequest, type SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { describeTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
@@ -177,6 +180,30 @@ t.test('a good task behind bad inputs starts within a minute', async (t) => {
     }
 });
 
+t.test('long tasks that began beside bad inputs delay a good task by a minute', async (t) => {
+  for (const maxAttempts of [1, 3]) {
+    const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
+    fleet.fate = (node, { id }) => failIf(node === 'n0' && id !== 't111');
+    fleet.submit(111, { maxAttempts }).run(61_000);
+    t.equal(fleet.state.tasks.get(taskId('t111'))?.status.nodeId, 'n0', `${maxAttempts} attempts`);
+  }
+});
+
+t.test('a repaired node is tried although only last attempts wait', async (t) => {
+  const fleet = Object.assign(new Fleet(2), { runMs: 600_000 });
+  fleet.fate = (node, _, ms) => failIf(node === 'n0' && ms < 500_000);
+  fleet.submit(50, { maxAttempts: 2 }).run(700_000);
+  t.not(fleet.loads()[0], 0);
+});
+
+t.test('a node that chance or an outage has slowed does not stay idle for long', async (t) => {
+  const build = await loadBuild(packageRoot());
+  for (const seed of [200_059, 200_308]) {
+    const { needlessWaitMs, elapsedMs } = playSituation(build, drawSituation(seed));
+    t.ok(needlessWaitMs < 60_000 + elapsedMs / 10, `${seed}: ${needlessWaitMs} of ${elapsedMs} ms`);
+  }
+});
+
 t.test('nodes that fail more often than others lose few of 300 single attempts', async (t) => {
   for (const [broken, share, most] of [
     [['n0'], 0.9, 75],
@@ -320,8 +347,8 @@ t.test('a broken node fails few tasks that have only one attempt', async (t) => 
     ['two handlers', 300, 20_000, 10, 35],
     // Work is not slowed before it has failed on the node.
     ['100 handlers', 300, 20_000, 10, 100 + 15],
-    // Until the first success, one task starts every 5 s.
-    ['one handler', 300, 600_000, 10, 120 + 30],
+    // The node waits for the first success elsewhere for a minute at most.
+    ['one handler', 300, 60_000, 10, 30],
     ['one handler', 300, 20_000, 5000, 30],
     ['one handler', 3000, 20_000, 10, 90],
   ] as const;

@@ -529,9 +529,8 @@ export interface FailureRate {
   /** Counts of attempts, in which older ones weigh less. 0 <= failures <= starts. */
   starts: number;
   failures: number;
-  /** The first and the newest attempt of the current failures. */
+  /** The first attempt of the current failures. */
   firstEpoch: Epoch;
-  lastEpoch: Epoch;
   lastFailedAt: ClusterTime;
   /** How long the last failed attempt took. */
   failedAfterMs: number;

@@ -72,8 +72,7 @@ export function recordSuccess(context: ApplyContext, task: TaskEntry, node: Node
   for (const each of [work, MIXED_WORK]) informPeers(context, task, node, each);
   const before = findOutlier(node, task);
   for (const rate of findCounting(node, work)) {
-    if (task.status.epoch > rate.lastEpoch)
-      rate.likelihood *= Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
+    rate.likelihood *= Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
     if (failedShare(rate) < MIN_SHARE || rate.likelihood < MIN_LIKELIHOOD) {
       removeRates(context, node, [rate]);
       continue;
@@ -152,23 +151,16 @@ function countFailure(
   const { state } = context;
   const { epoch } = task.status;
   const isNewFault = assignedAt(task) - rate.lastFailedAt > REVIEW_MS;
-  const hasNews = !rate.isOutlier || isNewFault || rate.peerSucceededAt >= rate.lastFailedAt;
   const followsSuccess = rate.likelihood < 1 && !rate.isOutlier;
   if (epoch < rate.firstEpoch || followsSuccess || (isNewFault && !isSlowed(rate)))
     rate.firstEpoch = epoch;
   rate.failures = Math.min(rate.starts, rate.failures + 1);
   rate.lastFailedAt = state.nowMs;
   rate.failedAfterMs = state.nowMs - assignedAt(task);
-  if (epoch > rate.lastEpoch) rate.lastEpoch = epoch;
   rate.likelihood = 1;
   judge(context, task, node, rate);
   if (rate.isOutlier && hasBetterNode(state, task, node)) {
-    // A slowing that has run out begins again only on new grounds.
-    if (
-      !isSlowed(rate) &&
-      hasNews &&
-      (hasComparison(state, task, rate) || isSlowedForMixed(state, node))
-    ) {
+    if (!isSlowed(rate) && (hasComparison(state, task, rate) || isSlowedForMixed(state, node))) {
       rate.slowedAt = assignedAt(task);
       rate.reviewAt = state.nowMs + REVIEW_MS;
     }
@@ -189,9 +181,7 @@ const isConfirmed = (rate: FailureRate, task: TaskEntry): boolean =>
 /** Decides whether the node is an outlier. The two thresholds keep the verdict from flapping. */
 function judge(context: ApplyContext, task: TaskEntry, node: NodeEntry, rate: FailureRate): void {
   const bar = rate.isOutlier ? EXCESS.stays : EXCESS.becomes;
-  // With hardly any results of peers, a minority of failures is taken for bad inputs.
-  const isJudged = rate.peerSuccesses >= MIN_PEER_ATTEMPTS || failedShare(rate) >= bar / 2;
-  const isOutlier = isJudged && getExcess(rate) >= bar;
+  const isOutlier = getExcess(rate) >= bar;
   if (isOutlier === rate.isOutlier) return;
   // Bad inputs on the last healthy node must not put it level with the broken ones.
   if (isOutlier && failedShare(rate) < OUTAGE_SHARE && !hasHealthyPeer(context.state, task, node))
@@ -313,7 +303,6 @@ function addRate(
     starts: [...node.assigned.values()].filter((each) => countsFor(each, work)).length,
     failures: 0,
     firstEpoch: task.status.epoch,
-    lastEpoch: task.status.epoch,
     lastFailedAt: state.nowMs,
     failedAfterMs: 0,
     likelihood: 1,
@@ -337,7 +326,7 @@ function pause(
   latestAt = Number.POSITIVE_INFINITY,
 ): void {
   const { nowMs } = context.state;
-  const pauseMs = getPauseMs(rate, node.failureRates.filter(isSlowed).length);
+  const pauseMs = getPauseMs(rate);
   rate.pausedUntil = Math.min(latestAt, nowMs + Math.max(1, Math.floor(pauseMs)));
   notify(context, node);
 }

@@ -54,7 +54,7 @@ const MAX_UNPROVEN_PAUSE_MS = 5000;
 /** Without such a success, the pauses end after this time. */
 const MAX_UNPROVEN_MS = 60_000;
 /** The longest pause until the node is degraded, since chance or an outage may have slowed it. */
-const MAX_UNCONFIRMED_PAUSE_MS = 30_000;
+const MAX_UNCONFIRMED_PAUSE_MS = 45_000;
 const MAX_PAUSE_MS = 180_000;
 /** A node is degraded only by comparison with at least this many successes. */
 const MIN_PEER_SUCCESSES = 8;
@@ -103,16 +103,15 @@ export const isDegradable = (rate: FailureRate): boolean =>
 /** Whether a peer has succeeded with the work since the node was slowed. */
 export const isProven = (rate: FailureRate): boolean => rate.peerSucceededAt > rate.slowedAt;
 
-/** The time between two starts on a node that is slowed for `kinds` kinds of work. */
-export function getPauseMs(rate: FailureRate, kinds: number): number {
+/** The time between two starts on a slowed node. */
+export function getPauseMs(rate: FailureRate): number {
   const share = failedShare(rate);
   const cube = share * share * share;
   const faultMs = rate.lastFailedAt - rate.slowedAt;
-  if (!isProven(rate))
-    return faultMs > MAX_UNPROVEN_MS ? 0 : MAX_UNPROVEN_PAUSE_MS * Math.min(1, kinds * cube * cube);
+  if (!isProven(rate)) return faultMs > MAX_UNPROVEN_MS ? 0 : MAX_UNPROVEN_PAUSE_MS * cube * cube;
   const ratio = (1 - rate.peerShare) / Math.max(0.001, 1 - share);
   const pauseMs = Math.min(
-    kinds * rate.peerIntervalMs * Math.max(1, (ratio * ratio) / 2),
+    rate.peerIntervalMs * Math.max(1, (ratio * ratio) / 2),
     // A brief fault must not cause a long pause.
     Math.max(MAX_UNPROVEN_PAUSE_MS, faultMs),
     rate.isDegraded ? MAX_PAUSE_MS : MAX_UNCONFIRMED_PAUSE_MS,

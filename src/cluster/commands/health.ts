@@ -9,12 +9,14 @@ import {
 } from '../queries/avoid.js';
 import {
   describeWork,
+  EXCESS,
   expectedShare,
   failedShare,
   findOutlier,
   findRate,
   getExcess,
   getPauseMs,
+  isDegradable,
   isDegraded,
   isOfWork,
   isProven,
@@ -41,10 +43,6 @@ const REVIEW_MS = 30_000;
 const DEGRADED_REVIEW_MS = 300_000;
 /** This many attempts that do well on peers are no coincidence. */
 const MIN_PEER_ATTEMPTS = 2;
-/** A node is degraded only by comparison with at least this many successes. */
-const MIN_PEER_SUCCESSES = 8;
-/** The values of `getExcess` at which a node becomes an outlier, stays one, and is degraded. */
-const EXCESS = { becomes: 1, stays: 0.6, degraded: 1.4 };
 /** A record ends below this share of failures, or after successes that were this unlikely. */
 const MIN_SHARE = 0.08;
 const MIN_LIKELIHOOD = 0.002;
@@ -74,8 +72,7 @@ export function recordSuccess(context: ApplyContext, task: TaskEntry, node: Node
   for (const each of [work, MIXED_WORK]) informPeers(context, task, node, each);
   const before = findOutlier(node, task);
   for (const rate of findCounting(node, work)) {
-    if (task.status.epoch > rate.lastEpoch)
-      rate.likelihood *= Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
+    rate.likelihood *= Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
     if (failedShare(rate) < MIN_SHARE || rate.likelihood < MIN_LIKELIHOOD) {
       removeRates(context, node, [rate]);
       continue;
@@ -96,15 +93,16 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
   // A task that no other node could run says nothing about this one.
   if (!isJob(task.options) || !hasOtherNode(state, task, node)) return false;
   const before = findOutlier(node, task);
-  const isToBlame = isDegraded(before) && isPaced(state, task, node);
+  const wasPaced = isPaced(state, task, node);
   for (const work of [describeWork(task), MIXED_WORK]) {
     const rate = findRate(node, work) ?? addRate(context, task, node, work);
     if (rate === null) break;
     countFailure(context, task, node, rate);
-    if (rate.isOutlier) break;
+    // A start that has counted in the mixed verdict must not pass there as a success.
+    if (rate.isOutlier && before?.work !== MIXED_WORK) break;
   }
   if (findOutlier(node, task) !== before) rankAgain(context, node);
-  return isToBlame;
+  return wasPaced && isDegraded(before);
 }
 
 /** Ends the pauses, makes the reviews and removes the rates that are due. */
@@ -153,23 +151,16 @@ function countFailure(
   const { state } = context;
   const { epoch } = task.status;
   const isNewFault = assignedAt(task) - rate.lastFailedAt > REVIEW_MS;
-  const hasNews = !rate.isOutlier || isNewFault || rate.peerSucceededAt >= rate.lastFailedAt;
   const followsSuccess = rate.likelihood < 1 && !rate.isOutlier;
   if (epoch < rate.firstEpoch || followsSuccess || (isNewFault && !isSlowed(rate)))
     rate.firstEpoch = epoch;
   rate.failures = Math.min(rate.starts, rate.failures + 1);
   rate.lastFailedAt = state.nowMs;
   rate.failedAfterMs = state.nowMs - assignedAt(task);
-  if (epoch > rate.lastEpoch) rate.lastEpoch = epoch;
   rate.likelihood = 1;
   judge(context, task, node, rate);
   if (rate.isOutlier && hasBetterNode(state, task, node)) {
-    // A slowing that has run out begins again only on new grounds.
-    if (
-      !isSlowed(rate) &&
-      hasNews &&
-      (hasComparison(state, task, rate) || isSlowedForMixed(state, node))
-    ) {
+    if (!isSlowed(rate) && (hasComparison(state, task, rate) || isSlowedForMixed(state, node))) {
       rate.slowedAt = assignedAt(task);
       rate.reviewAt = state.nowMs + REVIEW_MS;
     }
@@ -185,17 +176,12 @@ function countFailure(
 
 /** Whether the node still fails after peers have completed newer tasks. That rules out an outage. */
 const isConfirmed = (rate: FailureRate, task: TaskEntry): boolean =>
-  rate.confirmedAt > 0 &&
-  assignedAt(task) >= rate.confirmedAt &&
-  rate.peerSuccesses >= MIN_PEER_SUCCESSES &&
-  getExcess(rate) >= EXCESS.degraded;
+  isDegradable(rate) && assignedAt(task) >= rate.confirmedAt;
 
 /** Decides whether the node is an outlier. The two thresholds keep the verdict from flapping. */
 function judge(context: ApplyContext, task: TaskEntry, node: NodeEntry, rate: FailureRate): void {
   const bar = rate.isOutlier ? EXCESS.stays : EXCESS.becomes;
-  // With hardly any results of peers, a minority of failures is taken for bad inputs.
-  const isJudged = rate.peerSuccesses >= MIN_PEER_ATTEMPTS || failedShare(rate) >= bar / 2;
-  const isOutlier = isJudged && getExcess(rate) >= bar;
+  const isOutlier = getExcess(rate) >= bar;
   if (isOutlier === rate.isOutlier) return;
   // Bad inputs on the last healthy node must not put it level with the broken ones.
   if (isOutlier && failedShare(rate) < OUTAGE_SHARE && !hasHealthyPeer(context.state, task, node))
@@ -317,7 +303,6 @@ function addRate(
     starts: [...node.assigned.values()].filter((each) => countsFor(each, work)).length,
     failures: 0,
     firstEpoch: task.status.epoch,
-    lastEpoch: task.status.epoch,
     lastFailedAt: state.nowMs,
     failedAfterMs: 0,
     likelihood: 1,
@@ -341,7 +326,7 @@ function pause(
   latestAt = Number.POSITIVE_INFINITY,
 ): void {
   const { nowMs } = context.state;
-  const pauseMs = getPauseMs(rate, node.failureRates.filter(isSlowed).length);
+  const pauseMs = getPauseMs(rate);
   rate.pausedUntil = Math.min(latestAt, nowMs + Math.max(1, Math.floor(pauseMs)));
   notify(context, node);
 }

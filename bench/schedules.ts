@@ -5,8 +5,8 @@
  */
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
-import { sleep, systemClock } from '../src/clock.js';
-import { silentLogger } from '../src/logger.js';
+import { sleep, systemClock } from '../src/shared/clock.js';
+import { silentLogger } from '../src/shared/logger.js';
 import type { ScheduleBody } from '../src/protocol/schemas/schedules.js';
 import { Worker } from '../src/worker/index.js';
 import { cpuMs } from './support/cpu-time.js';

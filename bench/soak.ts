@@ -10,7 +10,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
 import { QuorateClient } from '../src/client/index.js';
-import { silentLogger } from '../src/logger.js';
+import { silentLogger } from '../src/shared/logger.js';
 import { Worker } from '../src/worker/index.js';
 import { packageRoot } from '../test/package-root.js';
 import { getAnonymousMiB } from './support/memory.js';

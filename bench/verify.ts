@@ -2,8 +2,8 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { freePort } from '../src/cli/lib/local/children.js';
-import { sleep, systemClock as clock } from '../src/clock.js';
+import { freePort } from '../src/cli/lib/children.js';
+import { sleep, systemClock as clock } from '../src/shared/clock.js';
 import { specFromRequest } from '../src/cluster/commands/spec.js';
 import type { Command } from '../src/model/command.js';
 import { taskId } from '../src/model/ids.js';

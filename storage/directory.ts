@@ -14,7 +14,7 @@ import { StorageError } from './storage.js';
  *   reserve    space that is freed when the disk is full (src/manager/disk-watch.ts)
  *   agent/     the token and the worker of an agent (src/agent/files.ts)
  *   volumes/   the volumes of an agent, if they cannot lie beside it (src/agent/volumes-dir.ts)
- *   .gitignore keeps all of this out of Git (src/git-ignore.ts)
+ *   .gitignore keeps all of this out of Git (src/shared/git-ignore.ts)
  *   retired.N  the data of this disk as server N, before it joined again
  *   creating   exists until first boot is finished; until then nothing was acknowledged
  *   damaged    why the database is damaged; exists while it is replaced

@@ -41,7 +41,7 @@ import { checkGraph } from './graph-invariants.js';
 import { checkKinds } from './kind-invariants.js';
 import { payloadsOf } from '../src/cluster/state/payloads.js';
 import type { DroppedHistory } from '../src/cluster/state/history/histories.js';
-import { groupBy } from '../src/model/maps/multimap.js';
+import { groupBy } from '../src/model/multimap.js';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {

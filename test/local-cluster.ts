@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
-import { sleep, systemClock } from '../src/clock.js';
+import { sleep, systemClock } from '../src/shared/clock.js';
 import type { ClusterView } from '../src/protocol/schemas/cluster.js';
 import {
   asChild,
@@ -14,7 +14,7 @@ import {
   type LocalManager,
   managerArgs,
   allocateManagers,
-} from '../src/cli/lib/local/children.js';
+} from '../src/cli/lib/children.js';
 
 export interface LocalClusterOptions {
   readonly managers: number;

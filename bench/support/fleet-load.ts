@@ -2,10 +2,10 @@
  * Thousands of workers in one process: real ones, except that their sockets are in the main thread.
  * They run no-ops, and tasks that hold their slot.
  */
-import { systemClock } from '../../src/clock.js';
-import { silentLogger } from '../../src/logger.js';
+import { systemClock } from '../../src/shared/clock.js';
+import { silentLogger } from '../../src/shared/logger.js';
 import type { Dial } from '../../src/protocol/worker-messages.js';
-import { systemRandom } from '../../src/random.js';
+import { systemRandom } from '../../src/shared/random.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { WorkerKeys } from '../../src/worker/connection/keys.js';
 import { ConnectionClient } from '../../src/worker/connection/client.js';

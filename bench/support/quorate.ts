@@ -1,6 +1,6 @@
 /** The managers of a benchmark: a `LocalCluster` with the settings of production. */
 import { request } from 'undici';
-import type { Child } from '../../src/cli/lib/local/children.js';
+import type { Child } from '../../src/cli/lib/children.js';
 import { LocalCluster } from '../../test/local-cluster.js';
 import { createHttpTransport } from '../../src/client/http-call.js';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';

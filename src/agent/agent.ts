@@ -2,8 +2,8 @@
 import type { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient } from '../client/quorate-client.js';
 import { pause } from '../client/retry.js';
-import { systemClock } from '../clock.js';
-import type { Logger } from '../logger.js';
+import { systemClock } from '../shared/clock.js';
+import type { Logger } from '../shared/logger.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
 import type { WorkerCloseOptions } from '../worker/options.js';
 import type { ManagerInfo, ManagerMessage, ManagerSetup } from './messages.js';

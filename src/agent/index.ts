@@ -3,7 +3,7 @@ import { checkName, checkOptions, type OptionNames } from '../client/check-optio
 import { createHttpTransport } from '../client/http-call.js';
 import { createTrust } from '../client/trust.js';
 import { type ClientMiddleware, QuorateClient } from '../client/quorate-client.js';
-import { type ExternalLogger, type Logger, toLogger } from '../logger.js';
+import { type ExternalLogger, type Logger, toLogger } from '../shared/logger.js';
 import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../manager/shared/config.js';
 import type { Handlers } from '../protocol/handlers.js';
 import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
-import type { Logger } from '../logger.js';
+import type { Logger } from '../shared/logger.js';
 import { readJoinToken } from '../manager/bootstrap/enter.js';
 import { openManager } from '../manager/open.js';
 import { parseManagerOptions } from '../manager/options.js';

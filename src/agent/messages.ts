@@ -1,5 +1,5 @@
 /** What an agent and the thread of its manager send to each other. */
-import type { LogLevel } from '../logger.js';
+import type { LogLevel } from '../shared/logger.js';
 import type { ManagerOptions } from '../manager/options.js';
 import type { AgentAccess } from './files.js';
 

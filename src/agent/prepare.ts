@@ -3,17 +3,17 @@ import { join } from 'node:path';
 import { createDirectory, openFailed } from '../../storage/directory.js';
 import { readIdentity } from '../../storage/peek.js';
 import { StorageError } from '../../storage/storage.js';
-import { sleep, systemClock } from '../clock.js';
+import { sleep, systemClock } from '../shared/clock.js';
 import { readIntent, writeIntent } from '../manager/bootstrap/enter.js';
 import { createInitialCa } from '../manager/bootstrap/keyring.js';
 import { createInitIntent } from '../manager/bootstrap/prepare.js';
 import { ConfigError } from '../manager/shared/config.js';
 import { parseToken } from '../protocol/token.js';
-import { systemRandom } from '../random.js';
+import { systemRandom } from '../shared/random.js';
 import { type FolderLock, lockFolder } from '../worker/shared/folder-lock.js';
 import { createOwnDirectory } from '../worker/shared/root-directory.js';
 import { getAgentFolder } from './files.js';
-import { ignoreInGit } from '../git-ignore.js';
+import { ignoreInGit } from '../shared/git-ignore.js';
 import { releaseReserveForStartup } from '../manager/disk-watch.js';
 
 /** A file watcher may start the next process while the previous one is still ending. */

@@ -2,7 +2,7 @@
 import * as fs from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';
 import { syncPath, VOLUMES } from '../../storage/directory.js';
-import type { Logger } from '../logger.js';
+import type { Logger } from '../shared/logger.js';
 import { ConfigError } from '../manager/shared/config.js';
 import { readNodeId } from '../worker/identity.js';
 import { getAgentFolder } from './files.js';

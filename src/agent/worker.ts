@@ -1,8 +1,8 @@
 /** The worker of an agent. */
 import { getSocketPath } from '../client/unix-socket.js';
-import type { Logger } from '../logger.js';
+import type { Logger } from '../shared/logger.js';
 import { ConfigError } from '../manager/shared/config.js';
-import { systemRandom } from '../random.js';
+import { systemRandom } from '../shared/random.js';
 import { StoredIdentity } from '../worker/identity.js';
 import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
 import { Worker } from '../worker/worker.js';

@@ -6,7 +6,7 @@ import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSy
 import { isBuiltin } from 'node:module';
 import { basename, join } from 'node:path';
 import { type BuildOptions, build, type Plugin, transform } from 'esbuild';
-import { packageRoot, packageVersion } from '../package.js';
+import { packageRoot, packageVersion } from '../shared/package.js';
 import { PAGE_ASSETS } from '../protocol/pages.js';
 import { THREADS } from '../worker/shared/assets.js';
 import { copyDeclarations } from './declarations.js';
@@ -38,7 +38,7 @@ const REPLACED: Record<string, string> = {
   'node_modules/dockerode/lib/session.js': ABSENT_FUNCTION,
   'node_modules/dockerode/lib/buildkit.js': ABSENT,
   'node_modules/pino/lib/transport.js': ABSENT_FUNCTION,
-  'dist/src/package.js': `
+  'dist/src/shared/package.js': `
     import { dirname } from 'node:path';
     export const packageRoot = () => dirname(dirname(__dirname));
     export const packageVersion = () => '${packageVersion()}';`,

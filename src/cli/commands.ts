@@ -41,17 +41,17 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     {
       name: 'run',
       summary: 'submit a task, follow it, exit with its code',
-      load: () => import('./commands/tasks/run.js'),
+      load: () => import('./commands/run.js'),
     },
     {
       name: 'submit',
       summary: 'submit one task or many',
-      load: () => import('./commands/tasks/submit.js'),
+      load: () => import('./commands/submit.js'),
     },
     {
       name: 'apply',
       summary: 'create or change the services, queues and schedules of a file',
-      load: () => import('./commands/services/apply.js'),
+      load: () => import('./commands/apply.js'),
     },
   ],
   'See what happens:': [
@@ -74,22 +74,22 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       name: 'tasks',
       aliases: ['ls', 'list'],
       summary: 'list tasks, or show one',
-      load: () => import('./commands/tasks/list.js'),
+      load: () => import('./commands/list.js'),
     },
     {
       name: 'failures',
       summary: 'list failed tasks by error, show or retry a group',
-      load: () => import('./commands/tasks/failures.js'),
+      load: () => import('./commands/failures.js'),
     },
     {
       name: 'logs',
       summary: 'show the output of a task',
-      load: () => import('./commands/tasks/logs.js'),
+      load: () => import('./commands/logs.js'),
     },
     {
       name: 'explain',
       summary: 'show why a task does not run',
-      load: () => import('./commands/tasks/explain.js'),
+      load: () => import('./commands/explain.js'),
     },
     {
       name: 'events',
@@ -103,47 +103,47 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
   ],
   'Change tasks:': [
-    { name: 'cancel', summary: 'cancel tasks', load: () => import('./commands/tasks/cancel.js') },
+    { name: 'cancel', summary: 'cancel tasks', load: () => import('./commands/cancel.js') },
     {
       name: 'retry',
       summary: 'run failed tasks again',
-      load: () => import('./commands/tasks/retry.js'),
+      load: () => import('./commands/retry.js'),
     },
     {
       name: 'signal',
       summary: 'send a signal to a handler that waits for it',
-      load: () => import('./commands/tasks/signal.js'),
+      load: () => import('./commands/signal.js'),
     },
     {
       name: 'wake',
       summary: "end a handler's sleep",
-      load: () => import('./commands/tasks/wake.js'),
+      load: () => import('./commands/wake.js'),
     },
     {
       name: 'update',
       summary: 'change the priority or start time of pending tasks',
-      load: () => import('./commands/tasks/update.js'),
+      load: () => import('./commands/update.js'),
     },
     {
       name: 'delete',
       aliases: ['rm'],
       summary: 'delete single finished tasks',
-      load: () => import('./commands/tasks/delete.js'),
+      load: () => import('./commands/delete.js'),
     },
     {
       name: 'purge',
       summary: 'delete finished tasks, to free disk space',
-      load: () => import('./commands/tasks/purge.js'),
+      load: () => import('./commands/purge.js'),
     },
     {
       name: 'pause',
       summary: 'stop starting tasks, of one queue or all',
-      load: () => import('./commands/tasks/pause.js'),
+      load: () => import('./commands/pause.js'),
     },
     {
       name: 'resume',
       summary: 'start tasks again',
-      load: () => import('./commands/tasks/resume.js'),
+      load: () => import('./commands/resume.js'),
     },
   ],
   'Manage work:': [
@@ -155,12 +155,12 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     {
       name: 'services',
       summary: 'list, scale, restart, roll back or remove services',
-      load: () => import('./commands/services/services.js'),
+      load: () => import('./commands/services.js'),
     },
     {
       name: 'volumes',
       summary: 'list, create, move or delete volumes',
-      load: () => import('./commands/services/volumes.js'),
+      load: () => import('./commands/volumes.js'),
     },
     {
       name: 'queues',
@@ -243,7 +243,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     {
       name: 'recover',
       summary: 'start again from one manager when the majority is gone',
-      load: () => import('./commands/recovery/recover.js'),
+      load: () => import('./commands/recover.js'),
     },
     {
       name: 'verify',

@@ -8,7 +8,7 @@
 const [first, ...rest] = process.argv.slice(2);
 
 if (first === '--version' || first === '-V')
-  write(`${(await import('../package.js')).packageVersion()}\n`);
+  write(`${(await import('../shared/package.js')).packageVersion()}\n`);
 else if (rest.length === 0 && (first === '--help' || first === '-h' || first === 'help'))
   write((await import('./commands.js')).overview());
 else if (first === '__complete')

@@ -1,7 +1,7 @@
 import { Command, CommanderError } from 'commander';
 import { EXIT, ExitError, formatError, toExitCode } from './lib/exit.js';
 import { guardOutput } from './lib/output.js';
-import { packageVersion } from '../package.js';
+import { packageVersion } from '../shared/package.js';
 import { DESCRIPTION, GROUPS, HELP_GROUP, overview, VERSION_HELP } from './commands.js';
 
 /** Creates the commander program. Only the command that `argv` names is loaded. */

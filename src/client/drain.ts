@@ -1,4 +1,4 @@
-import { type Clock, sleep } from '../clock.js';
+import { type Clock, sleep } from '../shared/clock.js';
 import type { TaskTemplate } from '../model/model.js';
 import { findSingleWriterMount } from '../model/service.js';
 import { QuorateError } from '../protocol/errors.js';

@@ -2,8 +2,8 @@ import type { EventAction, EventKind, EventType } from '../model/event-types.js'
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import { CompactedError, type ErrorCode, QuorateError, fromProblem } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';
-import { jitter } from '../random.js';
-import { sleep } from '../clock.js';
+import { jitter } from '../shared/random.js';
+import { sleep } from '../shared/clock.js';
 import type { RetryContext } from './retry.js';
 
 /** An event must match all given options. */

@@ -1,4 +1,4 @@
-export type { Clock, Timer } from '../clock.js';
+export type { Clock, Timer } from '../shared/clock.js';
 export type { Transport, RequestResult } from '../protocol/transport.js';
 export type { EventKind, EventType, EventAction } from '../model/event-types.js';
 export type { ErrorGroup, FailureCount } from '../model/error-groups.js';
@@ -18,13 +18,13 @@ export type {
 } from '../protocol/schemas/tasks.js';
 export type { NodeView } from '../protocol/schemas/nodes.js';
 export { InvalidInputError } from '../protocol/handlers.js';
-export { InvalidPayloadError } from '../payload.js';
+export { InvalidPayloadError } from '../shared/payload.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
 export type { QueueHistory, Throughput } from '../protocol/schemas/overview.js';
 export type { QueueOptions, QueueView } from '../protocol/schemas/queues.js';
 export type { Verification } from '../protocol/schemas/managers.js';
 export type { VerifyOptions } from './verify.js';
-export type { Random } from '../random.js';
+export type { Random } from '../shared/random.js';
 export type {
   CancelledTasks,
   ErrorGroupList,

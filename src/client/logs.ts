@@ -1,4 +1,4 @@
-import { type Clock, sleep } from '../clock.js';
+import { type Clock, sleep } from '../shared/clock.js';
 import type { LogPage, LogOffset } from '../protocol/schemas/logs.js';
 import type { QueryOf } from '../protocol/http.js';
 import { splitByStream } from './output.js';

@@ -1,9 +1,9 @@
-import type { Clock, Timer } from '../clock.js';
+import type { Clock, Timer } from '../shared/clock.js';
 import type { UnaryTransport, RequestResult, Unreachable } from '../protocol/transport.js';
 import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
 import type { Problem } from '../protocol/errors.js';
 import type { LeaderResponse } from '../protocol/schemas/cluster.js';
-import { jitter, type Random } from '../random.js';
+import { jitter, type Random } from '../shared/random.js';
 
 /**
  * While no leader is known, all managers are asked every SEARCH_MS, and after SEARCH_FAST_MS at

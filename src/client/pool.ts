@@ -1,7 +1,7 @@
 import { Agent } from 'node:http';
 import { connect, isIP, type Socket } from 'node:net';
 import type { ConnectionOptions, PeerCertificate, SecureContext } from 'node:tls';
-import type { Clock } from '../clock.js';
+import type { Clock } from '../shared/clock.js';
 import { connectToSocket, getSocketPath } from './unix-socket.js';
 
 /** Options for tls.connect of Node.js. */

@@ -1,5 +1,5 @@
 import { v7 } from 'uuid';
-import { type Clock, systemClock } from '../clock.js';
+import { type Clock, systemClock } from '../shared/clock.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { UnaryTransport } from '../protocol/transport.js';
 import {
@@ -12,7 +12,7 @@ import {
 } from '../protocol/handlers.js';
 import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/schemas/schedules.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
-import { type Random, systemRandom, uuidBytes } from '../random.js';
+import { type Random, systemRandom, uuidBytes } from '../shared/random.js';
 import { Client } from './client.js';
 import type { ClientOptions } from './resources/base.js';
 import type {

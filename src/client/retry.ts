@@ -1,9 +1,9 @@
-import type { Clock } from '../clock.js';
+import type { Clock } from '../shared/clock.js';
 import type { UnaryTransport, RequestResult } from '../protocol/transport.js';
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../protocol/http.js';
 import { type RouteName, routes } from '../protocol/routes.js';
-import { jitter, type Random } from '../random.js';
+import { jitter, type Random } from '../shared/random.js';
 import type { Managers } from './managers.js';
 
 export interface RetryContext {

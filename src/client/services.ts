@@ -1,4 +1,4 @@
-import { type Clock, sleep } from '../clock.js';
+import { type Clock, sleep } from '../shared/clock.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { ServiceView } from '../protocol/schemas/services.js';
 import { parseDurationOption } from './duration.js';

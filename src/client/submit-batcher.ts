@@ -1,6 +1,6 @@
-import type { Clock } from '../clock.js';
+import type { Clock } from '../shared/clock.js';
 import type { SerializedValue } from '../model/payload.js';
-import { encodeValue } from '../payload.js';
+import { encodeValue } from '../shared/payload.js';
 import { QuorateError, fromProblem, formatFieldProblem } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import { type RetryContext, execute } from './retry.js';

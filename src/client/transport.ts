@@ -1,5 +1,5 @@
 import { type ClientRequest, type IncomingMessage, request as httpRequest } from 'node:http';
-import { type Clock, systemClock } from '../clock.js';
+import { type Clock, systemClock } from '../shared/clock.js';
 import type {
   RequestOptions,
   Transport,
@@ -20,7 +20,7 @@ import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
 import { type EncodedRequest, encodeRequest } from './request.js';
 import { type NumberParser, toBigInt } from '../model/json-numbers.js';
-import { decodeToValues } from '../payload.js';
+import { decodeToValues } from '../shared/payload.js';
 
 /** The options of `createHttpTransport`. */
 export interface HttpTransportOptions {

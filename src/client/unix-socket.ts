@@ -2,7 +2,7 @@
 import { closeSync, existsSync, openSync, symlinkSync, unlinkSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { basename, dirname, resolve } from 'node:path';
-import { randomString, systemRandom } from '../random.js';
+import { randomString, systemRandom } from '../shared/random.js';
 
 const SCHEME = 'http+unix://';
 

@@ -1,5 +1,5 @@
 import { setMaxListeners } from 'node:events';
-import type { Clock } from '../clock.js';
+import type { Clock } from '../shared/clock.js';
 import type { Progress } from '../model/model.js';
 import type { QueryOf } from '../protocol/http.js';
 import { checkOptions } from './check-options.js';

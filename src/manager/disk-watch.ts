@@ -3,8 +3,8 @@ import { readdir, stat, statfs, truncate, unlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { DATABASE, RESERVE, VOLUMES } from '../../storage/directory.js';
-import { atNextPeriod, type Clock, type Timer } from '../clock.js';
-import type { Logger } from '../logger.js';
+import { atNextPeriod, type Clock, type Timer } from '../shared/clock.js';
+import type { Logger } from '../shared/logger.js';
 import {
   type DiskLevel,
   type DiskSpace,

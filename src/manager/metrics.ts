@@ -3,7 +3,7 @@ import { findDegradedNodes, findSlowedNodes, findStuckTasks } from '../cluster/q
 import { statfs } from 'node:fs/promises';
 import type { Histogram } from 'prom-client';
 import type { Storage } from '../../storage/storage.js';
-import type { Clock } from '../clock.js';
+import type { Clock } from '../shared/clock.js';
 import { longestWaitSinceMs } from '../cluster/state/walk.js';
 import { createHistogram, MetricsPage, type Sample } from '../metrics/page.js';
 import type { HttpStats } from './api/http/server.js';

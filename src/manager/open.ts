@@ -1,15 +1,15 @@
-import { type Clock, systemClock } from '../clock.js';
-import type { Logger } from '../logger.js';
+import { type Clock, systemClock } from '../shared/clock.js';
+import type { Logger } from '../shared/logger.js';
 import { PeerStore } from '../../storage/peer-book.js';
 import { enterCluster, readIntent, removeIntent, readJoinToken } from './bootstrap/enter.js';
 import { openKeyring } from './bootstrap/keyring.js';
 import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
 import { releaseReserveForStartup } from './disk-watch.js';
-import { systemRandom } from '../random.js';
+import { systemRandom } from '../shared/random.js';
 import { parseAddressBook, hasJoined } from './members/address-book.js';
 import { type RunningManager, startManager } from './manager.js';
 import { type ManagerOptions, parseManagerOptions } from './options.js';
-import { packageVersion } from '../package.js';
+import { packageVersion } from '../shared/package.js';
 import type { ManagerSettings } from './shared/config.js';
 
 export interface OpenOptions {

@@ -23,7 +23,7 @@ import { parseDurationMs } from '../model/durations.js';
 import { parseBytes } from '../protocol/sizes.js';
 import { isLoopback } from './api/http/host-check.js';
 import { readPem } from './keys/pem-files.js';
-import { parseEndpoint } from '../endpoint.js';
+import { parseEndpoint } from '../shared/endpoint.js';
 import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
 
 type OptionKey<Name> = Name extends `${infer Duration}Ms` ? Duration : Name;

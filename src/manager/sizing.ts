@@ -3,7 +3,7 @@ import type { Storage } from '../../storage/storage.js';
 import { decodeMeta, META_KEY } from '../cluster/codec/records.js';
 import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
 import { DEFAULT_SETTINGS } from '../model/settings.js';
-import type { Logger } from '../logger.js';
+import type { Logger } from '../shared/logger.js';
 import type { ManagerConfig } from './shared/config.js';
 import { computeHeapCapacity, formatHeapWarning } from './shared/heap-capacity.js';
 import { getOldSpaceBytes } from './shared/heap-size.js';

@@ -1,7 +1,7 @@
 import type { InstanceStatus, InstanceTemplate, ServiceSettings, ServiceStep } from './service.js';
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { RetryHints } from './attempts.js';
-import type { HistoryWrite } from './steps/history.js';
+import type { HistoryWrite } from './history.js';
 import type { SerializedValue } from './payload.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { ClusterTime } from './time.js';

@@ -1,4 +1,4 @@
-import type { HistoryHeader, Suspension } from './steps/stored.js';
+import type { HistoryHeader, Suspension } from './stored-history.js';
 import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
 import { defaultsOf, having, type Values } from './options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';

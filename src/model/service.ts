@@ -4,7 +4,7 @@ import type { Constraint, Mount, ParameterValues, TaskSpec, TaskTemplate } from 
 import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
 import { SERVICE_ROWS } from './options/service.js';
-import { isSoleWriter, volumesOf } from './volumes/volume.js';
+import { isSoleWriter, volumesOf } from './volume.js';
 
 export const MAX_SERVICES = 1000;
 /** Valid as a DNS label, and as a name in Traefik. */

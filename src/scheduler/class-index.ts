@@ -8,7 +8,7 @@ import type { IndexedNode } from './node-group.js';
 import type { NodeIndex, Scope } from './node-index.js';
 import { takesOneSlot } from './packing.js';
 import { placeOf } from '../model/model.js';
-import { addTo, deleteFrom } from '../model/maps/multimap.js';
+import { addTo, deleteFrom } from '../model/multimap.js';
 
 /** Values are negated, so a subtree's maxima give its smallest request and earliest parking. */
 type ClassValues = [minusCpuMillis: number, minusMemoryMiB: number, minusParkedAt: number];

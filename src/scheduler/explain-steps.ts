@@ -3,8 +3,8 @@ import type { ClusterState } from '../cluster/state/state.js';
 import type { Task } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
-import { describeWaits, FOREVER } from '../model/steps/history.js';
-import type { OpenWait } from '../model/steps/stored.js';
+import { describeWaits, FOREVER } from '../model/history.js';
+import type { OpenWait } from '../model/stored-history.js';
 
 const MAX_LISTED = 10;
 

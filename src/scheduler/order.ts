@@ -33,7 +33,7 @@ import type { ClusterTime } from '../model/time.js';
 import type { InFlight } from './in-flight.js';
 import { groupByRequirements, inOrder, type WaitingTask } from './new-tasks.js';
 import { foreseeTurns, type QueueChanges, sumChanges, type UsageChange } from './queue-changes.js';
-import { groupBy } from '../model/maps/multimap.js';
+import { groupBy } from '../model/multimap.js';
 
 /** The task to place next. Valid until the order changes. */
 export interface NextTask {

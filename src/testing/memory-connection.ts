@@ -9,7 +9,7 @@ import type { RequestResult } from '../protocol/transport.js';
 import type { ManagerRequest, Socket } from '../protocol/worker-messages.js';
 import type { ConnectionPort, HeartbeatConfig } from '../worker/connection/port.js';
 import { ADDRESS, type MemoryManager } from './memory-manager.js';
-import { decodeToValues } from '../payload.js';
+import { decodeToValues } from '../shared/payload.js';
 
 export interface MemoryConnection extends ConnectionPort {
   /** The node and session that a worker keeps alive, or null. */

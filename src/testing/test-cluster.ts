@@ -1,8 +1,8 @@
 import { checkOptions } from '../client/check-options.js';
 import { parseDurationOption } from '../client/duration.js';
 import { QuorateClient, type QuorateClientOptions } from '../client/quorate-client.js';
-import { sleep, systemClock } from '../clock.js';
-import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../logger.js';
+import { sleep, systemClock } from '../shared/clock.js';
+import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
 import { nodeId, session } from '../model/ids.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { Handlers, NameOf, StepContext } from '../protocol/handlers.js';

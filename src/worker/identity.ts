@@ -13,9 +13,9 @@ import { v4 } from 'uuid';
 import { type FolderLock, lockFolder } from './shared/folder-lock.js';
 import { createOwnDirectory } from './shared/root-directory.js';
 import { findOwnInstance } from './own-instance.js';
-import type { Logger } from '../logger.js';
-import { type Random, uuidBytes } from '../random.js';
-import { ignoreInGit } from '../git-ignore.js';
+import type { Logger } from '../shared/logger.js';
+import { type Random, uuidBytes } from '../shared/random.js';
+import { ignoreInGit } from '../shared/git-ignore.js';
 
 /** A restarted worker has the same key, and gets its node back. A second copy has its own. */
 export interface WorkerIdentity {

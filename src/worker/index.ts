@@ -1,6 +1,6 @@
 export { AddressError } from '../client/managers.js';
-export type { Clock, Timer } from '../clock.js';
-export type { Logger, LogLevel } from '../logger.js';
+export type { Clock, Timer } from '../shared/clock.js';
+export type { Logger, LogLevel } from '../shared/logger.js';
 export type { Transport, RequestResult } from '../protocol/transport.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
@@ -17,7 +17,7 @@ export {
   type StepContext,
   type StepOptions,
 } from '../protocol/handlers.js';
-export type { Random } from '../random.js';
+export type { Random } from '../shared/random.js';
 export type { Executors } from './task/launch.js';
 export type { SucceededEvent, FailedEvent, WorkerEvents, WorkerListener } from './task/events.js';
 export type {

@@ -1,12 +1,12 @@
 import { pause, waitAtMost } from '../client/retry.js';
-import type { Clock } from '../clock.js';
+import type { Clock } from '../shared/clock.js';
 import type { Resources } from '../model/model.js';
-import type { Logger } from '../logger.js';
+import type { Logger } from '../shared/logger.js';
 import { isPermanent, QuorateError } from '../protocol/errors.js';
 import type { ClusterRef } from '../protocol/timeline.js';
 import type { BodyOf, RequestInput } from '../protocol/http.js';
 import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
-import { jitter, type Random } from '../random.js';
+import { jitter, type Random } from '../shared/random.js';
 import type { Attempts } from './task/attempts.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
 import {
@@ -24,7 +24,7 @@ import {
   MAX_REPORT_ITEMS,
 } from './task/report-sender.js';
 import type { Outbox } from './task/reports.js';
-import type { Volumes } from './services/volumes.js';
+import type { Volumes } from './volumes/volumes.js';
 
 /** What the worker says about its node when it registers. */
 type NodeSpec = Omit<BodyOf<'registerNode'>, 'id' | 'held'>;

@@ -2,11 +2,11 @@ import { checkOptions } from '../client/check-options.js';
 import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
 import { checkAddresses } from '../client/managers.js';
 import { waitAtMost } from '../client/retry.js';
-import { type Clock, systemClock } from '../clock.js';
-import type { Endpoint } from '../endpoint.js';
-import { toLogger, type Logger } from '../logger.js';
+import { type Clock, systemClock } from '../shared/clock.js';
+import type { Endpoint } from '../shared/endpoint.js';
+import { toLogger, type Logger } from '../shared/logger.js';
 import { QuorateError } from '../protocol/errors.js';
-import { type Random, systemRandom } from '../random.js';
+import { type Random, systemRandom } from '../shared/random.js';
 import { Attempts, type AttemptStats } from './task/attempts.js';
 import type { Executors } from './task/launch.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
@@ -47,12 +47,12 @@ import {
 import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
 import { WorkerSession, type SessionStats } from './session.js';
-import { DirectoryLocks } from './services/directory-locks.js';
+import { DirectoryLocks } from './resources/directory-locks.js';
 import { findBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
-import { Volumes } from './services/volumes.js';
-import { ignoreInGit } from '../git-ignore.js';
+import { Volumes } from './volumes/volumes.js';
+import { ignoreInGit } from '../shared/git-ignore.js';
 
 /**
  * Counts since the worker started: its attempts by outcome, its registrations and its reports.

@@ -1,6 +1,6 @@
 import { BROKEN_NODE } from '../../src/cli/lib/demo/machines.js';
 import type { QuorateClient } from '../../src/client/index.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { waitFor } from '../e2e/cluster.js';
 
 const POLL_MS = 250;

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import t from '../exact-tap.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { packageRoot } from '../package-root.js';
 import { openBrowser } from './browser.js';
 import { startDemo } from './demo.js';

@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { LocalCluster } from '../local-cluster.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import { CANNOT_RUN } from '../long/run.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';

@@ -2,7 +2,7 @@ import type { TSchema } from 'typebox';
 import { type Contract, contracts } from '../../src/protocol/http.js';
 import type { Route } from '../../src/protocol/routes/route.js';
 import { routes } from '../../src/protocol/routes.js';
-import type { Random } from '../../src/random.js';
+import type { Random } from '../../src/shared/random.js';
 
 /**
  * Requests that a buggy or malicious client might send. Each is partly valid, so that its invalid

@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Child } from '../../src/cli/lib/local/children.js';
+import type { Child } from '../../src/cli/lib/children.js';
 import { LocalCluster } from '../local-cluster.js';
 import { FRAME_TYPES, encodeFrameHeader, PREAMBLE } from '../../src/manager/peers/frames.js';
 import { seededRandom } from '../seeded-random.js';

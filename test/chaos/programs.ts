@@ -2,7 +2,7 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { LocalCluster } from '../local-cluster.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { SimRandom } from '../sim/random.js';
 

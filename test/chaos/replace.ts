@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { LocalCluster } from '../local-cluster.js';
 import { QuorateClient } from '../../src/client/index.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { ManagerView } from '../../src/protocol/schemas/managers.js';
-import { fraction } from '../../src/random.js';
+import { fraction } from '../../src/shared/random.js';
 import { waitFor } from '../e2e/cluster.js';
 import { seededRandom } from '../seeded-random.js';
 

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { openLevelStorage } from '../../storage/level-storage.js';
-import { fraction, type Random } from '../../src/random.js';
+import { fraction, type Random } from '../../src/shared/random.js';
 import { OPTIONS, seeded } from '../unit/storage/helpers.js';
 import { draw, Model, modelOf, picture } from '../unit/storage/model.js';
 

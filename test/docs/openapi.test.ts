@@ -1,5 +1,5 @@
 import t from '../exact-tap.js';
-import { packageVersion } from '../../src/package.js';
+import { packageVersion } from '../../src/shared/package.js';
 import { createOpenApi } from '../../src/protocol/openapi.js';
 import { checkFile } from './generated.js';
 

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import { type AgentOptions, startAgent } from '../../src/agent/index.js';
 import { findVolumesDir } from '../../src/agent/volumes-dir.js';
-import { silentLogger } from '../../src/logger.js';
+import { silentLogger } from '../../src/shared/logger.js';
 import type { HandlerContext } from '../../src/worker/index.js';
 import { temporary, WAIT_MS, waitFor } from './cluster.js';
 import { enterMountNamespace } from './mounts.js';

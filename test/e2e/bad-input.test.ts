@@ -2,7 +2,7 @@ import { request as httpRequest } from 'node:http';
 import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
-import { type Clock, systemClock } from '../../src/clock.js';
+import { type Clock, systemClock } from '../../src/shared/clock.js';
 import type { RunningManager } from '../../src/manager/manager.js';
 import type { ManagerOptions } from '../../src/manager/options.js';
 import { getNewestVersion, VERSIONS } from '../../src/model/versions.js';

@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { containing } from '../pattern.js';
 import t from '../exact-tap.js';
-import { freePort } from '../../src/cli/lib/local/children.js';
+import { freePort } from '../../src/cli/lib/children.js';
 import {
   type CliCall,
   type CliResult,

@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import type { Test } from '../exact-tap.js';
 import { everyView, readJournals, sameRevision } from '../../bench/demo/evidence.js';
 import { type Evidence, judge, type Verdict } from '../../bench/demo/verdict.js';
-import { formatExit } from '../../src/cli/lib/local/children.js';
+import { formatExit } from '../../src/cli/lib/children.js';
 import { LocalCluster, type LocalClusterOptions } from '../local-cluster.js';
 import { QuorateClient } from '../../src/client/index.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { packageRoot } from '../package-root.js';
 import { type FetchOptions, fetchWith } from './http.js';
 

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import t from '../exact-tap.js';
 import { LocalCluster } from '../local-cluster.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
-import { systemClock } from '../../src/clock.js';
+import { systemClock } from '../../src/shared/clock.js';
 import { DockerClient, findDockerSocket } from '../../src/worker/executors/docker/client.js';
 import { pullImage } from '../../src/worker/executors/docker/pull.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';

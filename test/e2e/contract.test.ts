@@ -5,8 +5,8 @@
 import { chmodSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
-import type { Child } from '../../src/cli/lib/local/children.js';
-import { systemClock } from '../../src/clock.js';
+import type { Child } from '../../src/cli/lib/children.js';
+import { systemClock } from '../../src/shared/clock.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';

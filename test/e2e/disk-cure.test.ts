@@ -7,7 +7,7 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
-import type { Child } from '../../src/cli/lib/local/children.js';
+import type { Child } from '../../src/cli/lib/children.js';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
 import { getDiskThresholds } from '../../src/manager/shared/disk-space.js';
 import { TestCluster, waitFor } from './cluster.js';

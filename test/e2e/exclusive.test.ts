@@ -6,7 +6,7 @@ import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
 import t, { type Test } from '../exact-tap.js';
-import type { Child } from '../../src/cli/lib/local/children.js';
+import type { Child } from '../../src/cli/lib/children.js';
 import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import { Links } from '../chaos/links.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';

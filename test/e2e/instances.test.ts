@@ -10,7 +10,7 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import type { Child } from '../../src/cli/lib/local/children.js';
+import type { Child } from '../../src/cli/lib/children.js';
 import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';

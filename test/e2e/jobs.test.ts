@@ -13,7 +13,7 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { Value } from 'typebox/value';
 import * as v from 'valibot';
 import { z } from 'zod';
-import { silentLogger } from '../../src/logger.js';
+import { silentLogger } from '../../src/shared/logger.js';
 import { InProcessCluster } from '../unit/manager/in-process.js';
 
 t.setTimeout(300_000);

@@ -3,7 +3,7 @@ import t, { type Test } from '../exact-tap.js';
 import { getRecord } from '../../bench/demo/evidence.js';
 import { type Acknowledgement, longestGap, type TaskRecord } from '../../bench/demo/verdict.js';
 import { QuorateClient } from '../../src/client/index.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { faults, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);

@@ -10,7 +10,7 @@ import { serverId } from '../../raft/ids.js';
 import { PeerStore } from '../../storage/peer-book.js';
 import { sameRevision } from '../../bench/demo/evidence.js';
 import { QuorateClient } from '../../src/client/index.js';
-import type { Child } from '../../src/cli/lib/local/children.js';
+import type { Child } from '../../src/cli/lib/children.js';
 import { Links } from '../chaos/links.js';
 import { cli, temporary, TestCluster, waitFor } from './cluster.js';
 

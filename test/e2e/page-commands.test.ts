@@ -8,7 +8,7 @@ import { release } from 'node:os';
 import { join } from 'node:path';
 import { containing } from '../pattern.js';
 import t from '../exact-tap.js';
-import { freePort, type LocalManager, allocateManagers } from '../../src/cli/lib/local/children.js';
+import { freePort, type LocalManager, allocateManagers } from '../../src/cli/lib/children.js';
 import { readKeyring } from '../../src/manager/keys/keyring.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { waitFor } from './cluster.js';
@@ -118,7 +118,7 @@ t.test(
       '/etc/quorate/secrets': 'secrets',
       // The task of docs/guides/tasks.md needs devices and secrets on the same worker.
       'worker --device': 'worker --secrets secrets --device',
-      'handlers.js': `'${join(import.meta.dirname, '../../src/cli/lib/local/sample-handlers.js')}'`,
+      'handlers.js': `'${join(import.meta.dirname, '../../src/cli/lib/sample-handlers.js')}'`,
     };
     const page = (path: string): Promise<string> => follow(terminal, path, { replace });
 

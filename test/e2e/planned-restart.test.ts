@@ -1,5 +1,5 @@
 import t from '../exact-tap.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { TestCluster } from './cluster.js';
 
 t.setTimeout(300_000);

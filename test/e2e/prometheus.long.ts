@@ -8,7 +8,7 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { freePort } from '../../src/cli/lib/local/children.js';
+import { freePort } from '../../src/cli/lib/children.js';
 import { DASHBOARD, RULES } from '../unit/metrics/rules.js';
 import { startCli, temporary, TestCluster, waitFor } from './cluster.js';
 

@@ -2,7 +2,7 @@
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { type Child, type LocalManager, managerArgs } from '../../src/cli/lib/local/children.js';
+import { type Child, type LocalManager, managerArgs } from '../../src/cli/lib/children.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { freePort } from '../unit/manager/process-helpers.js';
 import { cli, startCli, TestCluster, temporary, waitFor } from './cluster.js';

@@ -1,7 +1,7 @@
 /** Runs the commands in docs/operations/runbook.md verbatim, with the placeholders filled in. */
 import { rmSync } from 'node:fs';
 import t, { type Test } from '../exact-tap.js';
-import type { LocalManager } from '../../src/cli/lib/local/children.js';
+import type { LocalManager } from '../../src/cli/lib/children.js';
 import { type CliCall, type CliResult, startCli, TestCluster, waitFor } from './cluster.js';
 import { getCommands } from './runbook.js';
 

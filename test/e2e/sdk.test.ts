@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import t from '../exact-tap.js';
 import { QuorateClient, Worker } from '../../src/index.js';
-import { silentLogger } from '../../src/logger.js';
+import { silentLogger } from '../../src/shared/logger.js';
 import { packageRoot } from '../package-root.js';
 import { sdkContract } from '../unit/sdk/contract.js';
 import { TestCluster } from './cluster.js';

@@ -7,7 +7,7 @@ import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from 'node:
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { type Child, freePort } from '../../src/cli/lib/local/children.js';
+import { type Child, freePort } from '../../src/cli/lib/children.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
 

@@ -16,7 +16,7 @@ import {
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { ServiceView } from '../../src/protocol/schemas/services.js';
 import { NetworkNode, rerunInOwnNetwork } from '../engine/network-node.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';

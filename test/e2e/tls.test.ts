@@ -5,7 +5,7 @@
 import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { freePort } from '../../src/cli/lib/local/children.js';
+import { freePort } from '../../src/cli/lib/children.js';
 import { type CliCall, cli, startCli, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(400_000);

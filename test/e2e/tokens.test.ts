@@ -2,7 +2,7 @@
 import { statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { freePort } from '../../src/cli/lib/local/children.js';
+import { freePort } from '../../src/cli/lib/children.js';
 import { cli, startCli, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(300_000);

@@ -7,8 +7,8 @@ import { appendFileSync, existsSync, readFileSync, writeFileSync } from 'node:fs
 import { devNull } from 'node:os';
 import { dirname, join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
-import { freePort } from '../../src/cli/lib/local/children.js';
-import { sleep, systemClock } from '../../src/clock.js';
+import { freePort } from '../../src/cli/lib/children.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { ServiceDefinition, ServiceEndpoint } from '../../src/protocol/schemas/services.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { NetworkNode, rerunInOwnNetwork } from '../engine/network-node.js';

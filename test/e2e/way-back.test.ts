@@ -1,7 +1,7 @@
 /** Plants throws in real managers, and follows the runbook's steps with the bugs still in place. */
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
-import type { Child, LocalManager } from '../../src/cli/lib/local/children.js';
+import type { Child, LocalManager } from '../../src/cli/lib/children.js';
 import { type CliCall, cli, startCli, TestCluster, temporary, waitFor } from './cluster.js';
 import { getCommands } from './runbook.js';
 

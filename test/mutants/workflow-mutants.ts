@@ -33,7 +33,7 @@ export const WORKFLOWS: readonly Mutant[] = [
   wrongRule(
     'shared-succeeds',
     'a step whose key is taken succeeds at once',
-    'cluster/commands/members/keys',
+    'cluster/commands/member-keys',
     'changeLinks(context, task, { joined: rival.taskId });',
     "finishLike(context, task, null, 'succeeded');",
   ),
@@ -47,7 +47,7 @@ export const WORKFLOWS: readonly Mutant[] = [
   wrongRule(
     'shared-cancel',
     'the cancel of a holder cancels the steps that joined it',
-    'cluster/commands/members/keys',
+    'cluster/commands/member-keys',
     "hasRun && outcome !== 'cancelled'",
     "hasRun || outcome === 'cancelled'",
     RARE,
@@ -113,7 +113,7 @@ export const WORKFLOWS: readonly Mutant[] = [
   wrongRule(
     'key-deadlock',
     'a step waits for a holder that waits for it',
-    'cluster/commands/members/keys',
+    'cluster/commands/member-keys',
     'awaited.ends.has(task.id) ||',
     '',
   ),

@@ -5,7 +5,7 @@ import type { JsonRoute } from '../../src/protocol/routes.js';
 import type { Assignment } from '../../src/protocol/schemas/workers.js';
 import type { SimRandom } from '../sim/random.js';
 import { KIND_FILTERS } from '../../src/model/kind.js';
-import type { VolumeRef } from '../../src/model/volumes/volume.js';
+import type { VolumeRef } from '../../src/model/volume.js';
 
 /** What a call may know: only what clients and workers were told. */
 export interface Scene {

@@ -13,7 +13,7 @@ import { COMMAND_TYPES } from '../../src/cluster/commands/table.js';
 import type { Command, Outcome } from '../../src/model/command.js';
 import { Replicas } from './replicas.js';
 import { allows } from '../../src/model/permissions.js';
-import type { VolumeRef } from '../../src/model/volumes/volume.js';
+import type { VolumeRef } from '../../src/model/volume.js';
 
 /** What runs have reached, so that a test can tell that they do not only collect rejections. */
 export class Coverage {

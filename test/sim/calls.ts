@@ -1,4 +1,4 @@
-import type { Timer } from '../../src/clock.js';
+import type { Timer } from '../../src/shared/clock.js';
 import type { CallContext, ApiHandlers } from '../../src/manager/api/api.js';
 import type { WorkerGateway } from '../../src/manager/api/workers/gateway.js';
 import type {
@@ -17,7 +17,7 @@ import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
 import { responseViolation, requestViolation } from './validation.js';
 import { ANONYMOUS, type Caller } from '../../src/manager/api/access/roles.js';
-import { decodeToJson } from '../../src/payload.js';
+import { decodeToJson } from '../../src/shared/payload.js';
 
 /**
  * The manager currently listening at an address. `handlers` is null while it starts and after it

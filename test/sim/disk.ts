@@ -1,5 +1,5 @@
-import type { Clock } from '../../src/clock.js';
-import { fraction, type Random } from '../../src/random.js';
+import type { Clock } from '../../src/shared/clock.js';
+import { fraction, type Random } from '../../src/shared/random.js';
 import type {
   Device,
   DeviceBatch,

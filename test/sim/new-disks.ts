@@ -2,7 +2,7 @@ import type { Configuration } from '../../raft/entry.js';
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import { Bootstrapper } from '../../src/manager/bootstrap/bootstrapper.js';
 import { parseAddressBook } from '../../src/manager/members/address-book.js';
-import type { Logger } from '../../src/logger.js';
+import type { Logger } from '../../src/shared/logger.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { type RequestInput, contracts } from '../../src/protocol/http.js';
 import type { SimRandom } from './random.js';

@@ -37,7 +37,7 @@ import { RecordDigest, type Share, getShare } from './record-digest.js';
 import { getSlot } from '../../src/cluster/state/pack-header.js';
 import { isManaged, withoutWorkflows, WorkflowChecker } from './checkers/workflows.js';
 import { isTaskEvent } from '../../src/model/kind.js';
-import { decodeToJson, decodeValue, expand } from '../../src/payload.js';
+import { decodeToJson, decodeValue, expand } from '../../src/shared/payload.js';
 import { StepChecker } from './checkers/steps.js';
 
 const DIGESTS_KEPT = 4000;

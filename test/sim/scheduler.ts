@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../../src/clock.js';
+import type { Clock, Timer } from '../../src/shared/clock.js';
 import { Heap } from '../../src/cluster/state/heap.js';
 import { SimFailure } from './failure.js';
 import { hashText } from './random.js';

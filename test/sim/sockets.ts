@@ -1,11 +1,11 @@
-import type { Clock } from '../../src/clock.js';
+import type { Clock } from '../../src/shared/clock.js';
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import type { AcceptedConnection } from '../../src/manager/api/workers/gateway.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
 import type { Dial, Socket, SocketEvents } from '../../src/protocol/worker-messages.js';
-import type { Random } from '../../src/random.js';
+import type { Random } from '../../src/shared/random.js';
 import { ConnectionClient } from '../../src/worker/connection/client.js';
 import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import { ManagerConnections } from '../../src/worker/connection/manager-connections.js';

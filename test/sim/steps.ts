@@ -1,5 +1,5 @@
 import { type QuorateClient, QuorateError } from '../../src/client/index.js';
-import { sleep } from '../../src/clock.js';
+import { sleep } from '../../src/shared/clock.js';
 import type { HandlerContext, Handlers } from '../../src/worker/index.js';
 import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';

@@ -5,7 +5,7 @@ import {
   Worker,
 } from '../../src/worker/index.js';
 import type { Json } from '../../src/model/model.js';
-import { sleep } from '../../src/clock.js';
+import { sleep } from '../../src/shared/clock.js';
 import { type WorkerIdentity, createIdentity } from '../../src/worker/identity.js';
 import { createHandlerExecutor } from '../../src/worker/executors/handler/handler.js';
 import { simulatePrograms } from './programs.js';

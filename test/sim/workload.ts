@@ -6,7 +6,7 @@ import {
 } from '../../src/client/index.js';
 import type { Transport } from '../../src/protocol/transport.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
-import { sleep } from '../../src/clock.js';
+import { sleep } from '../../src/shared/clock.js';
 import { toWallTime } from '../../src/model/dates.js';
 import { canonical } from './checkers/ledger.js';
 import { drawQueueSettings, LIMITED_QUEUES } from './queue-settings.js';

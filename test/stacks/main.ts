@@ -21,7 +21,7 @@ import type { Readable } from 'node:stream';
 import { promisify } from 'node:util';
 import { LocalCluster } from '../local-cluster.js';
 import { Worker } from '../../src/index.js';
-import { silentLogger } from '../../src/logger.js';
+import { silentLogger } from '../../src/shared/logger.js';
 import type { ResponseOf } from '../../src/protocol/http.js';
 import { fetchWith } from '../e2e/http.js';
 import { packageRoot } from '../package-root.js';

@@ -1,14 +1,14 @@
 import { existsSync } from 'node:fs';
 import { Command } from 'commander';
 import { readAccess } from '../../agent/files.js';
-import { parseEndpoint } from '../../endpoint.js';
+import { parseEndpoint } from '../../shared/endpoint.js';
 import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { registerAgent } from '../lib/config/agents.js';
 import { configurable } from '../lib/config/configuration.js';
 import { EXIT, ExitError, formatError, toExitCode, invalidConfig } from '../lib/exit.js';
 import { announce, type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
-import { serveAgent, WorkerProcess } from '../lib/local/worker-process.js';
+import { serveAgent, WorkerProcess } from '../lib/worker-process.js';
 import { continueOnOutputError, guardOutput, printStderr } from '../lib/output.js';
 import { serviceManager } from '../lib/sd-notify.js';
 import { readCredentials } from '../lib/token-file.js';
@@ -83,7 +83,7 @@ export function serveWorker(): void {
   serveAgent(async (setup, flags: Flags) => {
     const { options, file } = parseWorkerFlags(flags);
     const { InProcessWorker } = await import('../../agent/worker.js');
-    const { stderrLogger } = await import('../../logger.js');
+    const { stderrLogger } = await import('../../shared/logger.js');
     const handlers = await worker.loadHandlerFile(file, flags);
     return new InProcessWorker(
       setup,
@@ -110,7 +110,7 @@ async function serve(
       : readCredentials(flags.tokenFile, flags);
   // Loaded after the flags were checked, because it takes time.
   const { MANAGER_STOP_MS, RunningAgent } = await import('../../agent/agent.js');
-  const { stderrLogger } = await import('../../logger.js');
+  const { stderrLogger } = await import('../../shared/logger.js');
   const { InProcessWorker } = await import('../../agent/worker.js');
   const { enterWorkerGroup } = await import('../../worker/executors/exec/limits.js');
   if (options.exec) enterWorkerGroup();

@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path';
 import { Command, Option } from 'commander';
 import { createDirectory, openFailed } from '../../../storage/directory.js';
 import type { QuorateClient } from '../../client/index.js';
-import { sleep, systemClock } from '../../clock.js';
+import { sleep, systemClock } from '../../shared/clock.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import {
   asChild,
@@ -13,7 +13,7 @@ import {
   type LocalManager,
   managerArgs,
   allocateManagers,
-} from '../lib/local/children.js';
+} from '../lib/children.js';
 import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
 import { findRunningAgents } from '../lib/config/agents.js';
 import { currentContext } from '../lib/contexts.js';
@@ -30,7 +30,7 @@ import {
   print,
   printJson,
 } from '../lib/output.js';
-import { packageRoot } from '../../package.js';
+import { packageRoot } from '../../shared/package.js';
 import { parseInteger } from '../lib/parse.js';
 import { shellQuote } from '../../protocol/run-text.js';
 
@@ -71,7 +71,7 @@ export const command = (): Command =>
     .option(
       '--handlers <file>',
       'the module with the handlers of the workers',
-      join(packageRoot(), 'dist/src/cli/lib/local/sample-handlers.js'),
+      join(packageRoot(), 'dist/src/cli/lib/sample-handlers.js'),
     )
     .option('--secrets <directory>', 'a directory with a file for each secret that tasks may use')
     .addOption(

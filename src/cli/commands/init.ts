@@ -1,8 +1,8 @@
 import { Command } from 'commander';
-import { systemClock } from '../../clock.js';
+import { systemClock } from '../../shared/clock.js';
 import { createInitialCa } from '../../manager/bootstrap/keyring.js';
 import { createInitIntent, prepareDirectory } from '../../manager/bootstrap/prepare.js';
-import { systemRandom } from '../../random.js';
+import { systemRandom } from '../../shared/random.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
 import { outOption } from '../lib/token-file.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';

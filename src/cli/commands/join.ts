@@ -4,7 +4,7 @@ import { createHttpTransport } from '../../client/http-call.js';
 import { writeJoinToken } from '../../manager/bootstrap/enter.js';
 import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
 import { createJoinIntent } from '../../manager/bootstrap/join-intent.js';
-import { systemRandom } from '../../random.js';
+import { systemRandom } from '../../shared/random.js';
 import { jsonOption } from '../lib/command.js';
 import { announce } from '../lib/lifetime.js';
 import { parseManagerAddresses } from '../lib/parse.js';

@@ -159,7 +159,7 @@ async function serve(
   const { openManager } = await import('../../manager/open.js');
   const json = flags.json === true;
   const service = serviceManager();
-  const { stderrLogger } = await import('../../logger.js');
+  const { stderrLogger } = await import('../../shared/logger.js');
   const manager = await openManager(flags, {
     logger: (name) => stderrLogger(flags.logLevel, { manager: name }),
     stop: stopped,

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { sleep, systemClock } from '../../clock.js';
+import { sleep, systemClock } from '../../shared/clock.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.js';
 import {

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import { findWriter, waitUntilDrained } from '../../client/drain.js';
-import { systemClock } from '../../clock.js';
+import { systemClock } from '../../shared/clock.js';
 import { NODE_ORDERS, type NodeOrder } from '../../model/node-order.js';
 import { clusterNowMs } from '../lib/date.js';
 import {

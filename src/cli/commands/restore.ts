@@ -1,7 +1,7 @@
 import { hostname } from 'node:os';
 import { Command } from 'commander';
 import { getStartCommand } from '../../agent/files.js';
-import { systemClock } from '../../clock.js';
+import { systemClock } from '../../shared/clock.js';
 import { type Backup, openBackup } from '../../manager/backup/file.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
 import {
@@ -11,7 +11,7 @@ import {
   restore,
 } from '../../manager/bootstrap/restore.js';
 import { parseAddressBook } from '../../manager/members/address-book.js';
-import { systemRandom } from '../../random.js';
+import { systemRandom } from '../../shared/random.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
 import { confirm } from '../lib/confirm.js';
 import { jsonOption } from '../lib/command.js';

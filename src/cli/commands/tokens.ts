@@ -4,7 +4,7 @@ import { Client } from '../../client/client.js';
 import { clusterNowMs } from '../lib/date.js';
 import { ROLES, type Role } from '../../model/access.js';
 import type { CreatedToken, TokenView } from '../../protocol/schemas/access.js';
-import { systemRandom, randomString } from '../../random.js';
+import { systemRandom, randomString } from '../../shared/random.js';
 import { withPendingSecret } from '../lib/pending-secret.js';
 import { createTokenFile, outOption } from '../lib/token-file.js';
 import {

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { sleep, systemClock } from '../../clock.js';
+import { sleep, systemClock } from '../../shared/clock.js';
 import type { Overview } from '../../protocol/schemas/overview.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { formatError } from '../lib/exit.js';

@@ -371,7 +371,7 @@ async function serve(
   // Loaded after the flags were checked, because it takes time.
   const { Worker } = await import('../../worker/index.js');
   const handlers = await loadHandlerFile(file, flags);
-  const { stderrLogger } = await import('../../logger.js');
+  const { stderrLogger } = await import('../../shared/logger.js');
   const logger = stderrLogger(flags.logLevel, { node });
   const worker = new Worker({ ...options, ...handlers, logger });
   if (worker.execUser !== null && flags.tokenFile !== undefined)

@@ -1,7 +1,7 @@
 import { Command, Option } from 'commander';
 import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
-import { systemClock } from '../../clock.js';
+import { systemClock } from '../../shared/clock.js';
 import { readAccess } from '../../agent/files.js';
 import {
   findAgents,
@@ -18,7 +18,7 @@ import { readDate } from './date.js';
 import { parseDurationFlag, parseManagerAddresses, parseId } from './parse.js';
 import { currentContext } from './contexts.js';
 import { baseUrlFor, type Credentials, tokenFileOption, readCredentials } from './token-file.js';
-import { decodeToJson } from '../../payload.js';
+import { decodeToJson } from '../../shared/payload.js';
 
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
 

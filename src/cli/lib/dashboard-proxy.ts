@@ -9,13 +9,13 @@ import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { type Trust, createTrust } from '../../client/trust.js';
 import { connectToSocket, getSocketPath } from '../../client/unix-socket.js';
-import { systemClock } from '../../clock.js';
+import { systemClock } from '../../shared/clock.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
 import { KEY_PARAMETER, keyHeader, PAGE_ASSETS, PAGES } from '../../protocol/pages.js';
 import type { Route } from '../../protocol/routes/route.js';
 import { routes } from '../../protocol/routes.js';
 import { bearer, loginHeader } from '../../protocol/token.js';
-import { systemRandom, randomString } from '../../random.js';
+import { systemRandom, randomString } from '../../shared/random.js';
 import type { Credentials } from './token-file.js';
 
 const KEY_LENGTH = 32;

@@ -1,4 +1,4 @@
-import { systemClock } from '../../clock.js';
+import { systemClock } from '../../shared/clock.js';
 import type { WallTime } from '../../model/time.js';
 import { parseDurationFlag } from './parse.js';
 

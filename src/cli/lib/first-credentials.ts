@@ -1,12 +1,12 @@
 import { computeFingerprint } from '../../client/fetch-ca.js';
-import { systemClock } from '../../clock.js';
+import { systemClock } from '../../shared/clock.js';
 import {
   saveInitialRecoveryKey,
   createInitialToken,
 } from '../../manager/bootstrap/initial-access.js';
 import { readKeyring } from '../../manager/keys/keyring.js';
 import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
-import { systemRandom } from '../../random.js';
+import { systemRandom } from '../../shared/random.js';
 import { createTokenFile } from './token-file.js';
 
 /**

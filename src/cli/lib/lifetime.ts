@@ -1,5 +1,5 @@
 import { isatty } from 'node:tty';
-import { type Clock, systemClock } from '../../clock.js';
+import { type Clock, systemClock } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { EXIT, formatErrorMessage, toExitCode } from './exit.js';
 import { printStderr, print, printJson } from './output.js';

@@ -1,4 +1,4 @@
-import { type Endpoint, parseEndpoint } from '../../endpoint.js';
+import { type Endpoint, parseEndpoint } from '../../shared/endpoint.js';
 import {
   DEVICE_ID_PATTERN,
   DEVICE_KIND_PATTERN,

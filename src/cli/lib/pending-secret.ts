@@ -1,7 +1,7 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { SECRET_LENGTH } from '../../protocol/token.js';
-import { systemRandom, randomString } from '../../random.js';
+import { systemRandom, randomString } from '../../shared/random.js';
 import { toErrorCode } from './exit.js';
 import { configDirectory } from './contexts.js';
 

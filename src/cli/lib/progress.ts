@@ -1,4 +1,4 @@
-import { systemClock, type Timer } from '../../clock.js';
+import { systemClock, type Timer } from '../../shared/clock.js';
 import { terminalWidth, formatCount, formatDuration, isTerminal, colorize } from './output.js';
 
 /** When the progress first appears, and how often it is updated with and without a terminal. */

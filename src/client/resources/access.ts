@@ -1,7 +1,7 @@
 import type { CreateTokenBody, CreatedToken } from '../../protocol/schemas/access.js';
 import type { ResponseOf } from '../../protocol/http.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
-import { randomString, systemRandom } from '../../random.js';
+import { randomString, systemRandom } from '../../shared/random.js';
 import { ClusterClient } from './cluster.js';
 import { fromProblem } from '../../protocol/errors.js';
 

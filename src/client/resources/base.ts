@@ -1,9 +1,9 @@
-import { type Clock, systemClock } from '../../clock.js';
+import { type Clock, systemClock } from '../../shared/clock.js';
 import { type ErrorCode, QuorateError, fromProblem } from '../../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { RouteName } from '../../protocol/routes.js';
 import type { UnaryTransport } from '../../protocol/transport.js';
-import { type Random, systemRandom } from '../../random.js';
+import { type Random, systemRandom } from '../../shared/random.js';
 import { parseDurationOption } from '../duration.js';
 import { Managers } from '../managers.js';
 import { type OperationResult, type RetryContext, type RetryLimits, execute } from '../retry.js';

@@ -1,6 +1,6 @@
 import { RUN_ID_LENGTH } from '../../model/schedule.js';
 import type { ScheduleBody, ScheduleView } from '../../protocol/schemas/schedules.js';
-import { randomString, systemRandom } from '../../random.js';
+import { randomString, systemRandom } from '../../shared/random.js';
 import { checkOptions } from '../check-options.js';
 import type { AnyRun, ScheduleOf } from '../handler-types.js';
 import { QueueClient } from './queues.js';

@@ -7,7 +7,7 @@ import type {
   ServiceSummary,
   ServiceView,
 } from '../../protocol/schemas/services.js';
-import { randomString } from '../../random.js';
+import { randomString } from '../../shared/random.js';
 import { type RolloutOptions, waitForRollout } from '../services.js';
 import { VolumeClient } from './volumes.js';
 import { checkFinite } from './base.js';

@@ -20,9 +20,9 @@ import { toQuery } from '../request.js';
 import { estimateBytes, SubmitBatcher, withPayload } from '../submit-batcher.js';
 import { TaskWaiter, type WaitOptions } from '../wait.js';
 import { ScheduleClient } from './schedules.js';
-import { encodeValue } from '../../payload.js';
+import { encodeValue } from '../../shared/payload.js';
 import { checkJsonInput } from '../check-input.js';
-import { randomString } from '../../random.js';
+import { randomString } from '../../shared/random.js';
 
 /** The options of `getTask` and `getWorkflow`. */
 export interface GetTaskOptions {

@@ -32,7 +32,7 @@ export const SPEC_WIDTH = 3;
 
 /**
  * Delimits the inputs of handlers, which follow the JSON as plain text. Neither contains a tab
- * (`encodeText` in src/payload.ts).
+ * (`encodeText` in src/shared/payload.ts).
  * PERF: as a JSON string within the JSON, an input of a hundred characters takes five times as long
  * to write and twice as long to read.
  */

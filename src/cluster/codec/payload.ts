@@ -23,7 +23,7 @@ export function toStoredPayload(encoded: EncodedPayload): Payload {
   return { id: 0, storedBytes: data.length, checksum, type, encoding, length, sha256, data };
 }
 
-/** A text must come from `acceptValue` or `encodeText` (src/payload.ts). */
+/** A text must come from `acceptValue` or `encodeText` (src/shared/payload.ts). */
 export const toStoredValue = (value: SerializedValue): StoredValue =>
   typeof value === 'string' ? value : toStoredPayload(value);
 

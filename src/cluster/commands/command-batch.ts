@@ -20,7 +20,7 @@ import { isCommandType } from './table.js';
 import { toBytes } from '../codec/payload.js';
 import type { Payload } from '../../model/payload.js';
 import type { Progress, TaskTemplate } from '../../model/model.js';
-import type { HistoryWrite } from '../../model/steps/history.js';
+import type { HistoryWrite } from '../../model/history.js';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;

@@ -17,7 +17,7 @@ import { survivesSilence } from '../queries/services.js';
 import { nodeBytes } from '../state/sizes.js';
 import { checkNodeSpace } from '../state/usage.js';
 import { sortedKeys } from '../../model/options/types.js';
-import { applyDeclaredVolumes } from './volumes/declared.js';
+import { applyDeclaredVolumes } from './declared-volumes.js';
 
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 

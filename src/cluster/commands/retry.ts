@@ -18,8 +18,8 @@ import {
   type WorkflowSpec,
 } from '../../model/model.js';
 import { findAwaited } from '../queries/waits.js';
-import { recheckJoins } from './members/keys.js';
-import { EDGES_PER_STEP, getSearchCost } from './members/steps.js';
+import { recheckJoins } from './member-keys.js';
+import { EDGES_PER_STEP, getSearchCost } from './members.js';
 import { addTask, cancelChildren, requeue } from './tasks.js';
 import { diskBytes, taskBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';

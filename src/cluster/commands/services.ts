@@ -16,7 +16,7 @@ import {
 import { findRollbackTarget, hasWorked, isSame, observe, observeAll } from '../queries/services.js';
 import { findBeforeRollout, findHoldAction, hasFailedWhileHeld } from '../queries/version-holds.js';
 import { findFinished, findSlot } from '../state/finished.js';
-import { serviceBytes } from '../state/services/services.js';
+import { serviceBytes } from '../state/services.js';
 import { specBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { type CheckContext, checkSpace, hasRoomForInstance } from '../state/usage.js';

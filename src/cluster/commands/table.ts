@@ -44,7 +44,7 @@ import {
 import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
-import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes/volumes.js';
+import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes.js';
 import { signal, wake } from './history/signals.js';
 import type { Reader } from '../queries/workflows.js';
 

@@ -22,7 +22,7 @@ import { isOverdue } from '../state/deadlines.js';
 import { addFinished, findFinished } from '../state/finished.js';
 import { canColocate, canPlace, addUsage } from '../state/fit.js';
 import { storeInput, storeResult } from '../state/payloads.js';
-import { FOREVER } from '../../model/steps/history.js';
+import { FOREVER } from '../../model/history.js';
 import { hashString } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';

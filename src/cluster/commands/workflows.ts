@@ -28,7 +28,7 @@ import {
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { settleLinkedTasks } from '../state/unique-keys.js';
-import { finishLike, resolveKey } from './members/keys.js';
+import { finishLike, resolveKey } from './member-keys.js';
 import { retryNext } from './retry.js';
 import {
   BYTES_PER_STEP,
@@ -36,7 +36,7 @@ import {
   endTask,
   finishAs,
   MAX_STEPS_PER_BATCH,
-} from './members/steps.js';
+} from './members.js';
 import { addTask, cancel, finishTask } from './tasks.js';
 
 const BY_WORKFLOW: Command = { type: 'note', action: 'workflow', kind: '', id: '' };

@@ -1,8 +1,8 @@
 import { toWallTime } from '../../model/dates.js';
 import type { Task } from '../../model/model.js';
 import type { SerializedValue } from '../../model/payload.js';
-import { isWait, type VIEW_KINDS } from '../../model/steps/history.js';
-import type { HistoryHeader } from '../../model/steps/stored.js';
+import { isWait, type VIEW_KINDS } from '../../model/history.js';
+import type { HistoryHeader } from '../../model/stored-history.js';
 import { plainBytes } from '../state/history/value-bytes.js';
 import type { ClusterTime } from '../../model/time.js';
 import { headerOf, readEntry, readRow } from '../state/history/records.js';

@@ -1,6 +1,6 @@
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
-import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../model/steps/history.js';
+import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../model/history.js';
 import { compressedBytes } from '../state/history/value-bytes.js';
 import { findRemains } from '../state/finished.js';
 import { findRow, headerOf, readEntry, readRow } from '../state/history/records.js';

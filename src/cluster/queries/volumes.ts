@@ -8,7 +8,7 @@ import {
   type VolumeRef,
   type VolumeUse,
   volumesOf,
-} from '../../model/volumes/volume.js';
+} from '../../model/volume.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boolean =>

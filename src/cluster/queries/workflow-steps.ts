@@ -1,4 +1,4 @@
-import { groupBy } from '../../model/maps/multimap.js';
+import { groupBy } from '../../model/multimap.js';
 
 /** Collapses the members of a workflow into few enough *steps* to draw them. */
 

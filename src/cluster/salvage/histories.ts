@@ -1,12 +1,12 @@
 import type { Task } from '../../model/model.js';
-import { isWait } from '../../model/steps/history.js';
+import { isWait } from '../../model/history.js';
 import type {
   EntryRecord,
   HistoryHeader,
   HistoryTable,
   HistoryTables,
   OpenWait,
-} from '../../model/steps/stored.js';
+} from '../../model/stored-history.js';
 import { toOpenWait } from '../commands/history/waits.js';
 import { entryKey, positionKey, rowKey, TABLES } from '../state/history/records.js';
 import type { Records } from './records.js';

@@ -19,7 +19,7 @@ import { joinClass, leaveClass } from './queue.js';
 import { countStateChange, joinQueue } from './queues/queue-table.js';
 import { diskBytes, specBytes, statusBytes, taskBytes } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
-import { historyBytes } from '../../model/steps/stored.js';
+import { historyBytes } from '../../model/stored-history.js';
 
 /*
  * The only code that creates, changes and removes unfinished tasks. It keeps up to date what follows

@@ -31,8 +31,8 @@ import {
   readFinishedSlots,
   toCanonicalJson,
 } from './logical.js';
-import type { Volume } from '../../model/volumes/volume.js';
-import type { OpenWait } from '../../model/steps/stored.js';
+import type { Volume } from '../../model/volume.js';
+import type { OpenWait } from '../../model/stored-history.js';
 import type { DroppedHistory } from './history/histories.js';
 
 /** How one kind of entity is written, restored and compared. */

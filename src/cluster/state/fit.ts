@@ -10,7 +10,7 @@ import {
 import { NODE_ID_LABEL } from '../../model/ids.js';
 import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../model/service.js';
 import { findOutOfScope } from '../../model/scope.js';
-import type { VolumeUse } from '../../model/volumes/volume.js';
+import type { VolumeUse } from '../../model/volume.js';
 
 type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
 

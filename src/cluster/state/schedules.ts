@@ -10,7 +10,7 @@ import {
   type Schedule,
 } from '../../model/schedule.js';
 import { scheduleBytes } from './sizes.js';
-import { addTo, deleteFrom } from '../../model/maps/multimap.js';
+import { addTo, deleteFrom } from '../../model/multimap.js';
 
 interface Entry {
   readonly schedule: Schedule;

@@ -23,7 +23,7 @@ import { payloadBytes, recordBytes } from '../codec/payload.js';
 import type { TaskId } from '../../model/ids.js';
 import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
 import type { QueueSettings } from '../../model/queue.js';
-import { historyBytes, type OpenWait } from '../../model/steps/stored.js';
+import { historyBytes, type OpenWait } from '../../model/stored-history.js';
 
 /*
  * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for

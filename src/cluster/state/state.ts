@@ -1,4 +1,4 @@
-import { Services } from './services/services.js';
+import { Services } from './services.js';
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import { NodeHealth } from './health.js';
 import type { StopCause } from '../../model/attempts.js';
@@ -38,7 +38,7 @@ import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 import { TaskGraph } from './graph.js';
 import type { TaskKind } from '../../model/kind.js';
-import { Volumes } from './services/volumes.js';
+import { Volumes } from './volumes.js';
 import { Histories } from './history/histories.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';

@@ -1,5 +1,5 @@
 import type { LocalSnapshot, SnapshotOptions, Storage } from '../../../storage/storage.js';
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import {
   ACCESS_KEY,
   decodeAccess,

@@ -10,7 +10,7 @@ import { FinishedPack } from '../../cluster/state/finished-pack.js';
 import type { Token } from '../../model/access.js';
 import type { Task } from '../../model/model.js';
 import { withStatus } from '../../model/spec.js';
-import { NEW_HISTORY } from '../../model/steps/stored.js';
+import { NEW_HISTORY } from '../../model/stored-history.js';
 import { FIRST_VERSION } from '../../model/versions.js';
 import type { Backup } from './file.js';
 import { BackupError } from './header.js';

@@ -1,8 +1,8 @@
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { createDirectory } from '../../../storage/directory.js';
-import type { Timer } from '../../clock.js';
-import type { Logger } from '../../logger.js';
+import type { Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { WallTime } from '../../model/time.js';
 import type { BackupPlan } from '../shared/config.js';
 import { PART_SUFFIX, saveBackup } from './file.js';

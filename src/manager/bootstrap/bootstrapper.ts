@@ -1,12 +1,12 @@
 import type { Configuration } from '../../../raft/entry.js';
 import { serverId, type ServerId } from '../../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { type Clock, sleep } from '../../clock.js';
-import type { Logger } from '../../logger.js';
+import { type Clock, sleep } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { Transport } from '../../protocol/transport.js';
 import { type Problem, problem } from '../../protocol/errors.js';
 import type { ManagerIdentity } from '../../protocol/schemas/managers.js';
-import { jitter, type Random, randomString } from '../../random.js';
+import { jitter, type Random, randomString } from '../../shared/random.js';
 import { deriveJoinKey } from '../keys/token.js';
 import { encodeAddressBook } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';

@@ -1,5 +1,5 @@
 import { serverId } from '../../../raft/ids.js';
-import { atNextPeriod, type Clock, type Timer } from '../../clock.js';
+import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.js';
 import type { Transport } from '../../protocol/transport.js';
 import type { Members } from '../members/members.js';
 import { NO_INPUT } from '../shared/calls.js';

@@ -8,9 +8,9 @@ import { PeerStore } from '../../../storage/peer-book.js';
 import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
 import { StorageError } from '../../../storage/storage.js';
 import { createHttpTransport } from '../../client/http-call.js';
-import { sleep, systemClock } from '../../clock.js';
-import type { Logger } from '../../logger.js';
-import { systemRandom } from '../../random.js';
+import { sleep, systemClock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
+import { systemRandom } from '../../shared/random.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
 import { requireKeyring } from './keyring.js';
 import { parseAddressBook, findManager } from '../members/address-book.js';
@@ -26,7 +26,7 @@ import type { Transport } from '../../protocol/transport.js';
 import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import { createJoinIntent } from './join-intent.js';
 import { serveBootstrap } from './bootstrap-server.js';
-import { ignoreInGit } from '../../git-ignore.js';
+import { ignoreInGit } from '../../shared/git-ignore.js';
 
 export interface EnterResult {
   readonly config: ManagerConfig;

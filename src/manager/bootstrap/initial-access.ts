@@ -1,8 +1,8 @@
 import type { CertificateAuthority, Token } from '../../model/access.js';
 import type { Command } from '../../model/command.js';
-import type { Clock, Timer } from '../../clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { WallTime } from '../../model/time.js';
-import type { Random } from '../../random.js';
+import type { Random } from '../../shared/random.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
 import { newToken } from '../keys/token.js';
 import type { Replica } from '../replica/replica.js';

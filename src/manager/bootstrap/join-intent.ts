@@ -1,6 +1,6 @@
 import type { Transport } from '../../protocol/transport.js';
 import { isPermanent, QuorateError, fromProblem } from '../../protocol/errors.js';
-import { type Random, randomString } from '../../random.js';
+import { type Random, randomString } from '../../shared/random.js';
 import type { BootstrapIntent } from './bootstrapper.js';
 import { NO_INPUT } from '../shared/calls.js';
 

@@ -6,8 +6,8 @@ import type { Configuration } from '../../../raft/entry.js';
 import { majority } from '../../../raft/quorum.js';
 import { callUnverified } from '../../client/fetch-ca.js';
 import { getSocketPath } from '../../client/unix-socket.js';
-import { parseEndpoint } from '../../endpoint.js';
-import type { Logger } from '../../logger.js';
+import { parseEndpoint } from '../../shared/endpoint.js';
+import type { Logger } from '../../shared/logger.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
 import { parseAddressBook } from '../members/address-book.js';
 import {

@@ -1,6 +1,6 @@
 import { PeerStore } from '../../../storage/peer-book.js';
-import { systemClock } from '../../clock.js';
-import { packageVersion } from '../../package.js';
+import { systemClock } from '../../shared/clock.js';
+import { packageVersion } from '../../shared/package.js';
 import { packStorage } from '../backup/create.js';
 import { saveBackup } from '../backup/file.js';
 import { readUnapplied, replayLog } from './replay.js';

@@ -14,11 +14,11 @@ import {
 import { requireUnlocked } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { StorageError } from '../../../storage/storage.js';
-import { type Random, randomString, systemRandom } from '../../random.js';
+import { type Random, randomString, systemRandom } from '../../shared/random.js';
 import { ConfigError } from '../shared/config.js';
 import { readIntent, writeIntent } from './enter.js';
 import type { BootstrapIntent } from './bootstrapper.js';
-import { ignoreInGit } from '../../git-ignore.js';
+import { ignoreInGit } from '../../shared/git-ignore.js';
 
 /** `quorate init` and `quorate join` record in an empty directory which cluster it is for. */
 

@@ -5,7 +5,7 @@ import { RETIRED } from '../../../storage/directory.js';
 import { type DiskRejection, type Divergence, PeerStore } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import { formatTimeline } from '../../protocol/timeline.js';
-import type { Random } from '../../random.js';
+import type { Random } from '../../shared/random.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
 import { beginTimeline } from './timeline.js';
 import { requireNoQuorum } from './live-cluster.js';

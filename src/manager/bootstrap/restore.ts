@@ -9,7 +9,7 @@ import type { Command } from '../../model/command.js';
 import { getNewestVersion, VERSIONS } from '../../model/versions.js';
 import type { WallTime } from '../../model/time.js';
 import { formatTimeline } from '../../protocol/timeline.js';
-import { type Random, uuidBytes, randomString } from '../../random.js';
+import { type Random, uuidBytes, randomString } from '../../shared/random.js';
 import type { Backup } from '../backup/file.js';
 import { convertRecord, requireConvertible } from '../backup/from-0.3.js';
 import { BackupError, type BackupHeader, FORMAT_OF_0_3 } from '../backup/header.js';

@@ -12,7 +12,7 @@ import {
   encodeAccess,
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
-import { packageVersion } from '../../package.js';
+import { packageVersion } from '../../shared/package.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { BACKUP_FORMAT, type BackupHeader } from '../backup/header.js';
 import { readKeyring } from '../keys/keyring.js';

@@ -13,7 +13,7 @@ import type { Storage } from '../../../storage/storage.js';
 import { encodeBatch } from '../../cluster/commands/command-batch.js';
 import type { Command } from '../../model/command.js';
 import type { Timeline } from '../../protocol/timeline.js';
-import { type Random, randomString } from '../../random.js';
+import { type Random, randomString } from '../../shared/random.js';
 import {
   type AddressBook,
   parseAddressBook,

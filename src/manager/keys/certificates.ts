@@ -46,7 +46,7 @@ import {
   type CertificateSubject,
   formatCertificateSubject,
 } from '../../protocol/certificate-subject.js';
-import type { Random } from '../../random.js';
+import type { Random } from '../../shared/random.js';
 
 /** Certificates (RFC 5280) of the cluster's CA: ECDSA on P-256, passed as PEM. */
 

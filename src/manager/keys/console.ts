@@ -1,6 +1,6 @@
 import type { Token } from '../../model/access.js';
 import { parseToken, type ParsedToken, formatToken } from '../../protocol/token.js';
-import type { Random } from '../../random.js';
+import type { Random } from '../../shared/random.js';
 import { readSecret, writeSecret } from './secrets.js';
 import { newToken } from './token.js';
 

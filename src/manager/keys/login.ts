@@ -1,4 +1,4 @@
-import { type Random, randomString } from '../../random.js';
+import { type Random, randomString } from '../../shared/random.js';
 import { hashSecret } from './token.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 

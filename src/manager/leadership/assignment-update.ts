@@ -6,7 +6,7 @@ import {
   type Instance,
   type InstanceTemplate,
 } from '../../model/service.js';
-import type { Services } from '../../cluster/state/services/services.js';
+import type { Services } from '../../cluster/state/services.js';
 import { MAX_JSON_DEPTH, TASK_OPTIONS } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Queues } from '../../cluster/state/entries.js';

@@ -1,4 +1,4 @@
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import type { Command } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
 import type { ClockSegment } from '../../model/dates.js';

@@ -15,7 +15,7 @@ import {
 import { checkPeer } from './check-peer.js';
 import type { Endpoint } from '../shared/config.js';
 import { checkCertificate, type PeerKeys, MIN_TLS_VERSION } from './tls.js';
-import { parseEndpoint } from '../../endpoint.js';
+import { parseEndpoint } from '../../shared/endpoint.js';
 import type { PeerContext } from './peer-context.js';
 
 export interface DialEvents {

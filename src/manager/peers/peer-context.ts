@@ -1,6 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { Clock } from '../../clock.js';
-import type { Random } from '../../random.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Random } from '../../shared/random.js';
 import type { PeerConnection } from './connection.js';
 import type { Members } from '../members/members.js';
 import type { Handshake, FatalCode } from './handshake.js';

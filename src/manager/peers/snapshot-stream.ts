@@ -2,7 +2,7 @@ import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
-import type { Timer } from '../../clock.js';
+import type { Timer } from '../../shared/clock.js';
 import type { PeerConnection } from './connection.js';
 import { dial } from './dial.js';
 import type { FrameType } from './frames.js';

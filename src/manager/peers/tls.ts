@@ -1,5 +1,5 @@
 import type { TLSSocket } from 'node:tls';
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import { isTimeError, formatValidityError } from '../keys/certificate-time.js';
 import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
 import type { RejectionCode } from './handshake.js';

@@ -1,7 +1,7 @@
 import { createHash, hash } from 'node:crypto';
 import type { LocalSnapshot } from '../../../storage/storage.js';
 import { pause } from '../../client/retry.js';
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import { decodeMeta, META_KEY } from '../../cluster/codec/records.js';
 import { COMPARED_RANGES, kindOfKey } from '../../cluster/state/logical.js';
 import { FIRST_VERSION } from '../../model/versions.js';

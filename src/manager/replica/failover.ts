@@ -1,7 +1,7 @@
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { Raft } from '../../../raft/raft.js';
-import type { Clock, Timer } from '../../clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 
 /**
  * The delay of the first campaign. It gives the other followers time to notice that the leader is

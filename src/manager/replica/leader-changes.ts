@@ -1,8 +1,8 @@
 import type { RaftEvent } from '../../../raft/event.js';
 import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { Raft } from '../../../raft/raft.js';
-import type { Clock } from '../../clock.js';
-import type { Logger } from '../../logger.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { MonotonicTime } from '../../model/time.js';
 import type { Members } from '../members/members.js';
 import type { PeerTransport } from '../peers/transport.js';

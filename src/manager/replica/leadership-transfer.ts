@@ -1,8 +1,8 @@
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { Raft } from '../../../raft/raft.js';
-import { type Clock, sleep } from '../../clock.js';
-import type { Logger } from '../../logger.js';
+import { type Clock, sleep } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { ReplicaCounters } from './replica-stats.js';
 
 const POLL_MS = 2;

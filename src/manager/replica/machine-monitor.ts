@@ -1,6 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { Clock } from '../../clock.js';
-import type { Logger } from '../../logger.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import { Machines, REPORT_TTL_MS } from '../leadership/machines.js';
 import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';

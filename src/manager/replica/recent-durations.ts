@@ -1,4 +1,4 @@
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 
 const WINDOW_MS = 5000;

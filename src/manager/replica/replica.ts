@@ -5,7 +5,7 @@ import { createEffects, type Raft, type RaftStatus } from '../../../raft/index.j
 import type { InstallSnapshot } from '../../../raft/message.js';
 import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
-import { type Clock, sleep } from '../../clock.js';
+import { type Clock, sleep } from '../../shared/clock.js';
 import { readPayload } from '../../cluster/state/payloads.js';
 import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
 import type { Command, Outcome } from '../../model/command.js';

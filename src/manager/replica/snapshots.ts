@@ -7,11 +7,11 @@ import {
   type Storage,
   StorageError,
 } from '../../../storage/storage.js';
-import type { Clock, Timer } from '../../clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import { StateRestorer, RESTORE_RANGES } from '../../cluster/state/restore.js';
 import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import type { Logger } from '../../logger.js';
+import type { Logger } from '../../shared/logger.js';
 import { formatTooOld } from '../members/versions.js';
 import type { IncomingChunks, PeerTransport } from '../peers/transport.js';
 import { asTooOld, TooOldError } from '../shared/too-old.js';

@@ -2,7 +2,7 @@ import Denque from 'denque';
 import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import type { Retention } from '../../cluster/state/event-log.js';
 import type { CommandBatch } from '../../model/command.js';
 import { VERSIONS, type Versions } from '../../model/versions.js';
@@ -12,7 +12,7 @@ import {
   type RecordLookup,
   createState,
 } from '../../cluster/state/state.js';
-import type { Random } from '../../random.js';
+import type { Random } from '../../shared/random.js';
 import { QueueRecorder } from '../shared/queue-history.js';
 import type { StateWrite } from './group-commit.js';
 import { applyEntry, readBatch } from './apply-entry.js';

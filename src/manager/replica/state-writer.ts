@@ -1,10 +1,10 @@
 import { decodeConfiguration } from '../../../raft/codec.js';
 import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import { markDurable, dirtyCount, takeChanges } from '../../cluster/state/dirty-set.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { fraction, type Random } from '../../random.js';
+import { fraction, type Random } from '../../shared/random.js';
 import { toFatalError } from '../shared/fatal-error.js';
 import { SLICE_MS } from '../shared/work-queue.js';
 import type { StateWrite } from './group-commit.js';

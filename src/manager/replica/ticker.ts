@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../../clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { RecentDurations } from './recent-durations.js';
 

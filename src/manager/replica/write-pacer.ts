@@ -1,4 +1,4 @@
-import { type Clock, sleep } from '../../clock.js';
+import { type Clock, sleep } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { getRule } from '../../cluster/commands/table.js';

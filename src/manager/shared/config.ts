@@ -1,6 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { Retention } from '../../cluster/state/event-log.js';
-import type { Endpoint } from '../../endpoint.js';
+import type { Endpoint } from '../../shared/endpoint.js';
 import { formatExactDuration } from '../../model/durations.js';
 
 export type { Endpoint };

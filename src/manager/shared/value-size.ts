@@ -1,6 +1,6 @@
 import { MAX_JSON_DEPTH } from '../../model/model.js';
 import type { SerializedValue } from '../../model/payload.js';
-import { acceptValue, limitedBytes } from '../../payload.js';
+import { acceptValue, limitedBytes } from '../../shared/payload.js';
 import { countCharacters, measureJson } from './json-size.js';
 
 export type MeasuredValue =

@@ -23,7 +23,7 @@ import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.js';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
 import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
-import { VIEW_KINDS, MAX_CHECKPOINT_NAME_CHARS } from '../../model/steps/history.js';
+import { VIEW_KINDS, MAX_CHECKPOINT_NAME_CHARS } from '../../model/history.js';
 
 /** Exported so that OpenAPI has it as a named schema. */
 export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { Id, Nullable, Closed } from './common.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import { VOLUME_ID_PATTERN } from '../../model/volumes/volume.js';
+import { VOLUME_ID_PATTERN } from '../../model/volume.js';
 
 export const VolumeRefSchema = Type.Object({
   name: Type.String({ pattern: VOLUME_NAME_PATTERN }),

@@ -23,7 +23,7 @@ import {
 import { ClusterRefSchema } from './cluster.js';
 import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
 import type { SerializedValue } from '../../model/payload.js';
-import type { VolumeChanges, VolumeRef, VolumeUse } from '../../model/volumes/volume.js';
+import type { VolumeChanges, VolumeRef, VolumeUse } from '../../model/volume.js';
 import { VolumeRefSchema } from './volumes.js';
 import { PayloadSchema } from './run.js';
 import {
@@ -36,7 +36,7 @@ import {
   MAX_STEPS,
   MAX_WAIT_MS,
   MAX_WRITE_ENTRIES,
-} from '../../model/steps/history.js';
+} from '../../model/history.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
@@ -122,7 +122,7 @@ const ChildSchema = Type.Unsafe<ChildRequest>(
 );
 
 export const HistoryIndex = Type.Integer({ minimum: 0, maximum: 2 ** 31 });
-/** src/model/steps/history.ts describes the fields. */
+/** src/model/history.ts describes the fields. */
 const ENTRY_FIELDS = {
   name: Type.String({ maxLength: MAX_CHECKPOINT_NAME_CHARS }),
   seen: Type.Optional(HistoryIndex),

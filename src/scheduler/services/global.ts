@@ -11,7 +11,7 @@ import type { TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { ServiceVersion } from '../../model/service.js';
 import { MAX_CHANGES, type Plan } from './plan.js';
-import { groupBy } from '../../model/maps/multimap.js';
+import { groupBy } from '../../model/multimap.js';
 
 /** Keeps one instance on each matching node. Returns whether the service is as it should be. */
 export function planGlobal(plan: Plan): boolean {

@@ -23,7 +23,7 @@ import {
 } from '../../model/service.js';
 import { Room } from './room.js';
 import type { ServiceContext } from './spread.js';
-import { volumesOf } from '../../model/volumes/volume.js';
+import { volumesOf } from '../../model/volume.js';
 
 /** Limits of one step. Each start looks at every node. */
 export const MAX_CHANGES = 256;

@@ -1,5 +1,5 @@
 import { LineQueue } from '../../client/lines.js';
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import type { RequestResult, StreamResult } from '../../protocol/transport.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';

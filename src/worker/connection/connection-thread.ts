@@ -1,7 +1,7 @@
 /** The entry point of the thread (thread.ts) that holds the connections of all workers here. */
 import { workerData } from 'node:worker_threads';
-import { systemClock } from '../../clock.js';
-import { systemRandom } from '../../random.js';
+import { systemClock } from '../../shared/clock.js';
+import { systemRandom } from '../../shared/random.js';
 import { inspectMainThread } from './inspect-main.js';
 import { WorkerKeys } from './keys.js';
 import {

@@ -5,7 +5,7 @@ import { promisify } from 'node:util';
 import { clusterDigest } from '../../client/fetch-ca.js';
 import { createHttpTransport, type HttpTransportOptions } from '../../client/http-call.js';
 import { CLUSTER_NAME, isManager, type TlsOptions, createTrust } from '../../client/trust.js';
-import type { Clock, Timer } from '../../clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { WallTime } from '../../model/time.js';
 import type { Unreachable, RequestResult } from '../../protocol/transport.js';
 import { type ErrorCode, isPermanent, fromProblem } from '../../protocol/errors.js';

@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../../clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type {
@@ -11,7 +11,7 @@ import type {
   Socket,
   SocketEvents,
 } from '../../protocol/worker-messages.js';
-import { jitter, type Random } from '../../random.js';
+import { jitter, type Random } from '../../shared/random.js';
 import { CALL_TIMEOUT_MS, type HeartbeatConfig } from './port.js';
 
 /** A message from the worker's main thread to its connections. */

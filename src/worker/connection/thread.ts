@@ -4,7 +4,7 @@ import {
   receiveMessageOnPort,
   type Worker as Thread,
 } from 'node:worker_threads';
-import { systemClock, type Timer } from '../../clock.js';
+import { systemClock, type Timer } from '../../shared/clock.js';
 import { startThread } from '../shared/assets.js';
 import type { WorkerCredentials } from './keys.js';
 import { ConnectionClient } from './client.js';

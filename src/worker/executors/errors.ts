@@ -12,7 +12,7 @@ import {
 import { MAX_POSTPONE_MS, type Postponement } from '../../model/attempts.js';
 import { toMilliseconds } from '../../model/durations.js';
 import { type ExecutionOutcome, createOutcome, type StopReason, safeString } from './executor.js';
-import { parseStack } from '../../v8-stack.js';
+import { parseStack } from '../../shared/v8-stack.js';
 
 /**
  * A handler throws this when a retry would fail, too. Its task then fails at once, even if it has

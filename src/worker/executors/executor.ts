@@ -12,7 +12,7 @@ import type {
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { AttemptOutput } from './output.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import type { HistoryPage, HistoryWrite } from '../../model/steps/history.js';
+import type { HistoryPage, HistoryWrite } from '../../model/history.js';
 import type { ReportVerdict } from '../../model/command.js';
 
 /** What an attempt has left: its exit code or signal, the end of its output, and its value or error. */

@@ -3,7 +3,7 @@ import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { ErrorReport } from '../../model/error-text.js';
 import type { SerializedError } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
-import { expand } from '../../payload.js';
+import { expand } from '../../shared/payload.js';
 import type { SerializedValue } from '../../model/payload.js';
 
 /** Replaces a secret. */

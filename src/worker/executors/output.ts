@@ -1,5 +1,5 @@
 import { sliceSegments, type EncodedOutput, encodeOutput } from '../../client/output.js';
-import type { Clock, Timer } from '../../clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { AttemptResult } from '../../model/model.js';
 import type { WallTime } from '../../model/time.js';
 import type { LogResponse } from '../../protocol/schemas/logs.js';

@@ -10,7 +10,7 @@ import {
   type ExecutionOutcome,
   MAX_VALUE_BYTES,
 } from './executor.js';
-import { encodeText, receivedBytes } from '../../payload.js';
+import { encodeText, receivedBytes } from '../../shared/payload.js';
 
 export const VALUE_FILE = 'quorate-value.json';
 

@@ -1,6 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { readScript } from '../shared/assets.js';
 import type { AttemptLease } from '../resources/attempt-resources.js';

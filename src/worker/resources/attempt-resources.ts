@@ -2,7 +2,7 @@ import type { MonotonicTime } from '../../model/time.js';
 import { fillReferences } from '../../model/parameters.js';
 import type { RunConfig } from '../../model/service.js';
 import { toGpuVariables } from './gpus.js';
-import { toVolumeVariable, type VolumeUse } from '../../model/volumes/volume.js';
+import { toVolumeVariable, type VolumeUse } from '../../model/volume.js';
 
 /** The executor must see to it that nothing of the attempt runs after `expiresAt`. */
 export interface AttemptLease {

@@ -1,6 +1,6 @@
 import { createServer, type Server } from 'node:net';
-import type { Clock, Timer } from '../../clock.js';
-import type { Logger } from '../../logger.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { DeviceIds, Devices } from './devices.js';
 import { findOrphanedVariables } from './processes.js';
 import { deviceVariable } from './attempt-resources.js';

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process';
-import type { Clock } from '../../clock.js';
-import type { Logger } from '../../logger.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 
 /** A driver without persistence mode may need seconds. A hung one makes nvidia-smi unkillable. */
 const TIMEOUT_MS = 20_000;

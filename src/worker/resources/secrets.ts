@@ -2,9 +2,9 @@ import { isUtf8 } from 'node:buffer';
 import { readFileSync } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { Clock, Timer } from '../../clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import { SECRET_NAME_PATTERN } from '../../model/ids.js';
-import type { Logger } from '../../logger.js';
+import type { Logger } from '../../shared/logger.js';
 import type { AttemptResources } from './attempt-resources.js';
 
 /** Linux limits an environment variable to 128 KiB. */

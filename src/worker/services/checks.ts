@@ -1,7 +1,7 @@
 import { get } from 'node:http';
 import { connect } from 'node:net';
-import type { Clock } from '../../clock.js';
-import type { Endpoint } from '../../endpoint.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Endpoint } from '../../shared/endpoint.js';
 
 /* Each check resolves with the reason of its failure, or with null. It ends when `signal` aborts. */
 

@@ -1,6 +1,6 @@
 import { pause } from '../../client/retry.js';
-import type { Clock } from '../../clock.js';
-import type { Endpoint } from '../../endpoint.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Endpoint } from '../../shared/endpoint.js';
 import { SERVICE_ROWS } from '../../model/options/service.js';
 import { findDefaultPort, type HealthCheck, type InstanceOptions } from '../../model/service.js';
 import type { CommandRunner, StartedContainer } from '../executors/executor.js';

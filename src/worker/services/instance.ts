@@ -1,6 +1,6 @@
 import { pause } from '../../client/retry.js';
-import type { Clock, Timer } from '../../clock.js';
-import type { Endpoint } from '../../endpoint.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Endpoint } from '../../shared/endpoint.js';
 import type { InstanceOptions, InstanceStatus } from '../../model/service.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import {
@@ -21,7 +21,7 @@ import type {
   PortBinding,
 } from '../resources/attempt-resources.js';
 import type { Writer } from '../resources/directories.js';
-import { type DirectoryLocks, toWriter } from './directory-locks.js';
+import { type DirectoryLocks, toWriter } from '../resources/directory-locks.js';
 import { watchHealth } from './health.js';
 import { type PortPool, waitUntilFree } from './ports.js';
 

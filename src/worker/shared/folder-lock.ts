@@ -3,7 +3,7 @@ import { lstatSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { basename, dirname, join } from 'node:path';
 import { openShortPath } from '../../client/unix-socket.js';
-import { randomString, systemRandom } from '../../random.js';
+import { randomString, systemRandom } from '../../shared/random.js';
 import { createOwnDirectory } from './root-directory.js';
 
 /** Exclusive use of a folder until `release` or the end of the process. */

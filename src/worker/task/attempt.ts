@@ -1,4 +1,4 @@
-import type { Timer } from '../../clock.js';
+import type { Timer } from '../../shared/clock.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ExecutionOutcome, RunningAttempt, StopReason } from '../executors/executor.js';
 import type { RemoteHistory } from './history.js';

@@ -1,9 +1,9 @@
 import type { Histogram } from 'prom-client';
 import { pickHints } from '../../model/attempts.js';
 import { waitAtMost } from '../../client/retry.js';
-import type { Clock } from '../../clock.js';
+import type { Clock } from '../../shared/clock.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
-import type { Logger } from '../../logger.js';
+import type { Logger } from '../../shared/logger.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
 import type { Assignment, StopRequest } from '../../protocol/schemas/workers.js';
 import {

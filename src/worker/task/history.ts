@@ -1,4 +1,4 @@
-import type { HistoryPage, HistoryWrite } from '../../model/steps/history.js';
+import type { HistoryPage, HistoryWrite } from '../../model/history.js';
 import type { Assignment, ChildRequest } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import type { HistoryPort, WriteResult } from '../executors/executor.js';

@@ -18,7 +18,7 @@ import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import type { ResultCache } from './result-cache.js';
 import type { Outbox } from './reports.js';
 import { fetchResults, type ResultSource } from './results.js';
-import type { Volumes } from '../services/volumes.js';
+import type { Volumes } from '../volumes/volumes.js';
 
 import type { Attempt } from './attempt.js';
 

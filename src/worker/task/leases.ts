@@ -1,5 +1,5 @@
 import { pause } from '../../client/retry.js';
-import type { Clock, Timer } from '../../clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ConnectionPort } from '../connection/port.js';

@@ -1,7 +1,7 @@
 import { mkdirSync, readdirSync, statfsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Clock, Timer } from '../../clock.js';
-import type { Logger } from '../../logger.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { OutputStoreFactory, ReopenedStore } from '../executors/output.js';

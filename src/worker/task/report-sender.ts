@@ -1,9 +1,9 @@
 import { pause } from '../../client/retry.js';
-import type { Clock, Timer } from '../../clock.js';
-import type { Logger } from '../../logger.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { RequestResult } from '../../protocol/transport.js';
 import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.js';
-import { jitter, type Random } from '../../random.js';
+import { jitter, type Random } from '../../shared/random.js';
 import type { Attempts } from './attempts.js';
 import { createOutcome, toReportedResult } from '../executors/executor.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';

@@ -3,7 +3,7 @@ import type { ReportedResult, WriteResult } from '../executors/executor.js';
 import type { ChildRequest, ReportsBody, ReportsResponse } from '../../protocol/schemas/workers.js';
 import type { Progress } from '../../model/model.js';
 import type { InstanceStatus } from '../../model/service.js';
-import type { HistoryWrite } from '../../model/steps/history.js';
+import type { HistoryWrite } from '../../model/history.js';
 import type { ReportVerdict } from '../../model/command.js';
 
 export type PendingReport = ReportsBody['items'][number];

@@ -1,4 +1,4 @@
-import type { HistoryEntry, HistoryPage } from '../../model/steps/history.js';
+import type { HistoryEntry, HistoryPage } from '../../model/history.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 
 const MAX_CHARS = 16 << 20;

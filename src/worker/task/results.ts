@@ -1,6 +1,6 @@
 import { pause } from '../../client/retry.js';
-import type { Clock } from '../../clock.js';
-import type { HistoryPage } from '../../model/steps/history.js';
+import type { Clock } from '../../shared/clock.js';
+import type { HistoryPage } from '../../model/history.js';
 import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';

@@ -3,7 +3,7 @@ import type { CommandBatch, Command, Outcome, ReportItem } from '../../../src/mo
 import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
-import { decodeValue } from '../../../src/payload.js';
+import { decodeValue } from '../../../src/shared/payload.js';
 
 const HOUR_MS = 3_600_000;
 

@@ -2,7 +2,7 @@ import type { Reader } from '../../../src/cluster/queries/workflows.js';
 import { readEntry } from '../../../src/cluster/state/history/records.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { CommandBatch, Outcome, ReportItem } from '../../../src/model/command.js';
-import { APPENDED_KINDS, type HistoryEntry } from '../../../src/model/steps/history.js';
+import { APPENDED_KINDS, type HistoryEntry } from '../../../src/model/history.js';
 import type { Task } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
 

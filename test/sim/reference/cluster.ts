@@ -1,5 +1,5 @@
 import { QuorateClient } from '../../../src/client/index.js';
-import { sleep } from '../../../src/clock.js';
+import { sleep } from '../../../src/shared/clock.js';
 import type { HandlerContext } from '../../../src/worker/index.js';
 import { SimFailure } from '../failure.js';
 import type { Process } from '../scheduler.js';

@@ -14,7 +14,7 @@ import {
   requireAccess,
   waitForAgent,
 } from '../../../src/cli/lib/config/agents.js';
-import { freePort } from '../../../src/cli/lib/local/children.js';
+import { freePort } from '../../../src/cli/lib/children.js';
 import t from '../../exact-tap.js';
 
 t.test(

@@ -23,7 +23,7 @@ const rowsOf = (place: string): string[] =>
 const cellsOf = (row: string): string[] => row.split(/(?<!\\)\|/);
 
 t.test('the defaults that a manager applies are given in --help', async (t) => {
-  const { command } = await import('../../../src/cli/commands/tasks/submit.js');
+  const { command } = await import('../../../src/cli/commands/submit.js');
   const spec = specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('x'));
   const values = {
     '--priority': spec.options.priority,

@@ -53,7 +53,7 @@ t.test('--version and --help load one file besides the entry point, and no packa
   for (const flag of ['--version', '-V'])
     t.strictSame(
       await loadedBy(t, [flag]),
-      { files: ['src/cli/main.js', 'src/package.js'], packages: [] },
+      { files: ['src/cli/main.js', 'src/shared/package.js'], packages: [] },
       flag,
     );
   for (const flag of ['--help', 'help'])

@@ -7,17 +7,13 @@ import {
 } from '../../../src/cli/lib/describe.js';
 import { TASK_OPTIONS } from '../../../src/model/model.js';
 import { formatError } from '../../../src/cli/lib/exit.js';
-import { formatExplanation } from '../../../src/cli/commands/tasks/explain.js';
+import { formatExplanation } from '../../../src/cli/commands/explain.js';
 import { formatCount, pluralize, formatDuration } from '../../../src/cli/lib/output.js';
 import { formatProgressLine } from '../../../src/cli/lib/progress.js';
-import {
-  toTaskExitCode,
-  formatFailure,
-  formatTaskState,
-} from '../../../src/cli/commands/tasks/run.js';
+import { toTaskExitCode, formatFailure, formatTaskState } from '../../../src/cli/commands/run.js';
 import { formatFields, formatTable } from '../../../src/cli/lib/table.js';
-import handlers from '../../../src/cli/lib/local/sample-handlers.js';
-import { parseTaskLine } from '../../../src/cli/commands/tasks/submit.js';
+import handlers from '../../../src/cli/lib/sample-handlers.js';
+import { parseTaskLine } from '../../../src/cli/commands/submit.js';
 import { optionsOf } from '../../../src/model/spec.js';
 import { taskId } from '../../../src/model/ids.js';
 import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/spec.js';

@@ -3,7 +3,7 @@ import { QuorateClient, QuorateError, WaitTimeoutError } from '../../../src/clie
 import { SubmitBatcher, estimateBytes, withPayload } from '../../../src/client/submit-batcher.js';
 import { Managers } from '../../../src/client/managers.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
-import { decodeValue } from '../../../src/payload.js';
+import { decodeValue } from '../../../src/shared/payload.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { FakeCluster, refusal } from './fake-cluster.js';

@@ -1,6 +1,6 @@
-import { decodeToValues } from '../../../src/payload.js';
+import { decodeToValues } from '../../../src/shared/payload.js';
 import type { ClusterRef } from '../../../src/protocol/timeline.js';
-import type { Clock } from '../../../src/clock.js';
+import type { Clock } from '../../../src/shared/clock.js';
 import type { Transport, RequestResult } from '../../../src/protocol/transport.js';
 import {
   type ErrorCode,

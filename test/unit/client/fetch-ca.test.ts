@@ -7,7 +7,7 @@ import { computeFingerprint } from '../../../src/client/fetch-ca.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { issueCertificate, createCa } from '../../../src/manager/keys/certificates.js';
 import { newToken } from '../../../src/manager/keys/token.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 
 t.test(
   'only the CA that the token names is trusted, whatever else the first response contains',

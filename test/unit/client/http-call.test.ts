@@ -7,7 +7,7 @@ import { Managers } from '../../../src/client/managers.js';
 import { encodeTarget } from '../../../src/client/request.js';
 import { LineSplitter } from '../../../src/protocol/ndjson.js';
 import { newToken } from '../../../src/manager/keys/token.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import { freePort } from '../manager/process-helpers.js';

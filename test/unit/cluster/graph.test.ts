@@ -2,7 +2,7 @@ import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { MAX_STEPS_PER_BATCH } from '../../../src/cluster/commands/members/steps.js';
+import { MAX_STEPS_PER_BATCH } from '../../../src/cluster/commands/members.js';
 import { EventTail } from '../../../src/cluster/queries/events.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { listResults } from '../../../src/cluster/queries/workflows.js';
@@ -18,7 +18,7 @@ import { SimRandom } from '../../sim/random.js';
 import { Cluster, handler, item, register, Replica, submit } from './helpers.js';
 import { randomBytes } from 'node:crypto';
 import type { EncodedPayload } from '../../../src/model/payload.js';
-import { encodeValue } from '../../../src/payload.js';
+import { encodeValue } from '../../../src/shared/payload.js';
 
 type Links = Pick<TaskRequest, 'dependsOn' | 'array'> & { readonly input?: Uint8Array };
 const toSpec = (id: string, { input, ...links }: Links): TaskSpec =>

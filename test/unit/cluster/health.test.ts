@@ -16,7 +16,7 @@ import { DEFAULT_UPDATE, type Service } from '../../../src/model/service.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { formatExplanation } from '../../../src/cli/commands/tasks/explain.js';
+import { formatExplanation } from '../../../src/cli/commands/explain.js';
 import { queueView } from '../../../src/cluster/queries/queues.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { findBottleneck } from '../../../src/manager/leadership/queues/bottleneck.js';

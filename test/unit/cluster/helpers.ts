@@ -1,5 +1,5 @@
 import { createSpec } from '../../../src/model/spec.js';
-import type { EntryWrite, HistoryWrite } from '../../../src/model/steps/history.js';
+import type { EntryWrite, HistoryWrite } from '../../../src/model/history.js';
 import assert from 'node:assert/strict';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
@@ -40,7 +40,7 @@ import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { toStoredPayload } from '../../../src/cluster/codec/payload.js';
-import { encodeValue } from '../../../src/payload.js';
+import { encodeValue } from '../../../src/shared/payload.js';
 import { payloadsOf, readPayload } from '../../../src/cluster/state/payloads.js';
 import { readHistory } from '../../../src/cluster/queries/history.js';
 

@@ -10,7 +10,7 @@ import type { Command, CommandOf } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { type TaskTemplate, WORKFLOW_RUN } from '../../../src/model/model.js';
 import type { SerializedValue } from '../../../src/model/payload.js';
-import type { EntryWrite } from '../../../src/model/steps/history.js';
+import type { EntryWrite } from '../../../src/model/history.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster, submit } from './helpers.js';
 

@@ -16,7 +16,7 @@ import { withLinks } from '../../../src/manager/api/handlers/workflows/links.js'
 import { NO_RESULT } from '../../../src/model/model.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import type { Command } from '../../../src/model/command.js';
-import { decodeToValues, encodeValue } from '../../../src/payload.js';
+import { decodeToValues, encodeValue } from '../../../src/shared/payload.js';
 
 const large = (seed: string, length = 5000) => ({
   run: { ...handler, input: { a: 1, text: ''.padEnd(length, `${seed}\t語\0`) } },

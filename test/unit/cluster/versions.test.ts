@@ -7,7 +7,7 @@ import {
 } from '../../../src/cluster/commands/versions.js';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
-import { packageVersion } from '../../../src/package.js';
+import { packageVersion } from '../../../src/shared/package.js';
 import { Cluster } from './helpers.js';
 
 const NEXT: Versions = {

@@ -2,7 +2,7 @@
 import t from '../../exact-tap.js';
 import { splitReport } from '../../../src/manager/api/handlers/reports.js';
 import { formatErrorChain, summarizeError } from '../../../src/model/error-text.js';
-import { parseStack } from '../../../src/v8-stack.js';
+import { parseStack } from '../../../src/shared/v8-stack.js';
 import { describeThrown, errorToOutcome } from '../../../src/worker/executors/errors.js';
 import { SecretMask } from '../../../src/worker/executors/mask.js';
 

@@ -3,7 +3,7 @@
  * Uses virtual time.
  */
 import t from '../../exact-tap.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 import { createCa } from '../../../src/manager/keys/certificates.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';

@@ -6,7 +6,7 @@ import fc from 'fast-check';
 import t from '../../exact-tap.js';
 import { createJoinIntent } from '../../../src/manager/bootstrap/join-intent.js';
 import type { Transport } from '../../../src/protocol/transport.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 import {
   type PeerState,
   decideBootstrap,

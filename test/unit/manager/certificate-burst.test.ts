@@ -6,7 +6,7 @@ import { ANONYMOUS } from '../../../src/manager/api/access/roles.js';
 import { certificateHandlers } from '../../../src/manager/api/handlers/certificates.js';
 import { createCa } from '../../../src/manager/keys/certificates.js';
 import type { QuorateError } from '../../../src/protocol/errors.js';
-import { systemRandom as random } from '../../../src/random.js';
+import { systemRandom as random } from '../../../src/shared/random.js';
 import { ManualClock } from '../../manual-clock.js';
 
 t.test(

@@ -7,7 +7,7 @@ import type { CertificateAuthority } from '../../../src/model/access.js';
 import { issueCertificate, createCa } from '../../../src/manager/keys/certificates.js';
 import { buildChain } from '../../../src/manager/keys/keyring.js';
 import { parseCertificateSubject } from '../../../src/protocol/certificate-subject.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 
 const DAY_MS = 86_400_000;
 const nowMs = Date.now();

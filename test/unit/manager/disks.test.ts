@@ -4,10 +4,10 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
-import { systemClock } from '../../../src/clock.js';
+import { systemClock } from '../../../src/shared/clock.js';
 import { DiskWatch } from '../../../src/manager/disk-watch.js';
 import { serverId } from '../../../raft/ids.js';
-import { silentLogger } from '../../../src/logger.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { DueSchedules } from '../../../src/manager/leadership/controllers/schedules.js';
 import { Machines } from '../../../src/manager/leadership/machines.js';
 import { probeVoters, Readiness } from '../../../src/manager/replica/readiness.js';

@@ -2,7 +2,7 @@ import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.js';
 import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
 import { type ServerId, serverId, type Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import type { Logger } from '../../../src/logger.js';
+import type { Logger } from '../../../src/shared/logger.js';
 import { getNewestVersion } from '../../../src/model/versions.js';
 import { nodeId, session } from '../../../src/model/ids.js';
 import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
@@ -19,7 +19,7 @@ import type {
 } from '../../../src/manager/peers/transport.js';
 import type { Transport } from '../../../src/protocol/transport.js';
 import { problem, QuorateError } from '../../../src/protocol/errors.js';
-import { decodeToJson } from '../../../src/payload.js';
+import { decodeToJson } from '../../../src/shared/payload.js';
 import type { RequestInput } from '../../../src/protocol/http.js';
 import type { JsonRoute, RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';

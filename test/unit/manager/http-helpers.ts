@@ -1,6 +1,6 @@
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import type t from '../../exact-tap.js';
-import { systemClock } from '../../../src/clock.js';
+import { systemClock } from '../../../src/shared/clock.js';
 import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
 import { WorkQueue } from '../../../src/manager/shared/work-queue.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';

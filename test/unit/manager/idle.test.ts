@@ -1,5 +1,5 @@
 /** What a manager does at rest and for a single task, counted in virtual time. */
-import { atNextPeriod } from '../../../src/clock.js';
+import { atNextPeriod } from '../../../src/shared/clock.js';
 import type { Leadership } from '../../../src/manager/leadership/leadership.js';
 import { Ticker } from '../../../src/manager/replica/ticker.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';

@@ -7,7 +7,7 @@ import { rename } from 'node:fs/promises';
 import type { Test } from '../../exact-tap.js';
 import { Recovery } from '../../../src/manager/bootstrap/recover.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 import { until } from './process-helpers.js';
 import { EMPTY_INPUT, tasks, InProcessCluster, startManager } from './in-process.js';
 

@@ -3,10 +3,7 @@ import t from '../../exact-tap.js';
 import { listTrouble } from '../../../src/cluster/queries/trouble.js';
 import { computeStateAlerts } from '../../../src/manager/api/handlers/overview/state-alerts.js';
 import { NodeFailures } from '../../../src/manager/leadership/node-failures.js';
-import {
-  formatNodePosition,
-  selectNodes,
-} from '../../../src/manager/api/handlers/nodes/list-nodes.js';
+import { formatNodePosition, selectNodes } from '../../../src/manager/api/handlers/list-nodes.js';
 import { nodeId, type TaskId } from '../../../src/model/ids.js';
 import { NODE_ORDERS } from '../../../src/model/node-order.js';
 import { createTestCluster } from '../../../src/testing/index.js';

@@ -5,7 +5,7 @@ import { brotliCompressSync, crc32 } from 'node:zlib';
 import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { EncodedPayload, SerializedValue } from '../../../src/model/payload.js';
-import { encodeValue } from '../../../src/payload.js';
+import { encodeValue } from '../../../src/shared/payload.js';
 import type { SubmitResult } from '../../../src/protocol/schemas/tasks.js';
 import { defineHandlers, Worker } from '../../../src/worker/index.js';
 import { InProcessCluster } from './in-process.js';

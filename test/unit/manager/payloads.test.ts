@@ -7,10 +7,10 @@ import { QuorateClient } from '../../../src/client/index.js';
 import type { UnaryTransport } from '../../../src/protocol/transport.js';
 import { randomBytes } from 'node:crypto';
 import type { FastifyReply } from 'fastify';
-import { silentLogger } from '../../../src/logger.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { Replies } from '../../../src/manager/api/http/replies.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
-import { decodeToValues, encodeValue } from '../../../src/payload.js';
+import { decodeToValues, encodeValue } from '../../../src/shared/payload.js';
 
 const SIZES = [10, 2046, 2047, 16_000, 300_000];
 const runOf = (n: number) =>

@@ -3,7 +3,7 @@ import fc from 'fast-check';
 import t from '../../exact-tap.js';
 import { PeerConnection } from '../../../src/manager/peers/connection.js';
 import { FrameReader, type FrameType, PREAMBLE } from '../../../src/manager/peers/frames.js';
-import { parseEndpoint } from '../../../src/endpoint.js';
+import { parseEndpoint } from '../../../src/shared/endpoint.js';
 import { frame } from './process-helpers.js';
 
 /** The parts of a link between managers: frames, write batching and endpoints. */

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { freePort as freePortBut } from '../../../src/cli/lib/local/children.js';
-import type { Logger, LogLevel } from '../../../src/logger.js';
+import { freePort as freePortBut } from '../../../src/cli/lib/children.js';
+import type { Logger, LogLevel } from '../../../src/shared/logger.js';
 import { type FrameType, encodeFrameHeader } from '../../../src/manager/peers/frames.js';
 
 /**

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
 import { logIndex, serverId } from '../../../raft/ids.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 import { Recovery } from '../../../src/manager/bootstrap/recover.js';
 import { parseAddressBook } from '../../../src/manager/members/address-book.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';

@@ -1,7 +1,7 @@
 /** Schedules on managers in virtual time. */
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
-import { silentLogger } from '../../../src/logger.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { nextRun } from '../../../src/manager/cron/next-run.js';
 import { countRunsByHour } from '../../../src/manager/cron/calendar.js';
 import { DueSchedules } from '../../../src/manager/leadership/controllers/schedules.js';

@@ -7,7 +7,7 @@ import type { CertificateAuthority } from '../../../src/model/access.js';
 import { issueCertificate, createCa } from '../../../src/manager/keys/certificates.js';
 import { createTcpTransport, type TcpTransport } from '../../../src/manager/peers/peers.js';
 import type { PeerKeys } from '../../../src/manager/peers/tls.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { freePort, memoryLogger, until } from './process-helpers.js';
 import { tcpWorld } from './tcp-world.js';

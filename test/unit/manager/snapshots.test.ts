@@ -5,7 +5,7 @@ import t, { type Test } from '../../exact-tap.js';
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import { type LogIndex, type ServerId, type Term, serverId, term } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
-import type { Logger } from '../../../src/logger.js';
+import type { Logger } from '../../../src/shared/logger.js';
 import { DEFAULT_PEER_LIMITS } from '../../../src/manager/peers/peer-context.js';
 import { createTcpTransport } from '../../../src/manager/peers/peers.js';
 import { Snapshots } from '../../../src/manager/replica/snapshots.js';

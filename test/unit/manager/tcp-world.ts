@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { type ServerId, serverId } from '../../../raft/ids.js';
-import { silentLogger } from '../../../src/logger.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { createTcpTransport, type TcpTransport } from '../../../src/manager/peers/peers.js';
 import { type BootRecord, nextBoot } from '../../../src/manager/peers/starts.js';
 import type { PeerKeys } from '../../../src/manager/peers/tls.js';

@@ -5,7 +5,7 @@ import { containing } from '../../pattern.js';
 import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { liveRecords } from '../../../src/cluster/state/dirty-set.js';
-import { silentLogger } from '../../../src/logger.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { loginHeader } from '../../../src/protocol/token.js';
 import type { Role } from '../../../src/model/access.js';
 import { type JsonRoute, type RouteName, routes, mayCall } from '../../../src/protocol/routes.js';
@@ -16,7 +16,7 @@ import { until } from './process-helpers.js';
 import { ALLOWED_ROLES } from './route-roles.js';
 import { startTlsCluster } from './in-process.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
-import { systemClock } from '../../../src/clock.js';
+import { systemClock } from '../../../src/shared/clock.js';
 import { findDenial } from '../../../src/model/permissions.js';
 
 t.setTimeout(300_000);

@@ -10,7 +10,7 @@ import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
-import { type Clock, systemClock } from '../../../src/clock.js';
+import { type Clock, systemClock } from '../../../src/shared/clock.js';
 import type { CertificateAuthority } from '../../../src/model/access.js';
 import { nodeId } from '../../../src/model/ids.js';
 import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
@@ -31,7 +31,7 @@ import type {
 import type { CertificateSubject } from '../../../src/protocol/certificate-subject.js';
 import type { RequestInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
 import { sendRequest } from './http-helpers.js';
 import { memoryLogger, until } from './process-helpers.js';

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import t, { type Test } from '../../exact-tap.js';
 import { WebSocket } from 'ws';
-import { systemClock } from '../../../src/clock.js';
+import { systemClock } from '../../../src/shared/clock.js';
 import type { ApiHandlers } from '../../../src/manager/api/api.js';
 import { HostCheck } from '../../../src/manager/api/http/host-check.js';
 import { WorkerGateway } from '../../../src/manager/api/workers/gateway.js';

@@ -1,6 +1,6 @@
 import { setImmediate as nextIteration } from 'node:timers/promises';
 import t from '../../exact-tap.js';
-import { systemClock } from '../../../src/clock.js';
+import { systemClock } from '../../../src/shared/clock.js';
 import { PART_BYTES } from '../../../src/manager/api/http/bodies.js';
 import {
   BURST_MS,

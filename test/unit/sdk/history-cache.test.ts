@@ -1,5 +1,5 @@
 import t from '../../exact-tap.js';
-import type { HistoryEntry } from '../../../src/model/steps/history.js';
+import type { HistoryEntry } from '../../../src/model/history.js';
 import { ResultCache } from '../../../src/worker/task/result-cache.js';
 
 t.test('a worker fetches each entry of a history once, until it registers again', async (t) => {

@@ -2,7 +2,7 @@
 import t from '../../exact-tap.js';
 import { formatDifference } from '../../../src/model/differences.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
-import { encodeValue } from '../../../src/payload.js';
+import { encodeValue } from '../../../src/shared/payload.js';
 import { ServiceCluster } from './helpers.js';
 
 async function differences(c: ServiceCluster, body: object): Promise<string[]> {

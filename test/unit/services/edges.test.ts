@@ -1,7 +1,7 @@
 /** The rules of docs/guides/services.md where two troubles meet. */
 import t from '../../exact-tap.js';
 import { waitForRollout } from '../../../src/client/services.js';
-import { systemClock } from '../../../src/clock.js';
+import { systemClock } from '../../../src/shared/clock.js';
 import { changeService, checkService } from '../../../src/cluster/commands/services.js';
 import type { ApplyContext, NodeEntry } from '../../../src/cluster/state/state.js';
 import { type NodeId, taskId } from '../../../src/model/ids.js';

@@ -5,7 +5,7 @@ import type { Role } from '../../../src/model/access.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { type Reader, running, VirtualCluster } from '../manager/helpers.js';
-import { isSameVolume, type VolumeRef } from '../../../src/model/volumes/volume.js';
+import { isSameVolume, type VolumeRef } from '../../../src/model/volume.js';
 import type { NodeId } from '../../../src/model/ids.js';
 import type { NodeEntry } from '../../../src/cluster/state/state.js';
 

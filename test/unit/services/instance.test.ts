@@ -4,10 +4,10 @@ import { type AddressInfo, createServer } from 'node:net';
 import t from '../../exact-tap.js';
 import type { Mount } from '../../../src/model/model.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { DirectoryLocks } from '../../../src/worker/services/directory-locks.js';
+import { DirectoryLocks } from '../../../src/worker/resources/directory-locks.js';
 import { freePort } from '../manager/process-helpers.js';
 import type { InstanceOptions, InstanceStatus } from '../../../src/model/service.js';
-import { systemRandom } from '../../../src/random.js';
+import { systemRandom } from '../../../src/shared/random.js';
 import {
   createOutcome,
   type ExecutionOutcome,

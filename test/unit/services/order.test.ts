@@ -1,7 +1,7 @@
 /** A new version waits for `dependsOn`, and then for `beforeRollout`. */
 import t from '../../exact-tap.js';
 import { waitForRollout } from '../../../src/client/services.js';
-import { systemClock } from '../../../src/clock.js';
+import { systemClock } from '../../../src/shared/clock.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import t from '../../exact-tap.js';
 import type { ContainerRun } from '../../../src/model/model.js';
-import type { Logger } from '../../../src/logger.js';
+import type { Logger } from '../../../src/shared/logger.js';
 import { validateImageName } from '../../../src/protocol/image-name.js';
 import { DockerClient, findDockerSocket } from '../../../src/worker/executors/docker/client.js';
 import { ContainerExecutor } from '../../../src/worker/executors/docker/executor.js';

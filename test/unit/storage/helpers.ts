@@ -1,7 +1,7 @@
 import type { Configuration, Entry, HardState, SnapshotMeta } from '../../../raft/entry.js';
 import { logIndex, type LogIndex, serverId, term, writeSeq } from '../../../raft/ids.js';
 import type { WriteRequest } from '../../../raft/effects.js';
-import type { Random } from '../../../src/random.js';
+import type { Random } from '../../../src/shared/random.js';
 import type { EngineOptions } from '../../../storage/recover.js';
 import type {
   StorageBatch,

@@ -1,5 +1,5 @@
 import type { Entry } from '../../../raft/entry.js';
-import type { Random } from '../../../src/random.js';
+import type { Random } from '../../../src/shared/random.js';
 import type { StorageBatch, Storage } from '../../../storage/storage.js';
 import { batch, entry, hard, meta, writeRequest, put, readAll, show, state } from './helpers.js';
 

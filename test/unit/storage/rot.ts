@@ -11,7 +11,7 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { deepStrictEqual } from 'node:assert';
-import type { Random } from '../../../src/random.js';
+import type { Random } from '../../../src/shared/random.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';
 import { batch, entry, hard, meta, OPTIONS, put, readAll, show, state, text } from './helpers.js';

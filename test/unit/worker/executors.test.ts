@@ -1,8 +1,8 @@
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
-import { systemClock } from '../../../src/clock.js';
-import { type Logger, silentLogger } from '../../../src/logger.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import { type Logger, silentLogger } from '../../../src/shared/logger.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { ExecutorHooks } from '../../../src/worker/executors/executor.js';

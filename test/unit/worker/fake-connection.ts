@@ -1,7 +1,7 @@
 import { Managers } from '../../../src/client/managers.js';
-import type { Clock, Timer } from '../../../src/clock.js';
+import type { Clock, Timer } from '../../../src/shared/clock.js';
 import type { Transport } from '../../../src/protocol/transport.js';
-import type { Random } from '../../../src/random.js';
+import type { Random } from '../../../src/shared/random.js';
 import type { HeartbeatConfig, ConnectionPort } from '../../../src/worker/connection/port.js';
 
 /**

@@ -1,5 +1,5 @@
 import type { Test } from '../../exact-tap.js';
-import type { Logger } from '../../../src/logger.js';
+import type { Logger } from '../../../src/shared/logger.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import {
   defineHandlers,

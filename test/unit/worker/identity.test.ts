@@ -3,8 +3,8 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
-import { toLogger, silentLogger } from '../../../src/logger.js';
-import { systemRandom } from '../../../src/random.js';
+import { toLogger, silentLogger } from '../../../src/shared/logger.js';
+import { systemRandom } from '../../../src/shared/random.js';
 import { lockFolder } from '../../../src/worker/shared/folder-lock.js';
 import { openIdentity } from '../../../src/worker/identity.js';
 import { parseBootId } from '../../../src/model/ids.js';

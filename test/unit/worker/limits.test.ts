@@ -11,8 +11,8 @@ import {
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import t from '../../exact-tap.js';
-import { systemClock } from '../../../src/clock.js';
-import { silentLogger } from '../../../src/logger.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import {
   readEffectiveLimit,
   findOwnCgroup,

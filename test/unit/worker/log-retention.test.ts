@@ -1,5 +1,5 @@
 import t from '../../exact-tap.js';
-import { silentLogger } from '../../../src/logger.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { LogStore } from '../../../src/worker/task/log-store.js';
 import { ManualClock } from '../../manual-clock.js';
 

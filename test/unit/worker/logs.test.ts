@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { splitByStream } from '../../../src/client/output.js';
 import type { LogResponse } from '../../../src/protocol/schemas/logs.js';
-import { silentLogger } from '../../../src/logger.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
 import { TaskLogs } from '../../../src/worker/task/logs.js';
 import { ManualClock, settle } from '../../manual-clock.js';

@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
-import { silentLogger } from '../../../src/logger.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { ProcessReaper } from '../../../src/worker/executors/exec/reaper.js';
 import { waitUntil, folder, isRunning } from './programs.js';
 

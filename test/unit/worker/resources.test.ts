@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import { containing } from '../../pattern.js';
 import t from '../../exact-tap.js';
-import { systemClock } from '../../../src/clock.js';
-import type { Logger } from '../../../src/logger.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import type { Logger } from '../../../src/shared/logger.js';
 import { Devices } from '../../../src/worker/resources/devices.js';
 import { toEnvironment } from '../../../src/worker/resources/attempt-resources.js';
 import {
@@ -21,7 +21,7 @@ import { folder } from './programs.js';
 import { handler, started } from './helpers.js';
 import { createOutcome } from '../../../src/worker/executors/executor.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
-import { encodeValue } from '../../../src/payload.js';
+import { encodeValue } from '../../../src/shared/payload.js';
 
 const GPUS = { gpu: ['0', '1', '2', '3'] };
 

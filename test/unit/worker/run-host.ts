@@ -1,5 +1,5 @@
-import { systemClock } from '../../../src/clock.js';
-import { silentLogger } from '../../../src/logger.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import { chooseExecUser } from '../../../src/worker/executors/exec/exec-user.js';

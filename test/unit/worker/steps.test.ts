@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
-import { silentLogger } from '../../../src/logger.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { StoppedError, Worker } from '../../../src/worker/index.js';
 import { waitFor } from '../../e2e/cluster.js';
 import { InProcessCluster } from '../manager/in-process.js';

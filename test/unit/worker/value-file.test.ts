@@ -2,7 +2,7 @@
 import { closeSync, openSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
-import { decodeValue } from '../../../src/payload.js';
+import { decodeValue } from '../../../src/shared/payload.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { writeResults } from '../../../src/worker/executors/results.js';

@@ -11,7 +11,7 @@ import {
   isServing,
   readAccess,
 } from '../../../agent/files.js';
-import { sleep, systemClock } from '../../../clock.js';
+import { sleep, systemClock } from '../../../shared/clock.js';
 import { configDirectory } from '../contexts.js';
 import { UsageError } from '../exit.js';
 import { printStderr } from '../output.js';

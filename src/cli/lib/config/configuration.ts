@@ -4,7 +4,7 @@ import { collect } from '../command.js';
 import { invalidConfig } from '../exit.js';
 import { type FileSetting, readSettings } from './file.js';
 import { runService, type ShutdownReason } from '../lifetime.js';
-import type { LogLevel } from '../../../logger.js';
+import type { LogLevel } from '../../../shared/logger.js';
 import type { NamedFlags } from '../../../protocol/flag-names.js';
 
 /** The settings of managers and workers. Their variables and file keys derive from the flags. */

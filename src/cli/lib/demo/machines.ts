@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { packageRoot } from '../../../package.js';
+import { packageRoot } from '../../../shared/package.js';
 
 /** The folder of the demo's handlers and of the program of its services. */
 export const DEMO_DIRECTORY = join(packageRoot(), 'dist/src/cli/lib/demo');

@@ -1,6 +1,6 @@
 import type { TaskId } from '../../../model/ids.js';
-import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/steps/history.js';
-import type { HistoryHeader } from '../../../model/steps/stored.js';
+import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/history.js';
+import type { HistoryHeader } from '../../../model/stored-history.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
 import { hasRoomForHistory, mayOverdraw } from '../../state/usage.js';
 

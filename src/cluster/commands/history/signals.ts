@@ -1,6 +1,6 @@
 import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.js';
-import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/steps/history.js';
-import { signalKey } from '../../../model/steps/stored.js';
+import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/history.js';
+import { signalKey } from '../../../model/stored-history.js';
 import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { findTask } from '../../queries/views.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';

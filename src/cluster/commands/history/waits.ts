@@ -6,13 +6,13 @@ import {
   type HistoryEntry,
   MAX_ENTRY_ERROR_CHARS,
   type WaitKind,
-} from '../../../model/steps/history.js';
+} from '../../../model/history.js';
 import {
   type EntryRecord,
   type HistoryTables,
   type OpenWait,
   signalKey,
-} from '../../../model/steps/stored.js';
+} from '../../../model/stored-history.js';
 import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { getCause } from '../../../model/workflow.js';
 import { changeTask } from '../../state/change-task.js';

@@ -10,8 +10,8 @@ import {
   isWait,
   MAX_ENTRIES,
   MAX_STEPS,
-} from '../../../model/steps/history.js';
-import { type EntryRecord, HISTORY_RECORD_BYTES } from '../../../model/steps/stored.js';
+} from '../../../model/history.js';
+import { type EntryRecord, HISTORY_RECORD_BYTES } from '../../../model/stored-history.js';
 import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { changeTask } from '../../state/change-task.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';

@@ -1,7 +1,7 @@
 import type { TaskId } from '../../../model/ids.js';
-import { addTo, deleteFrom } from '../../../model/maps/multimap.js';
-import { FOREVER } from '../../../model/steps/history.js';
-import type { HistoryHeader, OpenWait } from '../../../model/steps/stored.js';
+import { addTo, deleteFrom } from '../../../model/multimap.js';
+import { FOREVER } from '../../../model/history.js';
+import type { HistoryHeader, OpenWait } from '../../../model/stored-history.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { formatSeq } from '../../codec/records.js';
 import type { TaskEntry } from '../entries.js';

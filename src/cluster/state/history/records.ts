@@ -5,7 +5,7 @@ import {
   type HistoryTable,
   type HistoryTables,
   NEW_HISTORY,
-} from '../../../model/steps/stored.js';
+} from '../../../model/stored-history.js';
 import { decodeRecord, encodeRecord, payloadKey } from '../../codec/records.js';
 import { changeTask } from '../change-task.js';
 import type { ApplyContext, TaskEntry } from '../state.js';

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import type { Role, Token } from '../../../model/access.js';
-import { atNextPeriod, type Clock, type Timer } from '../../../clock.js';
+import { atNextPeriod, type Clock, type Timer } from '../../../shared/clock.js';
 import { TOKEN_HINT, QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { parseToken } from '../../../protocol/token.js';

@@ -5,7 +5,7 @@ import { serverId } from '../../../../raft/ids.js';
 import { ownsNode } from '../../../cluster/commands/node-owners.js';
 import type { CertificateAuthority } from '../../../model/access.js';
 import { nodeId } from '../../../model/ids.js';
-import type { Clock } from '../../../clock.js';
+import type { Clock } from '../../../shared/clock.js';
 import { parseCertificateSubject } from '../../../protocol/certificate-subject.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { formatValidityError } from '../../keys/certificate-time.js';

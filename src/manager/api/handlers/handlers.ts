@@ -14,7 +14,7 @@ import { forward } from './forward.js';
 import { logHandlers } from './logs.js';
 import { managerHandlers } from './managers.js';
 import { queueHandlers } from './queues.js';
-import { nodeHandlers } from './nodes/nodes.js';
+import { nodeHandlers } from './nodes.js';
 import type { HandlersOptions } from './options.js';
 import { failureHandlers } from './failures/failures.js';
 import { purgeHandlers } from './purge.js';
@@ -27,7 +27,7 @@ import { taskHandlers } from './tasks.js';
 import { loginHandlers, tokenHandlers } from './tokens.js';
 import { workerHandlers } from './workers.js';
 import { workflowHandlers } from './workflows/workflows.js';
-import { volumeHandlers } from './services/volumes.js';
+import { volumeHandlers } from './volumes.js';
 
 export function createHandlers(options: HandlersOptions): ApiHandlers {
   const local: ApiHandlers = {

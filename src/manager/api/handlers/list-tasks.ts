@@ -23,14 +23,14 @@ import {
 import type { ClusterTime } from '../../../model/time.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
-import type { Clock } from '../../../clock.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
 import { invalidCursor } from './cursors.js';
 import { getFingerprint, isRootFailure } from './failures/fingerprint.js';
 import { listStoredWords } from '../../../model/error-text.js';
 import { inScope } from '../../../model/scope.js';
-import { payloadContains } from '../../../payload.js';
+import { payloadContains } from '../../../shared/payload.js';
 
 export interface TaskPage {
   readonly tasks: TaskSnapshot[];

@@ -1,7 +1,7 @@
-import type { Clock } from '../../../clock.js';
-import type { Logger } from '../../../logger.js';
+import type { Clock } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
 import type { Transport } from '../../../protocol/transport.js';
-import type { Random } from '../../../random.js';
+import type { Random } from '../../../shared/random.js';
 import type { Keyring } from '../../keys/keyring.js';
 import type { WorkerRequests } from '../workers/requests.js';
 import type { Replica } from '../../replica/replica.js';

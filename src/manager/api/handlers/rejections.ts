@@ -19,7 +19,7 @@ import {
   HISTORY_LIMITS,
   MAX_UNUSED_SIGNAL_BYTES,
   MAX_UNUSED_SIGNALS,
-} from '../../../model/steps/history.js';
+} from '../../../model/history.js';
 
 /** A command, and who has proposed it where. */
 export interface Proposal {

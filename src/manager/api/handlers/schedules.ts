@@ -20,7 +20,7 @@ import {
 } from '../../../protocol/errors.js';
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
-import { randomString } from '../../../random.js';
+import { randomString } from '../../../shared/random.js';
 import { TriggerError } from '../../cron/next-run.js';
 import { nextOccurrence, upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';

@@ -1,7 +1,7 @@
 import type { CommandOf, Outcome, Rejection as CommandRejection } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
 import { toStoredValue } from '../../../cluster/codec/payload.js';
-import { encodeText, isInline, limitedBytes, receivedBytes } from '../../../payload.js';
+import { encodeText, isInline, limitedBytes, receivedBytes } from '../../../shared/payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
 import { FINISHED, NO_RESULT, type ParameterValues, type TaskSpec } from '../../../model/model.js';

@@ -17,7 +17,7 @@ import { type DurationField, REQUEST_DURATIONS } from '../../../protocol/schemas
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import { formatTooEarly } from './errors.js';
-import { toVolumeVariable } from '../../../model/volumes/volume.js';
+import { toVolumeVariable } from '../../../model/volume.js';
 
 export const hasMaxWait = ({ unique }: Pick<TaskRequest, 'unique'>): boolean =>
   typeof unique === 'object' && toMilliseconds(unique?.maxWait ?? 0) > 0;

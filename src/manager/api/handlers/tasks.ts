@@ -27,7 +27,7 @@ import type { Command } from '../../../model/command.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { findDenial } from '../../../model/permissions.js';
 import { checkpointViews } from '../../../cluster/queries/history-views.js';
-import { MAX_HISTORY_BYTES } from '../../../model/steps/history.js';
+import { MAX_HISTORY_BYTES } from '../../../model/history.js';
 import { measureValue } from '../../shared/value-size.js';
 import { parsePosition } from './cursors.js';
 

@@ -1,7 +1,7 @@
 /** In the thread of an agent, src/build/library.ts replaces this module with the files themselves. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../../../package.js';
+import { packageRoot } from '../../../shared/package.js';
 import { QuorateError } from '../../../protocol/errors.js';
 
 /** Reads a file of the build of src/dashboard. */

@@ -1,6 +1,6 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
-import type { Clock } from '../../../clock.js';
-import type { Logger } from '../../../logger.js';
+import type { Clock } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
 import { problem } from '../../../protocol/errors.js';
 import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.js';
 import { createHistogram } from '../../../metrics/page.js';
@@ -8,7 +8,7 @@ import { LimitedLog } from '../../shared/log-limit.js';
 import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
 import { toProblem, sendProblem } from './errors.js';
 import { serializeResponse } from './result-text.js';
-import { decodeToJson, findHolders } from '../../../payload.js';
+import { decodeToJson, findHolders } from '../../../shared/payload.js';
 
 const REQUEST_BOUNDS_S = [0.005, 0.02, 0.1, 0.5, 2, 10];
 const JSON_TYPE = 'application/json; charset=utf-8';

@@ -1,5 +1,5 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
-import type { Clock } from '../../../clock.js';
+import type { Clock } from '../../../shared/clock.js';
 import { type RequestInput, contracts } from '../../../protocol/http.js';
 import { FORWARDED_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
 import type { Route } from '../../../protocol/routes/route.js';

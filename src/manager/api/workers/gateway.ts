@@ -1,5 +1,5 @@
-import type { Clock, Timer } from '../../../clock.js';
-import type { Logger } from '../../../logger.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
 import {
   API_ERRORS,

@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../../../clock.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
 import type { ManagerRequest, Socket } from '../../../protocol/worker-messages.js';
 import {
   type LogResponse,

@@ -1,6 +1,6 @@
 import type { ServerId, Term } from '../../../../raft/ids.js';
 import type { Storage } from '../../../../storage/storage.js';
-import type { Clock } from '../../../clock.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { VersionReport } from '../../../cluster/commands/versions.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
 import type { Command, Outcome } from '../../../model/command.js';
@@ -8,7 +8,7 @@ import type { PayloadReader } from '../../../model/payload.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import type { Versions } from '../../../model/versions.js';
-import type { Logger } from '../../../logger.js';
+import type { Logger } from '../../../shared/logger.js';
 import type { HandoffState } from '../../peers/transport.js';
 import type { ManagerConfig } from '../../shared/config.js';
 import type { DiskLevel } from '../../shared/disk-space.js';

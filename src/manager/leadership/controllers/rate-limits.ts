@@ -1,4 +1,4 @@
-import type { Timer } from '../../../clock.js';
+import type { Timer } from '../../../shared/clock.js';
 import { nextLimitOpensAt } from '../../../cluster/state/queues/queue-table.js';
 import type { Controller, ControllerContext } from './controller.js';
 

@@ -1,4 +1,4 @@
-import type { Clock } from '../../../clock.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { type ScheduleId, taskId } from '../../../model/ids.js';
@@ -11,7 +11,7 @@ import {
   type Schedule,
   type ScheduledRun,
 } from '../../../model/schedule.js';
-import type { Logger } from '../../../logger.js';
+import type { Logger } from '../../../shared/logger.js';
 import { TriggerError } from '../../cron/next-run.js';
 import { getDueOccurrences } from '../../cron/trigger.js';
 import { checkRunSpace, storedBytes, unexpandedBytes } from '../../../cluster/state/usage.js';

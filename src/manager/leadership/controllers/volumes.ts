@@ -1,4 +1,4 @@
-import { planVolumes } from '../../../scheduler/services/volumes.js';
+import { planVolumes } from '../../../scheduler/volumes.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** Chooses the nodes of the volumes that services and tasks name for the first time. */

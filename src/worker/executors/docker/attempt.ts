@@ -1,12 +1,12 @@
 import { cpus } from 'node:os';
 import { pause, waitAtMost } from '../../../client/retry.js';
-import type { Clock, Timer } from '../../../clock.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
 import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
-import type { Logger } from '../../../logger.js';
+import type { Logger } from '../../../shared/logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { PortBinding, ResolvedFile } from '../../resources/attempt-resources.js';
 import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
-import { jitter, systemRandom } from '../../../random.js';
+import { jitter, systemRandom } from '../../../shared/random.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import {
   type ExecutionOutcome,
@@ -40,7 +40,7 @@ import {
   openResultsFile,
   putFiles,
 } from './results-archive.js';
-import { setOwnerOnce } from '../../resources/volumes.js';
+import { setOwnerOnce } from '../../resources/volume-store.js';
 
 /** What an attempt needs from its executor. */
 export interface AttemptContext {

@@ -5,7 +5,7 @@ import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import type Docker from 'dockerode';
-import { sleep, systemClock, type Timer } from '../../../clock.js';
+import { sleep, systemClock, type Timer } from '../../../shared/clock.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
 import type { CommandRunner } from '../executor.js';
 import { signalNumber } from '../signals.js';

@@ -1,4 +1,4 @@
-import type { Clock } from '../../../clock.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { WallTime } from '../../../model/time.js';
 import type { AttemptOutput } from '../output.js';
 import type { DockerClient, LogRange } from './client.js';

@@ -1,5 +1,5 @@
-import type { Clock, Timer } from '../../../clock.js';
-import type { Logger } from '../../../logger.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
 import type { ContainerRun } from '../../../model/model.js';
 import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/parameters.js';
 import { isAdoptable } from '../../../model/service.js';

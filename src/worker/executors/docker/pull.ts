@@ -1,4 +1,4 @@
-import type { Clock } from '../../../clock.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { ExecutorHooks } from '../executor.js';
 import { DockerApiError, type DockerClient, type PullEvent } from './client.js';
 import { findRegistryLogin } from './registry-login.js';

@@ -1,5 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import type { Logger } from '../../../logger.js';
+import type { Logger } from '../../../shared/logger.js';
 import { readScript } from '../../shared/assets.js';
 
 /** How long containers wait for their worker to restart. By then their tasks run elsewhere. */

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync, statSync } from 'node:fs';
-import type { Logger } from '../../../logger.js';
+import type { Logger } from '../../../shared/logger.js';
 
 /** The user that programs run as, if that is not the worker's own. */
 export interface ExecUser {

@@ -1,11 +1,11 @@
 import { closeSync, fchmodSync, openSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { isAbsolute, join } from 'node:path';
-import type { Clock, Timer } from '../../../clock.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
 import { PROGRAM_OPTIONS, type ProgramOptions } from '../../../model/model.js';
 import { mapRunTexts } from '../../../model/parameters.js';
 import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.js';
-import type { Logger, LogLevel } from '../../../logger.js';
+import type { Logger, LogLevel } from '../../../shared/logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import {
   type ExecutionOutcome,

@@ -1,5 +1,5 @@
-import type { Clock } from '../../../clock.js';
-import type { Logger } from '../../../logger.js';
+import type { Clock } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
 import { ProcessReaper } from './reaper.js';
 import type { Isolation, ProcessLauncher } from './launcher.js';
 import { ProcessGroup } from './process-group.js';

@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, writeFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import type { Readable } from 'node:stream';
-import type { Clock, Timer } from '../../../clock.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
 import { maskDescriptors } from './descriptors.js';
 import type { ProcessReaper } from './reaper.js';
 import type { Program, ProgramEvents, ProcessLauncher } from './launcher.js';

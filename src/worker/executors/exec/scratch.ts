@@ -5,7 +5,7 @@ import { lchownSync, mkdirSync, mkdtempSync, readdirSync, rmdirSync, writeFileSy
 import { lstat, readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
-import type { Logger } from '../../../logger.js';
+import type { Logger } from '../../../shared/logger.js';
 import { maskDescriptors } from './descriptors.js';
 import type { ExecUser } from './exec-user.js';
 import type { ResolvedFile } from '../../resources/attempt-resources.js';

@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
 import { getSystemErrorName } from 'node:util';
-import type { Clock } from '../../../clock.js';
+import type { Clock } from '../../../shared/clock.js';
 import { readScript } from '../../shared/assets.js';
 import type {
   OutputStream,

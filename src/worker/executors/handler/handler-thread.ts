@@ -1,8 +1,8 @@
 /** The entry point of a handler thread (threads.ts). Runs one attempt at a time. */
 import { parentPort, workerData } from 'node:worker_threads';
 import { describeHandlers } from './describe.js';
-import { systemClock } from '../../../clock.js';
-import type { Logger } from '../../../logger.js';
+import { systemClock } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.js';
 import { createHandlerExecutor } from './handler.js';

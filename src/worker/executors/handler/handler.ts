@@ -1,7 +1,7 @@
 import { MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
 import { checkOptions } from '../../../client/check-options.js';
-import type { Clock, Timer } from '../../../clock.js';
-import type { Logger } from '../../../logger.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
 import {
   type AnySchema,
   type ErrorClass,
@@ -48,7 +48,13 @@ import { type CodeOwner, runAs } from './code-owner.js';
 import { describeThrown, errorToOutcome, StoppedError, schemaErrors } from '../errors.js';
 import { collectResults, streamResults } from '../results.js';
 import { formatErrorChain } from '../../../model/error-text.js';
-import { decodeValue, encodeValue, isBytes, nestsDeeper, receivedBytes } from '../../../payload.js';
+import {
+  decodeValue,
+  encodeValue,
+  isBytes,
+  nestsDeeper,
+  receivedBytes,
+} from '../../../shared/payload.js';
 import { EMPTY_MAP } from '../../../model/options/types.js';
 import { toProgressData } from './progress.js';
 

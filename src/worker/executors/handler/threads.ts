@@ -1,7 +1,7 @@
 import type { Worker as Thread } from 'node:worker_threads';
 import type { HandlerInfo } from './describe.js';
-import type { Clock, Timer } from '../../../clock.js';
-import type { Logger, LogLevel } from '../../../logger.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Logger, LogLevel } from '../../../shared/logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { startThread } from '../../shared/assets.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';

@@ -1,7 +1,7 @@
 /** Sends hostile input to a leader and two followers by every way in, and restarts them. */
 import type { Test } from '../../../exact-tap.js';
 import { createTrust } from '../../../../src/client/trust.js';
-import { systemClock } from '../../../../src/clock.js';
+import { systemClock } from '../../../../src/shared/clock.js';
 import { liveRecords } from '../../../../src/cluster/state/dirty-set.js';
 import type { RunningManager } from '../../../../src/manager/manager.js';
 import { nodeId, session as toSession, taskId as toTaskId } from '../../../../src/model/ids.js';

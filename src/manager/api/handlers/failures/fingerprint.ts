@@ -11,7 +11,7 @@ import {
 import { getCause } from '../../../../model/workflow.js';
 import { findStatus, normalizeMessage } from './message.js';
 import { diagnose, type Frame, getLastLines, findUserFrame } from './program-output.js';
-import { inputOf, isBytes } from '../../../../payload.js';
+import { inputOf, isBytes } from '../../../../shared/payload.js';
 
 export type FailedTask = Pick<
   TaskSnapshot,

@@ -2,7 +2,7 @@ import { stripVTControlCharacters } from 'node:util';
 import { type EncodedOutput, splitByStream } from '../../../../client/output.js';
 import { formatFrame } from '../../../../model/error-text.js';
 import type { StackFrame } from '../../../../model/model.js';
-import { parseStack } from '../../../../v8-stack.js';
+import { parseStack } from '../../../../shared/v8-stack.js';
 
 export interface Frame extends Pick<StackFrame, 'functionName' | 'file' | 'column'> {
   /** As its language writes it. */

@@ -10,7 +10,7 @@ import {
 } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { formatEndpoint } from '../../../shared/config.js';
-import { randomString } from '../../../../random.js';
+import { randomString } from '../../../../shared/random.js';
 import { type Caller, outOfScope } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';

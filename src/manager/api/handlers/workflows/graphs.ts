@@ -1,4 +1,4 @@
-import type { Clock } from '../../../../clock.js';
+import type { Clock } from '../../../../shared/clock.js';
 import { collapse } from '../../../../cluster/queries/workflow-steps.js';
 import {
   countActiveMembers,

@@ -8,7 +8,7 @@ import {
   HISTORY_LIMITS,
   type HistoryWrite,
   MAX_HISTORY_BYTES,
-} from '../../../../model/steps/history.js';
+} from '../../../../model/history.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
 import { findNextPlace } from '../../../../scheduler/begun-work.js';

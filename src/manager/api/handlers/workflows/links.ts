@@ -1,7 +1,7 @@
 import { createSpec, optionsOf, withOptions } from '../../../../model/spec.js';
 import { createHash } from 'node:crypto';
 import { toTemplate } from '../../../../cluster/commands/links.js';
-import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/members/steps.js';
+import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/members.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import { toStoredValue, toTemplateInput } from '../../../../cluster/codec/payload.js';
@@ -29,7 +29,7 @@ import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { toCanonicalJson } from '../../../../cluster/state/logical.js';
 import type { FieldPath, FieldProblem } from '../../../../protocol/errors.js';
-import { acceptValue, identify } from '../../../../payload.js';
+import { acceptValue, identify } from '../../../../shared/payload.js';
 
 /** `dependsOn` and `array` of a request. */
 

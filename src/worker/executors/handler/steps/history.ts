@@ -1,11 +1,11 @@
-import { type Clock, sleep } from '../../../../clock.js';
+import { type Clock, sleep } from '../../../../shared/clock.js';
 import {
   type CheckpointValue,
   type EntryWrite,
   type HistoryEntry,
   type HistoryPage,
   MAX_WRITE_ENTRIES,
-} from '../../../../model/steps/history.js';
+} from '../../../../model/history.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { codedError } from '../../errors.js';
 import type { HistoryPort } from '../../executor.js';

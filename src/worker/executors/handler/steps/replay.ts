@@ -1,6 +1,6 @@
 import type { SerializedValue } from '../../../../model/payload.js';
-import type { HistoryEntry } from '../../../../model/steps/history.js';
-import { decodeValue } from '../../../../payload.js';
+import type { HistoryEntry } from '../../../../model/history.js';
+import { decodeValue } from '../../../../shared/payload.js';
 import type { ParsedInput } from './parsed-input.js';
 
 /** The payload of an entry of the kind `note`. */

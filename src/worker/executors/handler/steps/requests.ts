@@ -5,12 +5,8 @@ import { checkJsonInput } from '../../../../client/check-input.js';
 import { parseDurationOption } from '../../../../client/duration.js';
 import { MAX_JSON_DEPTH } from '../../../../model/model.js';
 import type { SerializedValue } from '../../../../model/payload.js';
-import {
-  MAX_CHECKPOINT_NAME_CHARS,
-  MAX_CHILDREN,
-  MAX_WAIT_MS,
-} from '../../../../model/steps/history.js';
-import { encodeValue, limitedBytes } from '../../../../payload.js';
+import { MAX_CHECKPOINT_NAME_CHARS, MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/history.js';
+import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
 import type { ChildTask } from '../../../../protocol/handlers.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { codedError } from '../../errors.js';

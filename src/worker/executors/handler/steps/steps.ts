@@ -1,9 +1,9 @@
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { checkOptions } from '../../../../client/check-options.js';
-import type { Clock } from '../../../../clock.js';
+import type { Clock } from '../../../../shared/clock.js';
 import type { SerializedValue } from '../../../../model/payload.js';
-import { describeWaits, type HistoryEntry, MAX_STEPS } from '../../../../model/steps/history.js';
-import { decodeValue, encodeValue } from '../../../../payload.js';
+import { describeWaits, type HistoryEntry, MAX_STEPS } from '../../../../model/history.js';
+import { decodeValue, encodeValue } from '../../../../shared/payload.js';
 import type {
   ChildTask,
   ErrorClass,

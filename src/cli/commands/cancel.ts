@@ -1,0 +1,22 @@
+import type { Command } from 'commander';
+import { colorizeState } from '../lib/output.js';
+import { type SelectionFlags, createBulkCommand } from '../lib/task-selection.js';
+
+export const command = (): Command =>
+  createBulkCommand<SelectionFlags & { reason?: string; force?: boolean }>({
+    name: 'cancel',
+    description:
+      'Cancel the given tasks, or all that match the flags. A waiting task is cancelled at once. A running one is stopped by its worker (SIGTERM, then SIGKILL after its stop timeout). A handler that has begun its steps runs on until it has undone its work.',
+    states: ['pending', 'assigned', 'running'],
+    done: 'cancelled',
+    example: '--state pending --handler resize',
+    act: (client, taskId, { reason = '', force = false }) =>
+      client.cancel(taskId, { reason, force }),
+    line: (task) =>
+      `${task.id}  ${colorizeState(task.state)}${task.finishedAt !== null ? '' : task.revocation ? ' (until its lease has run out)' : task.kind === 'workflow' ? ' (its tasks are being stopped)' : task.nodeId === null ? ' (until its handler and its children have ended)' : ' (its worker is stopping it)'}`,
+  })
+    .option('--reason <text>', 'the reason, which is stored with the task')
+    .option(
+      '--force',
+      'release its slots, key and limits at once, even if its code still runs; an exclusive task waits out its lease. A handler undoes nothing. Of a workflow, cancel the cleanup tasks too',
+    );

@@ -1,0 +1,18 @@
+import type { Command } from 'commander';
+import { createBulkCommand } from '../lib/task-selection.js';
+
+export const command = (): Command =>
+  createBulkCommand({
+    name: 'delete',
+    description:
+      'Delete finished tasks, with their inputs and results: the given ones, or all that match the flags.',
+    states: ['succeeded', 'failed', 'cancelled'],
+    done: 'deleted',
+    example: '--state failed --label customer=42',
+    act: async (client, taskId) => {
+      const task = await client.getTask(taskId);
+      await client.deleteTask(taskId);
+      return task;
+    },
+    line: (task) => `${task.id}  deleted`,
+  });

@@ -1,0 +1,47 @@
+import { type Command, Option } from 'commander';
+import { clusterNowMs } from '../lib/date.js';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
+import { formatTaskDetail, formatTaskTable } from '../lib/describe.js';
+import { parseId, parseLimit } from '../lib/parse.js';
+import { printResult, printStderr } from '../lib/output.js';
+import { addFilterOptions, type FilterFlags, parseFilter, search } from '../lib/task-filter.js';
+import { printFirst, toPageSize } from '../lib/list-command.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
+
+interface Flags extends ClusterFlags, FilterFlags {
+  order?: 'newest' | 'oldest';
+  limit: string;
+}
+
+export const command = (): Command =>
+  addFilterOptions(
+    createListCommand(
+      'tasks',
+      'List jobs, or with --kind other tasks: unfinished ones first, then newest first. Or show one task with its attempts and output.',
+    ),
+    ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'],
+  )
+    .argument('[id]', 'show this task with all details')
+    .addOption(
+      new Option('--order <order>', 'the order within unfinished and finished tasks').choices([
+        'newest',
+        'oldest',
+      ]),
+    )
+    .option('--limit <n>', 'the maximum number of tasks; 0 for all', '50')
+    .action(async (taskId: string | undefined, flags: Flags) => {
+      await withClient(flags, async (client) => {
+        if (taskId !== undefined) {
+          const task = await client.getTask(parseId(taskId, 'task'));
+          return printResult(flags, task, () => formatTaskDetail(task, clusterNowMs()));
+        }
+        const max = parseLimit(flags.limit);
+        const filter = parseFilter(flags, clusterNowMs());
+        const order = flags.order === undefined ? {} : { order: flags.order };
+        const tasks = search(client, { ...filter, ...order, limit: toPageSize(max) });
+        const format = (found: readonly TaskView[]) => formatTaskTable(found, clusterNowMs());
+        const ifEmpty = Object.keys(filter).length === 0 ? 'no tasks yet' : 'no such tasks';
+        const hasMore = await printFirst(flags, tasks, max, format, ifEmpty);
+        if (hasMore && flags.json !== true) printStderr(`the first ${max}; --limit 0 for all`);
+      });
+    });

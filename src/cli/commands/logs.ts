@@ -1,0 +1,156 @@
+import { isUtf8 } from 'node:buffer';
+import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
+import type { LogChunk } from '../../client/logs.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { pluralize, printStderr, colorize, printJson } from '../lib/output.js';
+import { UsageError } from '../lib/exit.js';
+import { parseId, parseInteger } from '../lib/parse.js';
+import {
+  createLinePrinter,
+  describeGaps,
+  type LogPrinter,
+  WorkflowLogs,
+} from '../lib/workflow-logs.js';
+import { followWorkflow } from '../lib/workflow-progress.js';
+
+interface Flags extends ClusterFlags {
+  readonly follow?: boolean;
+  readonly all?: boolean;
+  readonly tail?: string;
+}
+
+export const command = (): Command =>
+  createClusterCommand(
+    'logs',
+    'Print the output of a task: its stdout to stdout, its stderr to stderr. Of a workflow or array it prints the output of each task, after its name.',
+  )
+    .argument('<id>', 'the task, workflow or array')
+    .option(
+      '-f, --follow',
+      'follow the output until the task is finished; Ctrl-C does not stop the task',
+    )
+    .option('-n, --tail <lines>', 'begin this many lines before the current end')
+    .option('--all', 'begin with the first attempt, not with the latest one')
+    .addHelpText(
+      'after',
+      '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --log-retention 2d',
+    )
+    .action(async (taskId: string, flags: Flags) => {
+      const task = parseId(taskId, 'task');
+      const lines =
+        flags.tail === undefined ? null : parseInteger(flags.tail, '--tail', 0, MAX_LINES);
+      if (lines !== null && flags.all === true)
+        throw new UsageError(
+          '--tail begins in the latest attempt, and --all with the first one: use one of them',
+        );
+      await withClient(flags, async (client) => {
+        const { attempts, finishedAt, state, kind } = await client.getTask(task);
+        const read = (id: string, follow: boolean): AsyncIterable<LogChunk> =>
+          lines === null
+            ? client.logs(id, {
+                follow,
+                ...(flags.all === true ? { after: { epoch: 0, from: 0 } } : {}),
+              })
+            : tail(client, id, lines, follow);
+        if (kind === 'workflow') return printWorkflow(client, task, flags, (id) => read(id, false));
+        if (attempts.length === 0 && finishedAt === null)
+          printStderr(
+            colorize(
+              process.stderr,
+              'dim',
+              `${task} has not started; 'quorate explain ${task}' shows why`,
+            ),
+          );
+        const chunks = read(task, flags.follow === true);
+        if (flags.json === true) for await (const chunk of chunks) printJson(toJson(chunk));
+        else if (!(await printLog(task, chunks)) && finishedAt !== null)
+          printStderr(colorize(process.stderr, 'dim', `${task} has written nothing (${state})`));
+      });
+    });
+
+const toJson = ({ bytes, ...chunk }: LogChunk) => ({
+  ...chunk,
+  text: bytes.toString(),
+  ...(isUtf8(bytes) ? {} : { base64: bytes.toString('base64') }),
+});
+
+async function printWorkflow(
+  client: Client,
+  id: string,
+  { follow = false, json = false }: Flags,
+  readEarlier: (id: string) => AsyncIterable<LogChunk>,
+): Promise<void> {
+  const createPrinter = (name: string, task: string): LogPrinter =>
+    json
+      ? {
+          push: (chunk) => printJson({ task, name, ...toJson(chunk) }),
+          notice: (text) => printStderr(`${name}: ${text}`),
+          flush: () => {},
+        }
+      : createLinePrinter(name, (text, stream) => process[stream].write(`${text}\n`));
+  const logs = { follow, createPrinter, readEarlier };
+  if (follow) return void (await followWorkflow(client, id, { isQuiet: true, logs }));
+  let purged = 0;
+  await new WorkflowLogs(client, id, logs).print(({ state }) => {
+    if (state === null) purged++;
+  });
+  if (purged > 0) printStderr(`${id}: the output of ${pluralize(purged, 'purged task')} is gone`);
+}
+
+export const MAX_LINES = 1_000_000;
+/** The first and the largest amount of output in which `tail` looks for its lines. */
+const MIN_TAIL_BYTES = 64 << 10;
+const MAX_TAIL_BYTES = 256 << 20;
+const NEWLINE = 0x0a;
+
+/** Returns the last lines of the current output, and with `follow` everything after them. */
+export async function* tail(
+  client: Client,
+  task: string,
+  lines: number,
+  follow: boolean,
+): AsyncGenerator<LogChunk> {
+  let chunks: LogChunk[] = [];
+  let skip = 0;
+  for (let last = MIN_TAIL_BYTES; last <= MAX_TAIL_BYTES; last *= 8) {
+    chunks = [];
+    for await (const chunk of client.logs(task, { last })) chunks.push(chunk);
+    const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
+    // A newline at the end belongs to the last line.
+    let cut = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
+    for (let left = lines; left > 0 && cut >= 0; left--)
+      cut = cut === 0 ? -1 : bytes.lastIndexOf(NEWLINE, cut - 1);
+    skip = lines === 0 ? bytes.length : cut + 1;
+    // Less than was asked for, except for a part of a character, is all that there is.
+    if (skip > 0 || bytes.length < last - 3) break;
+  }
+  for (const chunk of chunks) {
+    yield { ...chunk, bytes: chunk.bytes.subarray(skip) };
+    skip = Math.max(0, skip - chunk.bytes.length);
+  }
+  const last = chunks.at(-1);
+  if (follow)
+    yield* client.logs(task, { follow, ...(last === undefined ? {} : { after: last.next }) });
+}
+
+/** Writes each chunk to its stream or `to`, and notices to stderr. False if there was none. */
+export async function printLog(
+  task: string,
+  chunks: AsyncIterable<LogChunk>,
+  to: LogChunk['stream'] | null = null,
+): Promise<boolean> {
+  const report = (text: string): void =>
+    printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
+  let last: LogChunk | null = null;
+  for await (const chunk of chunks) {
+    const { stream, bytes, missing } = chunk;
+    for (const text of describeGaps(chunk, last)) report(text);
+    if (missing !== null) report(missing);
+    // Node.js writes to files, pipes and terminals synchronously, so stdout and stderr keep their
+    // order if both go to the same place.
+    if (bytes.length > 0) process[to ?? stream].write(bytes);
+    last = chunk;
+  }
+  return last !== null;
+}

@@ -1,0 +1,53 @@
+import { type Command, Option } from 'commander';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { pluralize, printResult } from '../lib/output.js';
+import { parseDurationFlag, parseId, omitUndefined, parseOptional } from '../lib/parse.js';
+import { ProgressBar } from '../lib/progress.js';
+import type { PurgeFilter } from '../../protocol/schemas/tasks.js';
+import { createKindOption } from '../lib/task-filter.js';
+
+interface Flags extends ClusterFlags, PurgeFilter {
+  readonly olderThan: string;
+}
+
+export const command = (): Command =>
+  createClusterCommand(
+    'purge',
+    'Delete finished tasks with their results now, before their retention ends. This frees space on the disks of the managers.',
+  )
+    .requiredOption(
+      '--older-than <duration>',
+      'only tasks that finished at least this long ago: 2d, 12h; 0 for all',
+    )
+    .addOption(createKindOption())
+    .option('--queue <name>', 'only tasks of this queue')
+    .addOption(
+      new Option('--state <state>', 'only tasks in this state').choices([
+        'succeeded',
+        'failed',
+        'cancelled',
+      ]),
+    )
+    .action(async (flags: Flags) => {
+      const olderThan = parseDurationFlag(flags.olderThan, '--older-than');
+      const filter = omitUndefined({
+        kind: flags.kind,
+        queue: parseOptional(parseId, flags.queue, '--queue'),
+        state: flags.state,
+      });
+      await withClient(flags, async (client) => {
+        let purged = 0;
+        const bar = new ProgressBar('deleting', () => ({ done: purged, note: 'tasks' }));
+        try {
+          for (let more = true; more; ) {
+            const response = await client.purgeTasks(olderThan, filter);
+            purged += response.purged;
+            more = response.more;
+          }
+        } finally {
+          bar.stop();
+        }
+        const deleted = `${pluralize(purged, 'finished task')} deleted`;
+        printResult(flags, { purged }, purged === 0 ? 'no task finished that long ago' : deleted);
+      });
+    });

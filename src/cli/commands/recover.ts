@@ -1,0 +1,140 @@
+import { Command, Option } from 'commander';
+import { getStartCommand } from '../../agent/files.js';
+import { logIndex } from '../../../raft/ids.js';
+import { Recovery, type Survivor } from '../../manager/bootstrap/recover.js';
+import type { ReplayFailure } from '../../manager/bootstrap/replay.js';
+import type { CommandRef } from '../../manager/bootstrap/void.js';
+import { ConfigError } from '../../manager/shared/config.js';
+import { systemRandom } from '../../shared/random.js';
+import { confirm } from '../lib/confirm.js';
+import { collect, jsonOption } from '../lib/command.js';
+import { EXIT, ExitError, formatErrorMessage, UsageError } from '../lib/exit.js';
+import { formatCount, printStderr, print, printJson } from '../lib/output.js';
+import { salvage } from './salvage.js';
+
+interface Flags {
+  readonly dataDir: string;
+  readonly allowStaleDisk?: boolean;
+  readonly void?: readonly string[];
+  readonly salvageTo?: string;
+  readonly yes?: boolean;
+  readonly json?: boolean;
+}
+
+export const command = (): Command =>
+  new Command('recover')
+    .description(
+      'Start again from the data directory of one manager when the majority is gone for good, a command in the log stops every manager, or the only disk is damaged. Shows what the directory has, and asks before it changes anything.',
+    )
+    .requiredOption(
+      '--data-dir <directory>',
+      'the data directory of the surviving manager, which must be stopped',
+    )
+    .option(
+      '--allow-stale-disk',
+      'use the directory even if it was rejected as an old copy, or its state has diverged',
+    )
+    .option(
+      '--void <index:position>',
+      'remove the effect of this command, after making a copy of the directory; may be repeated',
+      collect,
+    )
+    .addOption(
+      new Option(
+        '--salvage-to <directory>',
+        'save what is readable of a damaged directory into this new one, which starts paused, and list what is not',
+      ).conflicts(['void', 'allowStaleDisk']),
+    )
+    .option('--yes', 'do not ask for confirmation')
+    .addOption(jsonOption())
+    .action(async (flags: Flags) => {
+      const { dataDir, allowStaleDisk, void: toVoid = [], salvageTo, yes, json } = flags;
+      if (salvageTo !== undefined) return salvage(dataDir, salvageTo, flags);
+      const recovery = await Recovery.open(dataDir, toVoid.map(parseCommandRef));
+      try {
+        const { survivor, failure, backup } = recovery;
+        if (json === true) printJson({ event: 'survivor', ...survivor });
+        else print(formatSurvivor(survivor, dataDir));
+        if (failure !== null) {
+          printStderr(formatFailure(failure, toVoid));
+          throw new ExitError(EXIT.failed);
+        }
+        if (survivor.rejection !== null && allowStaleDisk !== true)
+          throw new ConfigError(
+            `${dataDir} was rejected as an old copy (${survivor.rejection.code}): recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
+          );
+        if (survivor.divergence !== null && allowStaleDisk !== true)
+          throw new ConfigError(
+            `the state in ${dataDir} differed from that of the majority at revision ${survivor.divergence.revision}, and has not changed since: recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
+          );
+        if (yes !== true && !(await confirm('Start again from this data?'))) {
+          printStderr('nothing was changed');
+          throw new ExitError(EXIT.failed);
+        }
+        const timeline = await recovery.begin(systemRandom);
+        if (json === true) printJson({ event: 'recovered', timeline, backup });
+        else
+          print(
+            `${backup === null ? '' : `The data as it was before is in ${backup}.\n`}Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate ${getStartCommand(dataDir)} --data-dir ${dataDir} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
+          );
+      } finally {
+        await recovery.close();
+      }
+    });
+
+function parseCommandRef(text: string): CommandRef {
+  const [, index, position] = /^(\d{1,15}):([1-9]\d{0,8})$/.exec(text) ?? [];
+  if (index === undefined)
+    throw new UsageError(
+      `--void ${text}: give one command as INDEX:POSITION, such as 57:2 for the second command of log entry 57`,
+    );
+  return { index: logIndex(Number(index)), position: Number(position) };
+}
+
+function formatFailure(
+  { index, position, error }: ReplayFailure,
+  voided: readonly string[],
+): string {
+  const flags = [...voided, `${index}:${position}`].map((each) => `--void ${each}`).join(' ');
+  const cure =
+    position === null
+      ? 'The entry fails even without its commands'
+      : `To continue without this command, use ${flags}`;
+  return formatErrorMessage(error.code, `${error.message}. Nothing was changed. ${cure}`);
+}
+
+function formatVoided({ voided, rejected, released }: Survivor): string[] {
+  return [
+    ...voided.map(
+      ({ index, position, command }) => `Voids command ${index}:${position}: ${command}`,
+    ),
+    ...rejected.map(
+      ({ index, position, command, reason }) =>
+        `Then rejects command ${index}:${position}: ${command} (${reason})`,
+    ),
+    ...(released.length === 0
+      ? []
+      : [`These tasks were assigned after it, and start again: ${released.join(', ')}`]),
+  ];
+}
+
+function formatSurvivor(survivor: Survivor, dataDir: string): string {
+  const { clusterId, name, timeline, lastIndex, countedIndex, others, rejection } = survivor;
+  const { tasks, finished, nodes } = survivor;
+  const counted = countedIndex === lastIndex ? '' : `, and can be applied up to ${countedIndex}`;
+  return [
+    `${dataDir} is ${name} of cluster ${clusterId}, in timeline ${timeline}.`,
+    `It has everything up to log entry ${lastIndex}${counted}: ${formatCount(tasks)} unfinished tasks, ${formatCount(finished)} finished tasks, ${formatCount(nodes)} nodes.`,
+    'Later entries, which only the other managers have, are lost.',
+    ...(rejection === null
+      ? []
+      : [
+          `Another manager rejected this disk as an old copy (${rejection.code}). It lacks all writes that were acknowledged since the copy was made.`,
+        ]),
+    others.length === 0
+      ? 'It is the only manager of its cluster.'
+      : `Never start these again with their old data, or they could continue the old cluster: ${others.map((peer) => `${peer.name} (${peer.api})`).join(', ')}.`,
+    'If a majority of them can still be started, do that instead. Then nothing is lost.',
+    ...formatVoided(survivor),
+  ].join('\n');
+}

@@ -1,0 +1,56 @@
+import type { Command } from 'commander';
+import { QuorateError } from '../../protocol/errors.js';
+import type { RetriedTask } from '../../protocol/schemas/tasks.js';
+import { colorizeState, printStderr } from '../lib/output.js';
+import { createBulkCommand, type SelectionFlags, type TaskAction } from '../lib/task-selection.js';
+
+const MAX_SHOWN = 10;
+
+export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean; fresh?: boolean }> = {
+  name: 'retry',
+  description:
+    'Run failed or cancelled tasks again, with all their attempts: the given ones, or all that match the flags. In a workflow, what follows them runs again too.',
+  states: ['failed', 'cancelled'],
+  done: 'tried again',
+  example: '--state failed --handler resize --since 2h',
+  keepsOrder: true,
+  act: async (client, taskId, { dependents = false, fresh = false, state }) => {
+    const task = await client
+      .retry(taskId, { dependents, fresh })
+      .catch((error: unknown): Promise<RetriedTask> => {
+        // A selected task may have run again already, with an earlier one of its workflow.
+        if (
+          state === undefined ||
+          !(error instanceof QuorateError) ||
+          error.code !== 'taskFinished'
+        )
+          throw error;
+        return client.getTask(taskId);
+      });
+    const ids = task.dependents ?? [];
+    // A selection by state has its own dependents, as they end in the state of their cause.
+    if (ids.length > 0 && (dependents || state === undefined))
+      printStderr(
+        `${dependents ? 'also tried again' : 'ended because of it, and need a retry of their own or --dependents'}: ${ids.slice(0, MAX_SHOWN).join(', ')}${ids.length > MAX_SHOWN ? ', ...' : ''}`,
+      );
+    return task;
+  },
+  line: (task) => `${task.id}  ${colorizeState(task.state)}`,
+};
+
+export const command = (): Command =>
+  createBulkCommand(RETRY)
+    .option(
+      '--dependents',
+      'also run the tasks again that ended because of it outside its workflow, and those that succeeded behind its allowed failure',
+    )
+    .option(
+      '--fresh',
+      'forget the steps and signals of a handler, so that it starts from its beginning with new idempotency keys: its effects repeat',
+    )
+    .hook('preAction', (retry) => {
+      if (retry.opts()['fresh'] === true)
+        printStderr(
+          'warning: with --fresh all steps run again with new idempotency keys, so their effects, such as payments, repeat',
+        );
+    });

@@ -1,0 +1,53 @@
+import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
+import { RolloutError } from '../../client/services.js';
+import type { ServiceView } from '../../protocol/schemas/services.js';
+import { printStderr } from '../lib/output.js';
+import { parseDurationFlag } from '../lib/parse.js';
+import { sanitize } from '../lib/text.js';
+
+export interface RolloutFlags {
+  readonly detach?: boolean;
+  readonly timeout: string;
+}
+
+export const addRolloutOptions = (command: Command): Command =>
+  command
+    .option('-d, --detach', 'do not wait for the rollout')
+    .option('--timeout <duration>', 'how long to wait; the rollout continues afterwards', '15m');
+
+/** Call it before the change, so that a wrong flag changes nothing. null for --detach. */
+export const parseRolloutFlags = ({ detach, timeout }: RolloutFlags): number | null =>
+  detach === true ? null : parseDurationFlag(timeout, '--timeout');
+
+/** Prints each change of the rollout to stderr, and after a failure the instance's last output. */
+export async function followRollout(
+  client: Client,
+  id: string,
+  version: number | undefined,
+  timeout: number,
+): Promise<ServiceView> {
+  let last = '';
+  const onProgress = ({ counts, rollout, blocked, version: wanted }: ServiceView): void => {
+    const others = wanted === 1 ? 'starting or stopping' : 'more are old, starting or stopping';
+    const parts = [
+      `${counts.updated} of ${counts.desired} instances of version ${wanted} are healthy`,
+      counts.total > counts.updated && `${counts.total - counts.updated} ${others}`,
+      rollout.state === 'rollingBack' && 'rolling back',
+      blocked,
+    ];
+    const line = sanitize(`${id}: ${parts.filter(Boolean).join('; ')}`);
+    if (line !== last) printStderr(line);
+    last = line;
+  };
+  try {
+    return await client.waitForService(id, { version, timeout, onProgress });
+  } catch (error) {
+    const failure = error instanceof RolloutError ? error.service.rollout.failure : null;
+    if (failure?.output && failure.instanceId === (error as RolloutError).instanceId) {
+      printStderr(`the last output of ${failure.instanceId}:`);
+      for (const line of failure.output.trimEnd().split('\n')) printStderr(`  ${sanitize(line)}`);
+    }
+    throw error;
+  }
+}

@@ -1,0 +1,92 @@
+/** `quorate recover --salvage-to`. */
+import { cpSync, existsSync, mkdirSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { isIgnored } from '../../../storage/directory.js';
+import { getAgentFolder } from '../../agent/files.js';
+import { findVolumesDir, hasVolumes } from '../../agent/volumes-dir.js';
+import { systemClock } from '../../shared/clock.js';
+import { openSalvage, type SalvageReport } from '../../manager/bootstrap/salvage.js';
+import { systemRandom } from '../../shared/random.js';
+import { confirm } from '../lib/confirm.js';
+import { EXIT, ExitError, UsageError } from '../lib/exit.js';
+import { formatCount, print, printJson, printStderr } from '../lib/output.js';
+
+/** What lets an agent keep its node, its containers, its token and the logs of its tasks. */
+const AGENT_FILES = ['worker.json', 'token', 'address', 'logs'];
+
+export async function salvage(
+  dataDir: string,
+  target: string,
+  { yes, json }: { readonly yes?: boolean; readonly json?: boolean },
+): Promise<void> {
+  if (existsSync(target) && !readdirSync(target).every(isIgnored))
+    throw new UsageError(`--salvage-to ${target}: give a new or empty directory`);
+  const { report, save } = await openSalvage(dataDir);
+  if (json === true) printJson({ event: 'salvageable', ...report });
+  else print(formatReport(report, dataDir));
+  if (yes !== true && !(await confirm(`Save this into ${target}?`))) {
+    printStderr('nothing was changed');
+    throw new ExitError(EXIT.failed);
+  }
+  const { directory, timeline } = await save({
+    directory: target,
+    random: systemRandom,
+    wallMs: systemClock.wallMs(),
+  });
+  const isAgent = existsSync(getAgentFolder(dataDir));
+  if (isAgent) copyAgentFiles(dataDir, directory);
+  const volumes = [findVolumesDir(dataDir)].find(hasVolumes) ?? null;
+  if (json === true) return printJson({ event: 'salvaged', timeline, data: directory, volumes });
+  print(
+    [
+      `Timeline ${timeline} is in ${directory}. ${dataDir} is unchanged: never start it again.`,
+      `Start with your other flags as before: quorate ${isAgent ? 'agent' : 'manager'} --data-dir ${directory}${volumes === null ? '' : ` --volumes ${volumes}`}`,
+      ...(report.hasRevokedTokens && !isAgent
+        ? [
+            `If the cluster uses tokens, get a new admin token: quorate tokens reset --data-dir ${directory}`,
+          ]
+        : []),
+      'Finished tasks may be pending again, so no task is started before you run: quorate resume',
+    ].join('\n'),
+  );
+}
+
+function copyAgentFiles(from: string, to: string): void {
+  mkdirSync(getAgentFolder(to), { recursive: true, mode: 0o700 });
+  for (const name of AGENT_FILES) {
+    const path = join(getAgentFolder(from), name);
+    try {
+      if (existsSync(path))
+        cpSync(path, join(getAgentFolder(to), name), { recursive: true, preserveTimestamps: true });
+    } catch (error) {
+      printStderr(
+        `${path} was not copied, and the agent starts without it: ${(error as Error).message}`,
+      );
+    }
+  }
+}
+
+function formatReport(report: SalvageReport, dataDir: string): string {
+  const { name, clusterId, findings, losses, returned, others } = report;
+  return [
+    `${dataDir} is ${name} of cluster ${clusterId}.`,
+    ...findings.map((text) => `- ${text}`),
+    ...losses.map(
+      ({ id, isFailed, reason }) =>
+        `- task ${id} ${isFailed ? 'fails' : 'cannot be retried'}: ${reason}`,
+    ),
+    ...returned.map((id) => `- task ${id} had finished, and will run again unless you cancel it`),
+    `${formatCount(report.tasks)} unfinished and ${formatCount(report.finished)} finished tasks can be saved.`,
+    report.isComplete
+      ? 'No task, setting or token is lost.'
+      : 'Queue settings, schedules and services may be missing or outdated too: check them.',
+    ...(report.hasRevokedTokens
+      ? ['A revocation may be lost, so all tokens are revoked. Workers and clients need new ones.']
+      : []),
+    ...(others.length === 0
+      ? []
+      : [
+          `If one of ${others.join(', ')} has an intact disk, recover from that instead. Otherwise never start them with their old data.`,
+        ]),
+  ].join('\n');
+}

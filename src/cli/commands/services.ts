@@ -1,0 +1,220 @@
+import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
+import { sleep, systemClock } from '../../shared/clock.js';
+import { formatDifference, formatRelease } from '../../model/differences.js';
+import { QuorateError } from '../../protocol/errors.js';
+import type { InstanceView, ServiceView, ServiceSummary } from '../../protocol/schemas/services.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  createListCommand,
+  forEachId,
+  withClient,
+} from '../lib/command.js';
+import { clusterNowMs } from '../lib/date.js';
+import { LogLines } from '../lib/log-lines.js';
+import { formatDuration, formatTime, printStderr, printList, printResult } from '../lib/output.js';
+import { parseId, parseInteger, omitUndefined, parseOptional } from '../lib/parse.js';
+import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
+import { sanitize } from '../lib/text.js';
+import { MAX_LINES, tail } from './logs.js';
+import {
+  addRolloutOptions,
+  followRollout,
+  parseRolloutFlags,
+  type RolloutFlags,
+} from './rollout.js';
+import { MAX_REPLICAS } from '../../model/options/service.js';
+
+type ChangeFlags = ClusterFlags & RolloutFlags;
+
+export const command = (): Command =>
+  createListCommand(
+    'services',
+    'List services, or show one with its instances. quorate apply creates and changes them.',
+  )
+    .argument('[name]', 'show this one')
+    .option('--max-instances <n>', 'show only this many, those that are not healthy first')
+    .action((id: string | undefined, flags: ClusterFlags & { maxInstances?: string }) =>
+      withClient(flags, async (client) => {
+        const ifEmpty = 'no services yet: quorate apply FILE creates them';
+        if (id === undefined)
+          return printList(flags, await client.listServices(), formatServices, ifEmpty);
+        const query = omitUndefined({
+          maxInstances: parseOptional(
+            parseInteger,
+            flags.maxInstances,
+            '--max-instances',
+            1,
+            2 ** 31,
+          ),
+        });
+        printResult(flags, await client.getService(parseId(id, 'service'), query), formatService);
+      }),
+    )
+    .addCommand(
+      createChange('scale', 'Set the number of instances.')
+        .argument('<replicas>', 'how many')
+        .action((id: string, text: string, flags: ChangeFlags) => {
+          const replicas = parseInteger(text, 'replicas', 0, MAX_REPLICAS);
+          return change(flags, (client) => client.scaleService(parseId(id, 'service'), replicas));
+        }),
+    )
+    .addCommand(
+      createChange('restart', 'Replace all instances, as an update does.').action(
+        (id: string, flags: ChangeFlags) =>
+          change(flags, (client) => client.restartService(parseId(id, 'service'))),
+      ),
+    )
+    .addCommand(
+      createChange('rollback', 'Roll out an earlier version.')
+        .option('--to <version>', 'default: the last other one that has served')
+        .action((id: string, flags: ChangeFlags & { to?: string }) => {
+          const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
+          return change(flags, (client) => client.rollbackService(parseId(id, 'service'), version));
+        }),
+    )
+    .addCommand(
+      createClusterCommand('remove', 'Stop the instances of services, and delete them.')
+        .argument('<name...>', 'the services')
+        .action(remove),
+    )
+    .addCommand(
+      createClusterCommand(
+        'logs',
+        'Print the output of the instances and of beforeRollout, each line with its id.',
+      )
+        .argument('<name>', 'the service')
+        .option('-f, --follow', 'follow the output, also of new instances, until Ctrl-C')
+        .option('-n, --tail <lines>', 'the last lines of each instance', '20')
+        .action((id: string, flags: ClusterFlags & { follow?: boolean; tail: string }) => {
+          const lines = parseInteger(flags.tail, '--tail', 0, MAX_LINES);
+          const options = { lines, follow: flags.follow === true, json: flags.json === true };
+          return withClient(flags, (client) => printLogs(client, parseId(id, 'service'), options));
+        }),
+    );
+
+const createChange = (name: string, description: string): Command =>
+  addRolloutOptions(createClusterCommand(name, description).argument('<name>', 'the service'));
+
+function change(flags: ChangeFlags, act: (client: Client) => Promise<ServiceView>): Promise<void> {
+  const timeoutMs = parseRolloutFlags(flags);
+  return withClient(flags, async (client) => {
+    const begun = await act(client);
+    const service =
+      timeoutMs === null ? begun : await followRollout(client, begun.id, begun.version, timeoutMs);
+    const { id, state, version } = service;
+    printResult(flags, service, `service ${id} is ${state}, at version ${version}`);
+  });
+}
+
+const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
+  withClient(flags, (client) =>
+    forEachId(ids, async (id) => {
+      await client.removeService(parseId(id, 'service'));
+      const text = `service ${id} is deleted when its instances have ended`;
+      printResult(flags, { id, state: 'removing' }, text);
+    }),
+  );
+
+const formatProblem = ({ blocked, rollout: { failure } }: ServiceSummary): string =>
+  sanitize(blocked ?? (failure ? `version ${failure.version} failed: ${failure.reason}` : '-'));
+
+const formatServices = (services: readonly ServiceSummary[]): string =>
+  formatItems(services, [
+    column('NAME', ({ id }) => id),
+    column('STATE', ({ state }) => state),
+    numberColumn('HEALTHY', ({ counts }) => `${counts.healthy}/${counts.desired}`),
+    numberColumn('VERSION', ({ version }) => String(version)),
+    column('ROLLOUT', ({ rollout }) => rollout.state),
+    column('DETAIL', formatProblem, { shrinks: true }),
+  ]);
+
+function formatAddresses({ host, ports }: InstanceView): string {
+  const prefix = host?.includes(':') ? `[${host}]` : host;
+  return Object.entries(ports)
+    .map(([name, port]) => `${name}=${prefix}:${port}`)
+    .join(' ');
+}
+
+function formatService(service: ServiceView): string {
+  const { id, state, mode, counts, version, versions, rollout, blocked, failures } = service;
+  const { beforeRolloutTaskId: taskId } = service;
+  const rows: (readonly [string, string])[] = [
+    ['service', id],
+    ['state', `${state}: ${counts.healthy} of ${counts.desired} healthy (${mode})`],
+    ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
+    ...(blocked === null ? [] : [['blocked', blocked] as const]),
+    ...(taskId === undefined ? [] : [['beforeRollout', `quorate logs ${taskId}`] as const]),
+    ...versions.flatMap((each) => [
+      [
+        `version ${each.number}`,
+        formatRelease(each) + (each.number === version ? ' (current)' : ''),
+      ] as const,
+      ...each.changes.map((change) => ['', `  ${formatDifference(change)}`] as const),
+    ]),
+    ...failures.map(
+      ({ at, instanceId, reason }) =>
+        ['failure', `${formatTime(at)} ${instanceId}: ${reason}`] as const,
+    ),
+  ];
+  const fields = formatFields(rows.map(([name, text]) => [name, sanitize(text)]));
+  if (service.instances.length === 0) return fields;
+  const formatDetail = (each: InstanceView): string =>
+    sanitize(each.message ?? (formatAddresses(each) || '-'));
+  const table = formatItems(service.instances, [
+    column('INSTANCE', (each) => each.id),
+    numberColumn('VERSION', (each) => String(each.version)),
+    column('STATE', (each) => each.state),
+    column('NODE', (each) => each.nodeId ?? '-'),
+    numberColumn('AGE', (each) => formatDuration(clusterNowMs() - each.createdAt)),
+    column('DETAIL', formatDetail, { shrinks: true }),
+  ]);
+  return `${fields}\n\n${table}`;
+}
+
+interface LogOptions {
+  readonly lines: number;
+  readonly follow: boolean;
+  readonly json: boolean;
+}
+
+const NEW_INSTANCES_MS = 1000;
+
+async function printLogs(client: Client, id: string, options: LogOptions): Promise<void> {
+  const seen = new Set<string>();
+  let { lines } = options;
+  for (;;) {
+    const { instances, beforeRolloutTaskId } = await client.getService(id);
+    const started = instances.filter(({ state }) => state !== 'pending').map((each) => each.id);
+    for (const instance of [beforeRolloutTaskId, ...started]) {
+      if (instance === undefined || seen.has(instance)) continue;
+      seen.add(instance);
+      const printing = printInstanceLog(client, instance, { ...options, lines });
+      if (options.follow)
+        printing.catch((error: Error) => printStderr(`${instance}: ${sanitize(error.message)}`));
+      else await printing;
+    }
+    if (!options.follow) return;
+    lines = MAX_LINES;
+    await sleep(systemClock, NEW_INSTANCES_MS);
+  }
+}
+
+async function printInstanceLog(
+  client: Client,
+  instance: string,
+  { lines, follow, json }: LogOptions,
+): Promise<void> {
+  const output = new LogLines((stream, texts) => {
+    for (const text of texts)
+      printResult({ json }, { instance, stream, text }, `${instance} | ${sanitize(text)}`);
+  });
+  try {
+    for await (const chunk of tail(client, instance, lines, follow)) output.push(chunk);
+  } catch (error) {
+    // taskNotFound is expected: the instance was replaced and deleted meanwhile.
+    if (!(error instanceof QuorateError && error.code === 'taskNotFound')) throw error;
+  }
+  output.flush();
+}

@@ -1,0 +1,41 @@
+import type { Command } from 'commander';
+import { parsePayload } from '../../model/json-numbers.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { UsageError } from '../lib/exit.js';
+import { printResult } from '../lib/output.js';
+import { omitUndefined, parseId } from '../lib/parse.js';
+
+export const command = (): Command =>
+  createClusterCommand(
+    'signal',
+    'Send a signal to a handler, which gets it from waitForSignal. It is kept if it comes early, and each wait takes the oldest unused one.',
+  )
+    .argument('<id>', 'the task')
+    .argument('<name>', 'the name of the signal')
+    .argument('[value]', 'its value, as JSON', 'null')
+    .option(
+      '--request-id <id>',
+      'makes it safe to repeat the command: only the first with this id counts',
+    )
+    .action(
+      async (
+        id: string,
+        name: string,
+        text: string,
+        flags: ClusterFlags & { requestId?: string },
+      ) => {
+        const [taskId, value] = [parseId(id, 'task'), parseValue(text)];
+        await withClient(flags, (client) =>
+          client.signal(taskId, name, value, omitUndefined({ requestId: flags.requestId })),
+        );
+        printResult(flags, { id: taskId, name }, `${taskId}  signalled`);
+      },
+    );
+
+function parseValue(text: string): unknown {
+  try {
+    return parsePayload(text);
+  } catch {
+    throw new UsageError(`the value is not JSON: ${text}. Write a string in quotes, as '"yes"'`);
+  }
+}

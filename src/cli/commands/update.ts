@@ -1,0 +1,36 @@
+import { type Command, Option } from 'commander';
+import type { TaskUpdate } from '../../protocol/schemas/tasks.js';
+import { UsageError } from '../lib/exit.js';
+import { parseInteger, omitUndefined, parseOptional } from '../lib/parse.js';
+import { createBulkCommand, type SelectionFlags } from '../lib/task-selection.js';
+
+interface Flags extends SelectionFlags {
+  readonly priority?: string;
+  readonly runAt?: string;
+  readonly now?: boolean;
+}
+
+export const command = (): Command =>
+  createBulkCommand<Flags>({
+    name: 'update',
+    description:
+      'Change the priority or start time of pending tasks: the given ones, or all that match the flags.',
+    states: ['pending'],
+    done: 'updated',
+    example: '--state pending --handler resize --priority 10',
+    act: (client, taskId, flags) => client.updateTask(taskId, parseUpdate(flags)),
+    line: (task) => `${task.id}  updated`,
+  })
+    .option('--priority <n>', 'the new priority: -1000 to 1000')
+    .option('--run-at <time>', 'the new earliest start: 2026-12-24T18:00:00+01:00')
+    .addOption(new Option('--now', 'end any delay or backoff').conflicts('runAt'))
+    .hook('preAction', (self) => void parseUpdate(self.opts()));
+
+function parseUpdate({ priority, now, runAt = now ? 'now' : undefined }: Flags): TaskUpdate {
+  if (priority === undefined && runAt === undefined)
+    throw new UsageError('nothing to change: give --now, --run-at or --priority');
+  return omitUndefined({
+    priority: parseOptional(parseInteger, priority, '--priority', -1000, 1000),
+    runAt,
+  });
+}

@@ -1,0 +1,67 @@
+import type { Command } from 'commander';
+import type { VolumeView } from '../../protocol/schemas/volumes.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  createListCommand,
+  forEachId,
+  withClient,
+} from '../lib/command.js';
+import { formatTime, printList, printResult } from '../lib/output.js';
+import { parseId } from '../lib/parse.js';
+import { formatFields, column, formatItems } from '../lib/table.js';
+
+export const command = (): Command =>
+  createListCommand('volumes', 'List volumes, or show one. Its first writer creates a volume.')
+    .argument('[name]', 'show this one, and what uses it')
+    .action((name: string | undefined, flags: ClusterFlags) =>
+      withClient(flags, async (client) => {
+        if (name === undefined)
+          printList(flags, await client.listVolumes(), formatVolumes, 'no volumes');
+        else printResult(flags, await client.getVolume(parseId(name, 'volume')), formatVolume);
+      }),
+    )
+    .addCommand(place('create', 'Create an empty volume on a node of your choice.'))
+    .addCommand(place('move', 'Use the copy of a volume that you have put on a node.'))
+    .addCommand(
+      createClusterCommand('delete', 'Delete volumes with their data, unless they are in use.')
+        .argument('<name...>', 'the volumes')
+        .action((names: string[], flags: ClusterFlags) => {
+          const requested = names.map((each) => parseId(each, 'volume'));
+          return withClient(flags, (client) =>
+            forEachId(requested, async (name) => {
+              await client.deleteVolume(name);
+              printResult(flags, { name }, `${name} is deleted`);
+            }),
+          );
+        }),
+    );
+
+const place = (verb: 'create' | 'move', description: string): Command =>
+  createClusterCommand(verb, description)
+    .argument('<name>', 'the volume')
+    .argument('<node>', 'the node')
+    .action((name: string, node: string, flags: ClusterFlags) => {
+      const names = [parseId(name, 'volume'), parseId(node, 'node')] as const;
+      return withClient(flags, async (client) =>
+        printResult(flags, await client[`${verb}Volume`](...names), formatVolume),
+      );
+    });
+
+const formatVolumes = (volumes: readonly VolumeView[]): string =>
+  formatItems(volumes, [
+    column('NAME', ({ name }) => name),
+    column('NODE', ({ nodeId }) => nodeId),
+    column('STATE', ({ state }) => state),
+  ]);
+
+function formatVolume(volume: VolumeView): string {
+  const { name, nodeId, state, problem, createdAt, usedBy = [] } = volume;
+  return formatFields([
+    ['volume', name],
+    ['node', nodeId],
+    ['state', problem === null || state === 'creating' ? state : `${state}: ${problem}`],
+    ['created', formatTime(createdAt)],
+    ['used by', usedBy.join(', ') || 'nothing'],
+  ]);
+}

@@ -1,0 +1,14 @@
+import type { Command } from 'commander';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { printResult } from '../lib/output.js';
+import { parseId } from '../lib/parse.js';
+
+export const command = (): Command =>
+  createClusterCommand('wake', "End a handler's sleep now.")
+    .argument('<id>', 'the task')
+    .argument('<name>', 'the name of the sleep, as quorate explain shows it')
+    .action(async (id: string, name: string, flags: ClusterFlags) => {
+      const taskId = parseId(id, 'task');
+      await withClient(flags, (client) => client.wake(taskId, name));
+      printResult(flags, { id: taskId, name }, `${taskId}  woken`);
+    });

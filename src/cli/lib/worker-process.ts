@@ -1,0 +1,169 @@
+/**
+ * The worker of `quorate agent --handlers`, in a process of its own. A handler can end its process
+ * in ways that no thread contains, such as running out of memory, and must not take a voter along.
+ */
+import { type ChildProcess, fork, spawn } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
+import type { AgentWorker, InProcessWorker, WorkerSetup } from '../../agent/worker.js';
+import { systemClock, type Timer } from '../../shared/clock.js';
+import { parseDurationOption, type WorkerCloseOptions } from '../../worker/options.js';
+import { HANDLER_OOM_SCORE_STEP } from '../../worker/resources/cgroups.js';
+import { type CliCode, toErrorCode, UsageError } from './exit.js';
+import { STOP_EXTRA_MS } from './lifetime.js';
+
+type Request<Flags> =
+  | { readonly type: 'start'; readonly setup: WorkerSetup; readonly flags: Flags }
+  | { readonly type: 'token'; readonly token: string }
+  | { readonly type: 'close'; readonly options: WorkerCloseOptions };
+
+type Report =
+  | { readonly type: 'registered'; readonly nodeId: string }
+  | { readonly type: 'stopping'; readonly stopTimeoutMs: number }
+  | {
+      readonly type: 'failed';
+      readonly message: string;
+      readonly code: CliCode;
+      readonly isUsage: boolean;
+    };
+
+/** The agent's side. */
+export class WorkerProcess<Flags> implements AgentWorker {
+  nodeId = '';
+  readonly failed: Promise<Error>;
+  readonly #child: ChildProcess;
+  readonly #registered: Promise<null>;
+  #stopTimeoutMs = 0;
+  #closing: Promise<void> | null = null;
+
+  constructor(setup: WorkerSetup, flags: Flags) {
+    // Detached, so that Ctrl-C reaches only the agent, which decides how its worker stops.
+    const child = fork(process.argv[1] as string, ['__agent-worker'], {
+      detached: true,
+      stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
+    });
+    this.#child = child;
+    let reported: Error | null = null;
+    this.failed = new Promise((resolve) => {
+      child
+        .on('error', resolve)
+        .on('close', (code, signal) =>
+          resolve(reported ?? new Error(`its process ended with ${signal ?? `exit code ${code}`}`)),
+        );
+    });
+    this.#registered = new Promise((resolve) => {
+      // The code of handlers may send messages too, for example to a process manager.
+      child.on('message', (message: { readonly quorate?: Report } | null) => {
+        const report = message?.quorate;
+        if (report?.type === 'registered') {
+          this.nodeId = report.nodeId;
+          resolve(null);
+        } else if (report?.type === 'stopping') this.#stopTimeoutMs = report.stopTimeoutMs;
+        else if (report?.type === 'failed')
+          reported = report.isUsage
+            ? new UsageError(report.message, report.code)
+            : Object.assign(new Error(report.message), { code: report.code });
+      });
+    });
+    if (child.pid !== undefined) killWithThisProcess(child);
+    this.#send({ type: 'start', setup, flags });
+  }
+
+  async start(): Promise<void> {
+    const error = await Promise.race([this.#registered, this.failed]);
+    if (error !== null) throw error;
+  }
+
+  setToken(token: string): void {
+    this.#send({ type: 'token', token });
+  }
+
+  /** Kills a process that takes longer than its tasks may, for example because a handler blocks. */
+  close(options: WorkerCloseOptions = {}): Promise<void> {
+    this.#closing ??= this.#stop(options);
+    return this.#closing;
+  }
+
+  async #stop(options: WorkerCloseOptions): Promise<void> {
+    this.#send({ type: 'close', options });
+    const drainMs = parseDurationOption('timeout', options.timeout ?? 0);
+    let timer: Timer = systemClock.after(drainMs + STOP_EXTRA_MS, () => {
+      timer = systemClock.after(this.#stopTimeoutMs, () => this.#child.kill('SIGKILL'));
+    });
+    await this.failed;
+    timer.cancel();
+  }
+
+  #send(request: Request<Flags>): void {
+    // If the process has ended, `failed` reports that.
+    if (this.#child.connected) this.#child.send(request, () => {});
+  }
+}
+
+/** A child whose event loop is blocked cannot notice that its agent was killed, so a shell does. */
+function killWithThisProcess(child: ChildProcess): void {
+  const shell = spawn('/bin/sh', ['-c', 'read -r line || kill -9 "$0"', String(child.pid)], {
+    detached: true,
+    stdio: ['pipe', 'ignore', 'ignore'],
+  });
+  // Without a shell, the child still ends when its channel closes.
+  shell.on('error', () => {});
+  child.once('exit', () => shell.kill('SIGKILL'));
+}
+
+/** The child's side. It ends the process when the worker has ended, whatever handlers have left open. */
+export function serveAgent<Flags>(
+  create: (setup: WorkerSetup, flags: Flags) => Promise<InProcessWorker>,
+): void {
+  const report = (quorate: Report) =>
+    new Promise((resolve) => process.send?.({ quorate }, resolve));
+  let worker: InProcessWorker | null = null;
+  let token: string | null = null;
+  let isClosing = false;
+  const run = async (setup: WorkerSetup, flags: Flags): Promise<never> => {
+    worker = await create(setup, flags);
+    if (token !== null) worker.setToken(token);
+    await worker.start();
+    await report({ type: 'registered', nodeId: worker.nodeId });
+    throw await worker.failed;
+  };
+  const fail = async (error: Error): Promise<void> => {
+    if (isClosing) return;
+    await worker?.close({ keepContainers: true });
+    await report({
+      type: 'failed',
+      message: error.message,
+      code: toErrorCode(error),
+      isUsage: error instanceof UsageError,
+    });
+    process.exit(1);
+  };
+  const close = async (options: WorkerCloseOptions): Promise<void> => {
+    isClosing = true;
+    void report({ type: 'stopping', stopTimeoutMs: worker?.worker.stopTimeoutMs ?? 0 });
+    await worker?.close(options);
+    process.exit(0);
+  };
+  raiseOomScore();
+  // By default, systemd signals all processes of a unit. The agent must get to drain its tasks.
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {});
+  process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
+  process.on('message', (request: Request<Flags>) => {
+    if (request.type === 'start') run(request.setup, request.flags).catch(fail);
+    else if (request.type === 'close') void close(request.options);
+    else {
+      token = request.token;
+      worker?.setToken(token);
+    }
+  });
+}
+
+/** When the machine runs out of memory, the kernel should prefer this process to the manager's. */
+function raiseOomScore(): void {
+  const file = '/proc/self/oom_score_adj';
+  try {
+    const score = Number(readFileSync(file, 'utf8'));
+    writeFileSync(file, String(Math.max(score, Math.min(999, score + HANDLER_OOM_SCORE_STEP))));
+  } catch {
+    // Only Linux has this file.
+  }
+}

@@ -1,0 +1,118 @@
+import type { TaskId } from '../../model/ids.js';
+import type { FinishedState, Task, Unique } from '../../model/model.js';
+import { getEnding, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
+import { findAwaited } from '../queries/waits.js';
+import { changeLinks, changeTask, findEnded } from '../state/change-task.js';
+import { recordBytes } from '../codec/payload.js';
+import { copyResult } from '../state/payloads.js';
+import type { ApplyContext, TaskEntry } from '../state/state.js';
+import { replacesOthers, scopedKey } from '../state/unique-keys.js';
+import { BYTES_PER_STEP, endTask, getSearchCost } from './members.js';
+import { finishTask, setKeyClaim, stopWorkflow } from './tasks.js';
+import { checkRival, findRival, replace, replaceRival, type Rival } from './unique-keys.js';
+import { listOpenChildren } from '../queries/history.js';
+
+/* A member of a workflow looks at its unique key when its dependencies are met. */
+
+/** Whether a finished holder has done the task's work. A retry does not accept an earlier failure. */
+function canShare(task: Task, holder: Task): boolean {
+  const { outcome, hasRun } = getEnding(holder);
+  if (outcome === 'failed' && (holder.status.finishedAt ?? 0) < task.status.retriedAt) return false;
+  return hasRun && outcome !== 'cancelled' && describeElements(task) === describeElements(holder);
+}
+
+function describeElements(task: Task): string {
+  const { uses, array, inputs, matrix } = workflowOf(task) ?? {};
+  return JSON.stringify([uses, array?.from, array?.to, inputs, matrix]);
+}
+
+/** Takes the key, joins its holder, or ends the task. Returns the cost in steps. */
+export function resolveKey(context: ApplyContext, task: TaskEntry): number {
+  const { state } = context;
+  const unique = task.own.unique as Unique;
+  const { joined } = task.own.links ?? {};
+  const ended = joined === undefined ? null : findEnded(context, joined);
+  if (ended !== null && canShare(task, ended)) return shareEnd(context, task, ended);
+  const later =
+    replacesOthers(unique) && state.uniqueKeys.findLater(task, scopedKey(task, unique.key));
+  const rival = findRival(context, task);
+  // A retried task may find its own key, which its `ttl` has kept.
+  const refusal = rival === null || rival.taskId === task.id ? null : checkRival(task, rival);
+  if (rival !== null && refusal?.code === 'uniqueConflict') refuse(context, task, rival.taskId, '');
+  else if (later) replace(context, task, later);
+  else if (rival?.task != null) return waitForRival(context, task, rival);
+  else {
+    const holder = rival && refusal && findEnded(context, rival.taskId);
+    const isShared =
+      holder != null && holder.submitted.revision === rival?.revision && canShare(task, holder);
+    if (isShared) changeLinks(context, task, { joined: holder.id });
+    else setKeyClaim(context, task, true);
+  }
+  return 0;
+}
+
+/** Joins or replaces an unfinished task. Returns the cost in steps. */
+function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): number {
+  const { onConflict } = task.own.unique as Unique;
+  // Only a holder that is not cancelled can make the task wait for ever.
+  const hasMembers =
+    task.options.kind === 'workflow' ||
+    listOpenChildren(context.state, context.state.tasks.get(rival.holderId) as Task).length > 0;
+  const isKept = onConflict === 'ignore' || (onConflict === 'coalesce' && hasMembers);
+  const awaited = findAwaited(context.state, isKept ? [rival.holderId, rival.taskId] : []);
+  if (awaited === null || awaited.ends.has(task.id) || awaited.parents.has(task.id))
+    refuse(context, task, rival.taskId, ', and waits for this task or for too many others');
+  else if (onConflict === 'ignore') changeLinks(context, task, { joined: rival.taskId });
+  else {
+    const backoffUntil = replaceRival(context, task, rival)?.status.backoffUntil ?? 0;
+    changeTask(context, task, { backoffUntil });
+    setKeyClaim(context, task, true);
+  }
+  return getSearchCost(awaited);
+}
+
+/**
+ * Called after a retry, whose waits may close a cycle through a joined holder. The members for
+ * which the task waits look at their keys again, and so find it. Returns the cost in steps.
+ */
+export function recheckJoins(context: ApplyContext, id: TaskId): number {
+  const { tasks, graph } = context.state;
+  const awaited = findAwaited(context.state, [id]);
+  for (const each of awaited?.ends ?? [])
+    if (graph.nodes.get(each)?.joined?.target.end === null)
+      changeLinks(context, tasks.get(each) as TaskEntry, { joined: undefined });
+  return getSearchCost(awaited);
+}
+
+function refuse(context: ApplyContext, task: TaskEntry, holder: TaskId, detail: string): void {
+  const reason = `task ${holder} has the unique key ${JSON.stringify(task.own.unique?.key)}${detail}`;
+  endTask(context, task, { outcome: 'failed', cause: task.id, reason, code: 'uniqueConflict' });
+}
+
+function shareEnd(context: ApplyContext, task: TaskEntry, holder: Task): number {
+  const shares = holder.status.state as FinishedState;
+  if (task.options.kind !== 'workflow') return finishLike(context, task, holder, shares);
+  const reason = `array ${holder.id} had the unique key`;
+  const level = STOP_LEVELS.force;
+  stopWorkflow(context, task, { outcome: 'cancelled', cause: holder.id, reason, level, shares });
+  return 0;
+}
+
+/**
+ * Gives a pending task the state and result of one that did its work, or only `fallback` if that is
+ * gone. Returns the cost in steps.
+ */
+export function finishLike(
+  context: ApplyContext,
+  task: TaskEntry,
+  twin: Task | null,
+  fallback: FinishedState,
+): number {
+  const { state = fallback, result = null } = twin?.status ?? {};
+  const isCancelled = twin !== null && getEnding(twin).outcome === 'cancelled';
+  const kept = isCancelled ? null : result;
+  changeLinks(context, task, { hasRunElsewhere: true });
+  const copy = copyResult(context.state, kept, context.lookup);
+  finishTask(context, task, state as FinishedState, copy, `${state} under its unique key`);
+  return (JSON.stringify(kept).length + recordBytes(kept?.payload)) / BYTES_PER_STEP;
+}

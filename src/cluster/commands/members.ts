@@ -1,0 +1,51 @@
+import { type AttemptResult, NO_RESULT } from '../../model/model.js';
+import {
+  ENDING_CODES,
+  type ForcedEnding,
+  type Stop,
+  STOP_LEVELS,
+  type Tally,
+} from '../../model/workflow.js';
+import { changeLinks } from '../state/change-task.js';
+import type { ApplyContext, TaskEntry } from '../state/state.js';
+import { finishTask, stopWorkflow } from './tasks.js';
+
+/* What the steps of workflows.ts, retry.ts and keys.ts have in common. */
+
+/** The work of one batch, in tasks that are created or ended. The leader proposes more batches. */
+export const MAX_STEPS_PER_BATCH = 1000;
+/** Updating an edge is much cheaper than a step. */
+export const EDGES_PER_STEP = 32;
+export const BYTES_PER_STEP = 4096;
+
+/** The cost in steps of a call of `findAwaited`. */
+export const getSearchCost = (awaited: { readonly visits: number } | null): number =>
+  awaited === null ? MAX_STEPS_PER_BATCH : awaited.visits / EDGES_PER_STEP;
+
+/** Ends a pending task, or stops a workflow with all its members. */
+export function endTask(context: ApplyContext, task: TaskEntry, ending: ForcedEnding | Stop): void {
+  const level = Math.max('level' in ending ? ending.level : 0, STOP_LEVELS.all);
+  if (task.options.kind === 'workflow') stopWorkflow(context, task, { ...ending, level });
+  else finishAs(context, task, ending, null);
+}
+
+/** `tally` is null unless the task is a workflow. */
+export function finishAs(
+  context: ApplyContext,
+  task: TaskEntry,
+  ending: ForcedEnding,
+  tally: Tally | null,
+): void {
+  const { outcome, cause, reason } = ending;
+  const isCaused = cause !== task.id;
+  const [name, code] = isCaused
+    ? ['DependencyError', ENDING_CODES[outcome]]
+    : ['Error', ending.code];
+  const result: AttemptResult = {
+    ...NO_RESULT,
+    value: tally && { ...tally, causedBy: isCaused ? cause : null },
+    ...(code && { error: `${code}: ${reason}`, errors: [{ name, message: reason, code }] }),
+  };
+  if (isCaused) changeLinks(context, task, { causedBy: cause });
+  finishTask(context, task, outcome === 'failed' ? 'failed' : 'cancelled', result, reason);
+}

@@ -1,0 +1,123 @@
+import type { CommandOf, Outcome } from '../../model/command.js';
+import type { NodeId } from '../../model/ids.js';
+import type { Restrictions } from '../../model/permissions.js';
+import { canSee, inScope } from '../../model/scope.js';
+import { MAX_VOLUMES, type Volume } from '../../model/volume.js';
+import { findCopy, HIDDEN_USER, listVolumeUsers, mounts } from '../queries/volumes.js';
+import type { ApplyContext, NodeEntry } from '../state/state.js';
+import { markChanged } from './nodes.js';
+import { putVolume } from './declared-volumes.js';
+
+const conflict = (id: string, reason: string): Outcome => ({ code: 'volumeConflict', id, reason });
+
+/** Lets the scheduler and the node's worker see a change of its volumes. */
+function updateNode(context: ApplyContext, nodeId: NodeId): void {
+  const node = context.state.nodes.get(nodeId);
+  if (node === undefined) return;
+  context.state.volumes.updateNode(node);
+  markChanged(context, node);
+  context.placeable = true;
+}
+
+/** Asks a node's worker for an empty volume. One that no worker has declared yet is given up. */
+export function createVolume(
+  context: ApplyContext,
+  { id: name, nodeId, isPinned }: CommandOf<'createVolume'>,
+): Outcome {
+  const { state, index } = context;
+  const { volumes, nowMs } = state;
+  const existing = volumes.byName.get(name);
+  if (existing?.nodeId === nodeId) return { code: 'ok', revision: index };
+  if (existing?.state === 'created')
+    return conflict(name, `it exists on node ${existing.nodeId}: delete it, or move it`);
+  if (!isPinned && (existing?.isPinned || !state.settings.autoCreateVolumes))
+    return { code: 'stale', reason: `volume ${name} is not for the leader to create` };
+  const node = state.nodes.get(nodeId);
+  if (node === undefined) return { code: 'nodeNotFound', nodeId };
+  if (node.volumes === null || !inScope(node.queues, name))
+    return conflict(name, `the worker of node ${nodeId} cannot keep it: choose another node`);
+  if (findCopy(state, node, name) !== undefined)
+    return conflict(name, `node ${nodeId} has a copy of it: restart its worker to use that`);
+  if (existing === undefined && volumes.byName.size >= MAX_VOLUMES)
+    return conflict(name, `the cluster has ${MAX_VOLUMES} volumes, which is the limit: delete one`);
+  if (existing !== undefined) discard(context, existing);
+  // With the time, because two clusters that were restored from one backup use the same indexes.
+  const id = `${Math.floor(nowMs).toString(36)}-${index}`;
+  putVolume(context, { name, id, nodeId, state: 'creating', isPinned, createdAt: nowMs });
+  updateNode(context, nodeId);
+  return { code: 'ok', revision: index };
+}
+
+/** Makes the copy that a node has declared the volume. It neither copies nor deletes data. */
+export function moveVolume(
+  context: ApplyContext,
+  { id: name, nodeId, scope }: CommandOf<'moveVolume'> & Restrictions,
+): Outcome {
+  const { state, index } = context;
+  const volume = state.volumes.byName.get(name);
+  if (volume === undefined) return { code: 'volumeNotFound', id: name };
+  const node = state.nodes.get(nodeId);
+  if (node === undefined) return { code: 'nodeNotFound', nodeId };
+  if (node.readyVolumes.includes(name)) return { code: 'ok', revision: index };
+  const copy = inScope(node.queues, name) ? findCopy(state, node, name) : undefined;
+  if (copy === undefined)
+    return conflict(name, `node ${nodeId} has no copy of it: copy its directory there first`);
+  const attempts = [...(state.nodes.get(volume.nodeId)?.assigned.values() ?? []), ...state.revoked];
+  const [user] = attempts
+    .filter(({ options }) => mounts(options, name))
+    .map((task) => (canSee(scope, task) ? task.id : HIDDEN_USER))
+    .sort();
+  if (user !== undefined)
+    return conflict(name, `${user} still runs on it: stop that, and then copy the volume again`);
+  state.volumes.remove(volume);
+  putVolume(context, { ...volume, id: copy.id, nodeId, state: 'created' });
+  updateNode(context, volume.nodeId);
+  updateNode(context, nodeId);
+  return { code: 'ok', revision: index };
+}
+
+export function deleteVolume(
+  context: ApplyContext,
+  { id, scope }: CommandOf<'deleteVolume'> & Restrictions,
+): Outcome {
+  const { state } = context;
+  const volume = state.volumes.byName.get(id);
+  if (volume === undefined) return { code: 'volumeNotFound', id };
+  const users = listVolumeUsers(state, id, scope).slice(0, 5);
+  if (users.length > 0) return conflict(id, `it is in use: first remove ${users.join(', ')}`);
+  // A copy would become the volume at its worker's next registration, with outdated data.
+  const hasCopy = (node: NodeEntry): boolean =>
+    inScope(node.queues, id) && !node.readyVolumes.includes(id) && !!findCopy(state, node, id);
+  const [other] = [...state.nodes.values()]
+    .filter(hasCopy)
+    .map((node) => node.id)
+    .sort();
+  if (other !== undefined)
+    return conflict(id, `node ${other} has a copy of it: first remove that directory, or the node`);
+  discard(context, volume);
+  return { code: 'ok', revision: context.index };
+}
+
+/** The record stays until its worker has removed the directory, which would else be found again. */
+function discard(context: ApplyContext, volume: Volume): void {
+  const { volumes } = context.state;
+  // Some nodes never return, so these records are limited too.
+  if (volumes.byKey.size - volumes.byName.size >= MAX_VOLUMES) {
+    const [oldest] = [...volumes.byKey]
+      .filter(([, { state }]) => state === 'deleting')
+      .sort(([keyA, a], [keyB, b]) => a.createdAt - b.createdAt || (keyA < keyB ? -1 : 1));
+    if (oldest !== undefined) volumes.remove(oldest[1]);
+  }
+  putVolume(context, { ...volume, state: 'deleting' });
+  updateNode(context, volume.nodeId);
+}
+
+/**
+ * The state of a new timeline may be older than a volume. So a name that it does not know may have
+ * data on a node that is away, and so may a volume that it was still creating.
+ */
+export function distrustVolumes({ state }: ApplyContext): void {
+  state.settings = { ...state.settings, autoCreateVolumes: false };
+  for (const volume of [...state.volumes.byName.values()])
+    if (volume.state === 'creating') state.volumes.remove(volume);
+}

@@ -1,0 +1,80 @@
+import type { NodeId, TaskId } from '../../model/ids.js';
+import type { TaskSpec } from '../../model/model.js';
+import type { Instance, Service, ServiceAddress } from '../../model/service.js';
+
+/** The size of an instance, including its status, whose size the API bounds. */
+const INSTANCE_BYTES = 2048;
+const SERVICE_BYTES = 2048;
+const NO_INSTANCES: ReadonlyMap<TaskId, Instance> = new Map();
+
+/** What a service, or a part of one, counts towards the limit of the state. */
+export const serviceBytes = (value: object): number =>
+  SERVICE_BYTES + 2 * JSON.stringify(value).length;
+
+/** All services and their instances. The objects are immutable: a change replaces them. */
+export class Services {
+  readonly byId = new Map<string, Service>();
+  readonly instances = new Map<TaskId, Instance>();
+  readonly #byService = new Map<string, Map<TaskId, Instance>>();
+  readonly #sizes = new Map<string, number>();
+  /** Records to write or, with null, to delete. */
+  readonly dirty = new Map<string, Service | null>();
+  readonly dirtyInstances = new Map<TaskId, Instance | null>();
+  #serviceBytes = 0;
+
+  get bytes(): number {
+    return this.#serviceBytes + this.instances.size * INSTANCE_BYTES;
+  }
+
+  /** A service's instances. Their order differs after a restart, so no outcome may depend on it. */
+  instancesOf(id: string): ReadonlyMap<TaskId, Instance> {
+    return this.#byService.get(id) ?? NO_INSTANCES;
+  }
+
+  /** The host to which a reference leads now, or else the one that it had. */
+  findHost({ service: id, queue, host }: ServiceAddress): string | null {
+    const service = this.byId.get(id);
+    return (service?.queue === queue && service.host) || host;
+  }
+
+  /** The other services that hold a static port of an instance, by node. PERF: O(services). */
+  findPortHolders({ options }: TaskSpec) {
+    const holders = new Map<NodeId | null, [holder: Service, kind: string]>();
+    for (const kind in options.devices)
+      for (const each of this.byId.values())
+        if (each.id !== options.serviceId && Object.hasOwn(each.portClaims ?? {}, kind))
+          for (const nodeId of each.portClaims?.[kind] ?? []) holders.set(nodeId, [each, kind]);
+    return holders;
+  }
+
+  put(service: Service): void {
+    const bytes = serviceBytes(service);
+    this.#serviceBytes += bytes - (this.#sizes.get(service.id) ?? 0);
+    this.#sizes.set(service.id, bytes);
+    this.byId.set(service.id, service);
+    this.dirty.set(service.id, service);
+  }
+
+  remove(id: string): void {
+    this.#serviceBytes -= this.#sizes.get(id) ?? 0;
+    this.#sizes.delete(id);
+    this.byId.delete(id);
+    this.dirty.set(id, null);
+  }
+
+  putInstance(instance: Instance): void {
+    const { id, serviceId } = instance;
+    const siblings = this.#byService.get(serviceId) ?? new Map<TaskId, Instance>();
+    this.#byService.set(serviceId, siblings.set(id, instance));
+    this.instances.set(id, instance);
+    this.dirtyInstances.set(id, instance);
+  }
+
+  removeInstance({ id, serviceId }: Instance): void {
+    const siblings = this.#byService.get(serviceId);
+    siblings?.delete(id);
+    if (siblings?.size === 0) this.#byService.delete(serviceId);
+    this.instances.delete(id);
+    this.dirtyInstances.set(id, null);
+  }
+}

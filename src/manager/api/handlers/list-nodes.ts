@@ -1,0 +1,68 @@
+import { isDegraded } from '../../../cluster/state/health.js';
+import type { NodeEntry } from '../../../cluster/state/state.js';
+import { isId } from '../../../model/ids.js';
+import {
+  NODE_CONDITIONS,
+  type NodeOrder,
+  type NodeSortKey,
+  toCondition,
+} from '../../../model/node-order.js';
+import { invalidCursor } from './cursors.js';
+import { utilizationPercent } from './overview/overview.js';
+
+/** The place of a node in a list: by the value that the list is sorted by, then by id. */
+interface Position {
+  readonly value: number;
+  readonly id: string;
+}
+
+export interface NodeSelection {
+  readonly text?: string | undefined;
+  readonly order?: NodeOrder | undefined;
+  /** The position of the last node on the previous page, or null. */
+  readonly after: string | null;
+}
+
+const conditionOf = ({ state, failureRates }: NodeEntry) =>
+  toCondition(state, failureRates.some(isDegraded));
+
+/** The matching nodes after a position, in order. `total` also counts those before it. */
+export function selectNodes(
+  nodes: Iterable<NodeEntry>,
+  { text = '', order = 'id', after }: NodeSelection,
+  countFailures: (node: NodeEntry) => number,
+): { readonly rows: (Position & { readonly node: NodeEntry })[]; readonly total: number } {
+  const measures: Record<NodeSortKey, (node: NodeEntry) => number> = {
+    id: () => 0,
+    state: (node) => NODE_CONDITIONS.indexOf(conditionOf(node)),
+    utilization: utilizationPercent,
+    tasks: ({ assigned }) => assigned.size,
+    failures: countFailures,
+  };
+  const measure = measures[order.replace('-', '') as NodeSortKey];
+  const sign = order.startsWith('-') ? -1 : 1;
+  const idSign = order === '-id' ? -1 : 1;
+  const compare = (a: Position, b: Position): number =>
+    (a.value - b.value) * sign || (a.id === b.id ? 0 : a.id < b.id ? -idSign : idSign);
+  const words = text.toLowerCase().match(/\S+/g) ?? [];
+  const start = after === null ? null : parseNodePosition(after);
+  const matching = [...nodes].filter((node) => words.length === 0 || hasWords(node, words));
+  const rows = matching
+    .map((node) => ({ node, id: node.id, value: measure(node) }))
+    .filter((row) => start === null || compare(row, start) > 0);
+  return { rows: rows.sort(compare), total: matching.length };
+}
+
+function hasWords(node: NodeEntry, words: readonly string[]): boolean {
+  const labels = Object.entries(node.labels).map(([name, value]) => `${name}=${value}`);
+  const text = [node.id, node.state, conditionOf(node), ...labels].join(' ').toLowerCase();
+  return words.every((word) => text.includes(word));
+}
+
+export const formatNodePosition = ({ value, id }: Position): string => `n${value}:${id}`;
+
+function parseNodePosition(position: string): Position {
+  const [, value, id = ''] = /^n(\d{1,15}):(.*)$/.exec(position) ?? [];
+  if (!isId(id)) throw invalidCursor(position);
+  return { value: Number(value), id };
+}

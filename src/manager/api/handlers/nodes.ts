@@ -1,0 +1,115 @@
+import { nodeId as toNodeId } from '../../../model/ids.js';
+import { requireDuration } from './task-options.js';
+import { failedShare } from '../../../cluster/state/health.js';
+import { toWallTime } from '../../../model/dates.js';
+import type { NodeEntry } from '../../../cluster/state/state.js';
+import { nodeWithDates } from '../../../cluster/queries/dates.js';
+import { nodeView } from '../../../cluster/queries/views.js';
+import type { NodeView } from '../../../protocol/schemas/nodes.js';
+import type { Replica } from '../../replica/replica.js';
+import type { Caller } from '../access/roles.js';
+import { implement } from '../api.js';
+import { formatCursor, parseCursor } from './cursors.js';
+import { formatNodePosition, selectNodes } from './list-nodes.js';
+import type { HandlersOptions } from './options.js';
+import { getActor, proposeOrThrow, requireSuccess } from './outcomes.js';
+import { takePage } from '../../shared/page-size.js';
+import { untilConsistent, requireLeadership, requireNode, DEFAULT_PAGE_SIZE } from './reads.js';
+import type { Command } from '../../../model/command.js';
+
+export function nodeHandlers({ replica, clock }: HandlersOptions) {
+  const countFailures = ({ id }: NodeEntry): number | undefined =>
+    replica.leadership?.nodeFailures.count(id, replica.leadership.time.nowMs());
+
+  /** Only the leader knows which workers are busy, and what has failed. */
+  const toView = (node: NodeEntry): NodeView => {
+    const { leadership } = replica;
+    const token = replica.state.access.nodeOwners.get(node.id)?.token;
+    const recentFailures = countFailures(node);
+    return {
+      ...nodeWithDates(nodeView(node), replica.state.clockSegments),
+      ...(node.queues && { queues: node.queues }),
+      ...(recentFailures !== undefined && { recentFailures }),
+      failureRates: listFailureRates(replica, node),
+      joinToken: token === undefined ? null : { id: token.id, name: token.name },
+      busyMs:
+        leadership === null ? null : leadership.busy.busyMs(node.id, node.session, clock.nowMs()),
+    };
+  };
+
+  const setDraining = async (
+    id: string,
+    draining: boolean,
+    caller: Caller | null | undefined,
+    deadline?: number | string,
+  ): Promise<NodeView> => {
+    await proposeOrThrow(
+      replica,
+      {
+        type: 'setDraining',
+        nodeId: toNodeId(id),
+        draining,
+        ...(deadline !== undefined && { deadlineMs: requireDuration('deadline', deadline) }),
+      },
+      caller,
+    );
+    return toView(requireNode(replica, id));
+  };
+
+  return implement({
+    listNodes: async ({ query }) => {
+      await untilConsistent(replica, query.consistency);
+      const { state } = replica;
+      const limit = query.limit ?? DEFAULT_PAGE_SIZE;
+      const { rows, total } = selectNodes(
+        state.nodes.values(),
+        { ...query, after: parseCursor(replica, query.cursor) },
+        (node) => countFailures(node) ?? 0,
+      );
+      const nodes = takePage(rows, limit, ({ node }) => toView(node));
+      const last = rows.length > nodes.length ? rows[nodes.length - 1] : undefined;
+      return {
+        nodes,
+        total,
+        cursor: formatCursor(replica, last === undefined ? null : formatNodePosition(last)),
+        revision: state.revision,
+      };
+    },
+
+    getNode: async ({ params, query }) => {
+      await untilConsistent(replica, query.consistency);
+      const node = requireNode(replica, params.id);
+      const lastFailures = replica.leadership?.nodeFailures
+        .last(node.id)
+        .map((each) => ({ ...each, at: toWallTime(replica.state.clockSegments, each.at) }));
+      return { ...toView(node), ...(lastFailures && { lastFailures }) };
+    },
+
+    drainNode: ({ params, query }, { caller }) =>
+      setDraining(params.id, true, caller, query.deadline),
+    undrainNode: ({ params }, { caller }) => setDraining(params.id, false, caller),
+
+    removeNode: async ({ params }, { caller }) => {
+      const nodeId = toNodeId(params.id);
+      const command: Command = { type: 'removeNode', nodeId, actor: getActor(caller) };
+      const releases = requireLeadership(replica).releaseUnsent(nodeId);
+      const outcome = (await replica.propose([...releases, command], 256)).at(-1);
+      return { revision: requireSuccess(outcome, { replica, command, caller }).revision };
+    },
+  });
+}
+
+function listFailureRates(
+  { state, leadership }: Replica,
+  node: NodeEntry,
+): NonNullable<NodeView['failureRates']> {
+  return node.failureRates
+    .filter(({ isOutlier }) => isOutlier)
+    .map((rate) => ({
+      work: rate.work,
+      share: failedShare(rate),
+      peerShare: rate.peerSuccesses > 0 ? rate.peerShare : null,
+      lastFailedAt: toWallTime(state.clockSegments, rate.lastFailedAt),
+      lastError: leadership?.nodeFailures.lastError(rate) ?? null,
+    }));
+}

@@ -1,0 +1,71 @@
+import { findVolumeProblem, listVolumeUsers } from '../../../cluster/queries/volumes.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import { toWallTime } from '../../../model/dates.js';
+import { nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
+import { inScope } from '../../../model/scope.js';
+import type { Volume } from '../../../model/volume.js';
+import { fieldError } from '../../../protocol/errors.js';
+import type { VolumeView } from '../../../protocol/schemas/volumes.js';
+import type { Caller } from '../access/roles.js';
+import { implement } from '../api.js';
+import { volumeNotFound } from './errors.js';
+import type { HandlersOptions } from './options.js';
+import { proposeOrThrow } from './outcomes.js';
+import { untilConsistent } from './reads.js';
+
+function toVolumeView(state: ClusterState, volume: Volume): VolumeView {
+  const { name, nodeId } = volume;
+  const problem = findVolumeProblem(state, volume);
+  const unusable = state.nodes.get(nodeId)?.state === 'ready' ? 'missing' : 'unavailable';
+  return {
+    name,
+    nodeId,
+    state: volume.state === 'creating' ? 'creating' : problem === null ? 'ready' : unusable,
+    problem,
+    createdAt: toWallTime(state.clockSegments, volume.createdAt),
+  };
+}
+
+export function volumeHandlers({ replica }: HandlersOptions) {
+  const getView = (name: string, caller: Caller | null): VolumeView => {
+    const { state } = replica;
+    const volume = state.volumes.byName.get(name);
+    if (volume === undefined || !inScope(caller?.queues, name)) throw volumeNotFound(name);
+    return { ...toVolumeView(state, volume), usedBy: listVolumeUsers(state, name, caller?.queues) };
+  };
+
+  return implement({
+    listVolumes: async ({ query }, { caller }) => {
+      await untilConsistent(replica, query.consistency);
+      const { state } = replica;
+      const volumes = [...state.volumes.byName.values()]
+        .filter(({ name }) => inScope(caller?.queues, name))
+        .sort((a, b) => (a.name < b.name ? -1 : 1))
+        .map((volume) => toVolumeView(state, volume));
+      return { volumes, revision: state.revision };
+    },
+
+    getVolume: async ({ params, query }, { caller = null }) => {
+      await untilConsistent(replica, query.consistency);
+      return getView(params.id, caller);
+    },
+
+    createVolume: async ({ params: { id }, body }, { caller = null }) => {
+      if (!new RegExp(VOLUME_NAME_PATTERN).test(id))
+        throw fieldError(['id'], 'use at most 63 letters, digits, ".", "_" and "-"', 'params');
+      const nodeId = toNodeId(body.nodeId);
+      await proposeOrThrow(replica, { type: 'createVolume', id, nodeId, isPinned: true }, caller);
+      return getView(id, caller);
+    },
+
+    moveVolume: async ({ params: { id }, body }, { caller = null }) => {
+      const nodeId = toNodeId(body.nodeId);
+      await proposeOrThrow(replica, { type: 'moveVolume', id, nodeId }, caller);
+      return getView(id, caller);
+    },
+
+    deleteVolume: async ({ params: { id } }, { caller }) => ({
+      revision: (await proposeOrThrow(replica, { type: 'deleteVolume', id }, caller)).revision,
+    }),
+  });
+}

@@ -1,0 +1,108 @@
+import type { Epoch, Revision, TaskId } from './ids.js';
+import type { SerializedValue } from './payload.js';
+import type { ClusterTime } from './time.js';
+import type { CheckpointValue, HistoryEntry, WaitKind } from './history.js';
+
+/* How managers store a history. See docs/internals/history.md. */
+
+/** The part of a history that is in the record of its task. Its size is constant. */
+export const NEW_HISTORY = {
+  /** Part of the keys of its records. No other history or payload has it. */
+  id: 0,
+  /** The revision of its creation. Children that were submitted earlier belong to another one. */
+  since: 0 as Revision,
+  /** The number of entries. */
+  length: 0,
+  /** The number of records in each table. */
+  counts: { value: 0, signal: 0, inbox: 0, request: 0, children: 0, parked: 0 },
+  /** The size of the entries and checkpoint values, after and before compression. */
+  bytes: 0,
+  expandedBytes: 0,
+  unusedSignals: 0,
+  unusedSignalBytes: 0,
+  /** The last write that was stored. */
+  epoch: 0 as Epoch,
+  seq: 0,
+  /** How many steps have finished, and the name of the last. */
+  steps: 0,
+  lastStep: '',
+  /** The task's `lostAttempts` when its last step finished. Those no longer count. */
+  lostBefore: 0,
+  /** The handler has begun a step or children after it saw the entries below this index. */
+  actedOn: 0,
+  /** The index of the last failure, failed wait or cancel that was not withdrawn, or -1. */
+  lastError: -1,
+  /** Whether it has a cancel that was not withdrawn. */
+  isCancelled: false,
+  /** Whether the next attempt must first retry the children for which the task waits. */
+  retriesChildren: false,
+  /** Its records were not imported from an older version, so the task can only start afresh. */
+  isDiscarded: false,
+};
+export type HistoryHeader = Readonly<typeof NEW_HISTORY>;
+
+/** The record of an entry. Workers get only `entry`, which never changes. */
+export interface EntryRecord {
+  readonly entry: HistoryEntry;
+  readonly at: ClusterTime;
+  /** For an error: the header's `lastError` before it. */
+  readonly previousError?: number;
+  /** For a wait with a time limit: its duration in milliseconds, and its end. */
+  readonly delay?: number;
+  readonly until?: ClusterTime;
+  /** For children: the workflow whose members they are. */
+  readonly workflowId?: TaskId;
+  /** For a wait: the index of its `end`, unless it is open. */
+  readonly end?: number;
+}
+
+/** The other records of a history, which are found by name. */
+export interface HistoryTables {
+  readonly value: CheckpointValue & { readonly at: ClusterTime };
+  /** Named by `signalKey`. A signal that was taken has passed its payload to an entry. */
+  readonly signal: {
+    readonly name: string;
+    readonly at: ClusterTime;
+    readonly payload?: SerializedValue;
+  };
+  /** How many signals with this name came before their waits, and how many of those were taken. */
+  readonly inbox: { readonly sent: number; readonly taken: number };
+  /** The request with this id has sent a signal. */
+  readonly request: true;
+  /** Children that have ended, and the cluster's finishedSeq at that time. */
+  readonly children: { readonly workflowId: TaskId; readonly finishedSeq: number };
+  /** One record with an empty name: the indexes of the waits that were open when the task ended. */
+  readonly parked: readonly number[];
+}
+export type HistoryTable = keyof HistoryTables;
+
+export const signalKey = (name: string, position: number): string => `${position} ${name}`;
+
+/** A wait of an unfinished task that has not ended. Unlike entries, it is kept in memory. */
+export interface OpenWait {
+  readonly taskId: TaskId;
+  /** The index of the entry that began it. */
+  readonly index: number;
+  readonly kind: WaitKind;
+  readonly name: string;
+  /** When it ends at the latest, or FOREVER. */
+  readonly until: ClusterTime;
+  readonly workflowId: TaskId | null;
+  readonly nonCancellable: boolean;
+}
+
+/** A suspended task is pending, and is due at `until`. Its next entry sets that to the present. */
+export interface Suspension {
+  readonly until: ClusterTime;
+}
+
+/** What a record takes on disk beside its value, roughly. */
+export const HISTORY_RECORD_BYTES = 128;
+
+/** What a history counts towards the limit of payloads on disk. */
+export function historyBytes(header: HistoryHeader | null): number {
+  if (header === null) return 0;
+  const { length, counts, bytes, unusedSignalBytes } = header;
+  const records = length + counts.value + counts.signal;
+  return bytes + unusedSignalBytes + records * HISTORY_RECORD_BYTES;
+}

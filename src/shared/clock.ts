@@ -1,0 +1,56 @@
+import type { MonotonicTime, WallTime } from '../model/time.js';
+
+/** The port for time. `nowMs` is monotonic with an arbitrary start, `wallMs` is the date. */
+export interface Clock {
+  /** Milliseconds since an arbitrary start. It never decreases. */
+  nowMs(): MonotonicTime;
+  /** Milliseconds since 1970 (UTC). It can jump, so it must not decide about safety or leases. */
+  wallMs(): WallTime;
+  /** Calls once after at least `ms`. */
+  after(ms: number, call: () => void): Timer;
+  /** Calls after the event loop's current work, before timers. The real clock uses setImmediate. */
+  soon(call: () => void): void;
+}
+
+/** A call that `Clock.after` has planned. */
+export interface Timer {
+  /** Prevents the call. Does nothing if it has happened. */
+  cancel(): void;
+}
+
+/** The longest delay of a Node.js timer (about 25 days). A longer timer would fire at once. */
+const MAX_TIMER_MS = 0x7fff_ffff;
+
+const EARLY_MS = 2;
+
+export const systemClock: Clock = {
+  nowMs: () => performance.now(),
+  wallMs: () => Date.now(),
+  after: (ms, call) => {
+    let handle: ReturnType<typeof setTimeout>;
+    const wait = (left: number): void => {
+      handle =
+        left <= MAX_TIMER_MS
+          ? setTimeout(call, left)
+          : setTimeout(() => wait(left - MAX_TIMER_MS), MAX_TIMER_MS);
+    };
+    // Node.js 22 and later warn about a negative time.
+    wait(Math.max(0, ms));
+    return { cancel: () => clearTimeout(handle) };
+  },
+  soon: (call) => {
+    setImmediate(call);
+  },
+};
+
+/**
+ * Calls at the next multiple of `periodMs`, so that the periodic checks of a process share one
+ * wake-up. It skips a multiple that is very near, because a timer can fire a little early.
+ */
+export const atNextPeriod = (clock: Clock, periodMs: number, call: () => void): Timer =>
+  clock.after(periodMs + EARLY_MS - ((clock.nowMs() + EARLY_MS) % periodMs), call);
+
+export const sleep = (clock: Clock, ms: number): Promise<void> =>
+  new Promise((resolve) => {
+    clock.after(ms, resolve);
+  });

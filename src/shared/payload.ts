@@ -1,0 +1,252 @@
+/**
+ * Turns inputs and results into payloads, and back (docs/decisions/state.md). Their senders and
+ * readers do this, and the API for plain JSON, searches and error groups. `apply` never does.
+ */
+import { isUtf8 } from 'node:buffer';
+import { createHash } from 'node:crypto';
+import { types } from 'node:util';
+import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
+import {
+  parsePayload,
+  RawNumber,
+  stringifyJson,
+  toBigInt,
+  toRawNumber,
+} from '../model/json-numbers.js';
+import { MAX_JSON_DEPTH } from '../model/model.js';
+import {
+  type EncodedPayload,
+  MAX_INLINE_CHARS,
+  MAX_PAYLOAD_LENGTH,
+  type SerializedValue,
+} from '../model/payload.js';
+
+/** An input or result cannot be read, because it is not what its sender declared. */
+export class InvalidPayloadError extends Error {
+  /** The same as in the error of a task that fails for this reason. */
+  readonly code = 'invalidPayload';
+  /** The name of the class. */
+  override readonly name = 'InvalidPayloadError';
+}
+
+/** PERF: the fastest setting, which also passes quickly over data that does not shrink. */
+const BROTLI_OPTIONS = { params: { [constants.BROTLI_PARAM_QUALITY]: 0 } };
+
+const hash = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('base64');
+
+function describe(type: EncodedPayload['type'], plain: Buffer): EncodedPayload {
+  const compressed =
+    plain.length > MAX_INLINE_CHARS ? brotliCompressSync(plain, BROTLI_OPTIONS) : plain;
+  const isSmaller = compressed.length < plain.length;
+  return {
+    type,
+    encoding: isSmaller ? 'br' : 'identity',
+    length: plain.length,
+    sha256: hash(plain),
+    data: (isSmaller ? compressed : plain).toString('base64'),
+  };
+}
+
+/**
+ * What the log and the records cannot hold verbatim: their delimiters, the mark of a reference, and
+ * half of a surrogate pair. JSON.stringify writes none of it, but other senders can.
+ */
+// biome-ignore lint/suspicious/noControlCharactersInRegex: they are what it looks for
+const NOT_VERBATIM = /^#|^$|[\0-\x1f\ud800-\udfff]/u;
+
+/** Whether it stays in the record of its task. */
+export const isInline = (payload: SerializedValue): boolean =>
+  typeof payload === 'string' && payload.length <= MAX_INLINE_CHARS && !NOT_VERBATIM.test(payload);
+
+/** Returns a short text as it is, and any other as an EncodedPayload. It need not be valid JSON. */
+export const encodeText = (text: string): SerializedValue =>
+  isInline(text) ? text : describe('json', Buffer.from(text));
+
+/** For the API: the form to store of a `payload` or, without one, of a value in plain JSON. */
+export const acceptValue = (
+  payload: SerializedValue | undefined,
+  plain?: unknown,
+): SerializedValue =>
+  typeof payload === 'object' ? payload : encodeText(payload ?? stringifyJson(plain ?? null));
+
+/** Equal for all forms of the same text or bytes. It trusts the declared hash. */
+export const identify = (payload: SerializedValue): string =>
+  typeof payload === 'string'
+    ? `json ${hash(Buffer.from(payload))}`
+    : `${payload.type} ${payload.sha256}`;
+
+/** The size without base64, and with compression. */
+export const receivedBytes = (payload: SerializedValue): number =>
+  typeof payload === 'string'
+    ? Buffer.byteLength(payload)
+    : Buffer.byteLength(payload.data, 'base64');
+
+/** The size for `--max-task-bytes`. The declared length counts, as it bounds what readers expand. */
+export const limitedBytes = (payload: SerializedValue): number =>
+  Math.max(receivedBytes(payload), typeof payload === 'string' ? 0 : payload.length);
+
+/** Like `encodeText`, for a value or bytes. Returns or throws what JSON.stringify does if it fails. */
+export function encodeValue(value: unknown): SerializedValue | undefined {
+  if (types.isUint8Array(value))
+    return describe('bytes', Buffer.from(value.buffer, value.byteOffset, value.length));
+  const text: string | undefined = stringifyJson(value);
+  return text === undefined ? text : encodeText(text);
+}
+
+/** Returns the plain bytes, and never allocates more than `length`. Throws InvalidPayloadError. */
+export function expand(payload: SerializedValue): Buffer {
+  if (typeof payload === 'string') return Buffer.from(payload);
+  const { encoding, length, sha256, data } = payload;
+  if (!(length <= MAX_PAYLOAD_LENGTH))
+    throw new InvalidPayloadError(`it declares more than ${MAX_PAYLOAD_LENGTH} bytes`);
+  let plain: Buffer = Buffer.from(data, 'base64');
+  try {
+    // PERF: one chunk that has room to spare saves a copy.
+    if (encoding === 'br')
+      plain = brotliDecompressSync(plain, { chunkSize: length + 64, maxOutputLength: length || 1 });
+  } catch {
+    throw new InvalidPayloadError(`its data is not Brotli of ${length} bytes`);
+  }
+  if (plain.length !== length)
+    throw new InvalidPayloadError(`it has ${plain.length} bytes, and declares ${length}`);
+  if (hash(plain) !== sha256) throw new InvalidPayloadError('its data has another SHA-256');
+  return plain;
+}
+
+export const isBytes = (
+  payload: SerializedValue | undefined,
+): payload is EncodedPayload & { type: 'bytes' } =>
+  typeof payload === 'object' && payload.type === 'bytes';
+
+/** Returns a JSON value or a Uint8Array. Throws InvalidPayloadError. */
+export function decodeValue(payload: SerializedValue, parseNumber = toBigInt): unknown {
+  const plain = typeof payload === 'string' ? payload : expand(payload);
+  // Copied, because a Buffer may share its memory with others.
+  if (isBytes(payload)) return new Uint8Array(plain as Buffer);
+  try {
+    if (typeof plain === 'string' || isUtf8(plain))
+      return parsePayload(plain.toString(), parseNumber, requireFinite);
+  } catch (error) {
+    if (error instanceof InvalidPayloadError) throw error;
+    // Thrown below, without the parser's message, which quotes the data.
+  }
+  throw new InvalidPayloadError('its data is not JSON in UTF-8');
+}
+
+function requireFinite(number: string): void {
+  if (!Number.isFinite(Number(number)))
+    throw new InvalidPayloadError('it has too large a number, like 1e999');
+}
+
+/** Returns null for an invalid payload. */
+function orNull<Value>(read: () => Value): Value | null {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof InvalidPayloadError) return null;
+    throw error;
+  }
+}
+
+/** Whether the plain bytes contain the text. An invalid payload contains nothing. */
+export const payloadContains = (payload: EncodedPayload, text: string): boolean =>
+  orNull(() => expand(payload).includes(text)) === true;
+
+/** The input of a run, or null if its payload is invalid. */
+export const inputOf = ({ input = null, payload }: Holder): unknown =>
+  payload === undefined ? input : orNull(() => decodeValue(payload));
+
+/** `value` must be parsed JSON. */
+export function nestsDeeper(value: unknown, levels: number): boolean {
+  if (typeof value !== 'object' || value === null || value instanceof RawNumber) return false;
+  if (levels === 0) return true;
+  for (const part of Array.isArray(value) ? value : Object.values(value))
+    if (nestsDeeper(part, levels - 1)) return true;
+  return false;
+}
+
+/** A handler's run, which has a `type` and an `input`, or a result, which has a `value`. */
+interface Holder {
+  readonly type?: string;
+  input?: unknown;
+  value?: unknown;
+  payload?: SerializedValue;
+  payloadError?: string;
+}
+
+/** The fields of responses that lead to runs and results. None leads into the data of users. */
+const PATH_FIELDS = [
+  'run',
+  'result',
+  'results',
+  'checkpoints',
+  'task',
+  'tasks',
+  'schedules',
+  'assignments',
+  'start',
+];
+
+/** The runs and results with a payload in a response, or in a part of one. */
+export function findHolders(part: unknown, found: Holder[] = []): Holder[] {
+  if (typeof part !== 'object' || part === null) return found;
+  if (Array.isArray(part)) for (const item of part) findHolders(item, found);
+  else if ((part as Holder).payload !== undefined) found.push(part);
+  else for (const name of PATH_FIELDS) findHolders(part[name as keyof object], found);
+  return found;
+}
+
+/** Calls `decode` for each payload. One that is invalid stays, and gets a `payloadError`. */
+function decodeAll(
+  response: unknown,
+  decode: (holder: Holder, payload: SerializedValue, field: 'input' | 'value') => void,
+  onInvalid?: (holder: Holder, field: 'input' | 'value') => void,
+): void {
+  for (const holder of findHolders(response)) {
+    const field = holder.type === undefined ? 'value' : 'input';
+    try {
+      decode(holder, holder.payload as SerializedValue, field);
+    } catch (error) {
+      if (!(error instanceof InvalidPayloadError)) throw error;
+      holder.payloadError = `the ${field} cannot be read: ${error.message}`;
+      onInvalid?.(holder, field);
+    }
+  }
+}
+
+/**
+ * Replaces the payloads of a response by their values, for applications. Reading an invalid one
+ * throws InvalidPayloadError, so it does not affect the other tasks of the response.
+ */
+export function decodeToValues(response: unknown, parseNumber = toBigInt): void {
+  decodeAll(
+    response,
+    (holder, payload, field) => {
+      holder[field] = decodeValue(payload, parseNumber);
+      delete holder.payload;
+    },
+    (holder, field) =>
+      Object.defineProperty(holder, field, {
+        enumerable: false,
+        get: () => {
+          throw new InvalidPayloadError(holder.payloadError);
+        },
+      }),
+  );
+}
+
+/** Like `decodeToValues`, for readers of JSON. Bytes remain a payload, without compression. */
+export function decodeToJson(response: unknown): void {
+  decodeAll(response, (holder, payload, field) => {
+    if (isBytes(payload)) {
+      const data = expand(payload).toString('base64');
+      holder.payload = { ...payload, encoding: 'identity', data };
+      return;
+    }
+    const value = decodeValue(payload, toRawNumber);
+    if (nestsDeeper(value, MAX_JSON_DEPTH))
+      throw new InvalidPayloadError(`it nests deeper than ${MAX_JSON_DEPTH} levels`);
+    holder[field] = value;
+    delete holder.payload;
+  });
+}

@@ -1,0 +1,144 @@
+import { execFile } from 'node:child_process';
+import * as fs from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { dirname, join, resolve } from 'node:path';
+import { promisify } from 'node:util';
+import type { Logger } from '../../shared/logger.js';
+import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
+import { VOLUME_ID_PATTERN, type VolumeRef } from '../../model/volume.js';
+import { requireRootOwner } from '../shared/root-directory.js';
+import { withParents } from './directories.js';
+
+/** Where a worker keeps volumes. The methods that change something throw the system's errors. */
+export interface VolumeStore {
+  /** Sorted by name. */
+  list(): VolumeRef[];
+  /** The directory with the volume's data, or null if it is not here. */
+  find(volume: VolumeRef): string | null;
+  /** It is durable when this returns. */
+  create(volume: VolumeRef): void;
+  delete(volume: VolumeRef): void;
+}
+
+const NAME = new RegExp(VOLUME_NAME_PATTERN);
+const ID = new RegExp(VOLUME_ID_PATTERN);
+/** Begins the name of a directory that is not a volume yet, or not any more. */
+const TEMPORARY = '.tmp-';
+
+/** Has `NAME/id` and `NAME/data` for each volume. A rename makes one appear or disappear. */
+export class VolumeDirectory implements VolumeStore {
+  readonly #path: string;
+  readonly #logger: Logger;
+
+  /** The caller must hold the directory's lock. */
+  constructor(path: string, logger: Logger) {
+    this.#path = resolve(path);
+    this.#logger = logger;
+    for (const name of fs.readdirSync(path))
+      if (name.startsWith(TEMPORARY)) this.#remove(join(path, name));
+  }
+
+  list(): VolumeRef[] {
+    const names = fs.existsSync(this.#path) ? fs.readdirSync(this.#path).sort() : [];
+    return names
+      .filter((name) => NAME.test(name))
+      .map((name) => ({ name, id: this.#readId(name) }))
+      .filter(({ id }) => ID.test(id));
+  }
+
+  find({ name, id }: VolumeRef): string | null {
+    return this.#readId(name) === id ? join(this.#path, name, 'data') : null;
+  }
+
+  create({ name, id }: VolumeRef): void {
+    const temporary = fs.mkdtempSync(join(this.#path, TEMPORARY));
+    try {
+      fs.mkdirSync(join(temporary, 'data'));
+      fs.chmodSync(join(temporary, 'data'), 0o755);
+      fs.writeFileSync(join(temporary, 'id'), `${id}\n`, { flush: true });
+      syncDirectory(temporary);
+      // This fails if a directory with content has the name.
+      fs.renameSync(temporary, join(this.#path, name));
+    } finally {
+      this.#remove(temporary);
+    }
+    syncDirectory(this.#path);
+  }
+
+  delete({ name, id }: VolumeRef): void {
+    const temporary = join(this.#path, `${TEMPORARY}${name}-${id}`);
+    fs.renameSync(join(this.#path, name), temporary);
+    syncDirectory(this.#path);
+    this.#remove(temporary);
+  }
+
+  /** Empty unless the volume is complete. */
+  #readId(name: string): string {
+    try {
+      fs.statSync(join(this.#path, name, 'data'));
+      return fs.readFileSync(join(this.#path, name, 'id'), 'utf8').trim();
+    } catch {
+      return '';
+    }
+  }
+
+  #remove(path: string): void {
+    removeTree(resolve(path)).catch(({ message }: Error) =>
+      this.#logger.log('warn', `${path} could not be removed: remove it by hand`, { message }),
+    );
+  }
+}
+
+/**
+ * A program that is still inside can swap a directory for a link, and Node.js would then delete the
+ * files behind it. So root uses find, which walks by descriptors, and enters no mount.
+ */
+async function removeTree(path: string): Promise<void> {
+  if (process.getuid?.() !== 0) await rm(path, { recursive: true, force: true });
+  else if (fs.existsSync(path)) await promisify(execFile)('find', [path, '-xdev', '-delete']);
+}
+
+/** Throws if another user could choose what root mounts or gives away as this data directory. */
+export function checkOwner(path: string): void {
+  requireRootOwner(dirname(path));
+  if (fs.lstatSync(path).isSymbolicLink()) requireRootOwner(path);
+}
+
+function syncDirectory(path: string): void {
+  const descriptor = fs.openSync(path, 'r');
+  try {
+    fs.fsyncSync(descriptor);
+  } finally {
+    fs.closeSync(descriptor);
+  }
+}
+
+/** Until a program needs a volume, no other user of the machine can enter it. Needs root. */
+export function openTo(path: string, user: { name: string; uid: number; gid: number }): void {
+  fs.chownSync(dirname(path), 0, user.gid);
+  fs.chmodSync(dirname(path), 0o710);
+  for (const parent of withParents(dirname(path))) {
+    const { uid, gid, mode } = fs.statSync(parent);
+    if ((mode & (uid === user.uid ? 0o100 : gid === user.gid ? 0o010 : 0o001)) === 0)
+      throw new Error(
+        `programs run as ${user.name}, who cannot enter ${parent}: start the worker with --volumes DIRECTORY, and move its volumes there`,
+      );
+  }
+}
+
+/** Gives a volume's data directory to its first writer. Later calls change nothing. */
+export async function setOwnerOnce(
+  path: string,
+  getOwner: () => Promise<{ readonly uid: number; readonly gid: number }>,
+): Promise<void> {
+  const marker = join(dirname(path), 'owned');
+  if (fs.lstatSync(marker, { throwIfNoEntry: false })) return;
+  const { uid, gid } = await getOwner();
+  try {
+    fs.chownSync(path, uid, gid);
+  } catch {
+    // Only root can give a directory away. Its parent keeps the other users of the machine out.
+    fs.chmodSync(path, 0o777);
+  }
+  fs.writeFileSync(marker, '');
+}

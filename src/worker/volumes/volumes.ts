@@ -1,0 +1,237 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { pause } from '../../client/retry.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
+import { toVolumeVariable, type VolumeChanges, type VolumeRef } from '../../model/volume.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { ExecUser } from '../executors/exec/exec-user.js';
+import {
+  codedFailure,
+  type ExecutionOutcome,
+  type Executor,
+  type ExecutorHooks,
+  type RunningAttempt,
+  stoppedBeforeStart,
+} from '../executors/executor.js';
+import { type FolderLock, lockFolder } from '../shared/folder-lock.js';
+import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
+import { findOrphanedVariables } from '../resources/processes.js';
+import {
+  checkOwner,
+  openTo,
+  setOwnerOnce,
+  VolumeDirectory,
+  type VolumeStore,
+} from '../resources/volume-store.js';
+import { DirectoryLocks } from '../resources/directory-locks.js';
+
+/** How often the worker looks for volumes that were copied here, or have disappeared. */
+const SCAN_MS = 5000;
+const ORPHAN_POLL_MS = 200;
+/** By then the reaper has killed the programs of a killed worker (executors/exec/reaper.ts). */
+const REAPED_MS = 6000;
+
+export interface VolumesOptions {
+  readonly execUser: ExecUser | null;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Called when the worker must declare its volumes again. */
+  readonly onChange: () => void;
+}
+
+/** The volumes of a worker, and which attempts write to them. */
+export class Volumes {
+  /** null if this worker keeps no volumes. */
+  declared: readonly VolumeRef[] | null = null;
+  readonly #options: VolumesOptions;
+  readonly #writers = new DirectoryLocks();
+  #store: VolumeStore | null = null;
+  #lock: FolderLock | null = null;
+  #timer: Timer | null = null;
+  /** Opens the directory, or null unless `openOnDemand` is waiting for that. */
+  #openDeferred: (() => Promise<void>) | null = null;
+  #opening: Promise<void> | null = null;
+  /** Until then, programs of a killed worker may run that no supervisor shows. */
+  #reapedAt = Number.NEGATIVE_INFINITY;
+
+  constructor(options: VolumesOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Rejects if the directory cannot be used, or another worker uses it. `isSupervised` says whether
+   * the programs of this machine have supervisors.
+   */
+  async open(source: string | VolumeStore, isSupervised: boolean): Promise<void> {
+    if (typeof source === 'string') {
+      const path = join(source, '.lock');
+      const wasKilled = existsSync(path) && readdirSync(path).length > 0;
+      if (wasKilled && !isSupervised) this.#reapedAt = this.#options.clock.nowMs() + REAPED_MS;
+      this.#lock = await lockFolder(path);
+      if (this.#lock === null) throw new Error('another worker uses it');
+    }
+    const { logger } = this.#options;
+    this.#store = typeof source === 'string' ? new VolumeDirectory(source, logger) : source;
+    this.#scan(false);
+  }
+
+  /** Calls `open` as soon as the directory `path` exists, or a volume must be created in it. */
+  async openOnDemand(path: string, open: () => Promise<void>): Promise<void> {
+    if (existsSync(path)) return open();
+    const { clock, logger, onChange } = this.#options;
+    this.declared = [];
+    this.#openDeferred = () =>
+      (this.#opening ??= open()
+        .catch(({ message }: Error) => {
+          logger.log('error', `the directory for volumes ${path} cannot be used: ${message}`);
+          this.declared = null;
+          onChange();
+        })
+        .finally(() => {
+          this.#openDeferred = null;
+        }));
+    const poll = (): void => {
+      if (existsSync(path)) void this.#openDeferred?.();
+      else this.#timer = clock.after(SCAN_MS, poll);
+    };
+    poll();
+  }
+
+  async close(): Promise<void> {
+    this.#openDeferred = null;
+    if (this.#opening !== null) await this.#opening;
+    this.#store = null;
+    this.#timer?.cancel();
+    await this.#lock?.release();
+  }
+
+  change(changes: VolumeChanges): void {
+    if (changes.create.length > 0) void this.#openDeferred?.().then(() => this.change(changes));
+    const store = this.#store;
+    if (store === null) return;
+    let hasFailed = false;
+    for (const action of ['delete', 'create'] as const)
+      for (const volume of changes[action])
+        try {
+          if ((store.find(volume) === null) === (action === 'create')) store[action](volume);
+        } catch (error) {
+          hasFailed = true;
+          const { message } = error as Error;
+          this.#options.logger.log('error', `cannot ${action} volume ${volume.name}: ${message}`);
+        }
+    // A registration brings the same changes again, so after a failure it waits for the next scan.
+    this.#scan(hasFailed);
+  }
+
+  #scan(registersNext: boolean, registers = false): void {
+    const { clock, logger, onChange } = this.#options;
+    const before = this.declared;
+    try {
+      this.declared = this.#store?.list() ?? null;
+    } catch (error) {
+      logger.log('warn', `the volumes cannot be listed: ${(error as Error).message}`);
+    }
+    this.#timer?.cancel();
+    this.#timer = clock.after(SCAN_MS, () => this.#scan(false, registersNext));
+    if (registers || JSON.stringify(before) !== JSON.stringify(this.declared)) onChange();
+  }
+
+  /** An executor for one attempt with volumes. With `isAdopted`, its first run has begun already. */
+  wrap(executor: Executor, isAdopted: boolean): Executor {
+    let runs = 0;
+    return {
+      start: (assignment, hooks, resources = NO_ATTEMPT_RESOURCES) =>
+        this.#start(executor, assignment, hooks, resources, runs++ === 0 && isAdopted),
+    };
+  }
+
+  #start(
+    executor: Executor,
+    assignment: Assignment,
+    hooks: ExecutorHooks,
+    resources: AttemptResources,
+    isRunning: boolean,
+  ): RunningAttempt {
+    // A health check belongs to the instance that has the volumes.
+    const written = (assignment.volumes ?? []).filter((use) => !use.readOnly && !resources.isCheck);
+    const writer = {
+      name: assignment.taskId,
+      writes: written.map(({ name, shared }) => ({
+        path: `volume ${name}`,
+        isShared: shared,
+        ids: [name],
+      })),
+    };
+    const waiting = new AbortController();
+    let run: RunningAttempt | null = null;
+    let leftover: Promise<void> | null = null;
+    const runToEnd = async (): Promise<ExecutionOutcome> => {
+      const { signal } = waiting;
+      if (isRunning) this.#writers.keep(writer);
+      else {
+        const onWaiting = hooks.onWaiting ?? ((reason) => hooks.progress(null, reason));
+        await this.#writers.acquire(writer, signal, onWaiting);
+        await this.#waitForOrphans(written, signal, onWaiting);
+      }
+      const volumes = this.#locate(assignment);
+      const user = assignment.run.type === 'exec' ? this.#options.execUser : null;
+      if (user !== null && typeof volumes !== 'string')
+        for (const { path, readOnly } of volumes) {
+          openTo(path, user);
+          if (!readOnly) await setOwnerOnce(path, async () => user);
+        }
+      if (signal.aborted) return stoppedBeforeStart(signal.reason, assignment.timeout);
+      if (typeof volumes === 'string') return codedFailure('volumeMissing', volumes);
+      run = executor.start(assignment, hooks, { ...resources, volumes });
+      const outcome = await run.done;
+      leftover = run.leftover?.() ?? null;
+      return outcome;
+    };
+    const release = (): void => this.#writers.release(writer);
+    return {
+      done: runToEnd()
+        .catch(({ message }: Error) => codedFailure('volumeUnusable', message))
+        .finally(() => (leftover === null ? release() : void leftover.then(release))),
+      stop: (reason, graceMs) => (run === null ? waiting.abort(reason) : run.stop(reason, graceMs)),
+      leftover: () => leftover,
+      detach: () => (run === null ? waiting.abort('shutdown') : run.detach?.()),
+      get isAdoptable() {
+        return run?.isAdoptable === true;
+      },
+    };
+  }
+
+  /** The programs of a killed worker run for some more seconds. */
+  async #waitForOrphans(
+    written: readonly VolumeRef[],
+    signal: AbortSignal,
+    onWaiting: (reason: string) => void,
+  ): Promise<void> {
+    if (this.#lock === null || written.length === 0) return;
+    // A supervisor's name is split at spaces, also within a path.
+    const own = written.map((each) => `${toVolumeVariable(each.name)}=${this.#store?.find(each)}`);
+    const isOwn = (variable: string) => own.some((each) => each.split(' ')[0] === variable);
+    const { clock } = this.#options;
+    const mayRun = () => clock.nowMs() < this.#reapedAt || findOrphanedVariables().some(isOwn);
+    while (!signal.aborted && mayRun()) {
+      onWaiting('it waits for a program of a killed worker, which has its volume');
+      await pause(clock, ORPHAN_POLL_MS, signal);
+    }
+  }
+
+  /** Returns the volumes with their paths, or else which is missing. */
+  #locate({ volumes = [] }: Assignment) {
+    const found = [];
+    for (const volume of volumes) {
+      const path = this.#store?.find(volume) ?? null;
+      if (path === null) {
+        if (this.#store !== null) this.#scan(false);
+        return `volume ${volume.name} is not on this node any more`;
+      }
+      if (this.#store instanceof VolumeDirectory) checkOwner(path);
+      found.push({ ...volume, path });
+    }
+    return found;
+  }
+}

@@ -108,7 +108,9 @@ export function getPauseMs(rate: FailureRate): number {
   const share = failedShare(rate);
   const cube = share * share * share;
   const faultMs = rate.lastFailedAt - rate.slowedAt;
-  if (!isProven(rate)) return faultMs > MAX_UNPROVEN_MS ? 0 : MAX_UNPROVEN_PAUSE_MS * cube * cube;
+  // A failure on a degraded node costs no attempt, so without a pause it would be repeated for ever.
+  const isOver = faultMs > MAX_UNPROVEN_MS && !rate.isDegraded;
+  if (!isProven(rate)) return isOver ? 0 : MAX_UNPROVEN_PAUSE_MS * cube * cube;
   const ratio = (1 - rate.peerShare) / Math.max(0.001, 1 - share);
   const pauseMs = Math.min(
     rate.peerIntervalMs * Math.max(1, (ratio * ratio) / 2),

@@ -66,11 +66,6 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/dashboard.js'),
     },
     {
-      name: 'top',
-      summary: 'show the live state of the cluster in the terminal',
-      load: () => import('./commands/top.js'),
-    },
-    {
       name: 'tasks',
       aliases: ['ls', 'list'],
       summary: 'list tasks, or show one',

@@ -242,7 +242,6 @@ const ROWS = {
     response: TargetsResponseSchema,
   },
   getTraefikConfig: { response: services.TraefikConfigSchema },
-  getCalendar: { query: read, response: schedules.CalendarSchema },
   listNodes: {
     query: Query({
       text: Type.String({

@@ -37,16 +37,5 @@ const COLUMNS: readonly ItemColumn<QueueView>[] = [
   numberColumn('OLDEST', formatOldest),
   column('HELD BACK BY', ({ bottleneck }) => bottleneck?.detail ?? '-', { shrinks: true }),
 ];
-const BRIEF = ['QUEUE', 'RUNNING', 'BACKLOG', 'PER MIN', 'OLDEST', 'HELD BACK BY'];
 
 export const formatQueues = (queues: readonly QueueView[]): string => formatItems(queues, COLUMNS);
-
-/** Formats a table of queues with only the columns that fit into `quorate top`. */
-export const formatQueuesBriefly = (queues: readonly QueueView[], width: number): string =>
-  formatItems(
-    queues,
-    COLUMNS.filter(({ title }) => BRIEF.includes(title)).map((column) =>
-      column.title === 'QUEUE' ? { ...column, maxWidth: 24 } : column,
-    ),
-    width,
-  );

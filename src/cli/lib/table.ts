@@ -29,10 +29,9 @@ export const numberColumn = <Item>(title: string, format: (item: Item) => string
 export function formatItems<Item>(
   items: readonly Item[],
   columns: readonly ItemColumn<NoInfer<Item>>[],
-  width?: number,
 ): string {
   const rows = items.map((item) => columns.map(({ format }) => format(item)));
-  return formatTable(columns, rows, width);
+  return formatTable(columns, rows);
 }
 
 /**

@@ -2,7 +2,6 @@ import { summarizeError } from '../../model/error-text.js';
 import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { ErrorMessage, PageLink, type Tab, Tabs } from '../components/common.js';
 import { Pager } from '../components/pager.js';
-import { Week } from '../components/week.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import type { ViewProps } from '../view-props.js';
@@ -85,7 +84,6 @@ export function Schedules(props: ViewProps) {
       )}
       <Table class="schedule-list" columns={columns} rows={schedules} keyOf={({ id }) => id} />
       <Pager page="schedules" query={query} next={response?.cursor ?? null} />
-      {schedules.length > 0 && !onlyFailing && <Week />}
     </>
   );
 }

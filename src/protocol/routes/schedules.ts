@@ -41,9 +41,4 @@ export const scheduleRoutes = {
     path: '/v1/schedules/:id/run',
     summary: 'Submit a task of the schedule now, even if it is paused',
   },
-  getCalendar: {
-    ...READ,
-    path: '/v1/calendar',
-    summary: 'How many tasks the schedules will submit in each hour of the next seven days',
-  },
 } as const satisfies Record<string, Route>;

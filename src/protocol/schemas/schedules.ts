@@ -95,17 +95,6 @@ export const ScheduleViewSchema = Type.Object({
  */
 export type ScheduleView = Static<typeof ScheduleViewSchema>;
 
-export const CalendarSchema = Type.Object({
-  startAt: Type.Number(),
-  stepMs: Type.Integer(),
-  occurrences: Type.Array(Type.Integer(), { description: 'The number of due times in each step' }),
-  counted: Type.Integer({
-    description: 'How many schedules are counted. With very many schedules not all are',
-  }),
-  schedules: Type.Integer(),
-});
-export type Calendar = Static<typeof CalendarSchema>;
-
 export const SchedulesResponseSchema = Type.Object({
   schedules: Type.Array(ScheduleViewSchema),
   cursor: Type.Union([Type.String(), Type.Null()]),

@@ -27,7 +27,6 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.match(await row(page, 'sync-crm').innerText(), /failing\s+\d+ failed/);
   t.match(await row(page, 'heartbeat').innerText(), /active\s+.*\d+ succeeded/);
   t.match(await row(page, 'nightly-report').innerText(), /30 2 \* \* \* Europe\/Berlin/);
-  await page.getByText('The next seven days').waitFor();
   await demo.inspect(t, page, 'schedules');
   await page.getByRole('link', { name: 'Failing', exact: true }).click();
   await row(page, 'sync-crm').waitFor();

@@ -76,7 +76,6 @@ const getRequests = (
   getSchedule: eachConsistency((query) =>
     sim.call(manager, 'getSchedule', { params: { id: 'never' }, query }),
   ),
-  getCalendar: eachConsistency((query) => sim.call(manager, 'getCalendar', { query })),
   getOverview: eachConsistency((query) => sim.call(manager, 'getOverview', { query })),
   getThroughput: eachConsistency((query) => sim.call(manager, 'getThroughput', { query })),
   listFailures: eachConsistency((query) => sim.call(manager, 'listFailures', { query })),

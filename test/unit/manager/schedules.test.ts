@@ -3,7 +3,6 @@ import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { nextRun } from '../../../src/manager/cron/next-run.js';
-import { countRunsByHour } from '../../../src/manager/cron/calendar.js';
 import { DueSchedules } from '../../../src/manager/leadership/controllers/schedules.js';
 import { getDueOccurrences, nextOccurrence } from '../../../src/manager/cron/trigger.js';
 import type { ScheduleBody, ScheduleView } from '../../../src/protocol/schemas/schedules.js';
@@ -340,45 +339,3 @@ for (const [night, from, to] of [
     },
   );
 }
-
-t.test('the calendar counts the due times in each hour', async (t) => {
-  const from = Date.parse('2027-03-26T22:00:00Z');
-  const HOURS = 60;
-  // Berlin's clocks change during the second night.
-  const patterns = [
-    '* * * * *',
-    '*/20 8-10 * * *',
-    '5,35 4 * * *',
-    '0 0 1 1 *',
-    '30 9 * * 1',
-    '0/20 1-4 7 * * *',
-  ];
-  for (const pattern of patterns) {
-    const trigger = { type: 'cron', pattern, timeZone: 'Europe/Berlin' } as const;
-    const expected = Array.from({ length: HOURS }, () => 0);
-    for (
-      let next = nextOccurrence(trigger, from - 1, 0);
-      next !== null && next < from + HOURS * HOUR;
-      next = nextOccurrence(trigger, next, 0)
-    )
-      expected[Math.floor((next - from) / HOUR)] =
-        (expected[Math.floor((next - from) / HOUR)] as number) + 1;
-    t.same(
-      countRunsByHour({ trigger, dueAt: nextOccurrence(trigger, from - 1, 0) }, from, HOURS),
-      expected,
-      pattern,
-    );
-  }
-  const every = { type: 'every', everyMs: 25 * MINUTE } as const;
-  t.same(countRunsByHour({ trigger: every, dueAt: from + 10 * MINUTE }, from, 4), [2, 3, 2, 3]);
-  t.same(
-    countRunsByHour({ trigger: every, dueAt: from - 15 * MINUTE }, from, 4),
-    [2, 3, 2, 3],
-    'starting from a due time in the past',
-  );
-  t.same(
-    countRunsByHour({ trigger: { type: 'once', at: from + HOUR }, dueAt: from + HOUR }, from, 3),
-    [0, 1, 0],
-  );
-  t.same(countRunsByHour({ trigger: every, dueAt: null }, from, 2), [0, 0]);
-});

@@ -5,7 +5,6 @@ import type { Route } from '../../../protocol/routes/route.js';
 import { divergedError } from '../../replica/errors.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import { createBackup } from '../../backup/create.js';
-import { calendarHandlers } from './calendar.js';
 import { certificateHandlers } from './certificates.js';
 import { auditHandlers } from './audit.js';
 import { clusterHandlers } from './cluster.js';
@@ -37,7 +36,6 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...scheduleHandlers(options),
     ...serviceHandlers(options),
     ...volumeHandlers(options),
-    ...calendarHandlers(options),
     ...nodeHandlers(options),
     ...workerHandlers(options),
     ...managerHandlers(options),

@@ -1,12 +1,8 @@
-/**
- * `quorate dashboard`, a proxy for a local browser, and `quorate top`, the overview in a terminal.
- */
+/** `quorate dashboard`, a proxy for a local browser. */
 import t from '../../exact-tap.js';
-import { sparkline, formatTop } from '../../../src/cli/commands/top.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
-import type { Overview } from '../../../src/protocol/schemas/overview.js';
 import { sendRequest, isProblem, serve } from '../manager/http-helpers.js';
 import { until } from '../manager/process-helpers.js';
 import { EMPTY_INPUT, InProcessCluster } from '../manager/in-process.js';
@@ -115,57 +111,3 @@ t.test(
     );
   },
 );
-
-t.test('top shows problems first, then as many of the fullest nodes as fit', async (t) => {
-  const none = Array.from({ length: 360 }, () => 0);
-  const overview = {
-    at: 0,
-    alerts: [{ level: 'bad', text: 'A node is lost: n3.', about: null }],
-    cluster: {
-      clusterId: 'c',
-      leader: 2,
-      managers: [{ serverId: 2, name: 'm2' }],
-      tasks: { running: 40, assigned: 2, pending: 1234 },
-    },
-    managers: [{ name: 'm2', role: 'leader', lag: 0 }],
-    queues: {
-      pending: { backlog: 200, paused: 30, delayed: 1000, blocked: 4 },
-      listed: Array.from({ length: 10 }, (_, at) => ({
-        name: `mail-${at}`,
-        counts: { running: 1, assigned: 1 },
-        backlog: 20,
-        oldestDueAgeMs: 45_000,
-        recent: { perMinute: 120 },
-        bottleneck: { detail: 'rate limit: 2 a second' },
-      })),
-    },
-    nodes: {
-      ids: Array.from({ length: 50 }, (_, at) => `n${at}`),
-      states: 'rrrl'.padEnd(50, 'r'),
-      tasks: none.slice(0, 50),
-      utilization: none.slice(0, 50).map((_, at) => (at === 7 ? 90 : 0)),
-    },
-    finished: {
-      stepMs: 60_000,
-      startAt: 0,
-      completeSince: 0,
-      succeeded: none.map((_, at) => at),
-      failed: none,
-      cancelled: none,
-    },
-  } as unknown as Overview;
-  const lines = formatTop(overview, 80, 24);
-  t.match(lines.join('\n'), /\nmail-0 +2 +20 +120 +45 s +rate limit: 2 a second\n/);
-  t.equal(lines.length <= 24, true, `${lines.length} lines`);
-  const text = lines.join('\n');
-  t.match(
-    text,
-    /c {2}m2 leads.*running 42 {3}backlog 200 {3}paused 30 {3}delayed 1,000 {3}blocked 4.*!! A node is lost: n3\..*NODE.*\nn7 +ready +0 +90% +█████████░\nn0 .*\nand \d+ more$/s,
-  );
-  t.ok(lines.every((line) => line.length <= 80));
-});
-
-t.test('a sparkline fits its width, and shows every value above zero', async (t) => {
-  t.equal(sparkline([0, 1, 1000, 500], 10), ' ▁█▄');
-  t.equal(sparkline([1, 1, 0, 0], 2), '█ ');
-});

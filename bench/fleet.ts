@@ -166,7 +166,7 @@ async function manyTasks(): Promise<void> {
         `${count} tasks completed`,
         async () => {
           await sleep(POLL_MS);
-          const cluster = await client.cluster();
+          const cluster = await client.cluster.get();
           seen = cluster.tasks;
           if (Date.now() - printedMs >= PROGRESS_MS) {
             printedMs = Date.now();

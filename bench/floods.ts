@@ -121,7 +121,7 @@ try {
   await client.submitMany(array(TASKS));
   await waitFor(
     'the first tasks',
-    async () => (await client.cluster()).tasks.succeeded >= TASKS || null,
+    async () => (await client.cluster.get()).tasks.succeeded >= TASKS || null,
     120_000,
   );
   for (const id of [1, 2, 3]) limitCpu(cluster.pid(id), Number(values['manager-cpu']));

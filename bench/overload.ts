@@ -92,7 +92,7 @@ async function startCluster(root: string) {
     const endsAt = performance.now() + ms;
     do {
       await sleep(POLL_MS);
-      const { tasks, leader, managers } = await client.cluster();
+      const { tasks, leader, managers } = await client.cluster.get();
       completed = tasks.succeeded;
       origin = managers.find(({ serverId }) => serverId === leader)?.address ?? origin;
     } while (performance.now() < endsAt);

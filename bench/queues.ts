@@ -54,7 +54,7 @@ async function startCluster() {
   cleanups.push(() => Promise.all([client.close(), fleet.end()]).then(() => cluster.stop()));
   const pids = [fleet.started.child.pid as number, ...[1, 2, 3].map((id) => cluster.pid(id))];
   const usedMs = (): number => pids.reduce((sum, pid) => sum + cpuMs(pid), 0);
-  await client.upsertQueue('noop', { perGroup: { concurrency: GROUP_CONCURRENCY } });
+  await client.queues.upsert('noop', { perGroup: { concurrency: GROUP_CONCURRENCY } });
   const side = (load: Partial<Fleet> = {}): Side =>
     withCpu(usedMs, () => fleet.ask({ ...LOAD, ...load, managers, tag: `r${runs++}` }));
   return { client, side };
@@ -137,7 +137,7 @@ async function againstPgBoss() {
 async function besideHeld(scope: 'queue' | 'group') {
   const [full, empty] = [await startCluster(), await startCluster()];
   const limit: QueueOptions = { rateLimit: { max: 1, per: '30d' } };
-  await full.client.upsertQueue('held', scope === 'queue' ? limit : { perGroup: limit });
+  await full.client.queues.upsert('held', scope === 'queue' ? limit : { perGroup: limit });
   const task = {
     run: { type: 'handler', name: 'noop' },
     queue: 'held',
@@ -152,7 +152,7 @@ async function besideHeld(scope: 'queue' | 'group') {
     full.side(),
     { alone: empty.side() },
   );
-  const held = (await full.client.getQueue('held')).pendingReasons.limit;
+  const held = (await full.client.queues.get('held')).pendingReasons.limit;
   if (held !== Number(values.held) - 1) throw new Error(`${held} tasks were held`);
   return row;
 }

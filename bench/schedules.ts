@@ -53,7 +53,8 @@ async function put(count: number, getBody: (at: number) => ScheduleBody): Promis
         progress(
           `schedules: ${next.toLocaleString('en-US')} of ${count.toLocaleString('en-US')} made`,
         );
-      await client.upsertSchedule(getBody(next++));
+      const { id, ...definition } = getBody(next++);
+      await client.schedules.upsert(id, definition);
     }
   };
   await Promise.all(Array.from({ length: CALLERS }, caller));
@@ -107,7 +108,7 @@ try {
   // The time at which each stage completed, by the cluster's clock.
   const steps = { submittedMs: 0, assignedMs: 0 };
   for (let cursor: string | undefined; ; ) {
-    const page = await client.listTasks({
+    const page = await client.getTaskPage({
       limit: 1000,
       ...(cursor === undefined ? {} : { cursor }),
     });

@@ -42,7 +42,7 @@ async function measure(build: string, mbits: string) {
   const mainOf = () => join(build, 'dist/bin/quorate.js');
   const cluster = await LocalCluster.start({ managers: 3, workers: [], directory, mainOf });
   const getTerm = async () =>
-    (await cluster.client.clusterAt(cluster.addressOf(await cluster.leader()))).term;
+    (await cluster.client.cluster.getAt(cluster.addressOf(await cluster.leader()))).term;
   try {
     const term = await getTerm();
     limitPorts(

@@ -128,7 +128,7 @@ try {
       track('closing a worker', (workers.shift() as Worker).close({ timeout: '30s' }));
     }
     const { id: leader } = await quorate.leader();
-    const { term } = await client.cluster();
+    const { term } = await client.cluster.get();
     const minute = { residentMiB: [], heapMiB: [], heapTotalMiB: [], buffersMiB: [], leader, term };
     for (let second = 60 * at + 1; second <= 60 * (at + 1); second++) {
       beginActivities(second);
@@ -142,7 +142,7 @@ try {
     );
   }
   await Promise.all(running);
-  const verification = await client.verify();
+  const verification = await client.cluster.verify();
   await Promise.all(workers.map((worker) => worker.close()));
   progress('');
   printTable(

@@ -125,7 +125,7 @@ export class LocalCluster {
     await this.startManager(1).ready;
     await this.leader();
     for (const role of ['manager', 'worker'] as const) {
-      const { token } = await this.client.createToken({ name: `${role}s`, role });
+      const { token } = await this.client.tokens.create({ name: `${role}s`, role });
       writeFileSync(this.tokenFile(role), token, { mode: 0o600 });
     }
     // One at a time, because server ids are assigned in the order of joining.
@@ -221,7 +221,7 @@ export class LocalCluster {
     this.#lastResponses = [];
     const views = await Promise.all(
       alive.map(({ serverId, address }) =>
-        this.client.clusterAt(address).then(
+        this.client.cluster.getAt(address).then(
           (view) => {
             this.#lastResponses.push(`manager ${serverId} is ${view.role} in term ${view.term}`);
             return view;
@@ -261,7 +261,7 @@ export class LocalCluster {
     const until = systemClock.nowMs() + READY_MS;
     for (;;) {
       await this.leader();
-      const { open, managers } = await this.client.listManagers();
+      const { open, managers } = await this.client.managers.getMembership();
       if (open && managers.every(({ role }) => ['leader', 'voter'].includes(role))) return;
       this.assertNobodyDied();
       if (systemClock.nowMs() > until)

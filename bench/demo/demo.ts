@@ -39,7 +39,6 @@ const WORK_BETWEEN = 300;
 const PROBE_PAUSE_MS = 5;
 const DEADLINE_MS = 180_000;
 const FAILOVER_WINDOW_MS = 10_000;
-const PAGE = 1000;
 
 interface Options {
   readonly files: number;
@@ -283,8 +282,7 @@ class Demo {
       async () => this.#completed >= total / 3,
     );
     const before: TaskRecord[] = [];
-    for await (const task of client.tasks({ state: 'succeeded', limit: PAGE }))
-      before.push(getRecord(task));
+    for await (const task of client.listTasks({ state: 'succeeded' })) before.push(getRecord(task));
     const leader = await cluster.leader();
     const victim = cluster.managers.get(leader);
     if (victim === undefined)
@@ -323,8 +321,8 @@ class Demo {
     await this.#until(
       `manager ${leader} catches up`,
       async () =>
-        ((await cluster.client.clusterAt(cluster.addressOf(leader)).catch(() => null))?.revision ??
-          -1) >= revision,
+        ((await cluster.client.cluster.getAt(cluster.addressOf(leader)).catch(() => null))
+          ?.revision ?? -1) >= revision,
     );
     this.#say(`manager ${leader} has caught up with revision ${formatCount(revision)}`);
     return { killedMs, before, leader, worker };

@@ -22,7 +22,7 @@ export const getRecord = (task: TaskView): TaskRecord => ({
 /** Whether every manager responds and all are at the same revision. */
 export async function sameRevision(cluster: LocalCluster): Promise<boolean> {
   const views = await Promise.all(
-    cluster.addresses.map((address) => cluster.client.clusterAt(address).catch(() => null)),
+    cluster.addresses.map((address) => cluster.client.cluster.getAt(address).catch(() => null)),
   );
   return views.every((view) => view !== null && view.revision === views[0]?.revision);
 }
@@ -59,7 +59,7 @@ export async function everyView(cluster: LocalCluster): Promise<Evidence['manage
         return {
           serverId,
           tasks,
-          succeeded: (await cluster.client.clusterAt(address)).tasks.succeeded,
+          succeeded: (await cluster.client.cluster.getAt(address)).tasks.succeeded,
         };
       }),
     );

@@ -56,7 +56,7 @@ export async function measureSubmits(root: string): Promise<[empty: number, full
     await submitTraining(NODES);
     await waitFor(
       'all GPUs to be busy',
-      async () => (await client.cluster()).tasks.running === NODES || null,
+      async () => (await client.cluster.get()).tasks.running === NODES || null,
       120_000,
     );
     await measure();
@@ -64,7 +64,7 @@ export async function measureSubmits(root: string): Promise<[empty: number, full
     await submitTraining(PENDING);
     return [empty, await measure()];
   } finally {
-    await client.pause();
+    await client.cluster.pause();
     release();
     await Promise.all(workers.map((worker) => worker.close()));
     await client.close();

@@ -93,29 +93,29 @@ export const ACTIVITIES: Readonly<Record<string, Activity>> = {
   rollout: {
     perMinute: 0.5,
     async run(client, id) {
-      await client.upsertService('web', {
+      await client.services.upsert('web', {
         command: ['sleep', '86400'],
         env: { RELEASE: id },
         replicas: 2,
       });
-      await client.waitForService('web');
+      await client.services.waitFor('web');
     },
   },
   dashboard: {
     perMinute: 12,
     run: (client) =>
       Promise.all([
-        client.overview(),
-        client.listQueues(),
-        client.throughput(),
+        client.cluster.getOverview(),
+        client.queues.list(),
+        client.cluster.getThroughput(),
         client.listTasks({ limit: 50 }),
-        client.listErrorGroups({ since: Date.now() - 60_000 }),
+        client.getErrorGroups({ since: Date.now() - 60_000 }),
       ]),
   },
 };
 
 /** The queue and the schedule that the activities have beside them. */
 export async function prepare(client: Client): Promise<void> {
-  await client.upsertQueue('limited', { perGroup: { concurrency: 1 } });
-  await client.upsertSchedule({ id: 'often', every: '1s', task: { run: echo } });
+  await client.queues.upsert('limited', { perGroup: { concurrency: 1 } });
+  await client.schedules.upsert('often', { every: '1s', task: { run: echo } });
 }

@@ -31,7 +31,7 @@ let connected: QuorateClient | null = null;
 serve<PayloadLoad, Completed>(async (load) => {
   connected ??= await connect(load);
   const client = connected;
-  const countSucceeded = async (): Promise<number> => (await client.cluster()).tasks.succeeded;
+  const countSucceeded = async (): Promise<number> => (await client.cluster.get()).tasks.succeeded;
   const before = await countSucceeded();
   return runWindow(
     load,

@@ -62,7 +62,7 @@ export class QuorateProcesses {
       managerArgs: [...PRODUCTION_FLAGS, ...flags],
       nodeArgs: [...(hasDefaultLimits ? [] : [LARGE_HEAP]), ...nodeFlags],
     });
-    if (!hasDefaultLimits) await local.client.updateSettings(LARGE_STATE);
+    if (!hasDefaultLimits) await local.client.cluster.updateSettings(LARGE_STATE);
     return new QuorateProcesses(local, directory);
   }
 

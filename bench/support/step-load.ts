@@ -42,7 +42,7 @@ serve<StepLoad & { managers: string[] }, StepTiming>(async ({ managers, ...load 
     }).start();
   }
   const client = connected;
-  const before = (await client.cluster()).commit;
+  const before = (await client.cluster.get()).commit;
   let steps = 0;
   const started = performance.now();
   await Promise.all(
@@ -54,5 +54,5 @@ serve<StepLoad & { managers: string[] }, StepTiming>(async ({ managers, ...load 
     }),
   );
   const seconds = (performance.now() - started) / 1000;
-  return { steps, seconds, commits: (await client.cluster()).commit - before };
+  return { steps, seconds, commits: (await client.cluster.get()).commit - before };
 });

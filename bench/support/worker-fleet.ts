@@ -52,8 +52,8 @@ serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
     ...(fleet.token === undefined ? {} : { token: fleet.token }),
   });
   await stand(fleet);
-  const before = (await client.cluster()).tasks.succeeded;
-  if (fleet.backlog) await client.pause('noop');
+  const before = (await client.cluster.get()).tasks.succeeded;
+  if (fleet.backlog) await client.queues.pause('noop');
   const started = performance.now();
   let next = 0;
   await Promise.all(
@@ -90,13 +90,13 @@ serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
       }
     }),
   );
-  if (fleet.backlog) await client.resume('noop');
+  if (fleet.backlog) await client.queues.resume('noop');
   // Use the leader's count of accepted completions.
   let last = 0;
   await waitFor(
     'all tasks completed',
     async () => {
-      last = (await client.cluster()).tasks.succeeded - before;
+      last = (await client.cluster.get()).tasks.succeeded - before;
       return last >= fleet.tasks ? true : null;
     },
     180_000,

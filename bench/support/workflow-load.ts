@@ -41,7 +41,7 @@ serve<WorkflowLoad & { managers: string[] }, WorkflowTiming>(async (load) => {
         dataDir: null,
       }).start();
   }
-  const before = (await client.cluster()).commit;
+  const before = (await client.cluster.get()).commit;
   const started = performance.now();
   const flow = client.workflow(tag);
   const parts = [flow.add('noop', { index: 0 })];
@@ -53,5 +53,5 @@ serve<WorkflowLoad & { managers: string[] }, WorkflowTiming>(async (load) => {
   await flow.submit();
   const results = (await last.result()) as number;
   const seconds = (performance.now() - started) / 1000;
-  return { seconds, results, commits: (await client.cluster()).commit - before };
+  return { seconds, results, commits: (await client.cluster.get()).commit - before };
 });

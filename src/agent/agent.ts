@@ -143,7 +143,7 @@ export class RunningAgent<Worker extends AgentWorker> {
       token: this.#token,
       requestTimeout: '1s',
     });
-    const nodes = await client.listNodes().catch(() => null);
+    const nodes = await client.nodes.list().catch(() => null);
     await client.close();
     const isOther = ({ id, state, capabilities: runs }: NodeView): boolean =>
       id !== nodeId &&

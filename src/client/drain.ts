@@ -15,9 +15,9 @@ export interface DrainOptions {
   readonly onProgress?: ((node: NodeView) => void) | undefined;
 }
 
-interface DrainSource {
-  getNode(id: string): Promise<NodeView>;
-  getService(id: string): Promise<ServiceView>;
+export interface DrainSource {
+  readonly nodes: { get(id: string): Promise<NodeView> };
+  readonly services: { get(id: string): Promise<ServiceView> };
   listTasks(filter: {
     kind: 'all' | 'instance';
     nodeId: string;
@@ -46,7 +46,7 @@ export async function waitUntilDrained(
     shown = node.tasks;
     if (node.drainDeadline === 0 && node.stuckTasks === node.tasks) await rejectStuck(source, node);
     await sleep(clock, POLL_MS);
-    node = await source.getNode(node.id);
+    node = await source.nodes.get(node.id);
   }
   return node;
 }
@@ -63,7 +63,7 @@ export async function findWriter(source: DrainSource, node: NodeView): Promise<s
     const [volume] = task.volumes;
     if (mount === undefined && volume === undefined) continue;
     const data = mount ? `writes to ${mount.source}` : `has volume ${volume?.name}`;
-    const { mode, instances } = await source.getService(task.serviceId as string);
+    const { mode, instances } = await source.services.get(task.serviceId as string);
     if (
       mode !== 'global' &&
       instances.some(({ id, state }) => id === task.id && state !== 'stopping')

@@ -35,7 +35,7 @@ export type TaskWithId<Run = AnyRun> = RequestOf<Run> & { readonly id: string };
 export type WorkflowOf<Run> = Omit<WorkflowDefinition, 'tasks'> & {
   readonly tasks: readonly TaskWithId<Run>[];
 };
-export type ScheduleOf<Run> = WithDates<Omit<ScheduleBody, 'task' | 'workflow'>> & {
+export type ScheduleOf<Run> = WithDates<Omit<ScheduleBody, 'id' | 'task' | 'workflow'>> & {
   readonly task?: Omit<ScheduledTask, 'run'> & { readonly run: Run };
   readonly workflow?: WorkflowOf<Run>;
 };

@@ -32,9 +32,19 @@ export type {
   FailureFilter,
   GetTaskOptions,
   TaskFilter,
-  TaskList,
+  TaskPage,
 } from './resources/tasks.js';
-export type { NodeList } from './resources/nodes.js';
+export type { List } from './list.js';
+export type { CaApi } from './resources/ca.js';
+export type { ClusterApi } from './resources/cluster.js';
+export type { ManagersApi } from './resources/managers.js';
+export type { NodesApi } from './resources/nodes.js';
+export type { QueuesApi } from './resources/queues.js';
+export type { SchedulesApi } from './resources/schedules.js';
+export type { ServicesApi } from './resources/services.js';
+export type { TokensApi } from './resources/tokens.js';
+export type { VolumesApi } from './resources/volumes.js';
+export type { WorkflowsApi } from './resources/workflows.js';
 export { type WaitOptions, WaitTimeoutError } from './wait.js';
 export {
   type ClientMiddleware,

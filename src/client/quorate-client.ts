@@ -14,15 +14,15 @@ import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/sche
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import { type Random, systemRandom, uuidBytes } from '../shared/random.js';
 import { Client } from './client.js';
-import type { ClientOptions } from './resources/base.js';
+import type { ClientOptions } from './caller.js';
+import { SchedulesApi } from './resources/schedules.js';
+import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/workflows.js';
 import type {
   AnyRun,
   HandlerArgs,
-  WorkflowOf,
   TaskWithId,
   RequestOf,
   RunOf,
-  ScheduleOf,
   WithDates,
 } from './handler-types.js';
 import { createHttpTransport } from './http-call.js';
@@ -91,6 +91,14 @@ export class QuorateClient<
   HandlerMap extends Handlers = Handlers,
   Run extends AnyRun = RunOf<HandlerMap>,
 > extends Client<NameOf<HandlerMap>, Run> {
+  /** Tasks and workflows that are submitted at certain times. */
+  override readonly schedules: SchedulesApi<Run> = new SchedulesApi(this.caller, (task) =>
+    this.#check(task),
+  );
+  /** Graphs and arrays of tasks. */
+  override readonly workflows: WorkflowsApi<Run> = new WorkflowsApi(this.caller, (workflow, send) =>
+    this.#submitWorkflow(workflow, send),
+  );
   readonly #ownTransport: UnaryTransport | null;
   readonly #clock: Clock;
   readonly #random: Random;
@@ -231,18 +239,10 @@ export class QuorateClient<
     const given = Object.entries(options).filter(([, value]) => value !== undefined);
     const args = Object.fromEntries(given.filter(([name]) => Object.hasOwn(SCHEDULE_ROWS, name)));
     const task = Object.fromEntries(given.filter(([name]) => !Object.hasOwn(SCHEDULE_ROWS, name)));
-    return this.upsertSchedule({
-      id,
+    return this.schedules.upsert(id, {
       ...args,
       task: { ...task, run: toHandlerRun(name, input) as Run },
     });
-  }
-
-  /** Creates or changes the schedule with this id. Idempotent. Throws InvalidInputError. */
-  override async upsertSchedule(schedule: ScheduleOf<Run>): Promise<ScheduleView> {
-    await this.#check(schedule?.task);
-    for (const task of schedule?.workflow?.tasks ?? []) await this.#check(task);
-    return super.upsertSchedule(schedule);
   }
 
   /** Begins a graph of tasks. Nothing is sent before its `submit()`. Default id: a UUID v7. */
@@ -257,9 +257,10 @@ export class QuorateClient<
     return new Workflow(this, id, options);
   }
 
-  /** Also runs the middleware for each task, and checks the inputs. Throws InvalidInputError. */
-  override async submitWorkflow(
-    workflow: WorkflowOf<Run> & { readonly id?: string },
+  /** Gives the workflow an id, runs the middleware for each task, and checks the inputs. */
+  async #submitWorkflow(
+    workflow: AnyWorkflow,
+    sendWorkflow: SendWorkflow,
   ): Promise<SubmittedWorkflow> {
     const { id = this.#newId() } = workflow;
     const tasks: TaskWithId<Run>[] = [];
@@ -287,7 +288,7 @@ export class QuorateClient<
     };
     const send = async (): Promise<SubmittedWorkflow> => {
       for (const task of workflow.tasks ?? []) await collect(task);
-      return super.submitWorkflow({ ...workflow, id, tasks });
+      return sendWorkflow({ ...workflow, id, tasks });
     };
     settle(send());
     return submitted.finally(() => Promise.all(passes));

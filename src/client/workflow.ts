@@ -38,8 +38,10 @@ export interface WorkflowOptions {
 
 /** What a workflow needs of its client. */
 export interface WorkflowClient {
-  submitWorkflow(workflow: never): Promise<SubmittedWorkflow>;
-  getWorkflow(id: string): Promise<WorkflowView>;
+  readonly workflows: {
+    submit(workflow: never): Promise<SubmittedWorkflow>;
+    get(id: string): Promise<WorkflowView>;
+  };
   waitFor(id: string, options?: WaitOptions): Promise<TaskView>;
   cancel(id: string, options?: { reason?: string; force?: boolean }): Promise<unknown>;
   retry(id: string): Promise<unknown>;
@@ -171,14 +173,14 @@ export class Workflow<
   /** Stores all tasks, or none. It is safe to repeat. Throws as `submitWorkflow` does. */
   async submit(): Promise<SubmittedWorkflow> {
     this.#isSubmitted = true;
-    const view = await this.#client.submitWorkflow({ ...this.definition, id: this.id } as never);
+    const view = await this.#client.workflows.submit({ ...this.definition, id: this.id } as never);
     this.#id = view.id;
     return view;
   }
 
   /** Its state and counts. */
   get(): Promise<WorkflowView> {
-    return this.#client.getWorkflow(this.id);
+    return this.#client.workflows.get(this.id);
   }
 
   /** Resolves when all its tasks have ended, in whatever way. Throws as `waitFor` does. */

@@ -55,9 +55,9 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
   const address = local.addresses[0] as string;
   const tokens: Record<User, string> = {
     admin: local.credentials.token as string,
-    read: (await client.createToken({ name: 'reader', role: 'read' })).token,
-    submit: (await client.createToken({ name: 'submitter', role: 'submit' })).token,
-    scoped: (await client.createToken({ name: 'mail-team', role: 'operate', queues: ['mail'] }))
+    read: (await client.tokens.create({ name: 'reader', role: 'read' })).token,
+    submit: (await client.tokens.create({ name: 'submitter', role: 'submit' })).token,
+    scoped: (await client.tokens.create({ name: 'mail-team', role: 'operate', queues: ['mail'] }))
       .token,
   };
   return (t) => ({

@@ -84,11 +84,7 @@ t.test(
     await cluster.killLeader();
     await form.getByRole('button', { name: 'Submit', exact: true }).click();
     await form.getByRole('heading', { level: 1, name: 'during' }).waitFor();
-    t.equal(
-      (await client.listTasks({ handler: 'during' })).tasks.length,
-      1,
-      'a submit gets through',
-    );
+    t.equal((await client.listTasks({ handler: 'during' })).length, 1, 'a submit gets through');
     await form.close();
     await direct.getByText('This manager does not respond.').waitFor();
     t.equal(await direct.getByRole('status').getByRole('link').count(), 2, 'it names the others');
@@ -99,7 +95,7 @@ t.test(
       startDeadline: Date.now() + 1500,
     });
     await passed.getByRole('link', { name: 'after' }).waitFor();
-    const now = (await client.cluster()).managers.find(({ role }) => role === 'leader')?.name;
+    const now = (await client.cluster.get()).managers.find(({ role }) => role === 'leader')?.name;
     await passed.getByText(`live, ${now} leads`).waitFor();
     await cluster.restart(before);
     await direct.getByText(/live, .* leads/).waitFor();
@@ -165,7 +161,7 @@ t.test('a lost node can be removed, and a drain can stop tasks at once', async (
   await page.getByRole('button', { name: 'are you sure' }).click();
   await page.getByRole('link', { name: 'w2' }).click();
   t.same(
-    (await client.listNodes()).map(({ id }) => id),
+    (await client.nodes.list()).map(({ id }) => id),
     ['w2'],
   );
   const { id } = await client.submit({ run: { type: 'exec', argv: ['sleep', '600'] } });

@@ -164,7 +164,7 @@ async function compare(
   try {
     const faults: string[] = [];
     const held = new Map<string, TaskView>();
-    for await (const task of client.tasks({ limit: 1000 })) held.set(task.id, task);
+    for await (const task of client.listTasks()) held.set(task.id, task);
     for (const id of acknowledged)
       if (!held.has(id)) faults.push(`${id} was acknowledged, and is missing`);
     for (const [id, outcome] of finished) {

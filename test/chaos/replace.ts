@@ -74,7 +74,7 @@ export async function replaceDisks(
   const managers = async (
     holds: (managers: readonly ManagerView[]) => boolean,
   ): Promise<boolean> => {
-    const response = await client.listManagers().catch((error: Error) => error);
+    const response = await client.managers.getMembership().catch((error: Error) => error);
     seen =
       response instanceof Error
         ? response.message
@@ -156,7 +156,7 @@ export async function replaceDisks(
       const held = new Set<string>();
       let cursor: string | null = null;
       do {
-        const page: Awaited<ReturnType<QuorateClient['listTasks']>> = await one.listTasks({
+        const page: Awaited<ReturnType<QuorateClient['getTaskPage']>> = await one.getTaskPage({
           limit: 1000,
           ...(cursor === null ? {} : { cursor }),
         });

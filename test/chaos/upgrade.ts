@@ -99,7 +99,7 @@ class Fleet {
         const serverId = MANAGERS.find((id) => this.of(id) === build) as number;
         await waitFor(`manager ${serverId} to lead`, async () => {
           if ((await stage.leaderAmong(MANAGERS)) === serverId) return true;
-          await client.transferLeadership(`m${serverId}`).catch(() => undefined);
+          await client.managers.transferLeadership(`m${serverId}`).catch(() => undefined);
           return false;
         });
         await stage.acknowledged(OPERATIONS, MANAGERS);

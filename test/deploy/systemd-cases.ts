@@ -114,7 +114,7 @@ await t.test(
       attemptTimeout: 60_000,
     });
     t.equal(await guest.sh('quorate run -- echo hello'), 'hello');
-    t.match(await client.listNodes(), [{ id: 'guest', limits: true }]);
+    t.match(await client.nodes.list(), [{ id: 'guest', limits: true }]);
     const log = await workerLog();
     t.match(
       log,
@@ -189,7 +189,7 @@ t.test(
     );
     t.match(await client.getTask('task-1'), { state: 'succeeded' });
     t.strictSame(
-      (await client.listNodes()).map((node) => node.id),
+      (await client.nodes.list()).map((node) => node.id),
       ['guest'],
     );
     t.equal(await output(`exec ${forkUntilRejected(200)}`), '149');

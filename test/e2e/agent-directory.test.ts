@@ -141,7 +141,7 @@ t.test(
     );
 
     const agent = await start(t, dataDir);
-    t.equal((await agent.client.listVolumes()).length, 1);
+    t.equal((await agent.client.volumes.list()).length, 1);
     fs.rmSync(other);
     t.equal(await waitFor('a task', () => agent.append('b').catch(() => null)), 'ab');
   },

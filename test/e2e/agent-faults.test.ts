@@ -45,19 +45,22 @@ t.test('handlers end only their own process, which does not outlive its agent', 
   rmSync(at('broken'));
   const { pid } = JSON.parse(await terminal.run(command));
   const { address, token } = readAccess(at('data')) as AgentAccess;
-  const created = await connect(t, { address, token }).createToken({ name: 'own', role: 'admin' });
+  const created = await connect(t, { address, token }).tokens.create({
+    name: 'own',
+    role: 'admin',
+  });
   const client = connect(t, { address, token: created.token });
-  const { term } = await client.leader();
+  const { term } = await client.cluster.getLeader();
   for (const name of ['leaks', 'exits']) {
     const { id } = await client.submit(name, null, { maxAttempts: 1, backoff: { delay: 0 } });
     t.equal((await client.waitFor(id)).state, 'failed', name);
   }
   const worker = await client.run('pid', null);
-  t.same([hasEnded(pid), (await client.leader()).term], [false, term]);
+  t.same([hasEnded(pid), (await client.cluster.getLeader()).term], [false, term]);
   process.kill(worker as number, 'SIGTERM');
   t.equal(await client.run('pid', null), worker, 'only its agent stops the worker');
 
-  await client.revokeToken(idOf(token));
+  await client.tokens.revoke(idOf(token));
   await waitFor('a new token', () => readAccess(at('data'))?.token !== token);
   t.match(await terminal.run('quorate tokens'), /agent-/);
 
@@ -99,7 +102,7 @@ t.test('three agents keep voting through revocations, and removal revokes', asyn
   let b = await start('b', { token });
   const admin = connect(t, { address: a.address, token });
   const listAgentTokens = async () =>
-    (await admin.listTokens()).tokens.filter(({ name }) => name.startsWith('agent-'));
+    (await admin.tokens.list()).filter(({ name }) => name.startsWith('agent-'));
 
   t.comment('an agent whose handlers cannot be loaded votes, and tries again');
   writeFileSync(at('jobs.mjs'), HANDLERS);
@@ -110,7 +113,7 @@ t.test('three agents keep voting through revocations, and removal revokes', asyn
     ),
   );
   await waitFor('three voters', async () =>
-    (await admin.listManagers()).managers.every(({ role }) => /leader|voter/.test(role)),
+    (await admin.managers.list()).every(({ role }) => /leader|voter/.test(role)),
   );
   rmSync(at('broken'));
   const worker = await admin.run('pid', null);
@@ -123,13 +126,13 @@ t.test('three agents keep voting through revocations, and removal revokes', asyn
     ['a', 'c'].map((name) => readFileSync(at(`${name}/agent/keys.json`), 'utf8'));
   const revokedKeys = readKeys();
   const revoked = a.token;
-  for (const { id } of await listAgentTokens()) await admin.revokeToken(id);
+  for (const { id } of await listAgentTokens()) await admin.tokens.revoke(id);
   b = await start('b');
   await waitFor('new certificates', () => readKeys().every((keys) => !revokedKeys.includes(keys)));
   t.not(a.token, revoked);
   release?.();
   t.match((await admin.waitFor(held.id)).attempts, [{ outcome: 'succeeded' }]);
-  await t.rejects(connect(t, { address: a.address, token: revoked }).whoAmI(), {
+  await t.rejects(connect(t, { address: a.address, token: revoked }).tokens.whoAmI(), {
     code: 'tokenInvalid',
   });
   t.same(
@@ -145,14 +148,14 @@ t.test('three agents keep voting through revocations, and removal revokes', asyn
   await b.close();
   rmSync(at('b/agent'), { recursive: true });
   b = await start('b');
-  t.same((await admin.listNodes()).map(({ id }) => id).sort(), ['a', 'b', 'c']);
+  t.same((await admin.nodes.list()).map(({ id }) => id).sort(), ['a', 'b', 'c']);
   t.equal((await listAgentTokens()).length, 3);
 
   t.comment('an agent is removed');
   const removed = connect(t, { address: a.address, token: readAccess(at('c'))?.token });
-  await removed.whoAmI();
-  await admin.removeManager('c');
+  await removed.tokens.whoAmI();
+  await admin.managers.delete('c');
   await waitFor('the revocation', async () => (await listAgentTokens()).length === 2);
-  await t.rejects(removed.whoAmI(), { code: 'tokenInvalid' });
+  await t.rejects(removed.tokens.whoAmI(), { code: 'tokenInvalid' });
   await waitFor('the end of both processes', () => hasEnded(pid) && hasEnded(worker));
 });

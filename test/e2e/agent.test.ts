@@ -120,7 +120,7 @@ function startLoad(t: Test, dataDirs: readonly string[], run: TaskRequest['run']
 
 const untilThreeVote = (client: QuorateClient) =>
   waitFor('three voters', async () => {
-    const { managers } = await client.listManagers();
+    const managers = await client.managers.list();
     return managers.filter(({ role }) => role === 'leader' || role === 'voter').length === 3;
   });
 
@@ -178,8 +178,8 @@ t.test('every end of an embedded agent frees its directory', async (t) => {
 
   const again = await startAgent(options);
   t.same([again.token, (await again.client.getTask('kept')).state], [token, 'succeeded']);
-  const other = await again.client.createToken({ name: 'other', role: 'admin' });
-  await again.client.revokeToken(token.split('_')[3] as string);
+  const other = await again.client.tokens.create({ name: 'other', role: 'admin' });
+  await again.client.tokens.revoke(token.split('_')[3] as string);
   await again.close();
   const renewed = await startAgent(options);
   t.teardown(() => renewed.close());
@@ -219,13 +219,13 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
   t.match(await (await fetch(page)).text(), /<title>/);
 
   t.comment('a handler blocks');
-  const { term } = await client.leader();
+  const { term } = await client.cluster.getLeader();
   const go = join(terminal.home, 'go');
   const blocked = client.run('blocks', go, { maxAttempts: 1 });
   await app.printed(/^blocked 1$/m);
   await client.submit('echo', 1, { id: 'meanwhile' });
   writeFileSync(go, '');
-  t.same([await blocked, (await client.leader()).term], [1, term]);
+  t.same([await blocked, (await client.cluster.getLeader()).term], [1, term]);
 
   t.comment('the disk fails');
   const limitFiles = (size: string) =>
@@ -241,7 +241,7 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
   const second = startApp(t, options);
   const { pid } = app.child;
   await client.submit('steps', null, { id: 'stepped' });
-  await waitFor('the wait', async () => (await client.checkpoints('stepped')).length === 2);
+  await waitFor('the wait', async () => (await client.listCheckpoints('stepped')).length === 2);
   await second.printed(/is in use by another agent/);
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     const begun = join(terminal.home, signal);
@@ -251,7 +251,7 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
     app = startApp(t, options);
     t.equal((await client.waitFor(id)).state, 'succeeded');
   }
-  t.equal((await client.listNodes()).length, 1);
+  t.equal((await client.nodes.list()).length, 1);
   await terminal.run('quorate signal stepped go 7 --managers data');
   t.same((await client.waitFor('stepped')).result?.value, [pid, 7], 'a step outlives its process');
 });
@@ -276,7 +276,7 @@ t.test('three embedded copies survive kill -9 of each in turn', async (t) => {
   const client = connect(t, readAccess(dataDirs[0] as string) as AgentAccess);
   await untilThreeVote(client);
   // From here on, each copy has only its own token.
-  await client.revokeToken(token.split('_')[3] as string);
+  await client.tokens.revoke(token.split('_')[3] as string);
   const load = startLoad(t, dataDirs, { type: 'handler', name: 'echo', input: 1 });
   for (const [index, app] of apps.entries()) {
     await load.progress();
@@ -285,7 +285,7 @@ t.test('three embedded copies survive kill -9 of each in turn', async (t) => {
     await start(index).ready();
   }
   t.same(await load.findFaults(client), []);
-  const nodes = await client.listNodes();
+  const nodes = await client.nodes.list();
   t.same(nodes.map(({ id }) => id).sort(), ['a0', 'a1', 'a2']);
 });
 
@@ -329,7 +329,7 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
     healthCheck: { command: ['true'] },
   };
   await client.apply({ services: { web } });
-  await client.waitForService('web', { timeout: WAIT_MS });
+  await client.services.waitFor('web', { timeout: WAIT_MS });
   const { id } = await client.submit({ run: { type: 'exec', argv: ['sleep', '2'] } });
   // A task that is only assigned may not have reached the worker, which would then release it.
   await waitFor('the start of the task', async () =>
@@ -347,7 +347,7 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
   );
   // Not `waitForService`: the drain may have added an instance, which then takes an hour to stop.
   await waitFor('a healthy instance', async () =>
-    (await client.getService('web')).instances.some(({ state }) => state === 'healthy'),
+    (await client.services.get('web')).instances.some(({ state }) => state === 'healthy'),
   );
 });
 
@@ -392,7 +392,7 @@ t.test(
       update: { minHealthyTime: 0 },
     };
     await client.apply({ services: { web } });
-    await client.waitForService('web', { timeout: WAIT_MS });
+    await client.services.waitFor('web', { timeout: WAIT_MS });
     const container = engine.docker('ps', '-q');
     t.match(container, /^\w+\s*$/);
     for (const signal of [signalOf('RestartKillSignal'), 'SIGKILL']) {
@@ -400,7 +400,7 @@ t.test(
       t.equal(engine.docker('ps', '-q'), container, `it runs after ${signal}`);
       stop = await startCommand(terminal, flags);
       await terminal.run('quorate run -- true');
-      await client.waitForService('web', { timeout: WAIT_MS });
+      await client.services.waitFor('web', { timeout: WAIT_MS });
       t.equal(engine.docker('ps', '-aq'), container, 'it is adopted');
     }
     await stop(signalOf('KillSignal'));

@@ -27,7 +27,7 @@ t.test('attempts on real processes', async (t) => {
       ],
       { managers: local.addresses, env: { FAULT: name } },
     );
-  await waitFor('the workers', async () => (await client.listNodes()).length === 4);
+  await waitFor('the workers', async () => (await client.nodes.list()).length === 4);
   const on = (name: string) => ({
     constraints: [{ label: 'name', operator: 'in' as const, values: [name] }],
   });
@@ -47,7 +47,7 @@ t.test('attempts on real processes', async (t) => {
     const all = runMany(300, 'work', { gate });
     // The node is slowed, so waiting for more retries would take a minute.
     await waitFor('a retry to fail while the other nodes are full', async () => {
-      const { tasks } = await client.listTasks({ state: 'pending', limit: 5, order: 'oldest' });
+      const tasks = await client.listTasks({ state: 'pending', limit: 5, order: 'oldest' });
       return tasks.some(({ attempt }) => attempt === 2);
     });
     t.match(await metrics(), /^quorate_nodes_slowed 1$/m);
@@ -59,11 +59,11 @@ t.test('attempts on real processes', async (t) => {
     );
     const isDegraded = async () => {
       await runMany(8, 'work', { gate }, { backoff: { delay: 0 } });
-      return (await client.getNode('broken')).degraded.length > 0;
+      return (await client.nodes.get('broken')).degraded.length > 0;
     };
     await waitFor('the node to be degraded', isDegraded);
     t.match((await cluster.cli('status')).stdout, /Node broken is degraded for handler work/);
-    t.match(JSON.stringify((await client.overview()).alerts), /Node broken is degraded/);
+    t.match(JSON.stringify((await client.cluster.getOverview()).alerts), /Node broken is degraded/);
     t.same((await metrics()).match(/^quorate_node_degraded.*/gm), [
       'quorate_node_degraded{node="broken"} 1',
     ]);
@@ -118,7 +118,7 @@ t.test('attempts on real processes', async (t) => {
       { ...on('threads'), unique: 'key', stopTimeout: 0, id: 'moved' },
     );
     await untilRunning('moved');
-    t.equal((await client.drain('threads', { deadline: '1ms', wait: true })).tasks, 0);
+    t.equal((await client.nodes.drain('threads', { deadline: '1ms', wait: true })).tasks, 0);
     t.match(await client.getTask('moved'), { state: 'pending', attempt: 0 });
   });
 
@@ -145,7 +145,7 @@ t.test('attempts on real processes', async (t) => {
       );
       t.match(await client.getTask('long'), { attempt: 1, quarantinedUntil: 0 });
       child.kill(signal);
-      await waitFor('the shutdown', async () => (await client.getNode('images-1')).stopping);
+      await waitFor('the shutdown', async () => (await client.nodes.get('images-1')).stopping);
       child.kill('SIGKILL');
       await exited;
     }

@@ -53,7 +53,7 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
       });
       const { local, client } = cluster;
       const ids = await submitUntil('stateFull', cluster, atOnce, getTask);
-      const before = await client.getSettings();
+      const before = await client.cluster.getSettings();
       t.comment(`${ids.length} tasks, ${JSON.stringify(before)}`);
       t.equal(warned.size, 3, 'each manager warns at startup');
       // Only a leader has these warnings, and a busy machine can cause an election at any time.
@@ -71,7 +71,7 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
       local.assertNobodyDied();
       await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
       await Promise.all([1, 2, 3].map((id) => cluster.restart(id)));
-      t.same(await client.getSettings(), before);
+      t.same(await client.cluster.getSettings(), before);
       await t.rejects(client.submit(getTask(1e9)), { code: 'stateFull', retryAfterMs: 5000 });
       t.equal((await waitFor('a leader', () => local.view())).tasks.pending, ids.length);
       t.equal((await cluster.cli('tasks', ...PATIENT)).code, 0);

@@ -65,7 +65,7 @@ t.test('the CLI commands', async (t) => {
     });
     const id = await waitFor(
       'a due time',
-      async () => (await cluster.client.getSchedule('tick')).lastTaskId,
+      async () => (await cluster.client.schedules.get('tick')).lastTaskId,
     );
     t.match(await cluster.client.waitFor(id), {
       state: 'succeeded',

@@ -261,8 +261,8 @@ export class TestCluster {
     await waitFor(
       `manager ${serverId} to catch up with revision ${revision}`,
       async () => {
-        const view = await this.local.client
-          .clusterAt(this.local.addressOf(serverId))
+        const view = await this.local.client.cluster
+          .getAt(this.local.addressOf(serverId))
           .catch(() => null);
         if (view !== null) last = `it is at revision ${view.revision} as ${view.role}`;
         return view !== null && view.revision >= revision;

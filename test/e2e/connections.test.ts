@@ -34,7 +34,7 @@ t.test(
     });
     await waitFor(
       'the node to be reported as busy',
-      async () => ((await client.getNode('w1')).busyMs ?? 0) > 3 * LEASE_MS,
+      async () => ((await client.nodes.get('w1')).busyMs ?? 0) > 3 * LEASE_MS,
     );
     t.match((await cluster.cli('nodes')).stdout, /w1 +ready, busy for \d/);
     writeFileSync(file, '');
@@ -46,7 +46,7 @@ t.test(
     t.match(await client.getTask(beside.id), { state: 'running', attempt: 1 });
     await waitFor(
       'the node to be free again',
-      async () => (await client.getNode('w1')).busyMs === 0,
+      async () => (await client.nodes.get('w1')).busyMs === 0,
     );
     await client.cancel(beside.id);
     await client.waitFor(beside.id);

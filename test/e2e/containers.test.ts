@@ -116,7 +116,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       sh('huge', write('head -c 30000000 /dev/zero > $f')),
       sh('leak', write('echo \\"$LONG_TOKEN\\" > $f'), { secrets: ['LONG_TOKEN'] }),
     ];
-    await client.submitWorkflow({ id: 'values', tasks });
+    await client.workflows.submit({ id: 'values', tasks });
     await client.waitFor('values', WAIT);
     const resultOf = async (name: string) => (await client.getTask(`values:${name}`)).result;
     t.equal((await resultOf('use:0'))?.output, 'v1 values use 1\n');
@@ -423,7 +423,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       await engine.end('SIGTERM');
       await until(
         'no containers are offered',
-        async () => (await client.getNode('n1')).capabilities?.containers === false,
+        async () => (await client.nodes.get('n1')).capabilities?.containers === false,
       );
       await client.submit(task('waits', {}));
       t.match(await client.explain('waits'), {
@@ -448,7 +448,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     const script = (name: string): string =>
       `trap 'sleep 2; echo stop ${name} >> /data/log; exit' TERM; echo start ${name} >> /data/log; while :; do sleep 0.1; done`;
     const apply = (name: string) =>
-      client.upsertService('db', {
+      client.services.upsert('db', {
         image: IMAGE,
         network: 'none',
         command: ['sh', '-c', script(name)],
@@ -459,14 +459,14 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     for (const change of [
       () => apply('a'),
       () => apply('b'),
-      () => client.rollbackService('db'),
-      () => client.restartService('db'),
+      () => client.services.rollback('db'),
+      () => client.services.restart('db'),
     ]) {
       await change();
-      await client.waitForService('db', WAIT);
+      await client.services.waitFor('db', WAIT);
     }
-    await client.removeService('db');
-    await until('it is removed', async () => (await client.listServices()).length === 0);
+    await client.services.delete('db');
+    await until('it is removed', async () => (await client.services.list()).length === 0);
     t.equal(
       readFileSync(join(source, 'log'), 'utf8'),
       [...'abaa'].map((name) => `start ${name}\nstop ${name}\n`).join(''),
@@ -492,13 +492,13 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   await t.test(
     'the containers of a killed worker that does not return are removed, except instances',
     async (t) => {
-      await client.upsertService('kept', {
+      await client.services.upsert('kept', {
         image: IMAGE,
         network: 'none',
         command: ['sleep', '1000'],
         update: { minHealthyTime: 0 },
       });
-      await client.waitForService('kept', WAIT);
+      await client.services.waitFor('kept', WAIT);
       const instance = engine.docker('ps', '-q');
       await client.submit(sh('orphan', 'sleep 100'));
       await until('it runs', () => runs('orphan'));

@@ -205,7 +205,7 @@ const ENDINGS: Record<string, (s: Subject, t: Test) => Promise<void>> = {
   },
   async 'its node is removed'(s) {
     const id = await s.begin('obeys', { maxAttempts: 1 });
-    await s.client.removeNode(s.executor);
+    await s.client.nodes.delete(s.executor);
     await s.expect(id, 'failed: lost', 'begun saved');
     await s.untilLogged(id, 'saved');
   },

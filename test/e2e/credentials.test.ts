@@ -118,7 +118,7 @@ async function send(
 async function issue(node: string, server: string, ttlMs: number) {
   const expiresAt = clock.wallMs() + ttlMs;
   const tokens = await Promise.all(
-    ROLES.map((role) => admin.createToken({ name: `${node}-${role}`, role, expiresAt })),
+    ROLES.map((role) => admin.tokens.create({ name: `${node}-${role}`, role, expiresAt })),
   );
   const getToken = (role: Role) => tokens[ROLES.indexOf(role)] as (typeof tokens)[number];
   const joiner = withToken('worker', getToken('worker').token);
@@ -358,7 +358,9 @@ async function skipHours(hours: number): Promise<void> {
 
 async function rotateCa(): Promise<void> {
   const keyrings = () => managers.map(({ config }) => readKeyring(config.directory));
-  const { publicKey } = new X509Certificate((await admin.rotateCa()).certificates.at(-1) as string);
+  const { publicKey } = new X509Certificate(
+    (await admin.ca.rotate()).certificates.at(-1) as string,
+  );
   await until(
     () =>
       keyrings().every((ring) =>
@@ -366,7 +368,7 @@ async function rotateCa(): Promise<void> {
       ),
     'new certificates',
   );
-  await admin.pruneCa();
+  await admin.ca.prune();
   await until(() => keyrings().every((ring) => ring?.cas.length === 1), 'the old CA to be dropped');
 }
 
@@ -397,8 +399,8 @@ const STATES: readonly State[] = [
     name: 'member removed',
     server: m4,
     async enter({ node }) {
-      await admin.removeNode(node);
-      await admin.removeManager('m4');
+      await admin.nodes.delete(node);
+      await admin.managers.delete('m4');
       await m4.stop();
     },
     rejected: {
@@ -408,7 +410,7 @@ const STATES: readonly State[] = [
   },
   {
     name: 'revoked',
-    enter: ({ tokens }) => Promise.all(tokens.map(({ id }) => admin.revokeToken(id))),
+    enter: ({ tokens }) => Promise.all(tokens.map(({ id }) => admin.tokens.revoke(id))),
     rejected: {
       ...ofTokens,
       workerCertificate: 'certificateRevoked',
@@ -434,7 +436,7 @@ const STATES: readonly State[] = [
 t.test(
   'an open request writes nothing after its token is revoked, and an SDK reader learns why its events end',
   async (t) => {
-    const { id, token } = await admin.createToken({ name: 'slow', role: 'submit' });
+    const { id, token } = await admin.tokens.create({ name: 'slow', role: 'submit' });
     const caller = withToken('submit', token);
     const events = closing(new QuorateClient({ managers: [m1.apiAddress], token })).events({
       since: 1,
@@ -451,7 +453,7 @@ t.test(
       requests.push(sent);
     }
     const responses = Promise.all(requests.map(responseTo));
-    await admin.revokeToken(id);
+    await admin.tokens.revoke(id);
     for (const sent of requests) sent.end(JSON.stringify({ id: 'late', ...TASK }));
     for (const response of await responses) t.equal(getCode(response), 'tokenInvalid');
     await t.rejects(admin.getTask('late'), { code: 'taskNotFound' });

@@ -25,19 +25,19 @@ t.test('dev --demo: live work through a failover and a restart, and nothing left
 
   const { client, events, stop } = await start();
   await waitUntilFilled(client);
-  const { leader, clusterName } = await client.cluster();
+  const { leader, clusterName } = await client.cluster.get();
   t.equal(clusterName, 'demo');
   const victim = events('managerReady').find(({ manager }) => manager === leader);
   process.kill(victim?.['pid'] as number, 'SIGKILL');
   const since = Date.now();
   await waitFor('new work after the failover', async () =>
-    (await client.listTasks({ queue: 'webhooks', state: 'succeeded', limit: 1 })).tasks.some(
+    (await client.listTasks({ queue: 'webhooks', state: 'succeeded', limit: 1 })).some(
       ({ submittedAt }) => submittedAt > since,
     ),
   );
   const endpoints = [
-    ...(await client.listEndpoints('api')),
-    ...(await client.listEndpoints('checkout')),
+    ...(await client.services.listEndpoints('api')),
+    ...(await client.services.listEndpoints('checkout')),
   ];
   const urls = endpoints.map(({ host, ports }) => `http://${host}:${ports['http']}/`);
   t.equal(await (await fetch(urls[0] as string)).text(), 'release 1.18.2\n');
@@ -46,8 +46,10 @@ t.test('dev --demo: live work through a failover and a restart, and nothing left
     await t.rejects(fetch(url), { message: 'fetch failed' }, 'no instance is left');
 
   const again = await start();
-  await waitFor('the next release', () => again.client.getWorkflow('release-2').catch(() => null));
-  t.equal((await again.client.getQueue('billing')).counts.pending, 3000, 'no backlog is doubled');
-  t.ok((await again.client.getQueue('mail')).counts.pending <= 400);
+  await waitFor('the next release', () =>
+    again.client.workflows.get('release-2').catch(() => null),
+  );
+  t.equal((await again.client.queues.get('billing')).counts.pending, 3000, 'no backlog is doubled');
+  t.ok((await again.client.queues.get('mail')).counts.pending <= 400);
   await again.stop();
 });

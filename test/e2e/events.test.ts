@@ -95,7 +95,7 @@ t.test(
     }
     await cluster.settle();
     const record: AuditEvent[] = [];
-    for await (const change of cluster.client.audit({ limit: 1000 })) record.push(change);
+    for await (const change of cluster.client.listAuditEvents()) record.push(change);
     record.reverse();
     t.equal(record.filter(({ type }) => type === 'task.succeeded').length, 2 * TASKS);
     for (const [at, reader] of readers.entries()) {

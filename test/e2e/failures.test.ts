@@ -35,16 +35,16 @@ t.test('groups are listed, shown and retried, and a token sees only its queues',
   t.equal((await cluster.cli('failures', '--retry')).code, 2);
   t.equal((await cluster.cli('failures', '', '--retry')).code, 2);
 
-  const { token } = await client.createToken({ name: 'team', role: 'read', queues: ['other'] });
+  const { token } = await client.tokens.create({ name: 'team', role: 'read', queues: ['other'] });
   const team = new QuorateClient({ managers: local.addresses, token });
   t.teardown(() => team.close());
   t.same(
-    (await team.listErrorGroups()).groups.map(({ ids }) => ids),
+    (await team.getErrorGroups()).groups.map(({ ids }) => ids),
     [['c']],
   );
-  t.same((await team.listTasks({ fingerprint })).tasks, []);
+  t.same(await team.listTasks({ fingerprint }), []);
 
-  await client.pause();
+  await client.cluster.pause();
   t.match(await cluster.cli('failures', fingerprint, '--retry'), {
     code: 0,
     stderr: /2 tasks tried again, 0 rejected/,

@@ -168,7 +168,7 @@ t.test('with threads, a handler that computes forever affects no other task', as
     attempts: [{ outcome: 'timedOut' }],
     result: { error: /its thread was ended/ },
   });
-  t.equal((await client.getNode('w1')).capacity.slots, 2);
+  t.equal((await client.nodes.get('w1')).capacity.slots, 2);
   writeFileSync(file, '');
   t.match(await client.waitFor('beside', { timeout: 90_000 }), {
     state: 'succeeded',

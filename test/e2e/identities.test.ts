@@ -39,7 +39,7 @@ t.test(
     const { client, local } = cluster;
     const state = temporary(t);
     const ready = async (): Promise<string[]> =>
-      (await client.listNodes())
+      (await client.nodes.list())
         .filter((node) => node.state === 'ready')
         .map(({ id }) => id)
         .sort();
@@ -51,14 +51,18 @@ t.test(
     const second = start(t, local.addresses, state);
     await readyAre('images-1', 'images-1-2');
     t.match(second.said(), /another worker named images-1 runs on this machine/);
-    const { session } = await client.getNode('images-1');
+    const { session } = await client.nodes.get('images-1');
 
     // Another machine: the name is the same, the state folder is not.
     const elsewhere = start(t, local.addresses, temporary(t));
     const third = await waitFor('a third node', async () =>
       (await ready()).find((id) => /^images-1-[0-9a-f]{8}$/.test(id)),
     );
-    t.equal((await client.getNode('images-1')).session, session, 'the first worker was left alone');
+    t.equal(
+      (await client.nodes.get('images-1')).session,
+      session,
+      'the first worker was left alone',
+    );
     elsewhere.child.kill('SIGKILL');
 
     first.child.kill('SIGKILL');
@@ -66,7 +70,7 @@ t.test(
     const again = start(t, local.addresses, state);
     await waitFor(
       'images-1 to come back',
-      async () => (await client.getNode('images-1')).session > session,
+      async () => (await client.nodes.get('images-1')).session > session,
     );
 
     const file = join(temporary(t), 'end');
@@ -88,7 +92,7 @@ t.test(
     });
     for (const { child } of [again, second]) child.kill('SIGTERM');
     await waitFor('both to stop accepting tasks', async () =>
-      (await Promise.all(['images-1', 'images-1-2'].map((id) => client.getNode(id)))).every(
+      (await Promise.all(['images-1', 'images-1-2'].map((id) => client.nodes.get(id)))).every(
         (node) => node.capacity.slots === 0,
       ),
     );
@@ -102,7 +106,7 @@ t.test(
         `${id} was allowed to finish`,
       );
     t.same(
-      (await client.listNodes()).map(({ id }) => id).filter((id) => id !== third),
+      (await client.nodes.list()).map(({ id }) => id).filter((id) => id !== third),
       [],
       'a worker that stopped cleanly leaves no node behind',
     );
@@ -125,7 +129,7 @@ t.test(
   async (t) => {
     const { client, local } = await TestCluster.start(t, { managers: 1, workers: [] });
     const program = start(t, local.addresses, temporary(t));
-    await waitFor('its node', async () => (await client.listNodes()).length === 1, program.said);
+    await waitFor('its node', async () => (await client.nodes.list()).length === 1, program.said);
     // Register without an identity, as a worker in another language would.
     const body = JSON.stringify({
       id: 'images-1',

@@ -60,7 +60,7 @@ t.test(
     };
     let seen = '';
     const getInstance = async (id: string) => {
-      const { instances } = await client.getService(id);
+      const { instances } = await client.services.get(id);
       seen = JSON.stringify(instances);
       return instances[0];
     };
@@ -83,8 +83,8 @@ t.test(
       return readFileSync(at(...names), 'utf8');
     };
     const removeAll = async (): Promise<void> => {
-      for (const { id } of await client.listServices()) await client.removeService(id);
-      await waitFor('the removal', async () => (await client.listServices()).length === 0);
+      for (const { id } of await client.services.list()) await client.services.delete(id);
+      await waitFor('the removal', async () => (await client.services.list()).length === 0);
       await waitFor('the containers to go', () => engine.docker('ps', '-aq') === '');
     };
 
@@ -92,7 +92,7 @@ t.test(
       const script = `echo start $A $QUORATE_DEVICE_FPGA >> /data/log
       until [ -e /data/crash ]; do [ -e /data/talk ] && echo $TOKEN; sleep 0.1; done
       rm /data/crash; exit 3`;
-      await client.upsertService(
+      await client.services.upsert(
         'kept',
         sh('w1', script, {
           ...mount('kept'),
@@ -106,7 +106,7 @@ t.test(
           },
         }),
       );
-      const { id = '' } = (await client.waitForService('kept')).instances[0] ?? {};
+      const { id = '' } = (await client.services.waitFor('kept')).instances[0] ?? {};
       const container = listRunning();
       t.notMatch(
         engine.docker('inspect', '-f', '{{.Config.Labels}}', container),
@@ -118,7 +118,7 @@ t.test(
       await cluster.killWorker('w1');
       await startWorker('w1', '--device', 'fpga=a,b');
       t.equal(listRunning(), container);
-      t.match(await client.getService('kept'), {
+      t.match(await client.services.get('kept'), {
         failureCount: 0,
         instances: [{ id, state: 'healthy' }],
       });
@@ -142,7 +142,7 @@ t.test(
       await waitFor('it to run', () => listRunning() !== '');
       await cluster.restart(1);
       t.equal(read('kept', 'log'), 'start b=c a\n'.repeat(2), 'with its variables');
-      await waitFor('the report', async () => (await client.getService('kept')).failureCount > 0);
+      await waitFor('the report', async () => (await client.services.get('kept')).failureCount > 0);
       await untilState('kept', 'healthy');
       t.match(await readLog(id), /restarted in place: exited with code 3/);
       await stopWorker('w1', 'SIGTERM');
@@ -185,7 +185,7 @@ t.test(
           left.delete(holder);
           order.push(holder);
           for (const id of left) await untilWaiting(id, /^it waits for \w:\d+.*, which writes to /);
-          await client.removeService(holder);
+          await client.services.delete(holder);
         }
         await removeAll();
         t.equal(
@@ -197,14 +197,14 @@ t.test(
     );
 
     await t.test('also while the worker of the first is down, and after its return', async (t) => {
-      await client.upsertService('a', writing('w1', 'a', at('db')));
-      await client.waitForService('a');
+      await client.services.upsert('a', writing('w1', 'a', at('db')));
+      await client.services.waitFor('a');
       await cluster.killWorker('w1');
-      await client.removeService('a');
-      await client.upsertService('b', writing('w2', 'b', at('link')));
+      await client.services.delete('a');
+      await client.services.upsert('b', writing('w2', 'b', at('link')));
       await untilWaiting('b', /container \w{12}/);
       await startWorker('w1');
-      await client.waitForService('b');
+      await client.services.waitFor('b');
       await removeAll();
       t.equal(read('journal', 'log'), 'start a\nstop a\nstart b\nstop b\n');
       rmSync(at('journal', 'log'));
@@ -226,7 +226,7 @@ t.test(
           }),
         },
       });
-      for (const id of ['checked', 'unchecked']) await client.waitForService(id);
+      for (const id of ['checked', 'unchecked']) await client.services.waitFor(id);
       t.same([read('checked', 'pid') === '1\n', read('unchecked', 'pid') === '1\n'], [true, false]);
       writeFileSync(at('checked', 'sick'), '');
       await untilState('checked', 'unhealthy');
@@ -248,14 +248,14 @@ t.test(
       engine.docker('login', '-u', 'a', '-p', 'secret', registry);
       image = `${registry}/app:latest`;
       release('first');
-      await client.upsertService(
+      await client.services.upsert(
         'app',
         sh('w1', `echo $RELEASE; ${IDLE}`, { image, pull: 'always' }),
       );
-      await client.waitForService('app');
+      await client.services.waitFor('app');
       release('second');
-      await client.scaleService('app', 2);
-      const { instances } = await client.waitForService('app');
+      await client.services.scale('app', 2);
+      const { instances } = await client.services.waitFor('app');
       t.same(await Promise.all(instances.map(({ id }) => readLog(id))), ['first\n', 'first\n']);
       await removeAll();
     });
@@ -263,16 +263,16 @@ t.test(
     await t.test('also if it exits while nobody watches', { skip: NO_REGISTRY }, async (t) => {
       release('first');
       const script = `echo $RELEASE >> /data/log; ${IDLE}`;
-      await client.upsertService(
+      await client.services.upsert(
         'app',
         sh('w1', script, { image, pull: 'always', ...mount('app') }),
       );
-      await client.waitForService('app');
-      await t.rejects(client.drain('w1', { wait: true }), {
+      await client.services.waitFor('app');
+      await t.rejects(client.nodes.drain('w1', { wait: true }), {
         code: 'drainIncomplete',
         message: /instance app:\d+ writes to .*app, and does not move/,
       });
-      await client.undrain('w1');
+      await client.nodes.undrain('w1');
       await stopWorker('w1', 'SIGTERM');
       await cluster.killLeader();
       engine.docker('kill', listRunning().trim());
@@ -286,13 +286,13 @@ t.test(
     });
 
     await t.test('SIGINT stops a worker for good, with its containers', async (t) => {
-      await client.upsertService('a', writing('w1', 'a', at('db')));
-      await client.waitForService('a');
+      await client.services.upsert('a', writing('w1', 'a', at('db')));
+      await client.services.waitFor('a');
       await stopWorker('w1', 'SIGTERM');
       await startWorker('w1', '--drain-timeout', '0s');
       t.match(await stopWorker('w1', 'SIGINT'), { clean: true });
       t.same([engine.docker('ps', '-aq'), read('journal', 'log')], ['', 'start a\nstop a\n']);
-      await t.rejects(client.getNode('w1'), { code: 'nodeNotFound' });
+      await t.rejects(client.nodes.get('w1'), { code: 'nodeNotFound' });
     });
   },
 );

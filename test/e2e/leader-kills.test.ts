@@ -129,7 +129,7 @@ async function killLeaders(
       () => `${load.completed} of ${enough}`,
     );
     // Tasks reported as finished before this kill must be unchanged at the end.
-    for (const task of (await cluster.client.listTasks({ state: 'succeeded', limit: 200 })).tasks)
+    for (const task of await cluster.client.listTasks({ state: 'succeeded', limit: 200 }))
       if (!seen.has(task.id)) seen.set(task.id, getRecord(task));
     const { serverId, killedMs } = await cluster.killLeader();
     await waitFor(

@@ -21,7 +21,7 @@ await t.test('a token is created once, and revoked without an error', async (t) 
   t.equal(created.code, 0, created.stderr);
   t.ok(await isValid(created.stdout));
   await t.rejects(
-    client.createToken({ name: 'a', role: 'read' }),
+    client.tokens.create({ name: 'a', role: 'read' }),
     { code: 'nameConflict' },
     'another caller does not get it',
   );
@@ -35,7 +35,7 @@ await t.test('a command that was killed gets its token when it is repeated', asy
   proxy.holdAnswers(/^POST/);
   const first = startCli(t, args, options);
   await waitFor('the token', async () =>
-    (await client.listTokens()).tokens.some(({ name }) => name === 'b'),
+    (await client.tokens.list()).some(({ name }) => name === 'b'),
   );
   first.process.kill('SIGKILL');
   await first.done;
@@ -56,11 +56,11 @@ await t.test(
     const unlucky = new QuorateClient({ managers: [proxy.address] });
     t.teardown(() => unlucky.close());
     proxy.dropResponse(/^POST/);
-    t.ok(await isValid((await unlucky.createToken({ name: 'c', role: 'read' })).token));
-    await client.pause();
+    t.ok(await isValid((await unlucky.tokens.create({ name: 'c', role: 'read' })).token));
+    await client.cluster.pause();
     const { id } = await client.submit('digest', { text: 'a' });
     await client.cancel(id);
-    await client.resume();
+    await client.cluster.resume();
     proxy.dropResponse(/retry$/, () => client.waitFor(id));
     t.match(await unlucky.retry(id), { state: 'succeeded' });
   },

@@ -95,7 +95,7 @@ class Operator {
   roles(wanted: Record<string, string>): Promise<unknown> {
     let seen: Record<string, string> = {};
     const are = async (): Promise<boolean> => {
-      const { managers } = await this.client.listManagers();
+      const managers = await this.client.managers.list();
       seen = Object.fromEntries(
         managers.map(({ name, role, silentMs }) => [name, silentMs > 0 ? 'silent' : role]),
       );

@@ -143,13 +143,12 @@ t.test(
 
     const { client } = cluster;
     const run = (program: string) => ({ type: 'exec' as const, argv: [program] });
-    await client.upsertService('sleeper', { command: ['sleep', '600'] });
-    await client.upsertSchedule({
-      id: 'broken',
+    await client.services.upsert('sleeper', { command: ['sleep', '600'] });
+    await client.schedules.upsert('broken', {
       every: '1s',
       task: { run: run('false'), maxAttempts: 1 },
     });
-    const { clusterId } = await client.cluster();
+    const { clusterId } = await client.cluster.get();
     for (const { title, expr } of listQueries()) {
       const query = expr.replaceAll('$cluster', clusterId).replaceAll(/\$__\w*interval/g, '1m');
       await waitFor(

@@ -10,7 +10,7 @@ const cluster = await TestCluster.start(t, { workers: [] });
 const { client, local } = cluster;
 
 t.test('invalid settings are rejected with their field, and change nothing', async (t) => {
-  const { settings } = await client.upsertQueue('mail', {
+  const { settings } = await client.queues.upsert('mail', {
     concurrency: 50,
     rateLimit: { max: 100, per: '1s', burst: 10 },
     perGroup: { concurrency: 2 },
@@ -42,11 +42,11 @@ t.test('invalid settings are rejected with their field, and change nothing', asy
     ],
     [{ defaults: { unique: 'k' } }, /defaults.*unique/],
   ] as const)
-    await t.rejects(client.upsertQueue('mail', options as QueueOptions), {
+    await t.rejects(client.queues.upsert('mail', options as QueueOptions), {
       code: 'invalidRequest',
       message,
     });
-  t.strictSame((await client.getQueue('mail')).settings, settings);
+  t.strictSame((await client.queues.get('mail')).settings, settings);
 });
 
 t.test('the command line sets, shows and filters; a full queue rejects', async (t) => {
@@ -59,8 +59,8 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
   );
   await cli('submit --id a --queue mail --group acme -- true');
   await client.schedule('s', 'other', null, { every: '1s', queue: 'mail', group: 'cron' });
-  await waitFor('a skipped run', async () => (await client.getSchedule('s')).skipped > 0);
-  await client.removeSchedule('s');
+  await waitFor('a skipped run', async () => (await client.schedules.get('s')).skipped > 0);
+  await client.schedules.delete('s');
   await t.rejects(client.submit('mail', null), {
     code: 'queueFull',
     message: /queue mail .* maxPending of 2/,
@@ -69,7 +69,7 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
     queue: 'mail',
     maxAttempts: 8,
   });
-  t.match(await client.getQueue('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
+  t.match(await client.queues.get('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
   t.equal(await cli('tasks --queue mail --pending-reason paused --json'), '');
   await cli('queues pause mail');
   t.match(await cli('queues'), /^mail +paused +0 +2 +0 +0 .* paused( by .*)?$/m);
@@ -78,7 +78,7 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
     await cli('queues mail'),
     /^held back by +paused.*\nthroughput +[\d.]+ a minute in the last /m,
   );
-  t.match(await client.resetQueue('mail'), { paused: true, settings: { maxPending: null } });
+  t.match(await client.queues.reset('mail'), { paused: true, settings: { maxPending: null } });
   await client.cancel((await client.submit('mail', null)).id);
   t.match(
     await cli('queues mail --history 24h'),
@@ -93,7 +93,7 @@ t.test('lists have pages, and metrics have bounded labels', async (t) => {
       delay: '7d',
     })),
   );
-  t.equal((await client.listQueues()).length, 121);
+  t.equal((await client.queues.list()).length, 121);
   const text = await waitFor("the leader's metrics", async () => {
     const pages = await Promise.all(
       local.addresses.map(async (address) => (await cluster.fetch(`${address}/metrics`)).text()),
@@ -106,13 +106,13 @@ t.test('lists have pages, and metrics have bounded labels', async (t) => {
 });
 
 t.test('a bulk retry keeps the order of a group', async (t) => {
-  await client.upsertQueue('replay', { ordered: true });
+  await client.queues.upsert('replay', { ordered: true });
   const ids = Array.from({ length: 80 }, (_, n) => `r${n}`);
   const run = { type: 'handler', name: 'replay' } as const;
   await client.submitMany(ids.map((id) => ({ id, group: 'g', run })));
   for (const id of ids) await client.cancel(id);
   await cluster.cli('retry', '--state', 'cancelled', '--queue', 'replay');
-  const { tasks } = await client.listTasks({ queue: 'replay', state: 'pending' });
+  const tasks = await client.listTasks({ queue: 'replay', state: 'pending' });
   t.same(
     tasks.map(({ id }) => id),
     ids,
@@ -140,7 +140,7 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
     t.teardown(() => worker.close());
     await worker.start();
   }
-  await client.upsertQueue('step', { concurrency: 2, ordered: true });
+  await client.queues.upsert('step', { concurrency: 2, ordered: true });
   const inputs = Array.from({ length: 30 }, (_, n) => n);
   await client.submitMany(
     inputs.map((input) => ({
@@ -151,13 +151,13 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
   );
   await waitFor('two starts', () => started.length >= 2);
   await cluster.killLeader();
-  t.match(await client.getQueue('step'), { pendingReasons: { limit: 28 } });
-  await client.updateQueue('step', { concurrency: 9 });
+  t.match(await client.queues.get('step'), { pendingReasons: { limit: 28 } });
+  await client.queues.update('step', { concurrency: 9 });
   await waitFor('the third group', () => started.includes(2));
   t.match((await client.explain('s3')).summary, /\bs0\b/, 'explain names the task ahead');
   t.equal(new Set(started).size, 3);
   open();
-  await waitFor('all tasks', async () => (await client.getQueue('step')).counts.succeeded === 30);
+  await waitFor('all tasks', async () => (await client.queues.get('step')).counts.succeeded === 30);
   const byGroup = (list: number[]) => [...new Set(list)].sort((a, b) => (a % 3) - (b % 3));
   t.same(byGroup(started), byGroup(inputs));
 });

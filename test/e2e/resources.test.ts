@@ -42,14 +42,14 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   const run = (...args: string[]) => cli(t, ['run', '--quiet', ...args], { managers });
 
   const first = await startWorker();
-  t.match(await client.getNode('n'), {
+  t.match(await client.nodes.get('n'), {
     devices: { gpu: [a, b] },
     usedDevices: {},
     secrets: ['TOKEN'],
   });
   const other = await startWorker('other');
   t.match(
-    await client.getNode('other'),
+    await client.nodes.get('other'),
     { devices: { gpu: [] } },
     'two workers on one machine do not both offer its GPUs',
   );
@@ -102,7 +102,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
     ['run', '--memory', '32MiB', '--', 'perl', '-e', 'my $x = "x" x (200 << 20)'],
     { managers },
   );
-  if ((await client.getNode('n')).limits)
+  if ((await client.nodes.get('n')).limits)
     t.match(big, { code: 137, stderr: /failed \(outOfMemory: it took more than the 32 MiB/ });
   else
     console.error(

@@ -53,7 +53,7 @@ for (const tls of [false, true]) {
       cluster: string;
       adminToken: string;
     };
-    t.not(restored.cluster, (await live.client.listManagers()).clusterId);
+    t.not(restored.cluster, (await live.client.managers.getMembership()).clusterId);
 
     const [api, peer] = [await freePort(), await freePort()];
     const liveFlags = [...managerArgs(local.places, 1), ...local.tlsArgs('manager'), ...backupArgs];
@@ -78,13 +78,13 @@ for (const tls of [false, true]) {
     t.teardown(() => copy.close());
     t.match(await copy.cancel('a'), { state: 'cancelled' });
     t.match(await live.client.getTask('a'), { state: 'pending' });
-    t.equal((await copy.leader()).leader?.address, address);
-    t.same(await copy.listNodes(), []);
+    t.equal((await copy.cluster.getLeader()).leader?.address, address);
+    t.same(await copy.nodes.list(), []);
     await waitFor('a backup of the copy', () => backupsIn(`backups/${restored.cluster}`)[0]);
     t.same(backupsIn('backups'), [liveBackup]);
 
     if (tls) {
-      t.equal((await copy.listTokens()).tokens.length, 1, 'it has only the new token');
+      t.equal((await copy.tokens.list()).length, 1, 'it has only the new token');
       await t.rejects(fetchWith(local.credentials, `${address}/v1/tasks`), {
         code: 'certificateUntrusted',
       });
@@ -98,7 +98,7 @@ for (const tls of [false, true]) {
       );
     }
     const env = tls
-      ? { QUORATE_TOKEN: (await copy.createToken({ name: 'workers', role: 'worker' })).token }
+      ? { QUORATE_TOKEN: (await copy.tokens.create({ name: 'workers', role: 'worker' })).token }
       : {};
     const worker = startCli(t, ['worker', '--node', 'w1', '--allow', 'handlers'], {
       managers: [address],
@@ -106,7 +106,7 @@ for (const tls of [false, true]) {
     });
     await waitFor(
       'a worker with a live name to join the copy',
-      async () => (await copy.listNodes())[0]?.id === 'w1',
+      async () => (await copy.nodes.list())[0]?.id === 'w1',
       worker.stderr,
     );
     await live.client.run('digest', { text: 'still works' });

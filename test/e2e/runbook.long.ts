@@ -74,9 +74,8 @@ t.test('a machine is gone; then two are gone', async (t) => {
     t.equal(joined?.code, 0, joined?.stderr ?? '');
   };
   const voters = async (): Promise<number> =>
-    (await client.listManagers()).managers.filter(
-      ({ role }) => role === 'leader' || role === 'voter',
-    ).length;
+    (await client.managers.list()).filter(({ role }) => role === 'leader' || role === 'voter')
+      .length;
 
   await client.submit({ id: 'before', run: { type: 'handler', name: 'digest' } });
   await lose(third);
@@ -112,7 +111,8 @@ t.test('a machine is gone; then two are gone', async (t) => {
   await replace(second, first);
   await waitFor(
     'the second one to be there',
-    async () => (await client.listManagers().catch(() => ({ managers: [] }))).managers.length === 2,
+    async () =>
+      (await client.managers.getMembership().catch(() => ({ managers: [] }))).managers.length === 2,
   );
 });
 
@@ -139,7 +139,7 @@ t.test('a manager has diverged', async (t) => {
   };
   const untilConsistent = () =>
     waitFor('three equal digests', async () => {
-      const { outcome, managers } = await client.verify();
+      const { outcome, managers } = await client.cluster.verify();
       return outcome === 'consistent' && managers.length === 3;
     });
   const getMetrics = async (): Promise<string> =>

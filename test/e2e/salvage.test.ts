@@ -98,10 +98,11 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
     if (round === 1) await salvage(young, original);
     const agent = await start(t, directory);
     const { client } = agent;
-    await client.resume();
-    if (revocable !== undefined) await client.revokeToken(revocable);
-    revocable = (await client.createToken({ name: round < 3 ? 'revoked' : 'kept', role: 'admin' }))
-      .id;
+    await client.cluster.resume();
+    if (revocable !== undefined) await client.tokens.revoke(revocable);
+    revocable = (
+      await client.tokens.create({ name: round < 3 ? 'revoked' : 'kept', role: 'admin' })
+    ).id;
     for (let count = 0; count < 24; count++) {
       const id = `task-${ids.length}`;
       const input = noise(count % 5 === 0 ? 6000 : 60).toString('base64');
@@ -222,8 +223,8 @@ for (const tls of [false, true])
     await t.rejects(terminal.run(command), /storageLocked/);
     await first.close();
     const second = await open('data');
-    const stolen = await second.client.createToken({ name: 'stolen', role: 'admin' });
-    await second.client.revokeToken(stolen.id);
+    const stolen = await second.client.tokens.create({ name: 'stolen', role: 'admin' });
+    await second.client.tokens.revoke(stolen.id);
     await second.close();
     for (const [key, read] of [...readRemains(at('data')).records].reverse())
       if (key.startsWith('i/')) destroy(at('data'), read().subarray(9000, 9016));
@@ -249,10 +250,10 @@ for (const tls of [false, true])
       token: stolen.token,
     });
     await t.rejects(
-      thief.whoAmI().finally(() => thief.close()),
+      thief.tokens.whoAmI().finally(() => thief.close()),
       { code: 'tokenInvalid' },
     );
     await client.submit(append('b'));
-    await client.resume();
+    await client.cluster.resume();
     t.equal((await client.waitFor('b')).result?.value, 'ab');
   });

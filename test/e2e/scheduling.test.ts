@@ -60,7 +60,7 @@ t.test('a large urgent task starts next, beside a parked backlog', { timeout: 0 
     await waitFor('the oldest parked task to start', () => gates.has('gpu1'));
     t.match(await client.explain('gpu9'), { position: 8, recentWaits: { count: 6 } });
   } finally {
-    await client.pause();
+    await client.cluster.pause();
     for (const open of gates.values()) open(null);
     await worker.close();
   }

@@ -129,7 +129,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
       beforeRollout: { command },
     };
     await cluster.client.apply({ services: { api, db } });
-    t.match(await cluster.client.waitForService('api', WAIT), { counts: { healthy: 1 } });
+    t.match(await cluster.client.services.waitFor('api', WAIT), { counts: { healthy: 1 } });
   });
 
   await t.test('another process on the port does not pass for the instance', async (t) => {
@@ -137,15 +137,15 @@ t.test('programs', { timeout: 0 }, async (t) => {
     t.teardown(() => void server.close());
     await once(server, 'listening');
     const ports = [{ name: 'http', static: (server.address() as { port: number }).port }];
-    await cluster.client.upsertService('b', {
+    await cluster.client.services.upsert('b', {
       command: ['sleep', '600'],
       ports,
       update: { maxFailures: 0 },
     });
-    await t.rejects(cluster.client.waitForService('b', WAIT), {
+    await t.rejects(cluster.client.services.waitFor('b', WAIT), {
       message: /another process has the port/,
     });
-    await cluster.client.removeService('b');
+    await cluster.client.services.delete('b');
   });
 
   await t.test('a low port brings one capability', { skip: !isRoot && 'needs root' }, async (t) => {
@@ -158,8 +158,8 @@ t.test('programs', { timeout: 0 }, async (t) => {
       shutdownDelay: 0,
       update: { minHealthyTime: 0 },
     });
-    await cluster.client.upsertService('low', low(lowPort));
-    await cluster.client.waitForService('low', WAIT);
+    await cluster.client.services.upsert('low', low(lowPort));
+    await cluster.client.services.waitFor('low', WAIT);
     const status = await (await get(lowPort)).text();
     t.match(status, /^Uid:(\t65534){4}$.*^CapPrm:\t0+400$.*^CapAmb:\t0+400$/ms);
     t.match(await cluster.client.apply({ services: { c: low(80) } }, { dryRun: true }), {
@@ -180,7 +180,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   });
   const { client, local } = cluster;
   const port = await findStaticPort();
-  await client.upsertService('a', {
+  await client.services.upsert('a', {
     image: IMAGE,
     user: '1000',
     command: ['sh', '-c', 'while :; do sleep 0.1; done', '${ports.http}'],
@@ -199,7 +199,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
     stopTimeout: 0,
     update: { minHealthyTime: 0 },
   });
-  await client.waitForService('a', WAIT);
+  await client.services.waitFor('a', WAIT);
   const findContainer = (): string => engine.docker('ps', '-q');
   const look = (): string =>
     engine.docker(
@@ -212,7 +212,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   const expected = `private-key\nlisten ${port},db-password,,,\${ports.http}`;
   t.equal(look(), expected);
   const first = findContainer();
-  const listed = (await client.getService('a')).instances[0]?.ports['any'];
+  const listed = (await client.services.get('a')).instances[0]?.ports['any'];
   const published = [
     `53/udp -> 127.0.0.1:${port}`,
     `81/tcp -> 127.0.0.1:${listed}`,

@@ -29,7 +29,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
 `;
   const ask = async (): Promise<string[]> =>
     Promise.all(
-      (await client.listEndpoints('api')).map(async ({ host, ports }) =>
+      (await client.services.listEndpoints('api')).map(async ({ host, ports }) =>
         (await fetch(`http://${host}:${ports['http']}/`)).text(),
       ),
     );
@@ -42,7 +42,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       stdout:
         /\+ queue sendEmail.*\+ service db.*\+ service api.*does not fit.*\+ schedule cleanup/s,
     });
-    t.same(await client.listServices(), []);
+    t.same(await client.services.list(), []);
   });
 
   await t.test('an error names line and field, and nothing is applied', async (t) => {
@@ -57,18 +57,18 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
         code: 2,
         stderr: expected,
       });
-    t.same([await client.listServices(), await client.listQueues()], [[], []]);
+    t.same([await client.services.list(), await client.queues.list()], [[], []]);
   });
 
   await t.test('apply starts it, and the same file changes nothing', async (t) => {
     t.match(await apply(api('1.10')), { code: 0, stdout: /^\+ service api/ });
     t.same(await ask(), ['1.10', '1.10']);
-    const { revision } = await client.getService('api');
+    const { revision } = await client.services.get('api');
     t.match(await apply(api('1.10')), {
       code: 0,
       stdout: '= service api (unchanged)\n    fits: 2 of 2 instances fit\n',
     });
-    t.match(await client.getService('api'), { revision });
+    t.match(await client.services.get('api'), { revision });
     t.match((await cluster.cli('services')).stdout, /api +ready +2\/2 +1 +complete/);
     t.match((await cluster.cli('services', 'api')).stdout, /healthy +w\d .*http=127\.0\.0\.1:\d+/);
     t.match((await cluster.cli('services', 'logs', 'api')).stdout, /\| version 1\.10 starts/);
@@ -84,7 +84,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
   });
 
   await t.test('S1: a version that exits is rolled back, with its output', async (t) => {
-    const before = await client.listEndpoints('api');
+    const before = await client.services.listEndpoints('api');
     t.match(await apply(`${api('1.10')}    queue: other`), {
       stderr: /serviceConflict.*shop\.yaml:10: services\.api\.queue: .*queue api cannot change/,
     });
@@ -92,21 +92,23 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       code: 1,
       stderr: /DATABASE_URL is not set.*error \[rolloutFailed\].*rolled back to version 1/s,
     });
-    await t.rejects(client.waitForService('api'), { code: 'rolloutFailed' });
+    await t.rejects(client.services.waitFor('api'), { code: 'rolloutFailed' });
     t.match(await apply(api('1.10')), { code: 0 });
-    t.match(await client.waitForService('api'), { rollout: { state: 'complete', failure: null } });
-    t.strictSame(await client.listEndpoints('api'), before);
+    t.match(await client.services.waitFor('api'), {
+      rollout: { state: 'complete', failure: null },
+    });
+    t.strictSame(await client.services.listEndpoints('api'), before);
   });
 
   await t.test('an unhealthy instance is replaced, on another port', async (t) => {
-    const [sick] = await client.listEndpoints('api');
+    const [sick] = await client.services.listEndpoints('api');
     writeFileSync(join(folder, sick?.id as string), '');
     const endpoints = await waitFor('its replacement', async () => {
-      const found = await client.listEndpoints('api');
+      const found = await client.services.listEndpoints('api');
       return found.length === 2 && found.every(({ id }) => id !== sick?.id) && found;
     });
     t.notOk(endpoints.some(({ ports }) => ports['http'] === sick?.ports['http']));
-    const { failures } = await client.waitForService('api');
+    const { failures } = await client.services.waitFor('api');
     t.match(failures.at(-1), { reason: /healthz: status 500/ });
   });
 
@@ -116,12 +118,12 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.match(await cluster.cli('services', 'rollback', 'api'), { code: 0 });
     t.same(await ask(), ['1.10', '1.10']);
     t.match(await cluster.cli('services', 'scale', 'api', '1'), { code: 0 });
-    const [before] = await client.listEndpoints('api');
+    const [before] = await client.services.listEndpoints('api');
     t.match(await cluster.cli('services', 'restart', 'api'), { code: 0 });
     t.same(await ask(), ['1.10']);
-    t.not((await client.listEndpoints('api'))[0]?.id, before?.id);
+    t.not((await client.services.listEndpoints('api'))[0]?.id, before?.id);
     t.match(await cluster.cli('services', 'remove', 'api', 'other'), { code: 4 });
-    await waitFor('its removal', async () => (await client.listServices()).length === 0);
+    await waitFor('its removal', async () => (await client.services.list()).length === 0);
   });
 
   await t.test('a check sends its headers', async (t) => {
@@ -133,26 +135,26 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       shutdownDelay: 0,
       update: { minHealthyTime: 0 },
     };
-    await client.upsertService('host', { ...definition, healthCheck });
-    t.match(await client.waitForService('host'), { definition: { healthCheck } });
+    await client.services.upsert('host', { ...definition, healthCheck });
+    t.match(await client.services.waitFor('host'), { definition: { healthCheck } });
     for (const other of [{ headers: healthCheck.headers }, { http: '/', headers: { a: 'b\r\n' } }])
-      await t.rejects(client.upsertService('host', { ...definition, healthCheck: other }), {
+      await t.rejects(client.services.upsert('host', { ...definition, healthCheck: other }), {
         code: 'invalidRequest',
         message: /healthCheck\.headers/,
       });
-    await client.removeService('host');
+    await client.services.delete('host');
   });
 
   await t.test('a program that crashes without managers is restarted on its port', async (t) => {
-    await client.upsertService('alone', {
+    await client.services.upsert('alone', {
       command: [process.execPath, SERVER],
       env: { VERSION: '1' },
       ports: ['http'],
       shutdownDelay: 0,
       update: { minHealthyTime: 0 },
     });
-    await client.waitForService('alone');
-    const before = await client.listEndpoints('alone');
+    await client.services.waitFor('alone');
+    const before = await client.services.listEndpoints('alone');
     const url = `http://127.0.0.1:${before[0]?.ports['http']}`;
     await cluster.killLeader();
     await t.rejects(fetch(`${url}/crash`), { message: 'fetch failed' });
@@ -163,41 +165,44 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       ),
     );
     await cluster.restart(1);
-    await waitFor('the report', async () => (await client.getService('alone')).failureCount === 1);
-    await client.waitForService('alone');
-    t.strictSame(await client.listEndpoints('alone'), before);
-    await client.removeService('alone');
+    await waitFor(
+      'the report',
+      async () => (await client.services.get('alone')).failureCount === 1,
+    );
+    await client.services.waitFor('alone');
+    t.strictSame(await client.services.listEndpoints('alone'), before);
+    await client.services.delete('alone');
   });
 
   await t.test('a program that cannot start is never healthy', async (t) => {
-    await client.upsertService('typo', { command: ['no-such-program'] });
-    await t.rejects(client.waitForService('typo'), { code: 'rolloutFailed' });
+    await client.services.upsert('typo', { command: ['no-such-program'] });
+    await t.rejects(client.services.waitFor('typo'), { code: 'rolloutFailed' });
     const { stdout } = await cluster.cli('audit', '--all', '--limit', '0', '--json');
     const healthy = stdout.split('\n').filter((line) => line.includes('instance.healthy'));
     t.match(healthy.join(), /api:\d+/);
     t.notMatch(healthy.join(), /typo/);
-    await client.removeService('typo');
+    await client.services.delete('typo');
   });
 
   await t.test('scale fails if the new instances crash after they were healthy', async (t) => {
     const broken = join(folder, 'broken');
-    await client.upsertService('loop', {
+    await client.services.upsert('loop', {
       command: ['sh', '-c', `test -e ${broken} && sleep 1 && exit 3; exec sleep 1000`],
       update: { minHealthyTime: '3s' },
     });
-    await client.waitForService('loop');
+    await client.services.waitFor('loop');
     writeFileSync(broken, '');
     t.match(await cluster.cli('services', 'scale', 'loop', '2'), {
       code: 1,
       stderr: /rolloutFailed.*keep failing.*exited with code 3/,
     });
-    await client.removeService('loop');
+    await client.services.delete('loop');
   });
 
   await t.test('a command checks a global service, and is killed at its timeout', async (t) => {
     const ready = join(folder, 'ready');
     writeFileSync(ready, '');
-    await client.upsertService('agent', {
+    await client.services.upsert('agent', {
       command: ['sleep', '1000'],
       env: { READY: ready },
       mode: 'global',
@@ -208,10 +213,10 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       },
       update: { minHealthyTime: 0 },
     });
-    t.match(await client.waitForService('agent'), { counts: { healthy: 2 }, failureCount: 0 });
+    t.match(await client.services.waitFor('agent'), { counts: { healthy: 2 }, failureCount: 0 });
     rmSync(ready);
     const sick = await waitFor('a failed check', async () =>
-      (await client.getService('agent')).instances.find(({ state }) => state === 'unhealthy'),
+      (await client.services.get('agent')).instances.find(({ state }) => state === 'unhealthy'),
     );
     t.match(sick.message, /no response within 2000 ms/);
   });
@@ -244,7 +249,7 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
   await submit('short', 12_000);
   await submit('long', 3_600_000);
   await waitFor('the jobs', async () => (await client.getTask('long')).state === 'running');
-  t.match(await client.getNode('mailer-1'), {
+  t.match(await client.nodes.get('mailer-1'), {
     capabilities: { programs: false, containers: false },
   });
 
@@ -252,10 +257,10 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
   t.match(await client.waitFor('short'), { attempts: [{ outcome: 'succeeded' }] });
   await waitFor('its next attempt', async () => (await client.getTask('long')).attempts.length > 1);
   t.match(await client.getTask('long'), { attempts: [{ outcome: 'released' }, { outcome: null }] });
-  t.match(await client.listNodes(), [
+  t.match(await client.nodes.list(), [
     { id: /^mailer-/, state: 'ready' },
     { id: 'w1', state: 'ready' },
   ]);
-  t.match(await client.getService('mailer'), { failureCount: 0 });
+  t.match(await client.services.get('mailer'), { failureCount: 0 });
   await cluster.killWorker('w1');
 });

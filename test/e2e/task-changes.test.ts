@@ -43,7 +43,7 @@ t.test('the CLI joins, updates and deletes tasks, and limits tokens', async (t) 
     { stdout: /^1 finished task deleted/ },
   );
   t.match(await cluster.cli('delete', 'new'), { code: 0, stdout: containing('new  deleted') });
-  t.same((await client.listTasks()).tasks, []);
+  t.same(await client.listTasks(), []);
 
   await cluster.cli('tokens', 'create', 'team', '--role', 'read', '--queue', 'a-*', '--queue', 'b');
   t.match(await cluster.cli('tokens'), { stdout: /team .* a-\*,b/ });

@@ -88,7 +88,7 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
     ...nodes.map((node) => node.startWorker(workerArgs)),
   ]);
   const deploy = async (id: string, version: string, changes: ServiceDefinition = {}) => {
-    await client.upsertService(id, {
+    await client.services.upsert(id, {
       replicas,
       ports: ['http'],
       healthCheck: { http: '/healthz', timeout: '10s' },
@@ -98,7 +98,7 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
       ...RUNS[id],
       ...changes,
     });
-    return client.waitForService(id, { timeout: '3m' });
+    return client.services.waitFor(id, { timeout: '3m' });
   };
   await both((id) => deploy(id, '1'));
   await both((id) => waitFor('the route', async () => (await ask(`${url}/${id}`)) === '200 1'));
@@ -127,7 +127,7 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
   /** The ids of a service's instances, once it has `count` and all are healthy. */
   const settle = (id: string, count = replicas): Promise<string[]> =>
     waitFor(`${count} healthy instances of ${id}`, async () => {
-      const { instances } = await client.getService(id);
+      const { instances } = await client.services.get(id);
       const isSettled = instances.every(({ state }) => state === 'healthy');
       return isSettled && instances.length === count && instances.map((each) => each.id).sort();
     });
@@ -141,14 +141,14 @@ async function checkRollouts(t: Test): Promise<void> {
 
   const updates = both((id) => deploy(id, '2'));
   await waitFor('the first instance to stop', async () =>
-    (await client.getService('programs')).instances.some(({ state }) => state === 'stopping'),
+    (await client.services.get('programs')).instances.some(({ state }) => state === 'stopping'),
   );
   const { serverId } = await cluster.killLeader();
   for (const service of await updates)
     t.match(service, { version: 2, counts: { updated: 4, total: 4 }, failureCount: 0 });
   expectOnly(['1', '2'], 'an update, during which the leader dies');
 
-  await client.upsertService('fixed', {
+  await client.services.upsert('fixed', {
     ...RUNS['containers'],
     env: { VERSION: '1' },
     ports: [{ name: 'http', containerPort: 80 }],
@@ -174,8 +174,10 @@ async function checkRollouts(t: Test): Promise<void> {
   t.strictSame(await both(settle), before);
   expectOnly(['2'], 'an update that is never healthy, and one that fits nowhere');
 
-  await client.waitForService('fixed');
-  const { nodeId, host, ports } = (await client.listEndpoints('fixed'))[0] as ServiceEndpoint;
+  await client.services.waitFor('fixed');
+  const { nodeId, host, ports } = (
+    await client.services.listEndpoints('fixed')
+  )[0] as ServiceEndpoint;
   const node = nodes.find(({ name }) => name === nodeId) as NetworkNode;
   t.match(`${host}:${ports['http']}`, new RegExp(`^${node.address}:90\\d\\d$`));
   t.equal(await ask(`http://${node.controlAddress}:${ports['http']}`), 'fetch failed');
@@ -188,14 +190,14 @@ async function checkRollouts(t: Test): Promise<void> {
     sleep(systemClock, 10_000),
   ]);
   await cluster.restart(serverId);
-  await client.removeService('fixed');
-  await both((id) => client.scaleService(id, 2));
+  await client.services.delete('fixed');
+  await both((id) => client.services.scale(id, 2));
   const { name } = node;
   t.match(await cluster.cli('nodes', 'drain', name), { code: 0 });
   await checkContainers(t, shop);
   await both(async (id) => {
     await settle(id, 2);
-    t.notOk((await client.listEndpoints(id)).some(({ nodeId }) => nodeId === name));
+    t.notOk((await client.services.listEndpoints(id)).some(({ nodeId }) => nodeId === name));
   });
   await waitFor('the route to go', async () => (await ask(`${url}/fixed`)).startsWith('404'));
   await shop.stopLoad();
@@ -213,8 +215,8 @@ async function checkContainers(t: Test, { client }: Shop): Promise<void> {
     },
   });
   for (const id of ['deaf', 'failing']) {
-    await t.rejects(client.waitForService(id), { message: /not healthy within 2 s/ });
-    await client.removeService(id);
+    await t.rejects(client.services.waitFor(id), { message: /not healthy within 2 s/ });
+    await client.services.delete(id);
   }
 }
 
@@ -223,19 +225,19 @@ async function checkOutages(t: Test): Promise<void> {
   const { client, nodes, workerArgs, url, settle, expectOnly, stopLoad } = shop;
   const untilState = (state: string, some = nodes) =>
     waitFor(`nodes to be ${state}`, async () => {
-      const views = await Promise.all(some.map(({ name }) => client.getNode(name)));
+      const views = await Promise.all(some.map(({ name }) => client.nodes.get(name)));
       return views.every((view) => view.state === state);
     });
   /** Resolves when both services are complete without this node. */
   const untilReplaced = ({ name }: NetworkNode) =>
     both((id) =>
       waitFor(`${id} to be replaced`, async () => {
-        const endpoints = await client.listEndpoints(id);
+        const endpoints = await client.services.listEndpoints(id);
         return endpoints.filter(({ nodeId }) => nodeId !== name).length === 3;
       }),
     );
   const findBusyNode = async (): Promise<NetworkNode> => {
-    const [endpoint] = await client.listEndpoints('containers');
+    const [endpoint] = await client.services.listEndpoints('containers');
     return nodes.find(({ name }) => name === endpoint?.nodeId) as NetworkNode;
   };
 
@@ -250,7 +252,7 @@ async function checkOutages(t: Test): Promise<void> {
   for (const node of nodes) node.setCutOff(true);
   await untilState('lost');
   // Traefik has seen what discovery lists now once it knows a route that is added now.
-  await client.upsertService('marker', {
+  await client.services.upsert('marker', {
     ...RUNS['programs'],
     replicas: 0,
     ports: ['http'],
@@ -258,7 +260,7 @@ async function checkOutages(t: Test): Promise<void> {
   });
   await waitFor('the new route', async () => (await ask(`${url}/marker`)).startsWith('503'));
   for (const id of IDS) t.equal(await ask(`${url}/${id}`), '200 1');
-  t.equal((await client.listEndpoints('containers')).length, 3);
+  t.equal((await client.services.listEndpoints('containers')).length, 3);
   for (const node of nodes) node.setCutOff(false);
   await untilState('ready');
   await both(settle);

@@ -41,7 +41,7 @@ async function startCluster(t: Test, workerArgs: string[] = []) {
       waitFor(
         `db to wait for ${reason}`,
         async () => {
-          seen = (await client.getService('db')).blocked ?? '';
+          seen = (await client.services.get('db')).blocked ?? '';
           return reason.test(seen);
         },
         () => seen,
@@ -61,7 +61,7 @@ const DB: ServiceDefinition = {
 t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   const { cluster, client, at, start, stop, untilLog, untilBlocked } = await startCluster(t);
   await start('w1');
-  await client.upsertService('db', DB);
+  await client.services.upsert('db', DB);
   await untilLog('w1', 'start');
   await start('w2');
 
@@ -70,13 +70,13 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   t.match(await run('db:ro', 'cat $QUORATE_VOLUME_DB/log'), { code: 0, stdout: 'start\n' });
   t.match(await cluster.cli('volumes', 'delete', 'db'), { stderr: /volumeConflict.*service db/ });
   t.match(await cluster.cli('nodes', 'drain', 'w1'), { stderr: /volume db stays on w1/ });
-  await client.undrain('w1');
+  await client.nodes.undrain('w1');
 
   const step = (script: string) => ({
     run: { type: 'exec' as const, argv: ['sh', '-c', `cd $QUORATE_VOLUME_MY_FILES; ${script}`] },
     volumes: [{ name: 'my-files', shared: true }],
   });
-  await client.submitWorkflow({
+  await client.workflows.submit({
     id: 'flow',
     tasks: [
       { id: 'a', ...step('echo a > a') },
@@ -86,7 +86,7 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   });
   t.equal((await client.waitFor('flow:both', LIMIT)).result?.output, 'a\nb\n', 'steps pass files');
 
-  await client.waitForService('db', LIMIT);
+  await client.services.waitFor('db', LIMIT);
   await cluster.killWorker('w1');
   await start('w1');
   await untilLog('w1', 'start stop start');
@@ -106,8 +106,8 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { code: 0, stdout: /node +w2/ });
   await untilLog('w2', 'start stop start stop start');
 
-  await client.removeService('db');
-  await waitFor('the removal', async () => (await client.listServices()).length === 0);
+  await client.services.delete('db');
+  await waitFor('the removal', async () => (await client.services.list()).length === 0);
   t.match(await cluster.cli('volumes'), { stdout: /^db +w2 +ready$/m });
   t.match(await cluster.cli('volumes', 'delete', 'db'), { code: 0, stdout: 'db is deleted\n' });
   await waitFor(
@@ -138,8 +138,8 @@ t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
   };
   await start('w1');
   await succeed('backup', at('before'));
-  await client.upsertService('db', DB);
-  await client.waitForService('db', { timeout: WAIT_MS });
+  await client.services.upsert('db', DB);
+  await client.services.waitFor('db', { timeout: WAIT_MS });
   let log = 'start';
   await untilLog('w1', log);
   await succeed('backup', at('after'));
@@ -152,7 +152,7 @@ t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
     fs.renameSync(at('w1'), at('old-disk'));
     await restore(backup);
     await start('w1');
-    await client.upsertService('db', DB);
+    await client.services.upsert('db', DB);
     await untilBlocked(reason);
     t.strictSame(fs.readdirSync(at('w1')), ['.lock'], `${backup}: a new disk stays empty`);
 
@@ -172,7 +172,7 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
     ...['--docker-host', engine.socket, '--allow-user', '0', '--allow-user', '1000:1001'],
   ]);
   await start('w1');
-  await client.upsertService('db', { ...DB, image: IMAGE, network: 'none', user: '1000:1001' });
+  await client.services.upsert('db', { ...DB, image: IMAGE, network: 'none', user: '1000:1001' });
   await untilLog('w1', 'start');
   const run = async (script: string, readOnly: boolean) => {
     const { id } = await client.submit({
@@ -186,11 +186,11 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   t.match(reader.result, { output: 'start\n', exitCode: 1 }, 'a reader cannot write');
 
   const writer = await run('echo task >> /v/log', false);
-  await client.waitForService('db', LIMIT);
+  await client.services.waitFor('db', LIMIT);
   await stop('w1', 'SIGTERM');
   await start('w1');
   t.match(await client.explain(writer), { summary: /Its volume has another writer/ });
-  await client.removeService('db');
+  await client.services.delete('db');
   await untilLog('w1', 'start stop task');
   t.match(fs.statSync(at('w1', 'db', 'data')), { uid: 1000, gid: 1001 }, 'the first owner stays');
   await client.waitFor(writer, LIMIT);
@@ -211,13 +211,13 @@ t.test(
     engine.docker('create', '--name', 'foreign', 'labelled');
     await start('w1');
     const container = { image: 'labelled', network: 'none' };
-    await client.upsertService('idle', {
+    await client.services.upsert('idle', {
       ...container,
       command: ['sleep', '1000'],
       update: { minHealthyTime: 0 },
     });
-    await client.waitForService('idle', LIMIT);
-    await client.upsertService('db', { ...DB, ...container });
+    await client.services.waitFor('idle', LIMIT);
+    await client.services.upsert('db', { ...DB, ...container });
     await untilLog('w1', 'start');
 
     const { id } = await client.submit({
@@ -227,7 +227,7 @@ t.test(
     const capabilities = BigInt(`0x${/CapBnd:\s+(\w+)/.exec(result?.output ?? '')?.[1]}`);
     t.equal(capabilities & (1n << 27n), 0n, 'it lacks CAP_MKNOD');
 
-    await client.waitForService('db', LIMIT);
+    await client.services.waitFor('db', LIMIT);
     const listIds = () => engine.docker('ps', '--quiet').split('\n').filter(Boolean);
     await stop('w1', 'SIGTERM');
     const asRoot = listIds();

@@ -131,7 +131,7 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
     await serve(place, steps('QuorateManagerDown', place)[1]);
   }
   await waitFor('three equal digests', async () => {
-    const { outcome, managers } = await client.verify();
+    const { outcome, managers } = await client.cluster.verify();
     return outcome === 'consistent' && managers.length === 3;
   });
   await client.submit(task('after'));

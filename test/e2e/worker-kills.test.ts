@@ -32,7 +32,7 @@ t.test(
       const name = leaderDiesMs === null ? 'alone' : `with the leader ${leaderDiesMs} ms later`;
       const node = `doomed-${round + 1}`;
       // Only the doomed node takes tasks at first: all first attempts run there.
-      await client.drain('spare');
+      await client.nodes.drain('spare');
       await local.startWorker(node).ready;
       const ids = Array.from({ length: TASKS }, (_, at) => `${node}-task-${at}`);
       await client.submitMany(
@@ -47,7 +47,7 @@ t.test(
         const tasks = await Promise.all(ids.map((id) => client.getTask(id)));
         return tasks.every((task) => task.state === 'running' && task.nodeId === node);
       });
-      await client.undrain('spare');
+      await client.nodes.undrain('spare');
       const killedMs = systemClock.nowMs();
       const killLeader = async (): Promise<number | null> => {
         if (leaderDiesMs === null) return null;
@@ -72,7 +72,7 @@ t.test(
           'under a larger epoch',
         );
       }
-      t.equal((await client.getNode(node)).state, 'lost');
+      t.equal((await client.nodes.get(node)).state, 'lost');
       if (leader !== null) await cluster.restart(leader);
     }
     t.comment(
@@ -122,7 +122,7 @@ t.test(
     const stopping = local.stopOne(first);
     await waitFor(
       'w1 to announce its shutdown',
-      async () => (await client.getNode('w1')).capacity.slots === 0,
+      async () => (await client.nodes.get('w1')).capacity.slots === 0,
     );
     writeFileSync(file, '');
     const ended = await stopping;

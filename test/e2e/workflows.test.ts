@@ -109,7 +109,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     (await cli(`schedules add s --every 1h --file ${file}`)).stdout,
     containing('a workflow of 5 tasks'),
   );
-  const { taskId } = await cluster.client.runSchedule('s');
+  const { taskId } = await cluster.client.schedules.run('s');
   t.match(await cluster.client.waitFor(taskId), { state: 'succeeded' });
   const metrics = await (await cluster.fetch(`${cluster.local.addresses[0]}/metrics`)).text();
   t.match(metrics, containing('quorate_workflows_finished_total{outcome="succeeded"} 5\n'));
@@ -118,7 +118,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   await waitFor('a running element', () => interrupted.stderr().includes('c:1 running'));
   interrupted.process.kill('SIGINT');
   t.match(await interrupted.done, { code: 130 });
-  t.match(await cluster.client.getWorkflow('c'), { counts: { cancelled: 2 } });
+  t.match(await cluster.client.workflows.get('c'), { counts: { cancelled: 2 } });
 });
 
 const RELEASE = `
@@ -152,7 +152,7 @@ t.test('parameters, a matrix, a list and a value, from the command line', async 
   const note = ['--param', 'NOTE=$(id); "'];
   t.match(await cli(`run --file ${file}`, ...note), { code: 0, stdout: output('1.10') });
   await cli(`schedules add s --every 1d --file ${file} --param TAG=2`, ...note);
-  const { taskId } = await cluster.client.runSchedule('s');
+  const { taskId } = await cluster.client.schedules.run('s');
   t.match(await cli(`logs -f ${taskId}`), { code: 0, stdout: output('2') });
   for (const [flags, error] of [
     [[], ':2: parameters.NOTE: it has no value'],
@@ -223,7 +223,7 @@ t.test('the examples that translate pipelines of other systems', async (t) => {
     const file = join(packageRoot(), `examples/pipelines/${name}.yaml`);
     const flags = parameters.flatMap((each) => ['--param', each]);
     const { code, stdout } = await cluster.cli('run', '--id', id, '--file', file, ...flags);
-    const { skipped } = (await cluster.client.getWorkflow(id)).counts;
+    const { skipped } = (await cluster.client.workflows.get(id)).counts;
     return { code, skipped, lines: stdout.trimEnd().split('\n').sort() };
   };
   // Programs may run as another user.
@@ -263,12 +263,12 @@ t.test('the examples that translate pipelines of other systems', async (t) => {
 });
 
 const until = (client: QuorateClient, id: string, test: (view: WorkflowView) => boolean) =>
-  waitFor(`workflow ${id}`, async () => test(await client.getWorkflow(id)));
+  waitFor(`workflow ${id}`, async () => test(await client.workflows.get(id)));
 
 t.test('an array of 100,000 and a chain of 10,000 cause no election', async (t) => {
   const cluster = await TestCluster.start(t, { workers: [] });
   const { client } = cluster;
-  const { term } = await client.leader();
+  const { term } = await client.cluster.getLeader();
   await client.submit('frame', null, { id: 'array', array: { from: 1, to: 100_000 } });
   await client.submit('encode', null, { id: 'after', dependsOn: ['array'] });
   const flow = client.workflow('chain');
@@ -283,14 +283,14 @@ t.test('an array of 100,000 and a chain of 10,000 cause no election', async (t) 
   t.match(await flow.wait(), { counts: { cancelled: 10_000 }, causedBy: 'chain:step-1' });
   await client.cancel('array');
   await until(client, 'array', ({ counts }) => counts.cancelled > 50_000);
-  t.equal((await client.leader()).term, term);
+  t.equal((await client.cluster.getLeader()).term, term);
   await cluster.killLeader();
   t.match(
     await client.waitFor('after'),
     { state: 'cancelled', causedBy: 'array' },
     'the next leader continues',
   );
-  t.match(await client.getWorkflow('array'), { counts: { cancelled: 100_000, pending: 0 } });
+  t.match(await client.workflows.get('array'), { counts: { cancelled: 100_000, pending: 0 } });
 });
 
 t.test(
@@ -311,12 +311,13 @@ t.test(
       },
     );
     const id = await waitFor('the workflow', async () => {
-      for await (const view of client.workflows()) if (view.counts.succeeded >= 3) return view.id;
+      for await (const view of client.workflows.list())
+        if (view.counts.succeeded >= 3) return view.id;
       return null;
     });
     await cluster.killWorker('w1');
     t.match((await done).stdout, /all-\d+\.gz holds \d\d+ packages, sha256 [0-9a-f]{64}\n$/);
-    const { tasks } = await client.listTasks({ handler: 'compress', limit: 1000 });
+    const tasks = await client.listTasks({ handler: 'compress', limit: 1000 });
     t.ok(
       tasks.some(({ attempts }) => attempts.length > 1),
       'a part was compressed again',

@@ -100,7 +100,7 @@ export class DiskFaults {
       world.leaving = null;
       world.startManager(world.newDisk(box));
     };
-    client.removeManager(box.config.name).then(left, (error: unknown) => {
+    client.managers.delete(box.config.name).then(left, (error: unknown) => {
       const code = error instanceof QuorateError ? error.code : String(error);
       if (code === 'managerNotFound') left();
       else if (code === 'quorumAtRisk') world.leaving = null;

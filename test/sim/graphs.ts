@@ -48,7 +48,7 @@ export class GraphWorkload {
         ]),
       );
       this.#ids.push(...names.map((name) => `${id}:${name}`));
-      return client.submitWorkflow({ id, tasks: tasks.reverse(), failFast: random.chance(0.2) });
+      return client.workflows.submit({ id, tasks: tasks.reverse(), failFast: random.chance(0.2) });
     }
     const id = random.pick(recent);
     if (what === 'cancel') return client.cancel(id, { force: random.chance(0.3) });
@@ -61,7 +61,7 @@ export class GraphWorkload {
         ...(random.chance(0.7) && { state: 'succeeded' }),
       });
     await client.explain(id);
-    const { size, counts } = await client.getWorkflow(id);
+    const { size, counts } = await client.workflows.get(id);
     const values = Object.values(counts);
     if (values.some((count) => count < 0) || values.reduce((sum, count) => sum + count) !== size)
       fail('workflows', `${id} has ${size} tasks, and the counts ${JSON.stringify(counts)}`);

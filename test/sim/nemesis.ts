@@ -344,7 +344,10 @@ export class Nemesis {
         world.stats.builds++;
         random.chance(0.7) ? this.#stop(manager) : this.#crash([manager]);
         if (random.chance(0.4))
-          this.#follow('finish of the upgrade', random.pick(clients).client.finishUpgrade());
+          this.#follow(
+            'finish of the upgrade',
+            random.pick(clients).client.cluster.finishUpgrade(),
+          );
         return;
       }
       default:
@@ -468,10 +471,10 @@ export class Nemesis {
     this.#world.note(`an operator will ${act} ${nodeId}`);
     const done =
       act === 'drain'
-        ? client.drain(nodeId, { deadline: nodeId === 'w1' ? undefined : 200 })
+        ? client.nodes.drain(nodeId, { deadline: nodeId === 'w1' ? undefined : 200 })
         : act === 'undrain'
-          ? client.undrain(nodeId)
-          : client.removeNode(nodeId);
+          ? client.nodes.undrain(nodeId)
+          : client.nodes.delete(nodeId);
     this.#follow(`${act} of ${nodeId}`, done);
   }
 
@@ -480,9 +483,15 @@ export class Nemesis {
     const { clients, plan } = this.#world;
     const { client } = this.#pauses.pick(clients);
     const queue = this.#pauses.chance(0.7) ? 'work' : undefined;
-    this.#follow(`pause of ${queue ?? 'everything'}`, client.pause(queue));
+    this.#follow(
+      `pause of ${queue ?? 'everything'}`,
+      queue === undefined ? client.cluster.pause() : client.queues.pause(queue),
+    );
     this.#later(this.#pauses.between(200, 6000) / plan.haste, () =>
-      this.#follow(`resume of ${queue ?? 'everything'}`, client.resume(queue)),
+      this.#follow(
+        `resume of ${queue ?? 'everything'}`,
+        queue === undefined ? client.cluster.resume() : client.queues.resume(queue),
+      ),
     );
   }
 

@@ -153,14 +153,14 @@ export class ServiceWorkload {
       return this.apply(id, fate, isDependent ? ['svc-global'] : []);
     }
     if (what === 'scale')
-      return client.scaleService(
+      return client.services.scale(
         id,
         random.between(0, id === 'svc-writer' ? 1 : this.#maxReplicas),
       );
-    if (what === 'get' && id === 'svc-volume') return client.deleteVolume('data');
-    if (what === 'restart') return client.restartService(id);
-    if (what === 'rollback') return client.rollbackService(id);
-    return what === 'remove' ? client.removeService(id) : client.getService(id);
+    if (what === 'get' && id === 'svc-volume') return client.volumes.delete('data');
+    if (what === 'restart') return client.services.restart(id);
+    if (what === 'rollback') return client.services.rollback(id);
+    return what === 'remove' ? client.services.delete(id) : client.services.get(id);
   }
 
   apply(id: string, fate: Fate, dependsOn: readonly string[] = []): Promise<unknown> {

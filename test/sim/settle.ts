@@ -150,11 +150,11 @@ async function verify(world: World): Promise<void> {
   const { client } = world.clients[0] as Workload;
   const isSettled = ({ outcome }: Verification): boolean =>
     outcome === 'consistent' || outcome === 'notCompared';
-  let result = await client.verify();
+  let result = await client.cluster.verify();
   // A manager that has just started counts as unreachable until its first report.
   if (result.outcome === 'incomplete') {
     await world.scheduler.sleep(2000);
-    result = await client.verify();
+    result = await client.cluster.verify();
   }
   if (!isSettled(result)) fail('replicas agree', `verify reports ${JSON.stringify(result)}`);
 }
@@ -212,12 +212,17 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
   );
   await world.scheduler.sleep(Math.max(0, healthy + STRAGGLER_MS - world.scheduler.nowMs));
   for (const node of [...world.oracle.state.nodes.values()])
-    if (node.draining) await operate(world, (client) => client.undrain(node.id), ['nodeNotFound']);
+    if (node.draining)
+      await operate(world, (client) => client.nodes.undrain(node.id), ['nodeNotFound']);
   for (const queue of [...world.oracle.state.paused.keys()])
-    await operate(world, (client) => client.resume(queue === ALL_TASKS ? undefined : queue), []);
+    await operate(
+      world,
+      (client) => (queue === ALL_TASKS ? client.cluster.resume() : client.queues.resume(queue)),
+      [],
+    );
   if (world.oracle.state.paused.size > 0) fail('liveness', 'tasks are still paused after a resume');
   for (const queue of LIMITED_QUEUES)
-    await operate(world, (client) => client.resetQueue(queue), []);
+    await operate(world, (client) => client.queues.reset(queue), []);
   // Cancel tasks that were submitted with a date just before the clock was corrected by a year.
   const { nowMs } = world.oracle.state;
   for (const task of [...world.oracle.state.tasks.values()])
@@ -238,7 +243,7 @@ async function endSchedules(world: World): Promise<void> {
   if (late.length > 0)
     fail('liveness', `schedules are overdue in a healed cluster: ${late.join('; ')}`);
   for (const { id } of [...state.schedules.values()])
-    await operate(world, (client) => client.removeSchedule(id), ['scheduleNotFound']);
+    await operate(world, (client) => client.schedules.delete(id), ['scheduleNotFound']);
 }
 
 /** Checks that every service converges, then removes them all so that the cluster becomes idle. */
@@ -271,7 +276,7 @@ async function endServices(world: World): Promise<void> {
       [],
     );
   await converge(() => list().map((service) => findDeviation(state, service)));
-  for (const { id } of list()) await operate(world, (client) => client.removeService(id), []);
+  for (const { id } of list()) await operate(world, (client) => client.services.delete(id), []);
   await converge(() => list().map(({ id }) => `${id} is not removed`));
 }
 

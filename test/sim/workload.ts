@@ -290,7 +290,7 @@ export class Workload {
     this.process.at(random.exponential(meanMs / haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
       this.#operation('schedule', async () => {
-        await this.client.upsertQueue(random.pick(LIMITED_QUEUES), {
+        await this.client.queues.upsert(random.pick(LIMITED_QUEUES), {
           ...drawQueueSettings(random, haste),
           retention: { succeeded: random.pick([null, 0]), failed: random.pick([null, 5000]) },
         });
@@ -348,17 +348,16 @@ export class Workload {
           ...this.#drawPadding(id),
         };
         const run = { type: 'handler', name: 'work', input } as const;
-        await client.upsertSchedule({
-          id,
+        await client.schedules.upsert(id, {
           every: random.pick([1000, 1500, 5000]),
           overlap: random.pick(['allow', 'skip', 'replace']),
           catchUp: random.pick(['latest', 'all']),
           task: { run, maxAttempts: 5, backoff: { delay: 50 } },
         });
-      } else if (what === 'pause') await client.pauseSchedule(id);
-      else if (what === 'resume') await client.resumeSchedule(id);
-      else if (what === 'remove') await client.removeSchedule(id);
-      else await client.getSchedule(id);
+      } else if (what === 'pause') await client.schedules.pause(id);
+      else if (what === 'resume') await client.schedules.resume(id);
+      else if (what === 'remove') await client.schedules.delete(id);
+      else await client.schedules.get(id);
     } catch (error) {
       if (!(error instanceof QuorateError) || error.code !== 'scheduleNotFound') throw error;
     }
@@ -671,10 +670,10 @@ export class Workload {
         }
         return;
       case 'nodes':
-        await client.listNodes();
+        await client.nodes.list();
         return;
       case 'cluster':
-        await (random.chance(0.5) ? client.cluster() : client.leader());
+        await (random.chance(0.5) ? client.cluster.get() : client.cluster.getLeader());
         return;
       case 'getAt': {
         // Call one manager directly, without the client's retries. Followers serve reads

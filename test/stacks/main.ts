@@ -267,7 +267,7 @@ try {
   rmSync(PROJECT, { recursive: true, force: true });
   mkdirSync(PROJECT);
   write('package.json', '{"private":true}');
-  write('ca.pem', (await client.getCa()).certificates.join('\n'));
+  write('ca.pem', (await client.ca.get()).certificates.join('\n'));
   const { stdout: packed } = await run('npm pack --ignore-scripts --silent $ROOT');
   await run(`mv ${packed.trim()} quorate.tgz`);
   await run(`${INSTALL} --ignore-scripts ./quorate.tgz`);

@@ -7,7 +7,7 @@ import { colorizeState, formatTime, printStderr } from '../lib/output.js';
 import { parseId, omitUndefined, parseLimit, parseOptional } from '../lib/parse.js';
 import { column, formatItems } from '../lib/table.js';
 import { sanitize } from '../lib/text.js';
-import { printFirst, toPageSize } from '../lib/list-command.js';
+import { printFirst, toListLimit } from '../lib/list-command.js';
 
 interface Flags extends ClusterFlags {
   readonly since?: string;
@@ -50,13 +50,13 @@ export const command = (): Command =>
         ...filter,
         since: parseOptional(parseSince, flags.since),
         of: users ? ('users' as const) : undefined,
-        limit: toPageSize(max),
+        ...toListLimit(max),
       });
       const ifEmpty = users
         ? 'users did nothing but submit tasks; --all shows all changes'
         : 'no such changes';
       const hasMore = await withClient(flags, (client) =>
-        printFirst(flags, client.audit(query), max, formatAuditTable, ifEmpty),
+        printFirst(flags, client.listAuditEvents(query), max, formatAuditTable, ifEmpty),
       );
       if (hasMore && flags.json !== true) printStderr(`the newest ${max}; --limit 0 for all`);
     });

@@ -79,7 +79,7 @@ const newKey = (): Command =>
       // The key must be stored before the cluster uses it, or backups could not be opened.
       file?.write(text);
       const { revision } = await withClient(flags, (client) =>
-        client.setRecoveryKey(publicKey),
+        client.ca.setRecoveryKey(publicKey),
       ).catch((error: unknown) => {
         if (file === null && error instanceof QuorateError && error.code === 'outcomeUnknown') {
           printResult(flags, { revision: null, recoveryKey: text }, text);

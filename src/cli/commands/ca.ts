@@ -19,12 +19,12 @@ export function command(): Command {
   const ca = createListCommand(
     'ca',
     'Show the CAs that sign the certificates of managers and workers.',
-  ).action((flags: ClusterFlags) => show(flags, (client) => client.getCa()));
+  ).action((flags: ClusterFlags) => show(flags, (client) => client.ca.get()));
   ca.addCommand(
     createClusterCommand(
       'rotate',
       'Create a new CA, which signs from now on. Certificates of the earlier ones stay valid.',
-    ).action((flags: ClusterFlags) => show(flags, (client) => client.rotateCa())),
+    ).action((flags: ClusterFlags) => show(flags, (client) => client.ca.rotate())),
   );
   ca.addCommand(
     createClusterCommand(
@@ -32,8 +32,8 @@ export function command(): Command {
       'Remove all CAs but the newest. Tokens that name an older one cannot be used for a first contact any more.',
     ).action((flags: ClusterFlags) =>
       show(flags, async (client) => {
-        assertNoLockout(resolveTarget(flags).credentials, (await client.getCa()).certificates);
-        return client.pruneCa();
+        assertNoLockout(resolveTarget(flags).credentials, (await client.ca.get()).certificates);
+        return client.ca.prune();
       }),
     ),
   );

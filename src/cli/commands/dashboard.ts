@@ -28,7 +28,7 @@ export const command = (): Command =>
       const stopped = untilStopped(false);
       const port = parseInteger(flags.port, '--port', 0, 65_535);
       // A rejected token is reported here, not in the browser.
-      const listed = await withClient(flags, (client) => client.listManagers());
+      const listed = await withClient(flags, (client) => client.managers.getMembership());
       const { managers, credentials } = resolveTarget(flags);
       const all = [...new Set([...managers, ...listed.managers.map(({ api }) => api)])];
       const proxy = new DashboardProxy(all, credentials);

@@ -273,7 +273,7 @@ class DevCluster {
   async #waitForLeader(client: QuorateClient): Promise<ClusterView | null> {
     const until = systemClock.nowMs() + READY_MS;
     while (!this.#ending) {
-      const view = await client.cluster().catch(() => null);
+      const view = await client.cluster.get().catch(() => null);
       if (view?.role === 'leader') return view;
       if (systemClock.nowMs() > until)
         throw new Error(
@@ -345,7 +345,7 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
     while (!this.#ending) {
       await sleep(systemClock, POLL_MS);
       if (this.#ending) return;
-      const view = await client.cluster().catch(() => null);
+      const view = await client.cluster.get().catch(() => null);
       if (this.#ending) return;
       if (view === null || view.role !== 'leader') continue;
       if (view.term !== before.term || view.leader !== before.leader)

@@ -85,7 +85,7 @@ async function list(
 ): Promise<void> {
   const max = parseLimit(flags.limit);
   const maxTasks = parseLimit(flags.scan, '--scan');
-  const { groups, count, isComplete } = await client.listErrorGroups(filter, { maxTasks });
+  const { groups, count, isComplete } = await client.getErrorGroups(filter, { maxTasks });
   const { fingerprint } = filter;
   if (fingerprint !== undefined && count === 0) throw noSuchGroup(fingerprint);
   const shown = groups.slice(0, max);

@@ -5,7 +5,7 @@ import { formatTaskDetail, formatTaskTable } from '../lib/describe.js';
 import { parseId, parseLimit } from '../lib/parse.js';
 import { printResult, printStderr } from '../lib/output.js';
 import { addFilterOptions, type FilterFlags, parseFilter, search } from '../lib/task-filter.js';
-import { printFirst, toPageSize } from '../lib/list-command.js';
+import { printFirst, toListLimit } from '../lib/list-command.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 
 interface Flags extends ClusterFlags, FilterFlags {
@@ -38,7 +38,7 @@ export const command = (): Command =>
         const max = parseLimit(flags.limit);
         const filter = parseFilter(flags, clusterNowMs());
         const order = flags.order === undefined ? {} : { order: flags.order };
-        const tasks = search(client, { ...filter, ...order, limit: toPageSize(max) });
+        const tasks = search(client, { ...filter, ...order, ...toListLimit(max) });
         const format = (found: readonly TaskView[]) => formatTaskTable(found, clusterNowMs());
         const ifEmpty = Object.keys(filter).length === 0 ? 'no tasks yet' : 'no such tasks';
         const hasMore = await printFirst(flags, tasks, max, format, ifEmpty);

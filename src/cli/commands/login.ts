@@ -76,10 +76,10 @@ async function addContext(
     transport,
   });
   try {
-    const caller = await client.whoAmI();
+    const caller = await client.tokens.whoAmI();
     // All managers are stored, because any of them can be down later. If the token lacks the right
     // to read, this call fails before the stored token is replaced.
-    const { managers: found } = await client.listManagers();
+    const found = await client.managers.list();
     const managers = [...new Set([...provided, ...found.map(({ api }) => new URL(api).origin)])];
     writeContexts({
       current: name,

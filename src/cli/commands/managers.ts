@@ -32,7 +32,7 @@ export function command(): Command {
     'List the managers of the cluster, or change one.',
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
-      const response = await client.listManagers();
+      const response = await client.managers.getMembership();
       updateContextManagers(
         response.managers.filter(({ role }) => role !== 'replaced').map(({ api }) => api),
       );
@@ -45,7 +45,7 @@ export function command(): Command {
       'remove',
       'Remove a manager from the cluster for good. Its data stays on its disk.',
       async (client, name) => {
-        await client.removeManager(name);
+        await client.managers.delete(name);
         return { name, removed: true };
       },
       async (client, name) => {
@@ -60,7 +60,7 @@ export function command(): Command {
     change(
       'promote',
       'Make a learner a voter, as soon as it has caught up.',
-      (client, name) => client.promoteManager(name),
+      (client, name) => client.managers.promote(name),
       async (client, name) => {
         await until(client, ({ managers: all }) =>
           all.some(
@@ -75,7 +75,7 @@ export function command(): Command {
     change(
       'demote',
       'Make a voter a learner: it still gets all entries, but does not vote.',
-      (client, name) => client.demoteManager(name),
+      (client, name) => client.managers.demote(name),
       async (client, name) => {
         await until(client, ({ managers: all }) =>
           all.some((manager) => manager.name === name && manager.role === 'learner'),
@@ -88,7 +88,7 @@ export function command(): Command {
     change(
       'transfer',
       'Hand leadership to this manager.',
-      (client, name) => client.transferLeadership(name),
+      (client, name) => client.managers.transferLeadership(name),
       async (_client, name) => `${name} leads`,
     ),
   );
@@ -116,7 +116,7 @@ function change(
 /** Waits until `done` returns true, or the client times out. The change continues in any case. */
 async function until(client: Client, done: (response: ManagersResponse) => boolean): Promise<void> {
   const deadlineAt = systemClock.nowMs() + client.timeoutMs;
-  while (!done(await client.listManagers())) {
+  while (!done(await client.managers.getMembership())) {
     if (systemClock.nowMs() > deadlineAt) {
       printStderr(
         formatErrorMessage(
@@ -137,7 +137,7 @@ const add = (): Command =>
     .action(async (provided: string, flags: ClusterFlags) => {
       const name = parseId(provided, 'manager');
       await withClient(flags, async (client) => {
-        const { managers } = await client.listManagers();
+        const managers = await client.managers.list();
         const isConnected = ({ role, silentMs }: ManagerView): boolean =>
           role !== 'expected' && silentMs === 0;
         const holder = managers.find((manager) => manager.name === name && isConnected(manager));
@@ -172,7 +172,7 @@ const address = (): Command =>
         const id = parseId(name, 'manager');
         const baseUrl = baseUrlFor(resolveTarget(flags).credentials);
         const [url = ''] = parseManagerAddresses(api, 'API', baseUrl);
-        const view = await client.moveManager(id, { api: url, peer });
+        const view = await client.managers.move(id, { api: url, peer });
         const text = `${name} is reached at ${view.api} and, by the other managers, at ${view.peer}`;
         printResult(flags, view, text);
       }),
@@ -189,7 +189,7 @@ const okToStop = (): Command =>
       const until = systemClock.nowMs() + parseDurationFlag(flags.wait, '--wait');
       await withClient(flags, async (client) => {
         for (;;) {
-          const response = await client.okToStop(parseId(name, 'manager'));
+          const response = await client.managers.okToStop(parseId(name, 'manager'));
           if (!response.ok && systemClock.nowMs() < until) {
             await sleep(systemClock, POLL_MS);
             continue;

@@ -42,8 +42,8 @@ export function command(): Command {
       await withClient(flags, async (client) => {
         const found =
           nodeId === undefined
-            ? await client.listNodes({ ...(text && { text }), ...(order && { order }) })
-            : [await client.getNode(parseId(nodeId, 'node'))];
+            ? await client.nodes.list({ ...(text && { text }), ...(order && { order }) })
+            : [await client.nodes.get(parseId(nodeId, 'node'))];
         const ifEmpty = text ? 'no node matches' : "no nodes yet; start one with 'quorate worker'";
         printList(flags, found, formatNodes, ifEmpty);
       });
@@ -54,7 +54,7 @@ export function command(): Command {
       'node',
       'undrain',
       'Assign tasks to the node again.',
-      (client, nodeId) => client.undrain(nodeId),
+      (client, nodeId) => client.nodes.undrain(nodeId),
       'gets tasks again',
     ),
   );
@@ -63,7 +63,7 @@ export function command(): Command {
       'node',
       'remove',
       'Remove the node, revoke its certificate and free its name. Its attempts are lost at once, and their tasks run elsewhere.',
-      (client, nodeId) => client.removeNode(nodeId),
+      (client, nodeId) => client.nodes.delete(nodeId),
       'is removed',
     ),
   );
@@ -87,10 +87,10 @@ function drain(): Command {
           // Drain all nodes before waiting for any, or tasks would move from one of them to the
           // next.
           await forEachId(requested, async (nodeId) => {
-            const node = await client.drain(nodeId, { deadline });
+            const node = await client.nodes.drain(nodeId, { deadline });
             if (flags.json !== true) print(`${nodeId} gets no new tasks`);
             else if (flags.wait !== true) printJson(node);
-            for (const { name, nodeId: home } of await client.listVolumes())
+            for (const { name, nodeId: home } of await client.volumes.list())
               if (home === nodeId)
                 printStderr(`volume ${name} stays on ${nodeId}: what needs it waits for the node`);
             const obstacle = flags.wait === true ? null : await findWriter(client, node);
@@ -98,9 +98,15 @@ function drain(): Command {
           });
           if (flags.wait !== true) return;
           await forEachId(requested, async (nodeId) => {
-            const node = await waitUntilDrained(client, systemClock, await client.getNode(nodeId), {
-              onProgress: ({ tasks }) => printStderr(`${nodeId}: ${pluralize(tasks, 'task')} left`),
-            });
+            const node = await waitUntilDrained(
+              client,
+              systemClock,
+              await client.nodes.get(nodeId),
+              {
+                onProgress: ({ tasks }) =>
+                  printStderr(`${nodeId}: ${pluralize(tasks, 'task')} left`),
+              },
+            );
             printResult(flags, node, `${nodeId} is empty`);
           });
         });

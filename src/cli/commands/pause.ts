@@ -14,7 +14,13 @@ export const createPauseCommand = (name: 'pause' | 'resume', description: string
     .option('--queue <name>', 'only tasks of this queue')
     .action(async (flags: Flags) => {
       const queue = parseOptional(parseId, flags.queue, '--queue');
-      printResult(flags, await withClient(flags, (client) => client[name](queue)), formatPauses);
+      printResult(
+        flags,
+        await withClient(flags, (client) =>
+          queue === undefined ? client.cluster[name]() : client.queues[name](queue),
+        ),
+        formatPauses,
+      );
     });
 
 export const command = (): Command =>

@@ -33,14 +33,14 @@ export const command = () =>
     });
 
 async function write(client: Client, folder: string): Promise<string[]> {
-  const { managers } = await client.listManagers();
+  const managers = await client.managers.list();
   if (managers.some(({ api }) => getSocketPath(api) !== null))
     throw new UsageError('this agent opens no port that Prometheus could scrape: give it `listen`');
   updateContextManagers(managers.map(({ api }) => api));
-  const { role } = await client.whoAmI();
+  const { role } = await client.tokens.whoAmI();
   const addresses = managers.map(({ api }) => new URL(api).origin);
   const hasTls = addresses.some((address) => address.startsWith('https:'));
-  const { certificates } = hasTls ? await client.getCa() : { certificates: [] };
+  const { certificates } = hasTls ? await client.ca.get() : { certificates: [] };
   mkdirSync(folder, { recursive: true });
   const path = (name: string): string => join(folder, name);
   // An existing token is kept, because a running Prometheus may use it.
@@ -49,7 +49,7 @@ async function write(client: Client, folder: string): Promise<string[]> {
     try {
       file.write(
         (
-          await client.createToken({
+          await client.tokens.create({
             name: `prometheus-${randomString(systemRandom, 4)}`,
             role: 'metrics',
             expiresAt: null,

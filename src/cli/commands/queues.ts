@@ -44,12 +44,12 @@ export function command(): Command {
   const set = subcommand(
     'set',
     'Change the given settings of a queue. The value "none" removes a setting.',
-    (client, name, flags) => client.updateQueue(name, parseSettings(flags)),
+    (client, name, flags) => client.queues.update(name, parseSettings(flags)),
   );
   addFlags(set, listFlags(QUEUE_ROWS), true);
   const toggle = (action: 'pause' | 'resume', description: string): Command =>
     subcommand(action, description, (client, name) =>
-      client[action](name).then(() => client.getQueue(name)),
+      client[action](name).then(() => client.queues.get(name)),
     );
   return createListCommand('queues', 'List queues with their counts, show one, or change it.')
     .argument('[name]', 'show this one, with its settings and the reasons of its pending tasks')
@@ -62,9 +62,9 @@ export function command(): Command {
       withClient(flags, async (client) => {
         if (flags.history !== undefined) return showHistory(client, name, flags.history, flags);
         if (name !== undefined)
-          return printResult(flags, await client.getQueue(parseId(name, 'queue')), formatQueue);
+          return printResult(flags, await client.queues.get(parseId(name, 'queue')), formatQueue);
         const ifEmpty = 'no queues yet; a submit creates its queue';
-        printList(flags, await client.listQueues(), formatQueues, ifEmpty);
+        printList(flags, await client.queues.list(), formatQueues, ifEmpty);
       }),
     )
     .addCommand(set)
@@ -72,7 +72,7 @@ export function command(): Command {
       subcommand(
         'reset',
         'Remove all settings of a queue. Its tasks and its pause stay.',
-        (client, name) => client.resetQueue(name),
+        (client, name) => client.queues.reset(name),
       ),
     )
     .addCommand(toggle('pause', 'Stop starting the tasks of a queue. Running tasks continue.'))
@@ -137,10 +137,10 @@ async function showHistory(
   { json }: ClusterFlags,
 ): Promise<void> {
   const query = { range, ...(name !== undefined && { queue: parseId(name, 'queue') }) };
-  let history = await client.throughput(query);
+  let history = await client.cluster.getThroughput(query);
   // Each call makes the manager count further into the past, so repeat until it is complete.
   for (let calls = 1; history.completeSince > history.startAt && calls < MAX_HISTORY_CALLS; calls++)
-    history = await client.throughput(query);
+    history = await client.cluster.getThroughput(query);
   if (json === true) return printJson(history);
   const { startAt, stepMs, completeSince, succeeded, failed, cancelled } = history;
   const rows = succeeded.flatMap((_, step) => {

@@ -41,7 +41,7 @@ export async function followRollout(
     last = line;
   };
   try {
-    return await client.waitForService(id, { version, timeout, onProgress });
+    return await client.services.waitFor(id, { version, timeout, onProgress });
   } catch (error) {
     const failure = error instanceof RolloutError ? error.service.rollout.failure : null;
     if (failure?.output && failure.instanceId === (error as RolloutError).instanceId) {

@@ -125,7 +125,7 @@ async function runTask(
   let id: string = request.id;
   try {
     const submitted = await Promise.race([
-      'tasks' in request ? client.submitWorkflow(request) : client.submit(request),
+      'tasks' in request ? client.workflows.submit(request) : client.submit(request),
       interruption.aborted,
     ]);
     onSubmitted();

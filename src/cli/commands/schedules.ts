@@ -34,14 +34,14 @@ export function command(): Command {
     .action(async (scheduleId: string | undefined, flags: ClusterFlags & { failing?: boolean }) => {
       await withClient(flags, async (client) => {
         if (scheduleId !== undefined) {
-          const schedule = await client.getSchedule(parseId(scheduleId, 'schedule'));
+          const schedule = await client.schedules.get(parseId(scheduleId, 'schedule'));
           return printResult(flags, schedule, formatSchedule);
         }
         const { failing } = flags;
         const ifEmpty = failing
           ? 'no schedule is failing'
           : "no schedules yet; make one with quorate schedules add ID --cron '30 2 * * *' -- COMMAND";
-        printList(flags, await client.listSchedules({ failing }), formatSchedules, ifEmpty);
+        printList(flags, await client.schedules.list({ failing }), formatSchedules, ifEmpty);
       });
     });
   schedules.addCommand(add());
@@ -50,7 +50,7 @@ export function command(): Command {
       'schedule',
       'remove',
       'Remove schedules. Their tasks continue.',
-      (client, scheduleId) => client.removeSchedule(scheduleId),
+      (client, scheduleId) => client.schedules.delete(scheduleId),
       'is removed',
     ),
   );
@@ -59,7 +59,7 @@ export function command(): Command {
       'schedule',
       'pause',
       'Pause schedules. They submit no tasks until they are resumed.',
-      (client, scheduleId) => client.pauseSchedule(scheduleId),
+      (client, scheduleId) => client.schedules.pause(scheduleId),
       'is paused',
     ),
   );
@@ -68,7 +68,7 @@ export function command(): Command {
       'schedule',
       'resume',
       'Resume schedules. Due times during the pause are skipped.',
-      (client, scheduleId) => client.resumeSchedule(scheduleId),
+      (client, scheduleId) => client.schedules.resume(scheduleId),
       'is resumed',
     ),
   );
@@ -77,7 +77,7 @@ export function command(): Command {
       'schedule',
       'run',
       'Submit a task of each schedule now, even if it is paused. Its due times stay.',
-      (client, scheduleId) => client.runSchedule(scheduleId),
+      (client, scheduleId) => client.schedules.run(scheduleId),
       ({ taskId }) => `submitted task ${taskId}`,
     ),
   );
@@ -123,9 +123,8 @@ function add(): Command {
         flags.file === undefined ? null : await readWorkflowFile(flags.file, flags, argv);
       const { id: _id, ...what } = read?.workflow ?? buildTaskRequest(flags, argv, () => '');
       await withClient(flags, async (client) => {
-        const schedule = await client
-          .upsertSchedule({
-            id: parseId(scheduleId, 'schedule'),
+        const schedule = await client.schedules
+          .upsert(parseId(scheduleId, 'schedule'), {
             ...options,
             ...('tasks' in what ? { workflow: what } : { task: what }),
           })

@@ -39,7 +39,7 @@ export const command = (): Command =>
       withClient(flags, async (client) => {
         const ifEmpty = 'no services yet: quorate apply FILE creates them';
         if (id === undefined)
-          return printList(flags, await client.listServices(), formatServices, ifEmpty);
+          return printList(flags, await client.services.list(), formatServices, ifEmpty);
         const query = omitUndefined({
           maxInstances: parseOptional(
             parseInteger,
@@ -49,7 +49,7 @@ export const command = (): Command =>
             2 ** 31,
           ),
         });
-        printResult(flags, await client.getService(parseId(id, 'service'), query), formatService);
+        printResult(flags, await client.services.get(parseId(id, 'service'), query), formatService);
       }),
     )
     .addCommand(
@@ -57,13 +57,13 @@ export const command = (): Command =>
         .argument('<replicas>', 'how many')
         .action((id: string, text: string, flags: ChangeFlags) => {
           const replicas = parseInteger(text, 'replicas', 0, MAX_REPLICAS);
-          return change(flags, (client) => client.scaleService(parseId(id, 'service'), replicas));
+          return change(flags, (client) => client.services.scale(parseId(id, 'service'), replicas));
         }),
     )
     .addCommand(
       createChange('restart', 'Replace all instances, as an update does.').action(
         (id: string, flags: ChangeFlags) =>
-          change(flags, (client) => client.restartService(parseId(id, 'service'))),
+          change(flags, (client) => client.services.restart(parseId(id, 'service'))),
       ),
     )
     .addCommand(
@@ -71,7 +71,9 @@ export const command = (): Command =>
         .option('--to <version>', 'default: the last other one that has served')
         .action((id: string, flags: ChangeFlags & { to?: string }) => {
           const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
-          return change(flags, (client) => client.rollbackService(parseId(id, 'service'), version));
+          return change(flags, (client) =>
+            client.services.rollback(parseId(id, 'service'), version),
+          );
         }),
     )
     .addCommand(
@@ -111,7 +113,7 @@ function change(flags: ChangeFlags, act: (client: Client) => Promise<ServiceView
 const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
   withClient(flags, (client) =>
     forEachId(ids, async (id) => {
-      await client.removeService(parseId(id, 'service'));
+      await client.services.delete(parseId(id, 'service'));
       const text = `service ${id} is deleted when its instances have ended`;
       printResult(flags, { id, state: 'removing' }, text);
     }),
@@ -185,7 +187,7 @@ async function printLogs(client: Client, id: string, options: LogOptions): Promi
   const seen = new Set<string>();
   let { lines } = options;
   for (;;) {
-    const { instances, beforeRolloutTaskId } = await client.getService(id);
+    const { instances, beforeRolloutTaskId } = await client.services.get(id);
     const started = instances.filter(({ state }) => state !== 'pending').map((each) => each.id);
     for (const instance of [beforeRolloutTaskId, ...started]) {
       if (instance === undefined || seen.has(instance)) continue;

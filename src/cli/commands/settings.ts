@@ -44,8 +44,8 @@ export const command = (): Command =>
       });
       await withClient(flags, async (client) => {
         const view = await (Object.keys(changes).length === 0
-          ? client.getSettings()
-          : client.updateSettings(changes));
+          ? client.cluster.getSettings()
+          : client.cluster.updateSettings(changes));
         if (flags.json === true) return printJson(view);
         if (view.name) print(`name            ${view.name}`);
         print(`max-state-size  ${size(view.maxStateBytes)}`);

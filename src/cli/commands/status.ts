@@ -74,7 +74,7 @@ export const command = (): Command =>
 async function queryManagers(client: Client, known: readonly string[]): Promise<StatusResult[]> {
   const requests = new Map<string, Promise<StatusResult>>();
   const query = (address: string): Promise<StatusResult> => {
-    const request = client.clusterAt(address).then(
+    const request = client.cluster.getAt(address).then(
       (view): StatusResult => ({ address, view, error: null, cause: null }),
       (error: unknown): StatusResult => ({
         address,

@@ -120,7 +120,7 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
 
 async function submitWorkflow(workflow: WorkflowRequest, flags: Flags): Promise<void> {
   await withClient(flags, async (client) => {
-    const view = await client.submitWorkflow({ id: uuidv7(), ...workflow });
+    const view = await client.workflows.submit({ id: uuidv7(), ...workflow });
     continueOnOutputError(`workflow ${view.id} was submitted`);
     if (flags.wait === true) await waitForWorkflow(client, view.id, flags);
     else printResult(flags, view, view.id);

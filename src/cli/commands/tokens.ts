@@ -34,7 +34,7 @@ export function command(): Command {
     'tokens',
     'List the tokens of the cluster, create one, or revoke one.',
   ).action(async (flags: ClusterFlags) => {
-    const { tokens: found } = await withClient(flags, (client) => client.listTokens());
+    const found = await withClient(flags, (client) => client.tokens.list());
     const ifEmpty = 'no tokens yet; create one with quorate tokens create NAME --role ROLE';
     printList(flags, found, formatTokens, ifEmpty);
   });
@@ -95,7 +95,7 @@ const create = (): Command =>
       await withPendingSecret([flags.managers, name, role, ttl, label, queue, host], (secret) =>
         withClient(flags, (client) =>
           show(flags.json === true, out, () =>
-            client.createToken({
+            client.tokens.create({
               name: parseId(name, 'token'),
               role,
               expiresAt,
@@ -117,7 +117,7 @@ const revoke = (): Command =>
     .argument('<token>', 'its name or id')
     .action(async (which: string, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
-        const { tokens } = await client.listTokens();
+        const tokens = await client.tokens.list();
         const [found, ...others] = tokens.filter(
           (token) => token.name === which || token.id === which,
         );
@@ -125,7 +125,7 @@ const revoke = (): Command =>
           throw new UsageError(
             `several tokens are named ${which}, because an expired one still has nodes or schedules: revoke by id (${[found, ...others].map((token) => token?.id).join(', ')})`,
           );
-        const response = await client.revokeToken(found?.id ?? parseId(which, 'token'));
+        const response = await client.tokens.revoke(found?.id ?? parseId(which, 'token'));
         if (flags.json === true) printJson(response);
         else if (response.schedules === null)
           print(
@@ -173,14 +173,14 @@ const reset = (): Command =>
           { params: {}, query: {}, body: null },
           { timeoutMs: client.timeoutMs },
         );
-        const { leader } = await client.leader();
+        const { leader } = await client.cluster.getLeader();
         if (own.kind === 'ok' && leader !== null && own.response.serverId !== leader.serverId)
           throw new UsageError(
             `the manager of ${dataDir} does not lead: run this on the machine of ${leader.address}`,
           );
         const name = `admin-${randomString(systemRandom, 4)}`;
         await show(flags.json === true, out, () =>
-          client.createToken({ name, role: 'admin', expiresAt: null }),
+          client.tokens.create({ name, role: 'admin', expiresAt: null }),
         );
       } finally {
         await client.close();

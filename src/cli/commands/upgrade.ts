@@ -12,7 +12,7 @@ export const command = (): Command =>
       'finish',
       'Let the newest version that all managers know take effect now. The previous release cannot come back afterwards.',
     ).action(async (flags: ClusterFlags) => {
-      const version = await withClient(flags, (client) => client.finishUpgrade());
+      const version = await withClient(flags, (client) => client.cluster.finishUpgrade());
       printResult(flags, version, formatClusterVersion);
     }),
   );

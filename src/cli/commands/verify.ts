@@ -14,7 +14,7 @@ export const command = (): Command =>
     .option('--wait <duration>', 'how long to wait for the digests', '10m')
     .action(async (flags: ClusterFlags & { readonly wait: string }) => {
       const wait = parseDurationFlag(flags.wait, '--wait');
-      const result = await withClient(flags, (client) => client.verify({ wait }));
+      const result = await withClient(flags, (client) => client.cluster.verify({ wait }));
       printResult(flags, result, () => `${formatManagers(result)}\n\n${formatOutcome(result)}`);
       if (result.outcome === 'mismatch') throw new ExitError(EXIT.failed);
       if (result.outcome === 'incomplete') throw new ExitError(EXIT.unreachable);

@@ -17,8 +17,8 @@ export const command = (): Command =>
     .action((name: string | undefined, flags: ClusterFlags) =>
       withClient(flags, async (client) => {
         if (name === undefined)
-          printList(flags, await client.listVolumes(), formatVolumes, 'no volumes');
-        else printResult(flags, await client.getVolume(parseId(name, 'volume')), formatVolume);
+          printList(flags, await client.volumes.list(), formatVolumes, 'no volumes');
+        else printResult(flags, await client.volumes.get(parseId(name, 'volume')), formatVolume);
       }),
     )
     .addCommand(place('create', 'Create an empty volume on a node of your choice.'))
@@ -30,7 +30,7 @@ export const command = (): Command =>
           const requested = names.map((each) => parseId(each, 'volume'));
           return withClient(flags, (client) =>
             forEachId(requested, async (name) => {
-              await client.deleteVolume(name);
+              await client.volumes.delete(name);
               printResult(flags, { name }, `${name} is deleted`);
             }),
           );

@@ -68,7 +68,7 @@ async function list(client: Client, max: number, flags: Flags): Promise<boolean>
   const filter = { ...(state && { state }), ...(text && { text }) };
   const ifEmpty =
     (state ?? text) === undefined ? 'no workflows or arrays yet' : 'no such workflows';
-  return printFirst(flags, client.workflows(filter), max, formatWorkflows, ifEmpty);
+  return printFirst(flags, client.workflows.list(filter), max, formatWorkflows, ifEmpty);
 }
 
 const formatWorkflows = (views: readonly WorkflowView[]): string =>
@@ -84,15 +84,15 @@ const formatWorkflows = (views: readonly WorkflowView[]): string =>
 async function show(client: Client, id: string, max: number, flags: Flags): Promise<boolean> {
   const { state, step, text } = flags;
   if (text !== undefined) throw new UsageError('--text is for the list of workflows: give no id');
-  const view = await client.getWorkflow(id);
+  const view = await client.workflows.get(id);
   printResult(flags, view, () => `${formatWorkflow(view)}\n`);
   if (flags.graph === true) {
-    const { steps } = await client.getWorkflowGraph(id);
+    const { steps } = await client.workflows.getGraph(id);
     printList(flags, steps, formatSteps);
     return false;
   }
   const filter = { ...(state && { state }), ...(step && { step }) };
-  return printFirst(flags, client.workflowTasks(id, filter), max, (tasks) =>
+  return printFirst(flags, client.workflows.listTasks(id, filter), max, (tasks) =>
     formatItems(tasks, [
       column('ID', formatMemberId),
       column('STATE', formatMemberState),

@@ -40,8 +40,9 @@ export class ListCommand extends Command {
   }
 }
 
-/** The page size with which `printFirst` can tell from one page whether there are more items. */
-export const toPageSize = (max: number): number => Math.min(max + 1, 1000);
+/** The limit of a list with which `printFirst` can tell whether there are more than `max` items. */
+export const toListLimit = (max: number): { limit?: number } =>
+  Number.isFinite(max) ? { limit: max + 1 } : {};
 
 /**
  * Prints the first `max` items: as JSON while they arrive, or else as text at the end. Returns

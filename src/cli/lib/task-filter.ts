@@ -115,7 +115,7 @@ export async function* search(
     }));
   };
   try {
-    for await (const task of client.tasks(filter, onProgress)) {
+    for await (const task of client.listTasks(filter, onProgress)) {
       found += 1;
       yield task;
     }

@@ -110,7 +110,7 @@ async function find(
 ): Promise<TaskView[]> {
   const found: TaskView[] = [];
   // Results and inputs can be large.
-  for await (const task of search(client, { ...filter, limit: 1000, order: 'oldest' }))
+  for await (const task of search(client, { ...filter, order: 'oldest' }))
     found.push({ ...task, result: null, run: withInputs ? task.run : null });
   return found;
 }
@@ -125,7 +125,7 @@ function show(tasks: readonly TaskView[], done: string, flags: SelectionFlags): 
 async function splitByOrder(client: Client, tasks: readonly TaskView[]): Promise<TaskView[][]> {
   const ordered = new Set<string>();
   for (const queue of new Set(tasks.flatMap(({ queue, group }) => (group ? queue : []))))
-    if ((await client.getQueue(queue)).settings.ordered) ordered.add(queue);
+    if ((await client.queues.get(queue)).settings.ordered) ordered.add(queue);
   const lists = new Map<string, TaskView[]>();
   for (const task of tasks) {
     const key = task.group && ordered.has(task.queue) ? `${task.queue}/${task.group}` : task.id;

@@ -6,6 +6,10 @@ import { LogLines } from './log-lines.js';
 import { formatCount } from './output.js';
 import { sanitize } from './text.js';
 
+type LogSource = Pick<Client, 'logs'> & {
+  readonly workflows: { listTasks(id: string): AsyncIterable<WorkflowTask> };
+};
+
 /** How many logs are read at once, and how much of each is held in memory. */
 const MAX_CONCURRENT_READS = 8;
 const MAX_READ_BYTES = 1 << 20;
@@ -58,18 +62,14 @@ const isOnNode = ({ state }: WorkflowTask): boolean => state === 'assigned' || s
  * polls the logs in turn, so any number of running tasks needs only a few requests at once.
  */
 export class WorkflowLogs {
-  readonly #client: Pick<Client, 'logs' | 'workflowTasks'>;
+  readonly #client: LogSource;
   readonly #id: string;
   readonly #options: WorkflowLogOptions;
   readonly #positions = new Map<string, Position>();
   readonly #marks = new Map<string, string>();
   #isFirst = true;
 
-  constructor(
-    client: Pick<Client, 'logs' | 'workflowTasks'>,
-    id: string,
-    options: WorkflowLogOptions,
-  ) {
+  constructor(client: LogSource, id: string, options: WorkflowLogOptions) {
     this.#client = client;
     this.#id = id;
     this.#options = options;
@@ -103,7 +103,7 @@ export class WorkflowLogs {
   /** The tasks of a workflow. An array comes after its elements, if they can have new output. */
   async *#list(id: string): AsyncGenerator<WorkflowTask> {
     const unfinished = new Set<string>();
-    for await (const task of this.#client.workflowTasks(id)) {
+    for await (const task of this.#client.workflows.listTasks(id)) {
       // The elements are listed later than the array. By then a dependency may have ended, whose
       // last lines must come first.
       const hasNews =

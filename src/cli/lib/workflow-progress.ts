@@ -63,7 +63,7 @@ export async function followWorkflow(
   id: string,
   { isQuiet, logs, signal }: FollowOptions,
 ): Promise<WorkflowView> {
-  let view = await client.getWorkflow(id);
+  let view = await client.workflows.get(id);
   const bar = new ProgressBar(id, () => ({
     done: countEnded(view),
     total: view.size,
@@ -94,7 +94,7 @@ export async function followWorkflow(
   const showChanges = async (): Promise<number> => {
     if (output !== undefined) return output.print(showChange);
     if (isQuiet || !(isSmall || (view.finishedAt !== null && hasFailuresToShow()))) return 0;
-    for await (const task of client.workflowTasks(id)) {
+    for await (const task of client.workflows.listTasks(id)) {
       showChange(task);
       if (!isSmall && !hasFailuresToShow()) break;
     }
@@ -104,7 +104,7 @@ export async function followWorkflow(
     for (let count = await showChanges(); view.finishedAt === null; count = await showChanges()) {
       signal?.throwIfAborted();
       const wait = Math.max(POLL_MS, Math.ceil(count * POLL_MS_PER_TASK));
-      view = await client.getWorkflow(id, { wait });
+      view = await client.workflows.get(id, { wait });
     }
     return view;
   } finally {

@@ -1,46 +1,52 @@
 import { QuorateError, fromProblem } from '../../protocol/errors.js';
 import type { QueryOf, ResponseOf } from '../../protocol/http.js';
-import type {
-  ManagerView,
-  ManagersResponse,
-  Verification,
-} from '../../protocol/schemas/managers.js';
+import type { Verification } from '../../protocol/schemas/managers.js';
 import type { Overview, Throughput } from '../../protocol/schemas/overview.js';
-import type { ClusterView, LeaderResponse } from '../../protocol/schemas/cluster.js';
+import type {
+  ClusterView,
+  LeaderResponse,
+  PausesResponse,
+} from '../../protocol/schemas/cluster.js';
 import { type VerifyOptions, verifyState } from '../verify.js';
-import { BaseClient } from './base.js';
+import type { Caller } from '../caller.js';
 
-/** The methods of `Client` for the cluster and its managers. */
-export abstract class ClusterClient extends BaseClient {
+/** `client.cluster.get`: the status and settings of the cluster as a whole. */
+export class ClusterApi {
+  readonly #caller: Caller;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
   /**
    * The managers, the counts of tasks and nodes, the pauses and the warnings, as the leader sees
    * them. Without a leader, as any manager sees them.
    */
-  async cluster(): Promise<ClusterView> {
-    const managers = this.context.managers;
-    if (managers.target === null) await managers.find(Math.min(1000, this.timeoutMs));
+  async get(): Promise<ClusterView> {
+    const managers = this.#caller.context.managers;
+    if (managers.target === null) await managers.find(Math.min(1000, this.#caller.timeoutMs));
     const queried = managers.target;
-    const view = await this.request('getCluster', {});
+    const view = await this.#caller.request('getCluster', {});
     if (view.role === 'leader') return view;
     // The target may have lost leadership and still respond, and would then stay the target.
     await managers.check();
     return managers.target === null || managers.target === queried
       ? view
-      : this.request('getCluster', {});
+      : this.#caller.request('getCluster', {});
   }
 
   /**
-   * Like `cluster`, as the manager at the base URL `address` sees it. Does not retry.
+   * Like `get`, as the manager at the base URL `address` sees it. Does not retry.
    *
    * @throws QuorateError noLeader if that manager cannot be reached.
    */
-  async clusterAt(address: string): Promise<ClusterView> {
+  async getAt(address: string): Promise<ClusterView> {
     this.#checkOpen();
-    const result = await this.context.transport.call(
+    const result = await this.#caller.context.transport.call(
       address,
       'getCluster',
       { params: {}, query: {}, body: null },
-      { timeoutMs: this.limitsFor().attemptMs },
+      { timeoutMs: this.#caller.limitsFor().attemptMs },
     );
     if (result.kind === 'ok') return result.response;
     if (result.kind === 'rejected') throw fromProblem(result.problem);
@@ -57,14 +63,14 @@ export abstract class ClusterClient extends BaseClient {
    *
    * @throws QuorateError noLeader if no manager responds.
    */
-  async leader(): Promise<LeaderResponse> {
+  async getLeader(): Promise<LeaderResponse> {
     this.#checkOpen();
-    const queried = this.context.managers.addresses.map((address) =>
-      this.context.transport.call(
+    const queried = this.#caller.context.managers.addresses.map((address) =>
+      this.#caller.context.transport.call(
         address,
         'getLeader',
         { params: {}, query: {}, body: null },
-        { timeoutMs: Math.min(this.limitsFor().attemptMs, 1000) },
+        { timeoutMs: Math.min(this.#caller.limitsFor().attemptMs, 1000) },
       ),
     );
     let best: LeaderResponse | null = null;
@@ -77,7 +83,7 @@ export abstract class ClusterClient extends BaseClient {
     if (best === null)
       throw new QuorateError(
         'noLeader',
-        `no manager responded: tried ${this.context.managers.addresses.join(', ')}`,
+        `no manager responded: tried ${this.#caller.context.managers.addresses.join(', ')}`,
       );
     return best;
   }
@@ -86,8 +92,8 @@ export abstract class ClusterClient extends BaseClient {
    * The first page of the dashboard: managers, nodes, queues, alerts, and how many tasks ended in
    * the last hours. Up to a second old.
    */
-  overview(): Promise<Overview> {
-    return this.request('getOverview', {});
+  getOverview(): Promise<Overview> {
+    return this.#caller.request('getOverview', {});
   }
 
   /**
@@ -95,13 +101,13 @@ export abstract class ClusterClient extends BaseClient {
    * counted from the finished tasks that are kept. A long history takes several calls: until then,
    * `completeSince` is later than `startAt`.
    */
-  throughput(query: QueryOf<'getThroughput'> = {}): Promise<Throughput> {
-    return this.request('getThroughput', { query });
+  getThroughput(query: QueryOf<'getThroughput'> = {}): Promise<Throughput> {
+    return this.#caller.request('getThroughput', { query });
   }
 
   /** Returns the configured and effective limits of the state, and its size, all in bytes. */
   getSettings(): Promise<ResponseOf<'getSettings'>> {
-    return this.request('getSettings', {});
+    return this.#caller.request('getSettings', {});
   }
 
   /**
@@ -115,7 +121,7 @@ export abstract class ClusterClient extends BaseClient {
     readonly maxPayloadStorageBytes?: number;
     readonly autoCreateVolumes?: boolean;
   }): Promise<ResponseOf<'updateSettings'>> {
-    return this.request('updateSettings', { body: settings });
+    return this.#caller.request('updateSettings', { body: settings });
   }
 
   /**
@@ -125,10 +131,11 @@ export abstract class ClusterClient extends BaseClient {
   verify(options: VerifyOptions = {}): Promise<Verification> {
     return verifyState(
       {
-        start: () => this.request('startVerification', {}),
-        get: (revision) => this.request('getVerification', { params: { id: String(revision) } }),
+        start: () => this.#caller.request('startVerification', {}),
+        get: (revision) =>
+          this.#caller.request('getVerification', { params: { id: String(revision) } }),
       },
-      this.context.clock,
+      this.#caller.context.clock,
       options,
     );
   }
@@ -140,82 +147,24 @@ export abstract class ClusterClient extends BaseClient {
    * @throws QuorateError upgradeUnfinished if a manager is older or cannot be reached.
    */
   finishUpgrade(): Promise<ResponseOf<'finishUpgrade'>> {
-    return this.request('finishUpgrade', {});
+    return this.#caller.request('finishUpgrade', {});
   }
 
   /**
-   * The managers as the leader knows them: each with its role, its addresses, its `lag` in log
-   * entries, and `silentMs`.
+   * Stops starting the tasks of all queues. Running ones continue. Returns all pauses. Needs the
+   * role operate.
    */
-  listManagers(): Promise<ManagersResponse> {
-    return this.request('listManagers', {});
+  pause(): Promise<PausesResponse> {
+    return this.#caller.request('pause', { body: {} });
   }
 
-  /**
-   * Removes a manager for good, and resolves when that is committed. Its process may run for a
-   * moment longer. Needs the role admin.
-   *
-   * @throws QuorateError managerNotFound, quorumAtRisk, membershipChangeInProgress.
-   */
-  removeManager(name: string): Promise<void> {
-    return this.remove('removeManager', name, 'managerNotFound');
-  }
-
-  /**
-   * Makes a learner a voter, and returns it. Needs the role admin.
-   *
-   * @throws QuorateError managerNotFound, quorumAtRisk, membershipChangeInProgress; invalidRequest
-   * if there would be too many voters.
-   */
-  promoteManager(name: string): Promise<ManagerView> {
-    return this.request('promoteManager', { params: { id: name } });
-  }
-
-  /**
-   * Makes a voter a learner until it is promoted, and returns it. Needs the role admin.
-   *
-   * @throws QuorateError managerNotFound, quorumAtRisk, membershipChangeInProgress.
-   */
-  demoteManager(name: string): Promise<ManagerView> {
-    return this.request('demoteManager', { params: { id: name } });
-  }
-
-  /**
-   * Hands leadership to this manager, and returns it. Needs the role operate.
-   *
-   * @throws QuorateError managerNotFound; membershipChangeInProgress if it is not a voter, cannot
-   * be reached, or has not caught up.
-   */
-  transferLeadership(name: string): Promise<ManagerView> {
-    return this.request('transferLeadership', { params: { id: name } });
-  }
-
-  /**
-   * Changes a manager's addresses: `peer` is HOST:PORT for managers, `api` a base URL. Needs the
-   * role admin.
-   *
-   * @throws QuorateError managerNotFound, addressConflict; invalidRequest if it is still connected
-   * at its old address.
-   */
-  moveManager(
-    name: string,
-    to: { readonly peer: string; readonly api: string },
-  ): Promise<ManagerView> {
-    return this.request('moveManager', { params: { id: name }, body: to });
-  }
-
-  /**
-   * Whether the cluster keeps its quorum if this manager stops now. If `ok` is false, `code` and
-   * `reason` say why.
-   *
-   * @throws QuorateError managerNotFound.
-   */
-  okToStop(name: string): Promise<ResponseOf<'okToStopManager'>> {
-    return this.request('okToStopManager', { params: { id: name } });
+  /** Ends that pause, and returns the remaining ones: those of single queues. Needs the role operate. */
+  resume(): Promise<PausesResponse> {
+    return this.#caller.request('resume', { body: {} });
   }
 
   #checkOpen(): void {
-    if (this.context.managers.closed)
+    if (this.#caller.context.managers.closed)
       throw new QuorateError('shuttingDown', 'the client was closed');
   }
 }

@@ -1,27 +1,27 @@
-import type { QueryOf, ResponseOf } from '../../protocol/http.js';
+import type { QueryOf } from '../../protocol/http.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { checkOptions } from '../check-options.js';
-import { type DrainOptions, waitUntilDrained } from '../drain.js';
-import type { AnyRun } from '../handler-types.js';
-import { WorkflowClient } from './workflows.js';
+import { type DrainOptions, type DrainSource, waitUntilDrained } from '../drain.js';
+import type { Caller } from '../caller.js';
+import type { List } from '../list.js';
 
-/** One page of nodes. `cursor` is null on the last one. */
-export type NodeList = ResponseOf<'listNodes'>;
+/** `client.nodes`: the workers that have joined the cluster. */
+export class NodesApi {
+  readonly #caller: Caller;
+  readonly #source: DrainSource;
 
-/** The methods of `Client` for nodes. */
-export abstract class NodeClient<Name extends string, Run extends AnyRun> extends WorkflowClient<
-  Name,
-  Run
-> {
+  constructor(caller: Caller, source: DrainSource) {
+    this.#caller = caller;
+    this.#source = source;
+  }
+
   /**
-   * Reads all pages. Each word of `text` must occur in the id, state or labels. `order` is `id` (the
+   * The nodes. Each word of `text` must occur in the id, state or labels. `order` is `id` (the
    * default), `state`, `utilization`, `tasks` or `failures`, with a minus for downwards.
    */
-  async listNodes(filter: Pick<QueryOf<'listNodes'>, 'text' | 'order'> = {}): Promise<NodeView[]> {
-    checkOptions('listNodes', filter, { text: true, order: true });
-    const nodes: NodeView[] = [];
-    for await (const page of this.pages('listNodes', { query: filter })) nodes.push(...page.nodes);
-    return nodes;
+  list(filter: Pick<QueryOf<'listNodes'>, 'text' | 'order'> = {}): List<NodeView> {
+    checkOptions('nodes.list', filter, { text: true, order: true });
+    return this.#caller.list('listNodes', { query: filter }, (page) => page.nodes);
   }
 
   /**
@@ -29,8 +29,8 @@ export abstract class NodeClient<Name extends string, Run extends AnyRun> extend
    *
    * @throws QuorateError nodeNotFound; permissionDenied for a token that is limited to queues.
    */
-  getNode(id: string): Promise<NodeView> {
-    return this.request('getNode', { params: { id } });
+  get(id: string): Promise<NodeView> {
+    return this.#caller.request('getNode', { params: { id } });
   }
 
   /**
@@ -40,11 +40,13 @@ export abstract class NodeClient<Name extends string, Run extends AnyRun> extend
    * after any deadline, if a single writer stays for want of one, or if the node is undrained.
    */
   async drain(id: string, options: DrainOptions = {}): Promise<NodeView> {
-    checkOptions('drain', options, { deadline: true, wait: true, onProgress: true });
+    checkOptions('nodes.drain', options, { deadline: true, wait: true, onProgress: true });
     const { deadline, wait } = options;
     const query = deadline === undefined ? {} : { deadline };
-    const node = await this.request('drainNode', { params: { id }, query });
-    return wait === true ? waitUntilDrained(this, this.context.clock, node, options) : node;
+    const node = await this.#caller.request('drainNode', { params: { id }, query });
+    return wait === true
+      ? waitUntilDrained(this.#source, this.#caller.context.clock, node, options)
+      : node;
   }
 
   /**
@@ -53,7 +55,7 @@ export abstract class NodeClient<Name extends string, Run extends AnyRun> extend
    * @throws QuorateError nodeNotFound.
    */
   undrain(id: string): Promise<NodeView> {
-    return this.request('undrainNode', { params: { id } });
+    return this.#caller.request('undrainNode', { params: { id } });
   }
 
   /**
@@ -62,7 +64,7 @@ export abstract class NodeClient<Name extends string, Run extends AnyRun> extend
    *
    * @throws QuorateError nodeNotFound.
    */
-  removeNode(id: string): Promise<void> {
-    return this.remove('removeNode', id, 'nodeNotFound');
+  delete(id: string): Promise<void> {
+    return this.#caller.remove('removeNode', id, 'nodeNotFound');
   }
 }

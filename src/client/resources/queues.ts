@@ -2,16 +2,20 @@ import type { QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type { QueueHistory } from '../../protocol/schemas/overview.js';
-import { checkFinite } from './base.js';
-import { ServiceClient } from './services.js';
+import { type Caller, checkFinite } from '../caller.js';
+import type { List } from '../list.js';
 
-/** The methods of `Client` for queues. */
-export abstract class QueueClient extends ServiceClient {
-  /** The queues that have settings, a pause or tasks, sorted by name. Reads all pages. */
-  async listQueues(): Promise<QueueView[]> {
-    const queues: QueueView[] = [];
-    for await (const page of this.pages('listQueues', {})) queues.push(...page.queues);
-    return queues;
+/** `client.queues`: the settings, counts and pauses of queues. */
+export class QueuesApi {
+  readonly #caller: Caller;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** The queues that have settings, a pause or tasks, sorted by name. */
+  list(): List<QueueView> {
+    return this.#caller.list('listQueues', {}, (page) => page.queues);
   }
 
   /**
@@ -19,8 +23,8 @@ export abstract class QueueClient extends ServiceClient {
    *
    * @throws QuorateError permissionDenied if the token is limited to other queues.
    */
-  getQueue(name: string): Promise<QueueView> {
-    return this.request('getQueue', { params: { id: name } });
+  get(name: string): Promise<QueueView> {
+    return this.#caller.request('getQueue', { params: { id: name } });
   }
 
   /**
@@ -29,8 +33,8 @@ export abstract class QueueClient extends ServiceClient {
    *
    * @throws QuorateError permissionDenied if the token is limited to other queues.
    */
-  getQueueHistory(name: string, query: QueryOf<'getQueueHistory'> = {}): Promise<QueueHistory> {
-    return this.request('getQueueHistory', { params: { id: name }, query });
+  getHistory(name: string, query: QueryOf<'getQueueHistory'> = {}): Promise<QueueHistory> {
+    return this.#caller.request('getQueueHistory', { params: { id: name }, query });
   }
 
   /**
@@ -39,39 +43,47 @@ export abstract class QueueClient extends ServiceClient {
    *
    * @throws QuorateError invalidRequest (with field and reason), tooManyQueues, stateFull.
    */
-  async upsertQueue(name: string, options: QueueOptions): Promise<QueueView> {
-    return this.request('upsertQueue', { params: { id: name }, body: checkFinite(options) });
+  async upsert(name: string, options: QueueOptions): Promise<QueueView> {
+    return this.#caller.request('upsertQueue', {
+      params: { id: name },
+      body: checkFinite(options),
+    });
   }
 
-  /** Like `upsertQueue`, but changes only the given settings. null restores a default. */
-  async updateQueue(name: string, changes: QueueOptions): Promise<QueueView> {
-    return this.request('updateQueue', { params: { id: name }, body: checkFinite(changes) });
+  /** Like `upsert`, but changes only the given settings. null restores a default. */
+  async update(name: string, changes: QueueOptions): Promise<QueueView> {
+    return this.#caller.request('updateQueue', {
+      params: { id: name },
+      body: checkFinite(changes),
+    });
   }
 
   /**
    * Removes the settings of a queue, and returns it. Its tasks and its pause stay. Needs the role
    * operate.
    */
-  resetQueue(name: string): Promise<QueueView> {
-    return this.request('resetQueue', { params: { id: name } });
+  reset(name: string): Promise<QueueView> {
+    return this.#caller.request('resetQueue', { params: { id: name } });
   }
 
   /**
-   * Stops starting this queue's tasks, or all. Running ones continue. Returns all pauses. Needs the
+   * Stops starting this queue's tasks. Running ones continue. Returns all pauses. Needs the
    * role operate.
    *
    * @throws QuorateError tooManyPauses.
    */
-  pause(queue?: string): Promise<PausesResponse> {
-    return this.request('pause', { body: queue === undefined ? {} : { queue } });
+  pause(name: string): Promise<PausesResponse> {
+    return this.#caller.request('pause', { body: toPauseBody(name) });
   }
 
   /**
-   * Starts tasks again, and returns the remaining pauses. A queue that was paused by name must be
-   * resumed by name. That also ends the postponements of the queue and its groups. Needs the role
-   * operate.
+   * Ends the pause of this queue, and the postponements of the queue and its groups. Returns the
+   * remaining pauses. Needs the role operate.
    */
-  resume(queue?: string): Promise<PausesResponse> {
-    return this.request('resume', { body: queue === undefined ? {} : { queue } });
+  resume(name: string): Promise<PausesResponse> {
+    return this.#caller.request('resume', { body: toPauseBody(name) });
   }
 }
+
+/** A missing name becomes an invalid one, because a body without a name means all queues. */
+const toPauseBody = (name: string | undefined) => ({ queue: name ?? '' });

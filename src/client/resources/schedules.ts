@@ -3,20 +3,28 @@ import type { ScheduleBody, ScheduleView } from '../../protocol/schemas/schedule
 import { randomString, systemRandom } from '../../shared/random.js';
 import { checkOptions } from '../check-options.js';
 import type { AnyRun, ScheduleOf } from '../handler-types.js';
-import { QueueClient } from './queues.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import type { Caller } from '../caller.js';
+import type { List } from '../list.js';
 
-/** The methods of `Client` for schedules. */
-export abstract class ScheduleClient<Run extends AnyRun> extends QueueClient {
-  /** Reads all pages, sorted by id. With `failing`, only those that no longer succeed. */
-  async listSchedules(
-    filter: { readonly failing?: boolean | undefined } = {},
-  ): Promise<ScheduleView[]> {
-    checkOptions('listSchedules', filter, { failing: true });
-    const query = { limit: 1000, ...(filter.failing === true && { failing: 'true' as const }) };
-    const schedules: ScheduleView[] = [];
-    for await (const page of this.pages('listSchedules', { query }))
-      schedules.push(...page.schedules);
-    return schedules;
+/** Throws or rejects if a worker would reject the input of the task. */
+type CheckTask = (task: Pick<TaskRequest, 'run' | 'array'> | undefined) => unknown;
+
+/** `client.schedules`: tasks and workflows that are submitted at certain times. */
+export class SchedulesApi<Run extends AnyRun = AnyRun> {
+  readonly #caller: Caller;
+  readonly #checkTask: CheckTask;
+
+  constructor(caller: Caller, checkTask: CheckTask = () => {}) {
+    this.#caller = caller;
+    this.#checkTask = checkTask;
+  }
+
+  /** The schedules, sorted by id. With `failing`, only those that no longer succeed. */
+  list(filter: { readonly failing?: boolean | undefined } = {}): List<ScheduleView> {
+    checkOptions('schedules.list', filter, { failing: true });
+    const query = filter.failing === true ? ({ failing: 'true' } as const) : {};
+    return this.#caller.list('listSchedules', { query }, (page) => page.schedules);
   }
 
   /**
@@ -24,13 +32,16 @@ export abstract class ScheduleClient<Run extends AnyRun> extends QueueClient {
    *
    * @throws QuorateError scheduleNotFound.
    */
-  getSchedule(id: string): Promise<ScheduleView> {
-    return this.request('getSchedule', { params: { id } });
+  get(id: string): Promise<ScheduleView> {
+    return this.#caller.request('getSchedule', { params: { id } });
   }
 
-  /** Creates or changes the schedule with this id. Idempotent. */
-  upsertSchedule(schedule: ScheduleOf<Run>): Promise<ScheduleView> {
-    return this.request('upsertSchedule', { body: schedule as ScheduleBody });
+  /** Creates or changes the schedule with this id. Idempotent. Throws InvalidInputError. */
+  async upsert(id: string, definition: ScheduleOf<Run>): Promise<ScheduleView> {
+    const body = { ...definition, id } as ScheduleBody;
+    await this.#checkTask(body.task);
+    for (const task of body.workflow?.tasks ?? []) await this.#checkTask(task);
+    return this.#caller.request('upsertSchedule', { body });
   }
 
   /**
@@ -38,8 +49,8 @@ export abstract class ScheduleClient<Run extends AnyRun> extends QueueClient {
    *
    * @throws QuorateError scheduleNotFound.
    */
-  removeSchedule(id: string): Promise<void> {
-    return this.remove('removeSchedule', id, 'scheduleNotFound');
+  delete(id: string): Promise<void> {
+    return this.#caller.remove('removeSchedule', id, 'scheduleNotFound');
   }
 
   /**
@@ -47,8 +58,8 @@ export abstract class ScheduleClient<Run extends AnyRun> extends QueueClient {
    *
    * @throws QuorateError scheduleNotFound.
    */
-  pauseSchedule(id: string): Promise<ScheduleView> {
-    return this.request('pauseSchedule', { params: { id } });
+  pause(id: string): Promise<ScheduleView> {
+    return this.#caller.request('pauseSchedule', { params: { id } });
   }
 
   /**
@@ -56,8 +67,8 @@ export abstract class ScheduleClient<Run extends AnyRun> extends QueueClient {
    *
    * @throws QuorateError scheduleNotFound.
    */
-  resumeSchedule(id: string): Promise<ScheduleView> {
-    return this.request('resumeSchedule', { params: { id } });
+  resume(id: string): Promise<ScheduleView> {
+    return this.#caller.request('resumeSchedule', { params: { id } });
   }
 
   /**
@@ -67,12 +78,12 @@ export abstract class ScheduleClient<Run extends AnyRun> extends QueueClient {
    * @throws QuorateError uniqueConflict: its overlap is `skip`, and a run is unfinished. Also
    * scheduleNotFound, and what `submit` throws.
    */
-  runSchedule(
+  run(
     id: string,
     options: { readonly runId?: string | undefined } = {},
   ): Promise<{ taskId: string }> {
-    checkOptions('runSchedule', options, { runId: true });
+    checkOptions('schedules.run', options, { runId: true });
     const { runId = randomString(systemRandom, RUN_ID_LENGTH) } = options;
-    return this.request('triggerSchedule', { params: { id }, body: { runId } });
+    return this.#caller.request('triggerSchedule', { params: { id }, body: { runId } });
   }
 }

@@ -1,7 +1,5 @@
 import type { QueryOf } from '../../protocol/http.js';
 import type {
-  ApplyResult,
-  Manifest,
   ServiceDefinition,
   ServiceEndpoint,
   ServiceSummary,
@@ -9,43 +7,34 @@ import type {
 } from '../../protocol/schemas/services.js';
 import { randomString } from '../../shared/random.js';
 import { type RolloutOptions, waitForRollout } from '../services.js';
-import { VolumeClient } from './volumes.js';
-import { checkFinite } from './base.js';
+import { type Caller, checkFinite } from '../caller.js';
+import type { List } from '../list.js';
 
-/** The methods of `Client` for services. */
-export abstract class ServiceClient extends VolumeClient {
-  /**
-   * Creates or changes services, queues and schedules, and returns what differed. Nothing is applied
-   * if any part is invalid. It does not wait for rollouts: see `waitForService`.
-   *
-   * @throws QuorateError invalidRequest (with the path of the field), permissionDenied,
-   * serviceConflict, upgradeUnfinished, stateFull.
-   */
-  async apply(
-    manifest: Manifest,
-    options: { readonly dryRun?: boolean | undefined } = {},
-  ): Promise<ApplyResult> {
-    const query = options.dryRun ? ({ dryRun: 'true' } as const) : {};
-    return this.request('apply', { query, body: checkFinite(manifest) });
+/** `client.services`: programs and containers that are kept running. */
+export class ServicesApi {
+  readonly #caller: Caller;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
   }
 
   /**
-   * Like `apply`, for one service, which it returns. Needs the role execute, and throws as `apply`
+   * Like `client.apply`, for one service, which it returns. Needs the role execute, and throws as `apply`
    * does.
    */
-  async upsertService(id: string, definition: ServiceDefinition): Promise<ServiceView> {
-    await this.apply({ services: { [id]: definition } });
-    return this.getService(id);
+  async upsert(id: string, definition: ServiceDefinition): Promise<ServiceView> {
+    await this.#caller.request('apply', { body: checkFinite({ services: { [id]: definition } }) });
+    return this.get(id);
   }
 
   /** All services, sorted by id. */
-  async listServices(): Promise<ServiceSummary[]> {
-    return (await this.request('listServices', {})).services;
+  list(): List<ServiceSummary> {
+    return this.#caller.list('listServices', {}, (page) => page.services);
   }
 
   /** A service with its instances. Throws QuorateError serviceNotFound. */
-  getService(id: string, query: QueryOf<'getService'> = {}): Promise<ServiceView> {
-    return this.request('getService', { params: { id }, query });
+  get(id: string, query: QueryOf<'getService'> = {}): Promise<ServiceView> {
+    return this.#caller.request('getService', { params: { id }, query });
   }
 
   /**
@@ -53,8 +42,8 @@ export abstract class ServiceClient extends VolumeClient {
    *
    * @throws QuorateError serviceNotFound.
    */
-  async listEndpoints(id: string): Promise<ServiceEndpoint[]> {
-    return (await this.request('listEndpoints', { params: { id } })).endpoints;
+  listEndpoints(id: string): List<ServiceEndpoint> {
+    return this.#caller.list('listEndpoints', { params: { id } }, (page) => page.endpoints);
   }
 
   /**
@@ -62,8 +51,8 @@ export abstract class ServiceClient extends VolumeClient {
    *
    * @throws QuorateError serviceNotFound; serviceConflict for a global service.
    */
-  scaleService(id: string, replicas: number): Promise<ServiceView> {
-    return this.request('scaleService', { params: { id }, body: { replicas } });
+  scale(id: string, replicas: number): Promise<ServiceView> {
+    return this.#caller.request('scaleService', { params: { id }, body: { replicas } });
   }
 
   /**
@@ -71,9 +60,9 @@ export abstract class ServiceClient extends VolumeClient {
    *
    * @throws QuorateError serviceNotFound, serviceConflict.
    */
-  restartService(id: string): Promise<ServiceView> {
-    const body = { requestId: randomString(this.context.random, 16) };
-    return this.request('restartService', { params: { id }, body });
+  restart(id: string): Promise<ServiceView> {
+    const body = { requestId: randomString(this.#caller.context.random, 16) };
+    return this.#caller.request('restartService', { params: { id }, body });
   }
 
   /**
@@ -83,10 +72,10 @@ export abstract class ServiceClient extends VolumeClient {
    * @throws QuorateError serviceNotFound; serviceConflict if there is no such version;
    * permissionDenied if the token was not granted the host of its route.
    */
-  rollbackService(id: string, version?: number): Promise<ServiceView> {
-    const requestId = randomString(this.context.random, 16);
+  rollback(id: string, version?: number): Promise<ServiceView> {
+    const requestId = randomString(this.#caller.context.random, 16);
     const body = version === undefined ? { requestId } : { version, requestId };
-    return this.request('rollbackService', { params: { id }, body });
+    return this.#caller.request('rollbackService', { params: { id }, body });
   }
 
   /**
@@ -95,8 +84,8 @@ export abstract class ServiceClient extends VolumeClient {
    *
    * @throws QuorateError serviceNotFound.
    */
-  removeService(id: string): Promise<void> {
-    return this.remove('removeService', id, 'serviceNotFound');
+  delete(id: string): Promise<void> {
+    return this.#caller.remove('removeService', id, 'serviceNotFound');
   }
 
   /**
@@ -104,7 +93,7 @@ export abstract class ServiceClient extends VolumeClient {
    *
    * @throws RolloutError rolloutFailed, rolloutIncomplete; the signal's reason.
    */
-  waitForService(id: string, options: RolloutOptions = {}): Promise<ServiceView> {
-    return waitForRollout(() => this.getService(id), this.context.clock, options);
+  waitFor(id: string, options: RolloutOptions = {}): Promise<ServiceView> {
+    return waitForRollout(() => this.get(id), this.#caller.context.clock, options);
   }
 }

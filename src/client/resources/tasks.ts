@@ -19,7 +19,8 @@ import { type LogChunk, type LogOptions, readLog } from '../logs.js';
 import { toQuery } from '../request.js';
 import { estimateBytes, SubmitBatcher, withPayload } from '../submit-batcher.js';
 import { TaskWaiter, type WaitOptions } from '../wait.js';
-import { ScheduleClient } from './schedules.js';
+import { Caller, type ClientOptions } from '../caller.js';
+import { type List, createList } from '../list.js';
 import { encodeValue } from '../../shared/payload.js';
 import { checkJsonInput } from '../check-input.js';
 import { randomString } from '../../shared/random.js';
@@ -34,16 +35,16 @@ export interface GetTaskOptions {
    */
   readonly consistency?: 'linearizable' | 'stale';
 }
-/** Selects tasks, which must match all given fields. `limit` is the size of a page: 1 to 1000. */
+/** Selects tasks, which must match all given fields. */
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
 /** One page of tasks. Pass `cursor` in the filter for the next; it is null on the last one. */
-export type TaskList = ResponseOf<'listTasks'>;
+export type TaskPage = ResponseOf<'listTasks'>;
 /** Selects failed tasks, which must match all given fields. */
 export type FailureFilter<Name extends string = string> = ByHandler<
   Omit<QueryOf<'listFailures'>, 'cursor'>,
   Name
 >;
-/** The result of `listErrorGroups`. */
+/** The result of `getErrorGroups`. */
 export interface ErrorGroupList {
   /** The largest first. */
   readonly groups: ErrorGroup[];
@@ -74,16 +75,24 @@ const MAX_CONCURRENT_CANCELS = 64;
 const LIST_OPTIONS = ['order', 'limit', 'cursor', 'consistency'];
 
 /** The methods of `Client` for tasks. */
-export abstract class TaskClient<
-  Name extends string,
-  Run extends AnyRun,
-> extends ScheduleClient<Run> {
-  readonly #batcher = new SubmitBatcher({ context: this.context, ...this.limitsFor() });
-  readonly #waiter = new TaskWaiter({
-    clock: this.context.clock,
-    ...this.limitsFor(),
-    poll: (id, query, limits) => this.request('getTask', { params: { id }, query }, limits),
-  });
+export abstract class TaskClient<Name extends string, Run extends AnyRun> {
+  /** The limit for one operation with all its retries, in milliseconds. */
+  readonly timeoutMs: number;
+  protected readonly caller: Caller;
+  readonly #batcher: SubmitBatcher;
+  readonly #waiter: TaskWaiter;
+
+  constructor(options: ClientOptions) {
+    const caller = new Caller(options);
+    this.caller = caller;
+    this.timeoutMs = caller.timeoutMs;
+    this.#batcher = new SubmitBatcher({ context: caller.context, ...caller.limitsFor() });
+    this.#waiter = new TaskWaiter({
+      clock: caller.context.clock,
+      ...caller.limitsFor(),
+      poll: (id, query, limits) => caller.request('getTask', { params: { id }, query }, limits),
+    });
+  }
 
   /**
    * Submits one task. Resolves when it is committed. Concurrent calls share a request, but each has
@@ -146,10 +155,10 @@ export abstract class TaskClient<
    * cannot see.
    */
   async getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
-    return this.request(
+    return this.caller.request(
       'getTask',
       { params: { id }, query: { ...options } },
-      this.limitsFor(options.wait),
+      this.caller.limitsFor(options.wait),
     );
   }
 
@@ -159,7 +168,7 @@ export abstract class TaskClient<
    */
   async getTaskByKey(queue: string, key: string): Promise<TaskView | null> {
     const filter = requireValues('getTaskByKey', { queue, key });
-    const { tasks } = await this.listTasks({ ...filter, kind: 'all', order: 'newest', limit: 1 });
+    const tasks = await this.listTasks({ ...filter, kind: 'all', order: 'newest', limit: 1 });
     return tasks[0] ?? null;
   }
 
@@ -182,22 +191,25 @@ export abstract class TaskClient<
   }
 
   /**
-   * With `await`: one page of matching tasks, which has `limit` of them (default 100) unless it is
-   * the last. With `for await`: all matching tasks, fetched page by page.
+   * All matching tasks, or the first `limit` of them. With `for await`, a task that finishes
+   * meanwhile can come twice. `onProgress` gets the time of the last task scanned.
    */
-  listTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> & AsyncIterable<TaskView> {
-    const first = this.#fillPage(filter);
-    const rest = (cursor: string) => this.tasks({ ...filter, cursor });
-    return Object.assign(first, {
-      async *[Symbol.asyncIterator]() {
-        const { tasks, cursor } = await first;
-        yield* tasks;
-        if (cursor !== null) yield* rest(cursor);
-      },
-    });
+  listTasks(
+    filter: TaskFilter<Name> = {},
+    onProgress: (scannedAt: number) => void = () => {},
+  ): List<TaskView> {
+    const tasksOf = (page: TaskPage): TaskView[] => {
+      if (page.lastScannedAt !== null) onProgress(page.lastScannedAt);
+      return page.tasks;
+    };
+    return this.caller.list('listTasks', { query: toQuery(filter) }, tasksOf, ({ id }) => id);
   }
 
-  async #fillPage(filter: TaskFilter<Name>): Promise<TaskList> {
+  /**
+   * One page of matching tasks, for a caller that keeps the cursor itself. A page has `limit` tasks
+   * (1 to 1000, default 100) unless it is the last.
+   */
+  async getTaskPage(filter: TaskFilter<Name> = {}): Promise<TaskPage> {
     const { limit = 100 } = filter;
     // By id, because a task that finishes between two requests is found twice.
     const found = new Map<string, TaskView>();
@@ -210,20 +222,9 @@ export abstract class TaskClient<
     }
   }
 
-  /** One step of a search: the matches that a manager finds in a few milliseconds, maybe none. */
-  scanTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> {
-    return this.request('listTasks', { query: toQuery(filter) });
-  }
-
-  /** Iterates over all matching tasks. `onProgress` gets the time of the last task scanned. */
-  async *tasks(
-    filter: TaskFilter<Name> = {},
-    onProgress: (scannedAt: number) => void = () => {},
-  ): AsyncIterable<TaskView> {
-    for await (const page of this.pages('listTasks', { query: toQuery(filter) })) {
-      if (page.lastScannedAt !== null) onProgress(page.lastScannedAt);
-      yield* page.tasks;
-    }
+  /** One request of a search: the matches that a manager finds in a few milliseconds, maybe none. */
+  scanTasks(filter: TaskFilter<Name> = {}): Promise<TaskPage> {
+    return this.caller.request('listTasks', { query: toQuery(filter) });
   }
 
   /**
@@ -234,12 +235,12 @@ export abstract class TaskClient<
   logs(id: string, options: LogOptions = {}): AsyncGenerator<LogChunk, void, undefined> {
     checkOptions('logs', options, { follow: true, after: true, last: true, signal: true });
     const fetchPage = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) =>
-      this.request(
+      this.caller.request(
         'getLog',
         { params: { id }, query },
-        { ...this.limitsFor(query.wait), ...(signal && { signal }) },
+        { ...this.caller.limitsFor(query.wait), ...(signal && { signal }) },
       );
-    return readLog(fetchPage, options, this.context.clock);
+    return readLog(fetchPage, options, this.caller.context.clock);
   }
 
   /**
@@ -250,7 +251,7 @@ export abstract class TaskClient<
    * @throws QuorateError taskNotFound.
    */
   explain(id: string): Promise<Explanation> {
-    return this.request('explainTask', { params: { id } });
+    return this.caller.request('explainTask', { params: { id } });
   }
 
   /**
@@ -267,7 +268,7 @@ export abstract class TaskClient<
   ): Promise<TaskView> {
     const body = typeof options === 'string' ? { reason: options } : options;
     const input = { params: { id }, body };
-    const result = await this.execute('cancelTask', input);
+    const result = await this.caller.execute('cancelTask', input);
     if (result.kind === 'ok') return result.response;
     if (result.ambiguous && result.problem.code === 'taskFinished') {
       // An earlier attempt of this call may have cancelled the task.
@@ -298,7 +299,7 @@ export abstract class TaskClient<
       );
     const [pending, active] = [new Set<string>(), new Set<string>()];
     // Newest first, so that a cancel does not let the next task of an ordered group start.
-    for await (const task of this.tasks({ ...query, order: 'newest', limit: 1000 }))
+    for await (const task of this.listTasks({ ...query, order: 'newest' }))
       if (task.finishedAt === null) (task.state === 'pending' ? pending : active).add(task.id);
     const result = { cancelled: 0, rejected: [] as CancelledTasks['rejected'][number][] };
     const cancelOne = async (id: string): Promise<void> => {
@@ -336,7 +337,7 @@ export abstract class TaskClient<
       ...(options.dependents === true && { dependents: 'retry' }),
       ...(options.fresh === true && { checkpoints: 'drop' }),
     };
-    const result = await this.execute('retryTask', { params: { id }, query });
+    const result = await this.caller.execute('retryTask', { params: { id }, query });
     if (result.kind === 'ok') return result.response;
     // The task may have succeeded after an earlier attempt of this call.
     if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
@@ -358,10 +359,10 @@ export abstract class TaskClient<
     options: { readonly requestId?: string } = {},
   ): Promise<void> {
     checkOptions('signal', options, { requestId: true });
-    const { requestId = randomString(this.context.random, 16) } = options;
+    const { requestId = randomString(this.caller.context.random, 16) } = options;
     checkJsonInput(name, value);
     const body = { name, requestId, payload: encodeValue(value) ?? 'null' };
-    await this.request('signalTask', { params: { id }, body });
+    await this.caller.request('signalTask', { params: { id }, body });
   }
 
   /**
@@ -370,7 +371,7 @@ export abstract class TaskClient<
    * @throws QuorateError taskNotFound; notSleeping if that sleep has not begun, or has ended.
    */
   async wake(id: string, name: string): Promise<void> {
-    const result = await this.execute('wakeTask', { params: { id }, body: { name } });
+    const result = await this.caller.execute('wakeTask', { params: { id }, body: { name } });
     // An earlier attempt of this call may have ended the sleep.
     if (result.kind !== 'ok' && !(result.ambiguous && result.problem.code === 'notSleeping'))
       throw fromProblem(result.problem);
@@ -381,34 +382,28 @@ export abstract class TaskClient<
    *
    * @throws QuorateError taskNotFound.
    */
-  async checkpoints(id: string): Promise<CheckpointView[]> {
-    const pages: CheckpointView[][] = [];
-    for (let query: QueryOf<'listCheckpoints'> = {}; ; ) {
-      const { checkpoints, cursor } = await this.request('listCheckpoints', {
-        params: { id },
-        query,
-      });
-      pages.unshift(checkpoints);
-      if (cursor === null) return pages.flat();
-      query = { cursor };
-    }
+  listCheckpoints(id: string): List<CheckpointView> {
+    return createList(
+      () => reversed(this.caller.pages('listCheckpoints', { params: { id } })),
+      (page) => page.checkpoints,
+    );
   }
 
   /**
    * Groups the failed tasks by their error. Reads the newest first, and stops at the end of the
-   * page that reaches `maxTasks` (default 20,000). `tasks({ fingerprint })` lists those of a group.
+   * page that reaches `maxTasks` (default 20,000). `listTasks({ fingerprint })` lists those of a group.
    */
-  async listErrorGroups(
+  async getErrorGroups(
     filter: FailureFilter<Name> = {},
     options: { readonly maxTasks?: number } = {},
   ): Promise<ErrorGroupList> {
-    checkOptions('listErrorGroups', options, { maxTasks: true });
+    checkOptions('getErrorGroups', options, { maxTasks: true });
     const { maxTasks = 20_000 } = options;
     if (!(maxTasks >= 1))
       throw new QuorateError('invalidRequest', `maxTasks: expected at least 1, got ${maxTasks}`);
     const totals = new ErrorGroupTotals();
     for (let query = toQuery<QueryOf<'listFailures'>>(filter); ; ) {
-      const { groups, cursor } = await this.request('listFailures', { query });
+      const { groups, cursor } = await this.caller.request('listFailures', { query });
       for (const group of groups) totals.add(group);
       if (cursor === null || totals.count >= maxTasks)
         return { groups: totals.list(), count: totals.count, isComplete: cursor === null };
@@ -437,7 +432,7 @@ export abstract class TaskClient<
       );
     // Search first, or a task that fails again could be found again and again.
     const found = new Map<string, number>();
-    for await (const task of this.tasks({ ...filter, fingerprint, state: 'failed', limit: 1000 }))
+    for await (const task of this.listTasks({ ...filter, fingerprint, state: 'failed' }))
       found.set(task.id, task.submittedRevision);
     const rejected: { id: string; error: QuorateError }[] = [];
     let progress = { total: found.size, retried: 0, rejected };
@@ -461,7 +456,10 @@ export abstract class TaskClient<
    * @throws QuorateError taskNotFound, taskNotPending, deadlineExceeded, stateFull.
    */
   async updateTask(id: string, update: WithDates<TaskUpdate>): Promise<TaskView> {
-    const result = await this.execute('updateTask', { params: { id }, body: update as TaskUpdate });
+    const result = await this.caller.execute('updateTask', {
+      params: { id },
+      body: update as TaskUpdate,
+    });
     if (result.kind === 'ok') return result.response;
     if (result.ambiguous && result.problem.code === 'taskNotPending') {
       // The task may have started because of an earlier attempt of this call.
@@ -482,7 +480,7 @@ export abstract class TaskClient<
    * @throws QuorateError taskNotFound, taskNotFinished.
    */
   deleteTask(id: string): Promise<void> {
-    return this.remove('deleteTask', id, 'taskNotFound');
+    return this.caller.remove('deleteTask', id, 'taskNotFound');
   }
 
   /**
@@ -494,7 +492,7 @@ export abstract class TaskClient<
     olderThan: number | string,
     filter: PurgeFilter = {},
   ): Promise<ResponseOf<'purgeTasks'>> {
-    return this.request('purgeTasks', { body: { ...filter, olderThan } });
+    return this.caller.request('purgeTasks', { body: { ...filter, olderThan } });
   }
 
   /** How many requests submit() has sent, and how many tasks they had. */
@@ -502,9 +500,15 @@ export abstract class TaskClient<
     return this.#batcher.stats;
   }
 
-  override async close(): Promise<void> {
+  /** The last status of each manager while the client searches for a leader, otherwise null. */
+  get withoutLeader(): string | null {
+    return this.caller.context.managers.searching ? this.caller.context.managers.summary() : null;
+  }
+
+  /** Stops looking for managers. Later calls reject with `shuttingDown`. */
+  async close(): Promise<void> {
     this.#batcher.close();
-    await super.close();
+    this.caller.context.managers.close();
   }
 
   #enqueue(
@@ -539,3 +543,9 @@ const describeType = (value: unknown): string =>
 /** Whether a retry of another task may succeed after this error. */
 const concernsOneTask = (code: ErrorCode): boolean =>
   code === 'queueFull' || [404, 409].includes(API_ERRORS[code].status);
+
+async function* reversed<Page>(pages: AsyncIterable<Page>): AsyncIterable<Page> {
+  const all: Page[] = [];
+  for await (const page of pages) all.push(page);
+  yield* all.reverse();
+}

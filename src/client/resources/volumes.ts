@@ -1,16 +1,23 @@
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
-import { AccessClient } from './access.js';
+import type { Caller } from '../caller.js';
+import type { List } from '../list.js';
 
-/** The methods of `Client` for volumes. */
-export abstract class VolumeClient extends AccessClient {
+/** `client.volumes`: named directories whose data outlives a task. */
+export class VolumesApi {
+  readonly #caller: Caller;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
   /** All volumes, sorted by name. */
-  async listVolumes(): Promise<VolumeView[]> {
-    return (await this.request('listVolumes', {})).volumes;
+  list(): List<VolumeView> {
+    return this.#caller.list('listVolumes', {}, (page) => page.volumes);
   }
 
   /** A volume, and what uses it. Throws QuorateError volumeNotFound. */
-  getVolume(name: string): Promise<VolumeView> {
-    return this.request('getVolume', { params: { id: name } });
+  get(name: string): Promise<VolumeView> {
+    return this.#caller.request('getVolume', { params: { id: name } });
   }
 
   /**
@@ -18,8 +25,8 @@ export abstract class VolumeClient extends AccessClient {
    *
    * @throws QuorateError nodeNotFound; volumeConflict if it exists on another node.
    */
-  createVolume(name: string, nodeId: string): Promise<VolumeView> {
-    return this.request('createVolume', { params: { id: name }, body: { nodeId } });
+  create(name: string, nodeId: string): Promise<VolumeView> {
+    return this.#caller.request('createVolume', { params: { id: name }, body: { nodeId } });
   }
 
   /**
@@ -28,8 +35,8 @@ export abstract class VolumeClient extends AccessClient {
    * @throws QuorateError volumeNotFound, nodeNotFound; volumeConflict if the node has no copy, or a
    * task still runs on the volume.
    */
-  moveVolume(name: string, nodeId: string): Promise<VolumeView> {
-    return this.request('moveVolume', { params: { id: name }, body: { nodeId } });
+  move(name: string, nodeId: string): Promise<VolumeView> {
+    return this.#caller.request('moveVolume', { params: { id: name }, body: { nodeId } });
   }
 
   /**
@@ -37,7 +44,7 @@ export abstract class VolumeClient extends AccessClient {
    *
    * @throws QuorateError volumeNotFound; volumeConflict if a service, schedule or task names it.
    */
-  deleteVolume(name: string): Promise<void> {
-    return this.remove('deleteVolume', name, 'volumeNotFound');
+  delete(name: string): Promise<void> {
+    return this.#caller.remove('deleteVolume', name, 'volumeNotFound');
   }
 }

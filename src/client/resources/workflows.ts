@@ -7,54 +7,76 @@ import type {
   WorkflowView,
 } from '../../protocol/schemas/workflows.js';
 import type { AnyRun, WorkflowOf } from '../handler-types.js';
-import { type GetTaskOptions, TaskClient } from './tasks.js';
+import type { GetTaskOptions } from './tasks.js';
+import type { Caller } from '../caller.js';
+import type { List } from '../list.js';
 
-/** The methods of `Client` for workflows and arrays. */
-export abstract class WorkflowClient<Name extends string, Run extends AnyRun> extends TaskClient<
-  Name,
-  Run
-> {
-  /**
-   * Submits a graph of tasks, whole or not at all. A repeated call is the same workflow. `waitFor`,
-   * `cancel`, `retry`, `explain` and `deleteTask` take its id.
-   *
-   * @throws QuorateError invalidRequest (a cycle, too many tasks), dependencyNotFound, bodyTooLarge,
-   * and what submit() throws.
-   */
-  submitWorkflow(workflow: WorkflowOf<Run> & { readonly id: string }): Promise<SubmittedWorkflow> {
-    const body = workflow as unknown as WorkflowRequest;
-    return this.request('submitWorkflow', { body });
+export type AnyWorkflow = WorkflowOf<AnyRun> & { readonly id?: string };
+export type SendWorkflow = (workflow: AnyWorkflow) => Promise<SubmittedWorkflow>;
+/** Wraps each submit, and may change the workflow before it calls `send`. */
+type Intercept = (workflow: AnyWorkflow, send: SendWorkflow) => Promise<SubmittedWorkflow>;
+
+/** `client.workflows.list`: graphs and arrays of tasks. */
+export class WorkflowsApi<Run extends AnyRun = AnyRun> {
+  readonly #caller: Caller;
+  readonly #intercept: Intercept;
+
+  constructor(caller: Caller, intercept: Intercept = (workflow, send) => send(workflow)) {
+    this.#caller = caller;
+    this.#intercept = intercept;
   }
 
-  /** The state and counts of a workflow or array. Rejects with `workflowNotFound`. */
-  getWorkflow(id: string, options: GetTaskOptions = {}): Promise<WorkflowView> {
-    return this.request(
-      'getWorkflow',
-      { params: { id }, query: { ...options } },
-      this.limitsFor(options.wait),
+  /**
+   * Submits a graph of tasks, whole or not at all. A repeated call with the same id is the same
+   * workflow. The client's middleware runs for each task. Its `waitFor`, `cancel`, `retry`,
+   * `explain` and `deleteTask` take the id of a workflow.
+   *
+   * @throws QuorateError invalidRequest (a cycle, too many tasks), dependencyNotFound, bodyTooLarge,
+   * and what `client.submit` throws.
+   */
+  submit(workflow: WorkflowOf<Run> & { readonly id?: string }): Promise<SubmittedWorkflow> {
+    return this.#intercept(workflow, (prepared) =>
+      this.#caller.request('submitWorkflow', { body: prepared as unknown as WorkflowRequest }),
     );
   }
 
-  /** Iterates over workflows and arrays, newest first, the unfinished ones before the others. */
-  async *workflows(filter: QueryOf<'listWorkflows'> = {}): AsyncIterable<WorkflowView> {
-    for await (const page of this.pages('listWorkflows', { query: filter })) yield* page.workflows;
+  /** The state and counts of a workflow or array. Rejects with `workflowNotFound`. */
+  get(id: string, options: GetTaskOptions = {}): Promise<WorkflowView> {
+    return this.#caller.request(
+      'getWorkflow',
+      { params: { id }, query: { ...options } },
+      this.#caller.limitsFor(options.wait),
+    );
+  }
+
+  /** The workflows and arrays, newest first, the unfinished ones before the others. */
+  list(filter: Omit<QueryOf<'listWorkflows'>, 'cursor'> = {}): List<WorkflowView> {
+    return this.#caller.list(
+      'listWorkflows',
+      { query: filter },
+      (page) => page.workflows,
+      ({ id }) => id,
+    );
   }
 
   /** A workflow as at most 60 steps. Throws QuorateError workflowNotFound. */
-  getWorkflowGraph(id: string): Promise<WorkflowGraph> {
-    return this.request('getWorkflowGraph', { params: { id } });
+  getGraph(id: string): Promise<WorkflowGraph> {
+    return this.#caller.request('getWorkflowGraph', { params: { id } });
   }
 
   /**
-   * Iterates over the tasks of a workflow or array, each after its dependencies.
+   * The tasks of a workflow or array, each after its dependencies.
    *
    * @throws QuorateError workflowNotFound.
    */
-  async *workflowTasks(
+  listTasks(
     id: string,
     filter: Pick<QueryOf<'listWorkflowTasks'>, 'state' | 'step'> = {},
-  ): AsyncIterable<WorkflowTask> {
-    const input = { params: { id }, query: { ...filter, limit: 1000 } };
-    for await (const page of this.pages('listWorkflowTasks', input)) yield* page.tasks;
+  ): List<WorkflowTask> {
+    return this.#caller.list(
+      'listWorkflowTasks',
+      { params: { id }, query: filter },
+      (page) => page.tasks,
+    );
   }
 }

@@ -39,7 +39,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     });
   }
   await Promise.all(ids.map((id) => client.waitFor(id)));
-  await client.pause(queue);
+  await client.queues.pause(queue);
   const holder = await client.submit({
     queue,
     unique: `${queue}-c`,
@@ -48,7 +48,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.teardown(async () => {
     for (const id of [holder.id, ...ids.slice(0, 2)]) await client.cancel(id).catch(() => {});
     for (const id of [holder.id, ...ids]) await client.deleteTask(id);
-    await client.resume(queue);
+    await client.queues.resume(queue);
   });
 
   await page.goto(`${demo.address}/failures?queue=${queue}`);

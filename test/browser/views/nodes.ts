@@ -62,14 +62,14 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await page.getByRole('combobox').selectOption('1h');
   await page.getByRole('button', { name: 'Drain' }).press('Enter');
   await page.getByText(/will be stopped in (59|60) min/).waitFor();
-  t.equal((await client.getNode(GPU_NODE)).state, 'draining');
+  t.equal((await client.nodes.get(GPU_NODE)).state, 'draining');
   await page.keyboard.press('Enter');
   await page.getByText('It gets no new tasks').waitFor({ state: 'detached' });
-  t.match(await client.getNode(GPU_NODE), { state: 'ready', drainDeadline: 0 });
+  t.match(await client.nodes.get(GPU_NODE), { state: 'ready', drainDeadline: 0 });
   await client.cancel(id);
 
   const instance = await waitFor('an instance', async () =>
-    (await client.getService('api')).instances.findLast(({ state }) => state === 'healthy'),
+    (await client.services.get('api')).instances.findLast(({ state }) => state === 'healthy'),
   );
   const reader = await demo.open('read', `/nodes/${instance.nodeId}`);
   const instances = reader.getByRole('region', { name: 'Service instances' });

@@ -16,10 +16,10 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.ok(urgent.indexOf('mail') < urgent.indexOf('billing'), `late before waiting: ${urgent}`);
   await row('mail').hover();
   const place = (await names()).indexOf('mail');
-  await client.pause('mail');
+  await client.queues.pause('mail');
   await row('mail').getByText('paused by').waitFor();
   t.equal((await names()).indexOf('mail'), place, 'no row moves under the pointer');
-  await client.resume('mail');
+  await client.queues.resume('mail');
   await page.getByRole('link', { name: 'By name' }).click();
   await page.locator('tbody tr:first-child', { hasText: /^billing/ }).waitFor();
 
@@ -52,12 +52,12 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await page.goto(demo.address);
   await page.getByRole('button', { name: 'Pause billing' }).press('Enter');
   await row('billing').getByText('paused by').waitFor();
-  t.equal((await client.getQueue('billing')).paused, true);
+  t.equal((await client.queues.get('billing')).paused, true);
   await page.keyboard.press('Enter');
   await page.getByRole('button', { name: 'Pause billing' }).waitFor();
-  t.equal((await client.getQueue('billing')).paused, false);
+  t.equal((await client.queues.get('billing')).paused, false);
 
-  const before = (await client.getQueue('billing')).settings;
+  const before = (await client.queues.get('billing')).settings;
   await page.getByRole('button', { name: 'Limits of billing' }).press('Enter');
   const dialog = page.getByRole('dialog', { name: 'Limits of billing' });
   const whole = dialog.getByRole('group', { name: 'The whole queue' });
@@ -70,13 +70,13 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await whole.getByLabel('Per').fill('soon');
   await page.keyboard.press('Enter');
   await dialog.getByRole('alert').getByText('rateLimit.per').waitFor();
-  t.same((await client.getQueue('billing')).settings, before, 'a rejected form changes nothing');
+  t.same((await client.queues.get('billing')).settings, before, 'a rejected form changes nothing');
   await whole.getByLabel('Per').fill('5m');
-  await client.updateQueue('billing', { weight: 3, perGroup: { concurrency: 2 } });
+  await client.queues.update('billing', { weight: 3, perGroup: { concurrency: 2 } });
   await page.keyboard.press('Enter');
   await dialog.waitFor({ state: 'detached' });
   t.match(
-    (await client.getQueue('billing')).settings,
+    (await client.queues.get('billing')).settings,
     {
       concurrency: 7,
       rateLimit: { max: 30, per: 300_000, burst: 30 },
@@ -91,10 +91,10 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await whole.getByLabel('Rate').fill('');
   await dialog.getByRole('button', { name: 'Save' }).click();
   await dialog.waitFor({ state: 'detached' });
-  t.match((await client.getQueue('billing')).settings, { concurrency: 7, rateLimit: null });
-  await client.upsertQueue('billing', before);
+  t.match((await client.queues.get('billing')).settings, { concurrency: 7, rateLimit: null });
+  await client.queues.upsert('billing', before);
 
-  await client.pause();
+  await client.cluster.pause();
   await page.goto(`${demo.address}/queues`);
   await page.getByRole('button', { name: 'Resume the cluster' }).click();
   await page.getByRole('button', { name: 'Pause mail' }).waitFor();

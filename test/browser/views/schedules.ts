@@ -41,7 +41,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await page.getByRole('link', { name: 'All', exact: true }).click();
   await row(page, 'own').getByRole('button', { name: 'Pause' }).press('Enter');
   await row(page, 'own').getByText('paused').waitFor();
-  t.equal((await client.getSchedule('own')).paused, true);
+  t.equal((await client.schedules.get('own')).paused, true);
   await page.keyboard.press('Enter');
   await row(page, 'own').getByText('active').waitFor();
   await row(page, 'own').getByRole('button', { name: 'Run now' }).click();
@@ -76,6 +76,6 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await scoped.goto(`${demo.address}/schedules/sync-crm`);
   await scoped.getByText('no such schedule in the queues of your token').waitFor();
 
-  await client.cancel((await client.getSchedule('own-mail')).lastTaskId as string);
-  for (const id of ['own', 'own-mail', 'own-handler']) await client.removeSchedule(id);
+  await client.cancel((await client.schedules.get('own-mail')).lastTaskId as string);
+  for (const id of ['own', 'own-mail', 'own-handler']) await client.schedules.delete(id);
 };

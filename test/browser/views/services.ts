@@ -24,7 +24,7 @@ async function whyDidTheDeployStop(t: Test, demo: Demo): Promise<void> {
   await page.waitForURL(/\/services\/checkout$/);
   const rollout = region(page, 'Rollout');
   await rollout.getByRole('heading', { name: /Version 2 failed and was rolled back/ }).waitFor();
-  const { failure } = (await demo.client.getService('checkout')).rollout;
+  const { failure } = (await demo.client.services.get('checkout')).rollout;
   t.equal(await rollout.locator('pre').textContent(), failure?.output.trimEnd());
   await region(page, 'Recent events').getByText('The rollback completed').waitFor();
   const instances = region(page, 'Instances');
@@ -45,9 +45,9 @@ async function volumesAndVersions(t: Test, demo: Demo): Promise<void> {
   const { client } = demo;
   const id = 'browser-store';
   const definition = { ...service('1.0.0'), replicas: 0, volumes: [{ name: 'store-data' }] };
-  await client.createVolume('store-data', BROKEN_NODE);
-  await client.upsertService(id, definition);
-  await client.upsertService(id, {
+  await client.volumes.create('store-data', BROKEN_NODE);
+  await client.services.upsert(id, definition);
+  await client.services.upsert(id, {
     ...definition,
     env: { RELEASE: 'hush-1', PASSWORD: 'hush-2' },
     resources: { cpu: 0.5, memory: '256MiB' },
@@ -69,8 +69,8 @@ async function volumesAndVersions(t: Test, demo: Demo): Promise<void> {
   await page.goto(`${demo.address}/services/api`);
   await page.waitForResponse(/v1\/volumes$/);
   t.equal(await region(page, 'Volumes').count(), 0, 'a service has only its own volumes');
-  await client.removeService(id);
-  await client.deleteVolume('store-data');
+  await client.services.delete(id);
+  await client.volumes.delete('store-data');
 }
 
 async function change(t: Test, demo: Demo): Promise<void> {
@@ -81,7 +81,7 @@ async function change(t: Test, demo: Demo): Promise<void> {
     replicas: 1,
     update: { minHealthyTime: 0 },
   };
-  await client.upsertService(id, definition);
+  await client.services.upsert(id, definition);
   const page = await demo.open('admin', `/services/${id}`);
   const heading = (name: RegExp) => region(page, 'Rollout').getByRole('heading', { name });
   const confirm = async (name: string): Promise<void> => {
@@ -110,27 +110,27 @@ async function change(t: Test, demo: Demo): Promise<void> {
   await page.getByLabel('Replicas').fill('0');
   await confirm('Stop all');
   await region(page, 'Instances').getByText('0 of 0 healthy').waitFor();
-  await client.removeService(id);
+  await client.services.delete(id);
   await page.getByRole('alert').getByText(`there is no service ${id}`).waitFor();
 
   const beforeRollout = { command: ['false'] };
-  await client.upsertService('browser-migrator', { ...definition, beforeRollout });
+  await client.services.upsert('browser-migrator', { ...definition, beforeRollout });
   await page.goto(new URL('/services/browser-migrator', demo.address).href);
   const failure = region(page, 'Rollout').getByText(/of version 1 failed/);
   t.match(await failure.innerText(), /^Task browser-migrator:before-rollout/, 'it is no instance');
   await failure.getByRole('link').click();
   await page.getByText('This is the beforeRollout task').waitFor();
   t.equal(await page.getByRole('button', { name: /Retry|run again/ }).count(), 0);
-  await client.removeService('browser-migrator');
+  await client.services.delete('browser-migrator');
 
-  await client.upsertService('browser-mailer', { ...definition, queue: 'mail', replicas: 0 });
+  await client.services.upsert('browser-mailer', { ...definition, queue: 'mail', replicas: 0 });
   const scoped = await demo.open('scoped', '/services');
   await scoped.getByRole('table').waitFor();
   t.same(await scoped.getByRole('rowheader').allInnerTexts(), ['browser-mailer']);
   await scoped.getByRole('link', { name: 'browser-mailer' }).click();
   await region(scoped, 'Recent events').getByText('A definition was applied').waitFor();
   t.equal(await actions(scoped), 2, 'a limited token can change the services of its queues');
-  await client.removeService('browser-mailer');
+  await client.services.delete('browser-mailer');
   await scoped.goto(new URL('/services/api', demo.address).href);
   await scoped.getByRole('alert').getByText('there is no service api').waitFor();
 }

@@ -55,7 +55,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     await t.test('tokens', (t) => checkTokens(t, demo));
   } finally {
     await deleteTasks(demo.client, 'test=submit');
-    await demo.client.resetQueue(QUEUE);
+    await demo.client.queues.reset(QUEUE);
   }
 };
 
@@ -78,7 +78,7 @@ async function checkHandler(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.route('**/v1/tasks', loseResponse, { times: 1 });
   await button(page, 'Submit').dblclick();
   await page.getByRole('heading', { level: 1, name: `chargeInvoice cents: ${BIG}` }).waitFor();
-  const { tasks } = await demo.client.listTasks({ queue: QUEUE });
+  const tasks = await demo.client.listTasks({ queue: QUEUE });
   t.strictSame(
     tasks.map(({ priority, timeout }) => [priority, timeout]),
     [[7, 60_000]],
@@ -129,7 +129,7 @@ async function checkCopies(t: Test, demo: Demo, page: Page): Promise<void> {
     unique: { key: 'k', onConflict: 'ignore' },
   });
   // The copy keeps the options of the task, although its queue has other defaults by now.
-  await client.upsertQueue(QUEUE, { defaults: { maxAttempts: 9, stopTimeout: '1m' } });
+  await client.queues.upsert(QUEUE, { defaults: { maxAttempts: 9, stopTimeout: '1m' } });
   await openCopy(page, address, 'first');
   await fill(page, { Input: '{"n": 2}' });
   await button(page, 'Submit').click();

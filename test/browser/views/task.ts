@@ -43,7 +43,7 @@ type Show = (id: string) => Promise<Page>;
 
 async function checkRefusedRetries(t: Test, { client }: Demo, show: Show): Promise<void> {
   const step = { ...own, run: handler('heartbeat') };
-  await client.submitWorkflow({
+  await client.workflows.submit({
     id: 'fine',
     tasks: [
       { ...step, id: 'work' },
@@ -231,7 +231,7 @@ async function checkKinds(t: Test, demo: Demo, show: Show): Promise<void> {
   );
 
   const showFirst = async (filter: Parameters<typeof client.listTasks>[0]): Promise<Page> =>
-    show((await client.listTasks({ ...filter, limit: 1 })).tasks[0]?.id ?? 'none');
+    show((await client.listTasks({ ...filter, limit: 1 }))[0]?.id ?? 'none');
   await showFirst({ label: 'schedule=heartbeat' });
   t.ok((await links(page)).includes('/schedules/heartbeat'));
   await showFirst({ serviceId: 'api', state: 'running' });

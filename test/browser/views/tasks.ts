@@ -240,7 +240,7 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   const task = { queue: QUEUE, group: 'g', labels: { test: 'list' }, run: handler('absent') };
   await client.submitMany(ids.map((id) => ({ ...task, id })));
   const list = async (state: 'pending' | 'cancelled'): Promise<string[]> =>
-    (await client.listTasks({ handler: 'absent', state })).tasks.map(({ id }) => id);
+    (await client.listTasks({ handler: 'absent', state })).map(({ id }) => id);
   await page.goto(`${demo.address}${LIST}&handler=absent`);
   await expectIds(t, page, ids.slice(10), 'the first page');
   await page.getByText(/^At least \d+ tasks/).waitFor();

@@ -61,7 +61,7 @@ async function fanOut(t: Test, demo: Demo): Promise<void> {
   const { client } = demo;
   const id = 'browser-fan-out';
   const parts = Array.from({ length: 12 }, (_, index) => `part-${index}`);
-  await client.submitWorkflow({
+  await client.workflows.submit({
     id,
     tasks: [
       task('split', 'split'),
@@ -87,7 +87,7 @@ async function fanOut(t: Test, demo: Demo): Promise<void> {
   await stepOf(page, /^alarm: pending/).waitFor();
 
   await client.cancel(id);
-  await client.getWorkflow(id, { wait: '1m' });
+  await client.workflows.get(id, { wait: '1m' });
   await client.deleteTask(id);
   await page.getByRole('alert').getByText(`there is no workflow or array ${id}`).waitFor();
 }
@@ -96,7 +96,7 @@ async function scoped(t: Test, demo: Demo): Promise<void> {
   const page = await demo.open('scoped', '/workflows');
   await page.getByText('No workflows or arrays in your queues').waitFor();
   const submit = (id: string, name: string) =>
-    demo.client.submitWorkflow({
+    demo.client.workflows.submit({
       id,
       tasks: [{ id: 'a', run: { type: 'handler', name }, queue: 'mail', delay: '1h' }],
     });
@@ -110,7 +110,7 @@ async function scoped(t: Test, demo: Demo): Promise<void> {
     await stepOf(page, /^a: pending/).waitFor();
     t.equal(await actions(page), buttons, `a workflow of the handler ${name}`);
     await demo.client.cancel(id);
-    await demo.client.getWorkflow(id, { wait: '1m' });
+    await demo.client.workflows.get(id, { wait: '1m' });
     await demo.client.deleteTask(id);
   }
   await page.goto(new URL('/workflows/release-1', demo.address).href);

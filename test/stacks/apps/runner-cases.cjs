@@ -18,7 +18,7 @@ module.exports = ({ test, expect, timers, QuorateClient, Worker, createTestClust
     await cluster.advance('1d');
     timers.runAllTimers();
     expect((await client.getTask('noon:2030-01-01T12:00:00Z')).result.value).toStrictEqual({ total: 10 });
-    expect((await client.listTasks({ state: 'failed' })).tasks).toMatchObject([{ id: 'hang' }]);
+    expect((await client.listTasks({ state: 'failed' }))).toMatchObject([{ id: 'hang' }]);
     await expect(client.run('read', null, { maxAttempts: 1 })).rejects.toMatchObject({ code: 'ENOENT' });
     await cluster.close();
     timers.useRealTimers();

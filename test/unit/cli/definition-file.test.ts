@@ -151,18 +151,18 @@ t.test('what a manager rejects gets its line and field', async (t) => {
     ],
   ] as const) {
     const lines = [...tasks, ...fields.map((field) => `    ${field}`)];
-    await check(lines, (body) => client.submitWorkflow(body), expected);
-    const schedule = (workflow: never) => client.upsertSchedule({ id: 'a', every: '1h', workflow });
+    await check(lines, (body) => client.workflows.submit(body), expected);
+    const schedule = (workflow: never) => client.schedules.upsert('a', { every: '1h', workflow });
     await check(lines, schedule, expected, 'workflow');
   }
   await check(
     [...tasks, '    run: a', '    dependsOn: [buld]'],
-    (body) => client.submitWorkflow(body),
+    (body) => client.workflows.submit(body),
     /^:5: tasks\[1\]\.dependsOn\[0\]: .*did you mean build\?$/,
   );
   await check(
     [...tasks, '    run: a', '    deadline: 2001-12-01T00:00:00Z'],
-    (body) => client.submitWorkflow(body),
+    (body) => client.workflows.submit(body),
     /^:5: tasks\[1\]\.deadline: task \S+:test cannot end before its deadline/,
   );
   for (const [text, expected] of [

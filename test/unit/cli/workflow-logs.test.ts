@@ -15,10 +15,12 @@ function follow() {
   const reads = { total: 0, open: 0, mostOpen: 0 };
   let lines: string[] = [];
   const client = {
-    async *workflowTasks(parent: string) {
-      for (const [id, task] of tasks)
-        if (id.slice(0, id.lastIndexOf(':')) === parent)
-          yield { id, dependsOn: [], isArray: false, ...task } as WorkflowTask;
+    workflows: {
+      async *listTasks(parent: string) {
+        for (const [id, task] of tasks)
+          if (id.slice(0, id.lastIndexOf(':')) === parent)
+            yield { id, dependsOn: [], isArray: false, ...task } as WorkflowTask;
+      },
     },
     async *logs(id: string, { after }: LogOptions = {}) {
       reads.total++;

@@ -403,10 +403,10 @@ t.test('cancel and removeNode succeed when their first answer was lost', async (
   });
   times = 0;
   cluster.intercept = ({ name }) => (name === 'removeNode' && times++ === 0 ? 'lose' : null);
-  const removed = outcome(client.removeNode('n'));
+  const removed = outcome(client.nodes.delete('n'));
   await clock.until(() => removed.done, 'removed');
   t.equal(removed.error, null);
-  await t.rejects(client.removeNode('n'), { code: 'nodeNotFound' });
+  await t.rejects(client.nodes.delete('n'), { code: 'nodeNotFound' });
 });
 
 t.test('removing the leader succeeds even if its answer is lost', async (t) => {
@@ -418,11 +418,11 @@ t.test('removing the leader succeeds even if its answer is lost', async (t) => {
       : times++ === 0
         ? 'lose'
         : refusal('managerNotFound', 'no manager is called m1');
-  const removed = outcome(client.removeManager('m1'));
+  const removed = outcome(client.managers.delete('m1'));
   await clock.until(() => removed.done, 'removed');
   t.equal(removed.error, null);
   await t.rejects(
-    client.removeManager('m1'),
+    client.managers.delete('m1'),
     { code: 'managerNotFound' },
     'without an earlier try, an unknown manager is an error',
   );
@@ -527,10 +527,10 @@ t.test(
   async (t) => {
     const { cluster, client } = setUp();
     await client.submit({ id: 'a', run });
-    t.match(await client.cluster(), { role: 'leader', serverId: 1 });
+    t.match(await client.cluster.get(), { role: 'leader', serverId: 1 });
     cluster.elect('http://m2:1');
-    t.match(await client.cluster(), { role: 'leader', serverId: 2, term: 2 });
-    t.match(await client.cluster(), { role: 'leader', serverId: 2 });
+    t.match(await client.cluster.get(), { role: 'leader', serverId: 2, term: 2 });
+    t.match(await client.cluster.get(), { role: 'leader', serverId: 2 });
   },
 );
 
@@ -546,10 +546,13 @@ t.test(
     const after = outcome(client.getTask('a'));
     await clock.until(() => after.done, 'answered by one of the others', 2000);
     t.match(after.value, { id: 'a' });
-    t.match(await client.leader(), { leader: { address: 'http://m2:1' }, term: 2 });
+    t.match(await client.cluster.getLeader(), { leader: { address: 'http://m2:1' }, term: 2 });
     for (const address of cluster.addresses) cluster.down.add(address);
-    await t.rejects(client.leader(), { code: 'noLeader', message: /m1.*m2.*m3/ });
-    await t.rejects(client.clusterAt('http://m1:1'), { code: 'noLeader', message: /ECONNREFUSED/ });
+    await t.rejects(client.cluster.getLeader(), { code: 'noLeader', message: /m1.*m2.*m3/ });
+    await t.rejects(client.cluster.getAt('http://m1:1'), {
+      code: 'noLeader',
+      message: /ECONNREFUSED/,
+    });
   },
 );
 
@@ -565,8 +568,8 @@ t.test('close: rejects pending calls and stops all activity', async (t) => {
   for (const each of [submitted, read, queued]) t.match(each.error, { code: 'shuttingDown' });
   await t.rejects(client.submit({ id: 'c', run }), { code: 'shuttingDown' });
   await t.rejects(client.getTask('c'), { code: 'shuttingDown' });
-  await t.rejects(client.leader(), { code: 'shuttingDown' });
-  await t.rejects(client.clusterAt('http://m1:1'), { code: 'shuttingDown' });
+  await t.rejects(client.cluster.getLeader(), { code: 'shuttingDown' });
+  await t.rejects(client.cluster.getAt('http://m1:1'), { code: 'shuttingDown' });
   await clock.advance(5000);
   t.equal(clock.pending, 0);
 });

@@ -31,7 +31,7 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
   await cluster.advance('1m');
   await client.waitFor('t1009');
 
-  const { groups, ...totals } = await client.listErrorGroups();
+  const { groups, ...totals } = await client.getErrorGroups();
   t.same(totals, { count: 1013, isComplete: true });
   t.match(groups, [
     { what: 'deliver', status: 503, count: 1010, frame: /deliver/, ids: { length: 10 } },
@@ -52,20 +52,20 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
   t.ok(start <= small.firstSeenAt && small.lastSeenAt < large.firstSeenAt);
   t.same([small.failedAt[0], small.failedAt[2]], [small.lastSeenAt, small.firstSeenAt]);
   t.equal(large.failedAt.length, large.ids.length);
-  t.match(await client.listErrorGroups({}, { maxTasks: 1 }), { isComplete: false });
+  t.match(await client.getErrorGroups({}, { maxTasks: 1 }), { isComplete: false });
 
   const { fingerprint } = small;
-  const counts = async (filter: Parameters<typeof client.listErrorGroups>[0]) =>
-    (await client.listErrorGroups(filter)).groups.map((group) => [group.fingerprint, group.count]);
+  const counts = async (filter: Parameters<typeof client.getErrorGroups>[0]) =>
+    (await client.getErrorGroups(filter)).groups.map((group) => [group.fingerprint, group.count]);
   t.same(await counts({ nodeId: 'n1' }), [[fingerprint, 2]]);
   t.same(await counts({ queue: 'sms' }), [[fingerprint, 1]]);
   t.same(await counts({ until: new Date(start + 30_000) }), [[fingerprint, 3]]);
   t.same(await counts({ fingerprint }), [[fingerprint, 3]]);
   t.same(await counts({ handler: 'other' }), []);
-  await t.rejects(client.listErrorGroups({ fingerprint: 'x' }), { code: 'invalidRequest' });
+  await t.rejects(client.getErrorGroups({ fingerprint: 'x' }), { code: 'invalidRequest' });
   await t.rejects(client.retryErrorGroup(undefined as never), { code: 'invalidRequest' });
 
-  await client.pause();
+  await client.cluster.pause();
   await client.submit({ ...task('holder', 401, 'n1'), unique: 'a' });
   const steps: number[] = [];
   const outcome = await client.retryErrorGroup(fingerprint, { queue: 'mail' }, ({ retried }) =>
@@ -78,5 +78,5 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
   });
   t.same(steps, [0, 1]);
   const left = await client.listTasks({ fingerprint });
-  t.same(left.tasks.map(({ id }) => id).sort(), ['a', 'c']);
+  t.same(left.map(({ id }) => id).sort(), ['a', 'c']);
 });

@@ -50,13 +50,13 @@ await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path
 await client.submitMany([{ run: { type: 'handler', name: 'report' } }, { id: 'x', run: { type: 'handler', name: 'count', input: 'text' } }]);
 const reports: TypedTaskRequest<typeof jobs>[] = [1, 2].map((priority) => ({ priority, run: { type: 'handler', name: 'report' } }));
 await client.submitMany(reports);
-await client.pause('resize');
-await client.pause();
-await client.resume('a queue need not be named after a handler');
+await client.queues.pause('resize');
+await client.cluster.pause();
+await client.queues.resume('a queue need not be named after a handler');
 await client.listTasks({ handler: 'resize', state: 'failed' });
 client.events({ types: ['task', 'task.succeeded'], handler: 'resize' });
-client.audit({ action: 'submit', handler: 'resize' });
-await client.upsertSchedule({ id: 'nightly', every: '1h', task: { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } } } });
+client.listAuditEvents({ action: 'submit', handler: 'resize' });
+await client.schedules.upsert('nightly', { every: '1h', task: { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } } } });
 
 await client.run('resise', { path: 'a.jpg' }); // TS2345
 await client.run('resize', { path: 7 }); // TS2322
@@ -72,13 +72,13 @@ await client.submit({ run: { type: 'handler', name: 'resise', input: { path: 'a.
 await client.submitMany([{ run: { type: 'handler', name: 'resise', input: { path: 'a.jpg' } } }]); // TS2820
 await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path: 1 } } }]); // TS2322
 await client.submitMany([{ run: { type: 'handler', name: 'resize' } }]); // TS2322
-await client.upsertSchedule({ id: 'nightly', every: '1h', task: { run: { type: 'handler', name: 'resise' } } }); // TS2820
+await client.schedules.upsert('nightly', { every: '1h', task: { run: { type: 'handler', name: 'resise' } } }); // TS2820
 await client.listTasks({ handler: 'resise' }); // TS2820
-client.tasks({ handler: 'resise' }); // TS2820
+client.listTasks({ handler: 'resise' }); // TS2820
 client.events({ handler: 'resise' }); // TS2820
 client.events({ types: ['task.sucseeded'] }); // TS2820
-client.audit({ handler: 'resise' }); // TS2820
-client.audit({ action: 'sumbit' }); // TS2820
+client.listAuditEvents({ handler: 'resise' }); // TS2820
+client.listAuditEvents({ action: 'sumbit' }); // TS2820
 const wrong: string = (await client.run('resize', { path: 'a.jpg' })).width; // TS2322
 export const more = wrong;
 
@@ -87,7 +87,7 @@ const untyped = new QuorateClient({ managers: [] });
 export const unknown: number = await untyped.run('any name', { any: 'input' }); // TS2322
 await untyped.submitMany([{ run: { type: 'handler', name: 'any name', input: 7 } }, { run: { type: 'handler', name: 'another' } }]);
 await untyped.submit({ run: { type: 'handler', name: 'any name' } });
-await untyped.pause('any name' as string);
+await untyped.queues.pause('any name' as string);
 await untyped.listTasks({ handler: 'any name' });
 const request: TaskRequest = { run: { type: 'handler', name: 'any name' } };
 await untyped.submitMany([request]);

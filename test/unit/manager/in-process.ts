@@ -222,7 +222,7 @@ export async function startTlsCluster(t: Owner, flags: ManagerOptions = {}, cloc
   const { clusterId, adminToken } = await cluster.init();
   const m1 = await cluster.start(1, {}, { clock });
   const admin = closing(new QuorateClient({ managers: [m1.apiAddress], token: adminToken }));
-  const managerToken = (await admin.createToken({ name: 'managers', role: 'manager' })).token;
+  const managerToken = (await admin.tokens.create({ name: 'managers', role: 'manager' })).token;
   const withToken = (token: string): Transport => closing(createHttpTransport({ token }));
 
   async function joinManager(): Promise<RunningManager> {

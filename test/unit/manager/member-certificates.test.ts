@@ -136,7 +136,7 @@ async function requesterOf({ certificate }: Keys): Promise<string | null> {
   const { serialNumber } = new X509Certificate(certificate);
   let requester: string | null = null;
   await until(async () => {
-    for await (const { id, actor } of admin.audit({ action: 'issueCertificate' }))
+    for await (const { id, actor } of admin.listAuditEvents({ action: 'issueCertificate' }))
       if (id.endsWith(serialNumber)) requester = actor;
     return requester !== null;
   }, 'an audit entry');
@@ -150,7 +150,7 @@ t.test('only a member obtains the token of its agent', async (t) => {
   t.equal(await ask(withKeys(getKeys('m2')), 'm3'), 'permissionDenied');
   t.equal(await ask(withToken(adminToken), 'stranger'), 'managerNotFound');
   t.equal(await ask(withKeys(getKeys('m2')), 'm2'), ONLY_DIRECTLY);
-  const { tokens } = await admin.listTokens();
+  const tokens = await admin.tokens.list();
   t.equal(tokens.filter(({ name }) => name.startsWith('agent-')).length, 1);
 });
 
@@ -190,7 +190,7 @@ t.test(
     );
     t.match(JSON.stringify(own), containing('"name":"manager 3"'));
     const joins = new Set<string>();
-    for await (const { action, id, actor } of admin.audit({ actor: 'managers' }))
+    for await (const { action, id, actor } of admin.listAuditEvents({ actor: 'managers' }))
       if (action === 'joinCluster') joins.add(`${id} by ${actor}`);
     t.same([...joins].sort(), ['m2 by managers', 'm3 by managers']);
   },
@@ -208,7 +208,7 @@ t.test('only current members forward and renew', async (t) => {
   // A member can send any book in its handshake, both before and after the removal.
   const forged = { index: logIndex(1e9), text: `${m1.replica.members.known.text} ` };
   for (const { replica } of managers) replica.members.learn(forged);
-  await admin.removeManager('m4');
+  await admin.managers.delete('m4');
   await m4.stop();
   await until(
     () => managers.every(({ replica }) => replica.members.managers.length === 3),
@@ -236,7 +236,7 @@ t.test('only current members forward and renew', async (t) => {
 });
 
 t.test('workers outlive their expired token, and are revoked by node or by token', async (t) => {
-  const { id, token } = await admin.createToken({
+  const { id, token } = await admin.tokens.create({
     name: 'brief',
     role: 'worker',
     expiresAt: Date.now() + DAY_MS,
@@ -246,12 +246,15 @@ t.test('workers outlive their expired token, and are revoked by node or by token
   // Expiry deletes the record like this: see node-owners.test.ts.
   for (const { replica } of managers) replica.state.access.tokens.delete(id);
   const worker = await startWorker(t, 'a', token, 'a');
-  t.match(await admin.getNode('a'), { joinToken: { id, name: 'brief' }, labels: { zone: 'dmz' } });
+  t.match(await admin.nodes.get('a'), {
+    joinToken: { id, name: 'brief' },
+    labels: { zone: 'dmz' },
+  });
   await worker.close();
-  t.ok((await admin.listTokens()).tokens.some((each) => each.id === id));
+  t.ok((await admin.tokens.list()).some((each) => each.id === id));
   for (const [name, revoke] of Object.entries({
-    a: () => admin.removeNode('a'),
-    b: () => admin.revokeToken(id),
+    a: () => admin.nodes.delete('a'),
+    b: () => admin.tokens.revoke(id),
   })) {
     const keys = workerKeys(name);
     const call = withKeys(keys);
@@ -266,10 +269,10 @@ t.test('workers outlive their expired token, and are revoked by node or by token
 });
 
 t.test('no token takes a living node, and a replaced machine comes back', async (t) => {
-  const { token: ours } = await admin.createToken({ name: 'ours', role: 'worker' });
-  const { token: theirs } = await admin.createToken({ name: 'theirs', role: 'worker' });
+  const { token: ours } = await admin.tokens.create({ name: 'ours', role: 'worker' });
+  const { token: theirs } = await admin.tokens.create({ name: 'theirs', role: 'worker' });
   const first = await startWorker(t, 'n', ours, 'first');
-  const { incarnation, capacity } = await admin.getNode('n');
+  const { incarnation, capacity } = await admin.nodes.get('n');
   for (const token of [ours, theirs])
     t.equal(
       await results(withToken(token), 'issueCertificate', request('worker', 'n')),
@@ -301,9 +304,9 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
   t.equal(await results(withKeys(workerKeys('first')), 'whoAmI'), 'certificateRevoked');
 
   const before = workerKeys('replacement');
-  await admin.removeNode('n');
+  await admin.nodes.delete('n');
   await until(
-    async () => (await admin.listNodes()).some(({ id }) => id === 'n'),
+    async () => (await admin.nodes.list()).some(({ id }) => id === 'n'),
     'the worker to join again with its token',
   );
   t.equal(
@@ -316,7 +319,7 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
 t.test(
   'the replacement of a dead worker waits until the node is lost, and keeps its name',
   async (t) => {
-    const { token } = await admin.createToken({ name: 'machines', role: 'worker' });
+    const { token } = await admin.tokens.create({ name: 'machines', role: 'worker' });
     await (await startWorker(t, 'dead', token, 'dead')).close();
     const registration = {
       id: 'dead',
@@ -327,25 +330,25 @@ t.test(
     t.equal(await results(withKeys(workerKeys('dead')), 'registerNode', registration), 'ok');
     t.equal((await startWorker(t, 'dead', token, 'successor')).nodeId, 'dead');
     const events: string[] = [];
-    for await (const { type, actor } of admin.audit({ node: 'dead' }))
+    for await (const { type, actor } of admin.listAuditEvents({ node: 'dead' }))
       if (actor === null) events.push(type);
     t.same(events, ['node.lost']);
   },
 );
 
 t.test('a name without a node is listed, and lapses if it was never used', async (t) => {
-  const squatter = await admin.createToken({ name: 'squatter', role: 'worker' });
+  const squatter = await admin.tokens.create({ name: 'squatter', role: 'worker' });
   await results(withToken(squatter.token), 'issueCertificate', request('worker', 'prod-1'));
   t.match(
-    (await admin.listTokens()).tokens.find(({ id }) => id === squatter.id),
+    (await admin.tokens.list()).find(({ id }) => id === squatter.id),
     { reservedNodes: ['prod-1'] },
   );
-  const { token } = await admin.createToken({ name: 'prod', role: 'worker' });
+  const { token } = await admin.tokens.create({ name: 'prod', role: 'worker' });
   t.equal((await startWorker(t, 'prod-1', token, 'prod')).nodeId, 'prod-1');
 });
 
 t.test("a worker with another cluster's token no longer trusts its stored CA", async (t) => {
-  const { token } = await admin.createToken({ name: 'moved', role: 'worker' });
+  const { token } = await admin.tokens.create({ name: 'moved', role: 'worker' });
   await (await startWorker(t, 'moved', token, 'moved')).close();
   const connect = (token: string | null) => {
     const keys = new WorkerKeys({ token, nodeId: 'moved', file: keysFile('moved') }, systemClock);
@@ -357,7 +360,7 @@ t.test("a worker with another cluster's token no longer trusts its stored CA", a
 });
 
 t.test('workers that start together under one name all get a node', async (t) => {
-  const { token } = await admin.createToken({ name: 'pods', role: 'worker' });
+  const { token } = await admin.tokens.create({ name: 'pods', role: 'worker' });
   const workers = await Promise.all(
     [1, 2, 3, 4].map((index) => startWorker(t, 'pod', token, `pod${index}`)),
   );
@@ -365,7 +368,7 @@ t.test('workers that start together under one name all get a node', async (t) =>
 });
 
 t.test('a worker renews a certificate that is dated in the future, or has expired', async (t) => {
-  const { id, token } = await admin.createToken({ name: 'clocks', role: 'worker' });
+  const { id, token } = await admin.tokens.create({ name: 'clocks', role: 'worker' });
   await (await startWorker(t, 'c', token, 'c')).close();
   for (const days of [10, -400]) {
     const keys = workerKeys('c');
@@ -423,13 +426,15 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
   t.same(await requesters(), ['manager m1', 'managers', 'managers']);
   const old = withKeys(getKeys('m2'));
   t.equal(await results(old, 'whoAmI'), ONLY_DIRECTLY);
-  const { publicKey } = new X509Certificate((await admin.rotateCa()).certificates.at(-1) as string);
+  const { publicKey } = new X509Certificate(
+    (await admin.ca.rotate()).certificates.at(-1) as string,
+  );
   await until(
     () => names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
     'new certificates',
   );
   t.same(await requesters(), ['manager m1', 'manager m2', 'manager m3']);
-  await admin.pruneCa();
+  await admin.ca.prune();
   await until(
     () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
     'the old CA to be dropped',
@@ -444,7 +449,7 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
 });
 
 t.test('a worker that claims a newer timeline without proof stops no manager', async (t) => {
-  const { token } = await admin.createToken({ name: 'liars', role: 'worker' });
+  const { token } = await admin.tokens.create({ name: 'liars', role: 'worker' });
   await (await startWorker(t, 'liar', token, 'liar')).close();
   const keys = workerKeys('liar');
   const call = withKeys(keys);

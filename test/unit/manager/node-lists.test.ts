@@ -26,24 +26,24 @@ t.test('a broken node has its failures and an alert, though no task has failed',
     await cluster.advance('5s');
   }
   await cluster.advance('10s');
-  t.same((await client.listTasks({ state: 'failed' })).tasks, []);
+  t.same(await client.listTasks({ state: 'failed' }), []);
 
-  const broken = await client.getNode('b');
+  const broken = await client.nodes.get('b');
   t.match(broken, { degraded: ['handler resize'], failureRates: [{ work: 'handler resize' }] });
   t.ok((broken.recentFailures ?? 0) >= 3);
   t.equal(broken.lastFailures?.length, Math.min(10, broken.recentFailures ?? 0));
   t.equal(broken.lastFailures?.[0]?.error, 'Error: write failed, caused by Error: ENOSPC');
   t.ok(Math.abs((broken.lastFailures?.[0]?.at ?? 0) - Number(cluster.now())) < 60_000, 'a date');
-  const { alerts, nodes } = await client.overview();
+  const { alerts, nodes } = await client.cluster.getOverview();
   t.same(nodes.degraded, ['b']);
   t.same(
     alerts.map(({ level, about }) => [level, about]),
     [['bad', 'nodes/b']],
   );
 
-  const list = async (filter: Parameters<typeof client.listNodes>[0]) =>
-    (await client.listNodes(filter)).map(({ id }) => id).join('');
-  await client.drain('c');
+  const list = async (filter: Parameters<typeof client.nodes.list>[0]) =>
+    (await client.nodes.list(filter)).map(({ id }) => id).join('');
+  await client.nodes.drain('c');
   t.equal(await list({ order: '-state' }), 'bca');
   t.equal(await list({ order: 'failures' }), 'acb');
   t.equal(await list({ order: '-id' }), 'cba');
@@ -55,7 +55,7 @@ t.test('a broken node has its failures and an alert, though no task has failed',
   const constraints = [{ label: 'zone', operator: 'in' as const, values: ['West'] }];
   await client.run('other', null, { maxAttempts: 1, constraints }).catch(() => {});
   await cluster.advance('16m');
-  t.match(await client.getNode('b'), {
+  t.match(await client.nodes.get('b'), {
     recentFailures: 0,
     lastFailures: { 0: { error: 'Error: other' } },
     failureRates: [{ lastError: /ENOSPC/ }],
@@ -123,7 +123,9 @@ t.test('failing schedules are listed and named until they succeed', async (t) =>
   const add = (id: string, name: 'sync' | 'ping') =>
     client.schedule(id, name, undefined, { every: '10s', maxAttempts: 1 });
   const alerts = async () =>
-    (await client.overview()).alerts.filter(({ about }) => about?.startsWith('schedules'));
+    (await client.cluster.getOverview()).alerts.filter(({ about }) =>
+      about?.startsWith('schedules'),
+    );
   await add('crm:eu', 'sync');
   await add('well', 'ping');
   await cluster.advance('25s');
@@ -135,7 +137,7 @@ t.test('failing schedules are listed and named until they succeed', async (t) =>
     },
   ]);
   t.same(
-    (await client.listSchedules({ failing: true })).map(({ id }) => id),
+    (await client.schedules.list({ failing: true })).map(({ id }) => id),
     ['crm:eu'],
   );
   for (const id of ['a', 'b', 'c']) await add(id, 'sync');

@@ -93,8 +93,8 @@ t.test('large values and bytes reach handlers, callers and dependents', async (t
   t.same(await last.result(), [BYTES.length, LARGE]);
 
   await client.schedule('s', 'reverse', BYTES, { every: '1h' });
-  t.same((await client.getSchedule('s')).task.run, runOf({ input: BYTES }, 'reverse'));
-  const { taskId } = await client.runSchedule('s');
+  t.same((await client.schedules.get('s')).task.run, runOf({ input: BYTES }, 'reverse'));
+  const { taskId } = await client.schedules.run('s');
   t.same((await client.waitFor(taskId)).result?.value, reversed);
 });
 

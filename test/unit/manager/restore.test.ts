@@ -183,7 +183,7 @@ t.test(
     for (const id of ['running', 'waiting', 'new'])
       t.equal((await client.getTask(id)).state, 'pending', id);
     t.same(started, ['done', 'running'], 'nothing starts until the cluster is resumed');
-    await client.resume();
+    await client.cluster.resume();
     for (const id of ['running', 'waiting', 'new'])
       t.equal((await client.waitFor(id)).state, 'succeeded', id);
     t.ok(
@@ -191,7 +191,7 @@ t.test(
       'a large input is restored',
     );
     await until(
-      async () => (await client.listManagers()).managers[0]?.api === fixture.address,
+      async () => (await client.managers.list())[0]?.api === fixture.address,
       'it has announced its new address',
     );
   },

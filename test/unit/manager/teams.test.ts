@@ -23,7 +23,7 @@ t.setTimeout(300_000);
 
 const { root, closing, admin, withToken, m1, managers } = await startTlsCluster(t);
 const createToken = async (name: string, role: Role, queues = ['billing-*']): Promise<string> =>
-  (await admin.createToken({ name, role, queues })).token;
+  (await admin.tokens.create({ name, role, queues })).token;
 const token = await createToken('billing', 'operate');
 const team = closing(new QuorateClient({ managers: [m1.apiAddress], token }));
 const transport = withToken(token);
@@ -33,10 +33,10 @@ const handler = (name: string) => ({ type: 'handler', name }) as const;
 /** The id of the other team's queue, handler, schedule and pending task. */
 const FOREIGN = 'foreign';
 const FINISHED = 'foreign-failed';
-await admin.upsertQueue(FOREIGN, { concurrency: 7 });
+await admin.queues.upsert(FOREIGN, { concurrency: 7 });
 await admin.submit(FOREIGN, FOREIGN, { id: FOREIGN, unique: 'k' });
 await admin.schedule(FOREIGN, FOREIGN, FOREIGN, { every: '1h' });
-await admin.pause('foreign-paused');
+await admin.queues.pause('foreign-paused');
 await admin.submit(FINISHED, FOREIGN, { id: FINISHED, maxAttempts: 1 });
 
 /** It offers the handlers of both teams. */
@@ -81,28 +81,28 @@ t.test('a worker gets only the work of its token', async (t) => {
       state: 'pending',
       nodes: [0, 1].map(() => ({ reasons: [{ code: 'outOfScope' }] })),
     });
-  t.same((await admin.getNode('n2')).queues, ['billing-*']);
+  t.same((await admin.nodes.get('n2')).queues, ['billing-*']);
   await t.rejects(team.updateTask(mixed.id, { runAt: 'now' }), DENIED);
   await admin.cancel(mixed.id);
   await admin.deleteTask(mixed.id);
 });
 
 t.test('the chart of a team has only its queues', async (t) => {
-  t.ok(Math.max(...(await admin.throughput()).failed) > 0);
-  t.equal(Math.max(...(await team.throughput()).failed), 0);
-  await t.rejects(team.throughput({ queue: 'other' }), DENIED);
-  await t.rejects(team.getQueueHistory('other'), DENIED);
-  t.equal((await team.getQueueHistory('billing-echo', { range: '15m' })).stepMs, 10_000);
+  t.ok(Math.max(...(await admin.cluster.getThroughput()).failed) > 0);
+  t.equal(Math.max(...(await team.cluster.getThroughput()).failed), 0);
+  await t.rejects(team.cluster.getThroughput({ queue: 'other' }), DENIED);
+  await t.rejects(team.queues.getHistory('other'), DENIED);
+  t.equal((await team.queues.getHistory('billing-echo', { range: '15m' })).stepMs, 10_000);
 });
 
 t.test('a team works within its queues, and counts only them', async (t) => {
-  await team.upsertQueue('billing-echo', { retention: { succeeded: 0 } });
+  await team.queues.upsert('billing-echo', { retention: { succeeded: 0 } });
   await team.schedule('own', 'billing-echo', 1, { every: '1h' });
   await team.submit('billing-echo', 1, { id: 'later', delay: '1h' });
   const tasks = { pending: 1, assigned: 0, running: 0, succeeded: 2, failed: 0, cancelled: 0 };
-  await admin.overview();
-  const overview = await team.overview();
-  t.same([overview.cluster.tasks, (await team.cluster()).tasks], [tasks, tasks]);
+  await admin.cluster.getOverview();
+  const overview = await team.cluster.getOverview();
+  t.same([overview.cluster.tasks, (await team.cluster.get()).tasks], [tasks, tasks]);
   t.same(overview.queues?.pending, { backlog: 0, paused: 0, delayed: 1, blocked: 0 });
   t.same(
     overview.queues?.listed.filter(({ name }) => !name.startsWith('billing-')),
@@ -110,7 +110,7 @@ t.test('a team works within its queues, and counts only them', async (t) => {
   );
   t.same([overview.nodes.ids, Math.max(...overview.finished.failed)], [['n2'], 0]);
   t.same(
-    (await team.listTasks()).tasks.map(({ id }) => id),
+    (await team.listTasks()).map(({ id }) => id),
     ['later', 'own-2', 'own-1'],
   );
   await t.rejects(team.deleteTask('later'), { code: 'taskNotFinished' });
@@ -143,10 +143,13 @@ t.test("no route shows or changes another team's work", async (t) => {
   );
   const login = loginHeader(created.kind === 'ok' ? created.response.credential : '');
   // No node runs programs, so it is blocked and needs attention.
-  await admin.upsertService(FOREIGN, { command: ['true'], mode: 'global', queue: FOREIGN });
+  await admin.services.upsert(FOREIGN, { command: ['true'], mode: 'global', queue: FOREIGN });
   const service = () => m1.replica.state.services.byId.get(FOREIGN);
   await until(() => service() !== undefined, 'the service is applied');
-  const { token: metricsToken } = await admin.createToken({ name: 'prometheus', role: 'metrics' });
+  const { token: metricsToken } = await admin.tokens.create({
+    name: 'prometheus',
+    role: 'metrics',
+  });
   const pages = await Promise.all(
     managers.map(async ({ apiAddress }) =>
       (await fetchWith({ token: metricsToken }, `${apiAddress}/metrics`)).text(),
@@ -236,15 +239,15 @@ t.test('a scope cannot be left by another name, a bulk call or a new token', asy
     { state: null, error: { code: 'taskConflict' } },
   ]);
   await t.rejects(team.schedule(FOREIGN, 'billing-echo', 1, { every: '1h' }), DENIED);
-  await t.rejects(team.pause(), DENIED);
-  await t.rejects(team.resume(), DENIED);
+  await t.rejects(team.cluster.pause(), DENIED);
+  await t.rejects(team.cluster.resume(), DENIED);
   for (const role of ['admin', 'manager', 'metrics'] as const)
     await t.rejects(createToken('x', role), { code: 'invalidRequest' });
   for (const queues of [[], [''], ['*'], ['a*b']])
     await t.rejects(createToken('x', 'read', queues), { code: 'invalidRequest' });
   const unlimited = { name: 'same', role: 'read', secret: 'a'.repeat(40) } as const;
-  await admin.createToken(unlimited);
-  await t.rejects(admin.createToken({ ...unlimited, queues: ['a'] }), { code: 'nameConflict' });
+  await admin.tokens.create(unlimited);
+  await t.rejects(admin.tokens.create({ ...unlimited, queues: ['a'] }), { code: 'nameConflict' });
 });
 
 t.test('a scope covers dependencies, and every task of a workflow', async (t) => {
@@ -253,18 +256,18 @@ t.test('a scope covers dependencies, and every task of a workflow', async (t) =>
   for (const dependency of [FOREIGN, FINISHED]) {
     const dependsOn = [{ id: dependency, on: 'finished' } as const];
     await t.rejects(team.submit({ run, dependsOn }), NOT_FOUND);
-    await t.rejects(team.submitWorkflow({ tasks: [{ id: 'a', run, dependsOn }] }), NOT_FOUND);
-    await t.rejects(team.submitWorkflow({ tasks: [{ id: 'a', run }], dependsOn }), NOT_FOUND);
+    await t.rejects(team.workflows.submit({ tasks: [{ id: 'a', run, dependsOn }] }), NOT_FOUND);
+    await t.rejects(team.workflows.submit({ tasks: [{ id: 'a', run }], dependsOn }), NOT_FOUND);
     const schedule = { id: 'spy', every: '1h', task: { run, dependsOn } };
-    await t.rejects(team.upsertSchedule(schedule), NOT_FOUND);
+    await t.rejects(team.schedules.upsert(schedule.id, schedule), NOT_FOUND);
   }
   const tasks = [
     { id: 'own', run, dependsOn: ['other'] },
     { id: 'other', run: handler(FOREIGN) },
   ];
-  await t.rejects(team.submitWorkflow({ id: 'mixed', tasks }), DENIED);
-  await admin.submitWorkflow({ id: 'mixed', tasks });
-  await t.rejects(team.getWorkflow('mixed'), { code: 'workflowNotFound' });
+  await t.rejects(team.workflows.submit({ id: 'mixed', tasks }), DENIED);
+  await admin.workflows.submit({ id: 'mixed', tasks });
+  await t.rejects(team.workflows.get('mixed'), { code: 'workflowNotFound' });
   await t.rejects(team.cancel('mixed'), { code: 'taskNotFound' });
   await t.rejects(team.submit({ run, dependsOn: ['mixed'] }), NOT_FOUND);
   t.match(await team.explain('mixed:own'), { summary: /a task of another queue\.$/, waitsFor: [] });
@@ -274,7 +277,7 @@ t.test('a scope covers dependencies, and every task of a workflow', async (t) =>
     run: { type: 'exec', argv: ['true'] as string[] },
     queue: 'billing-x',
   } as const;
-  await team.submitWorkflow({
+  await team.workflows.submit({
     id: 'program',
     tasks: [
       { id: 'a', run },
@@ -292,7 +295,7 @@ t.test('a scope covers dependencies, and every task of a workflow', async (t) =>
 });
 
 t.test('a caller that has joined a task gets its result, and never cancels it', async (t) => {
-  await team.pause('billing-echo');
+  await team.queues.pause('billing-echo');
   const unique = { key: 'join', onConflict: 'ignore' } as const;
   const coalesce = { key: 'newest', onConflict: 'coalesce' } as const;
   const giveUp = (input: string, options: object) => {
@@ -311,7 +314,7 @@ t.test('a caller that has joined a task gets its result, and never cancels it', 
   await giveUp('first', { id: 'shared', unique });
   await giveUp('new', { unique: coalesce });
   await giveUp('mine', { id: 'mine' });
-  await team.resume('billing-echo');
+  await team.queues.resume('billing-echo');
   t.same(await results, ['first', 'new']);
   t.equal((await team.getTask('mine')).state, 'cancelled');
 });
@@ -359,19 +362,19 @@ t.test('a team gets the events of a workflow only if it may read it', async (t) 
     ['flow-own', 'billing-other'],
   ] as const) {
     const tasks = [own, { id: 'b', run: handler(other) }];
-    await admin.submitWorkflow({ id, tasks });
+    await admin.workflows.submit({ id, tasks });
     await admin.cancel(id);
     await admin.waitFor(id);
     await admin.deleteTask(id);
-    await admin.upsertSchedule({ id, every: '1h', workflow: { tasks } });
-    await admin.removeSchedule(id);
+    await admin.schedules.upsert(id, { every: '1h', workflow: { tasks } });
+    await admin.schedules.delete(id);
   }
   const read = async (client: QuorateClient, of: string): Promise<string[]> => {
     const streamed: string[] = [];
     for await (const { id, type } of client.events({ since: 0, follow: false }))
       if (id === of) streamed.push(type);
     const listed: string[] = [];
-    for await (const { id, type } of client.audit()) if (id === of) listed.push(type);
+    for await (const { id, type } of client.listAuditEvents()) if (id === of) listed.push(type);
     t.strictSame(listed.reverse(), streamed);
     return streamed;
   };
@@ -388,11 +391,11 @@ t.test('only its own runs make a schedule healthy', async (t) => {
   const run = handler('billing-echo');
   // No worker has this handler, and a cancelled run leaves a schedule without a success.
   const task = { run: handler('billing-idle'), queue: 'billing-echo' };
-  await admin.upsertSchedule({ id: 'report', every: '1h', task });
+  await admin.schedules.upsert('report', { every: '1h', task });
   const forged = { run, labels: { schedule: 'report' } };
   await submitter.submit({ ...forged, id: 'report:forged' });
   await submitter.submit({ ...forged, id: 'report:array', array: { from: 1, to: 2 } });
-  await submitter.submitWorkflow({
+  await submitter.workflows.submit({
     id: 'report:flow',
     labels: forged.labels,
     tasks: [{ ...forged, id: 'a' }],
@@ -400,12 +403,12 @@ t.test('only its own runs make a schedule healthy', async (t) => {
   for (const id of ['report:forged', 'report:array', 'report:flow'])
     t.equal((await admin.waitFor(id)).state, 'succeeded');
   const health = async () => {
-    const { recentOutcomes, lastSucceededAt } = await admin.getSchedule('report');
+    const { recentOutcomes, lastSucceededAt } = await admin.schedules.get('report');
     return [recentOutcomes, lastSucceededAt];
   };
   t.strictSame(await health(), [[], null]);
 
-  const { taskId } = await admin.runSchedule('report');
+  const { taskId } = await admin.schedules.run('report');
   t.equal((await admin.getTask(taskId)).scheduleId, 'report');
   await admin.updateTask(taskId, { priority: 1 });
   await admin.cancel(taskId);
@@ -413,8 +416,8 @@ t.test('only its own runs make a schedule healthy', async (t) => {
   await admin.cancel(taskId);
   t.strictSame(await health(), [['cancelled', 'cancelled'], null], 'also after update and retry');
 
-  await admin.removeSchedule('report');
-  await admin.upsertSchedule({ id: 'report', every: '1h', task });
+  await admin.schedules.delete('report');
+  await admin.schedules.upsert('report', { every: '1h', task });
   await admin.retry(taskId);
   await admin.cancel(taskId);
   t.strictSame(await health(), [[], null], 'not the runs of an earlier schedule of that name');
@@ -446,15 +449,15 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
   const hosts = ['pay.example', '*.billing.example'];
   const request = { name: 'deploy', role: 'execute', queues: ['billing-*'], hosts } as const;
   const secret = 'b'.repeat(40);
-  const created = await admin.createToken({ ...request, secret });
+  const created = await admin.tokens.create({ ...request, secret });
   t.strictSame(created.hosts, hosts);
-  await t.rejects(admin.createToken({ ...request, secret, hosts: ['other.example'] }), {
+  await t.rejects(admin.tokens.create({ ...request, secret, hosts: ['other.example'] }), {
     code: 'nameConflict',
   });
   const INVALID = { code: 'invalidRequest' };
-  await t.rejects(admin.createToken({ name: 'x', role: 'execute', hosts }), INVALID);
+  await t.rejects(admin.tokens.create({ name: 'x', role: 'execute', hosts }), INVALID);
   for (const host of ['*', '*example', 'a.*', 'a`b'])
-    await t.rejects(admin.createToken({ ...request, name: 'x', hosts: [host] }), INVALID);
+    await t.rejects(admin.tokens.create({ ...request, name: 'x', hosts: [host] }), INVALID);
 
   // The first is a follower, which forwards.
   const addresses = managers.map(({ apiAddress }) => apiAddress).slice(1);
@@ -503,9 +506,9 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
 
   await apply(admin, { rule: 'Host(`shop.example`)' }, '2');
   await apply(admin, undefined, '3');
-  await t.rejects(deployer.rollbackService(service, 3), DENIED, 'a rollback to that rule');
+  await t.rejects(deployer.services.rollback(service, 3), DENIED, 'a rollback to that rule');
   t.equal(await getRouters(), undefined);
-  await deployer.rollbackService(service, 1);
+  await deployer.services.rollback(service, 1);
   t.strictSame(await getRouters(), { [service]: { rule: 'Host(`pay.example`)', service } });
 });
 
@@ -529,24 +532,24 @@ t.test('what the dashboard offers a token is what the manager lets it do', async
         token: await createToken(`offers-${role}`, role),
       }),
     );
-    const rights = await client.whoAmI();
-    t.equal(mayCall(rights, 'listNodes'), await succeeds(client.listNodes()));
+    const rights = await client.tokens.whoAmI();
+    t.equal(mayCall(rights, 'listNodes'), await succeeds(client.nodes.list()));
     for (const [name, run] of Object.entries(runs)) {
       const id = `offer-${role}-${name}`;
       const task = { run, queue, delay: '1h' };
       const tasks = [{ id: 'a', ...task }];
       await admin.submit({ id, ...task });
-      await admin.submitWorkflow({ id: `${id}-w`, tasks });
-      await admin.upsertSchedule({ id, every: '1h', workflow: { tasks } });
+      await admin.workflows.submit({ id: `${id}-w`, tasks });
+      await admin.schedules.upsert(id, { every: '1h', workflow: { tasks } });
       const offered = [
         findDenial(rights, { run, options: { queue } }) === null,
         (await client.getTask(`${id}-w`)).canChange,
-        (await client.getSchedule(id)).canChange,
+        (await client.schedules.get(id)).canChange,
       ];
       const done = [
         await succeeds(client.cancel(id)),
         await succeeds(client.cancel(`${id}-w`)),
-        await succeeds(client.pauseSchedule(id)),
+        await succeeds(client.schedules.pause(id)),
       ];
       const expected = Array(3).fill((allowed[role] as string[]).includes(name));
       t.strictSame({ offered, done }, { offered: expected, done: expected }, id);
@@ -558,7 +561,7 @@ t.test('a repeated change is recorded under the name of its subject', async (t) 
   for (let times = 0; times < 2; times++)
     await admin.schedule('twice', 'billing-echo', 1, { every: '1h' });
   const ids: string[] = [];
-  for await (const { id } of admin.audit({ action: 'upsertSchedule' })) ids.push(id);
+  for await (const { id } of admin.listAuditEvents({ action: 'upsertSchedule' })) ids.push(id);
   t.strictSame(ids.slice(0, 2), ['twice', 'twice']);
 });
 
@@ -574,11 +577,11 @@ t.test(
     await team.submit('billing-echo', 2, options);
     const program = await admin.submit({ run: { type: 'exec', argv: ['true'] }, ...options });
     const foreign = await admin.submit(FOREIGN, 3, { ...options, queue: FOREIGN, unique: 'kept' });
-    const { managers: members } = await admin.listManagers();
+    const members = await admin.managers.list();
     const [first, other] = ['leader', 'voter'].map((is) => members.find(({ role }) => role === is));
-    await admin.transferLeadership(other?.name as string);
+    await admin.managers.transferLeadership(other?.name as string);
     await worker.setSlots(2);
-    t.match(await admin.getNode('n-paused'), { paused: true, tasks: 0, capacity: { slots: 2 } });
+    t.match(await admin.nodes.get('n-paused'), { paused: true, tasks: 0, capacity: { slots: 2 } });
     const submitter = closing(
       new QuorateClient({
         managers: [m1.apiAddress],
@@ -594,7 +597,7 @@ t.test(
     t.match(await submitter.getTaskByKey(queue, 'kept'), { id, state: 'pending' });
     await worker.resume();
     t.equal((await team.waitFor(id)).state, 'succeeded');
-    await admin.transferLeadership(first?.name as string);
+    await admin.managers.transferLeadership(first?.name as string);
   },
 );
 t.test('children stay within the scope of the submitter, and of the worker', async (t) => {

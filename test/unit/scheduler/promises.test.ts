@@ -73,7 +73,7 @@ t.test('a younger backlog gets only the slots that a Montage graph cannot use', 
     [16, 31_000],
   ] as const) {
     const { cluster, client, starts, submitBacklog } = await start(t, slots);
-    await client.submitWorkflow({ id: 'montage', tasks });
+    await client.workflows.submit({ id: 'montage', tasks });
     await submitBacklog();
     await cluster.advance(withinMs);
     t.equal((await client.getTask('montage')).state, 'succeeded', `${slots} slots`);
@@ -111,7 +111,7 @@ t.test('whatever releases a task, its priority counts for the freed slot', async
   for (const [name, [before, after]] of Object.entries(cases)) {
     const { cluster, client, starts, submitBacklog } = await start(t, 1);
     if (before) await client.submit(before);
-    else await client.submitWorkflow({ id: 'first', tasks: [{ ...task('first'), id: 'only' }] });
+    else await client.workflows.submit({ id: 'first', tasks: [{ ...task('first'), id: 'only' }] });
     await cluster.advance(100);
     await client.submit(after as TaskRequest);
     await submitBacklog({ priority: -1000 });
@@ -129,7 +129,7 @@ t.test('a broken worker fails few of 300 tasks with one attempt', async (t) => {
   }
   await cluster.client.submitMany(Array.from({ length: 300 }, () => task('any')));
   await cluster.advance('1m');
-  const { failed, succeeded } = (await cluster.client.getQueue('work')).counts;
+  const { failed, succeeded } = (await cluster.client.queues.get('work')).counts;
   t.ok(failed <= 30 && failed + succeeded === 300, `${failed} failed, ${succeeded} succeeded`);
 });
 
@@ -150,7 +150,7 @@ t.test('a changed overlap applies to the runs that have begun', async (t) => {
     await cluster.advance('10s');
     await schedule(1000, change);
     if (change.overlap === 'skip')
-      await t.rejects(client.runSchedule('s'), { code: 'uniqueConflict' });
+      await t.rejects(client.schedules.run('s'), { code: 'uniqueConflict' });
     await cluster.advance(change.overlap === 'skip' ? '40s' : '33s');
     t.same(
       starts.map(([, second]) => second),
@@ -187,7 +187,7 @@ t.test('a manual run replaces the runs from before `overlap: replace`', async (t
         { name, ms: 5000 },
         { every: '1h', stopTimeout: '1m', ...options },
       );
-    const trigger = async (runId: string) => (await client.runSchedule('s', { runId })).taskId;
+    const trigger = async (runId: string) => (await client.schedules.run('s', { runId })).taskId;
     await schedule('old', before);
     const ids = [await trigger('a')];
     await cluster.advance('1s');
@@ -212,10 +212,10 @@ t.test('a changed overlap applies to the retry of an earlier run', async (t) => 
     const schedule = (input: Partial<Input>, options: object) =>
       client.schedule('s', 'work', input, { every: '1h', maxAttempts: 1, ...options });
     await schedule({ ms: 1000, fails: true }, { overlap: 'allow' });
-    const { taskId } = await client.runSchedule('s');
+    const { taskId } = await client.schedules.run('s');
     await cluster.advance('2s');
     await schedule({ ms: 5000 }, { overlap });
-    await client.runSchedule('s');
+    await client.schedules.run('s');
     await t.rejects(client.retry(taskId), { code: 'uniqueConflict' }, overlap);
     await cluster.advance('6s');
     await t.resolves(client.retry(taskId));

@@ -137,7 +137,7 @@ export async function sdkContract(
     const worker = await serve({ held: () => 'ran' });
     await worker.pause();
     const { id } = await client.submit('held', null, { resources: { slots: 0 } });
-    t.match(await client.getNode(worker.nodeId), { state: 'ready', paused: true });
+    t.match(await client.nodes.get(worker.nodeId), { state: 'ready', paused: true });
     t.match(await client.explain(id), { unblock: [/^Call worker\.resume\(\) on node /] });
     await worker.resume();
     t.equal((await client.waitFor(id)).result?.value, 'ran');
@@ -244,7 +244,7 @@ export async function sdkContract(
       const filter = { handler: 'dated', since: date };
       for (const items of [
         client.listTasks(filter),
-        client.audit(filter),
+        client.listAuditEvents(filter),
         client.events({ ...filter, follow: false }),
       ]) {
         const ids = new Set<string>();
@@ -287,9 +287,10 @@ export async function sdkContract(
     );
     const filter = { text: 'needle', limit: 2 };
     t.same((await client.scanTasks(filter)).tasks, []);
-    t.equal((await client.listTasks(filter)).tasks.length, 2);
+    t.equal((await client.getTaskPage(filter)).tasks.length, 2);
+    t.equal((await client.listTasks(filter)).length, 2);
     const ids: string[] = [];
-    for await (const { id } of client.listTasks(filter)) ids.push(id);
+    for await (const { id } of client.listTasks({ text: 'needle' })) ids.push(id);
     t.same([ids.length, new Set(ids).size], [5, 5]);
   });
 
@@ -403,11 +404,11 @@ export async function sdkContract(
     const events = client.events({ since: 0, handler: 'tick', types: ['task.succeeded'] });
     t.match(await wait(events.next()), { value: { id: /^often:/ } });
     await events.return();
-    await client.removeSchedule('often');
+    await client.schedules.delete('often');
   });
 
   await t.test('a rate limit spaces the starts', async (t) => {
-    await client.upsertQueue('slow', { rateLimit: { max: 1, per: 100 } });
+    await client.queues.upsert('slow', { rateLimit: { max: 1, per: 100 } });
     const submitted = await client.submitMany(
       [1, 2].map((n) => ({ ...task('echo', n), queue: 'slow' })),
     );

@@ -35,10 +35,10 @@ t.test(
     await cluster.advance('1s');
     await worker.pause();
     await cluster.advance('19s');
-    t.match(await client.getQueue('note'), { counts: { succeeded: 1, pending: 6 } });
+    t.match(await client.queues.get('note'), { counts: { succeeded: 1, pending: 6 } });
     await cluster.loseWorker();
     await cluster.advance('10s');
-    t.match(await client.getNode(worker.nodeId), { state: 'ready', paused: true });
+    t.match(await client.nodes.get(worker.nodeId), { state: 'ready', paused: true });
     await Promise.all([worker.setSlots(3), worker.resume()]);
     await cluster.advance('1s');
     await worker.setSlots(1);
@@ -109,7 +109,7 @@ t.test('a number that is not a fraction is data, and is never changed', async (t
   });
   for (const index of values.keys()) await client.submit('count', index);
   await cluster.advance('1s');
-  const { tasks } = await client.listTasks({ state: 'running', order: 'oldest' });
+  const tasks = await client.listTasks({ state: 'running', order: 'oldest' });
   const none = { fraction: null, message: null };
   t.same(
     tasks.map(({ progress }) => progress),
@@ -149,21 +149,21 @@ t.test('a postponed group waits alone and in order, until its time or a resume',
   for (const [id, group] of Object.entries({ a2: 'a', b2: 'b', c1: 'c', x2: '' }))
     await submit(id, group);
   t.match(await client.explain('b2'), { summary: /postponed its group b until 2030-01-01 01:00/ });
-  t.match(await client.getQueue('call'), {
+  t.match(await client.queues.get('call'), {
     pendingReasons: { limit: 3, backoff: 1 },
     bottleneck: { detail: 'single groups are postponed, or at their limits' },
   });
   await cluster.advance('119s');
-  await client.resume('call');
+  await client.queues.resume('call');
   await cluster.advance(0);
   t.same(log, ['a1@0', 'b1@0', 'x1@0', 'c1@1', 'x2@1', 'x1@5', 'a1@60', 'a2@60', 'b2@120']);
-  t.equal((await client.getQueue('call')).groups, 0);
+  t.equal((await client.queues.get('call')).groups, 0);
 });
 
 t.test('a group can have limits of its own, which are changed one by one', async (t) => {
   const { cluster, client, log } = await start(t, {}, 10, '10s');
   const rateLimit = { max: 1, per: '1h' };
-  await client.upsertQueue('note', {
+  await client.queues.upsert('note', {
     perGroup: { concurrency: 1 },
     groupLimits: { constructor: { concurrency: 3 }, slow: { rateLimit } },
   });
@@ -172,18 +172,18 @@ t.test('a group can have limits of its own, which are changed one by one', async
     await client.submit('note', group[0], { group });
   await cluster.advance('30s');
   t.same(log.splice(0).sort(), ['c@0', 'c@0', 'c@0', 's@0', 't@0', 't@10', 't@20']);
-  const [waiting] = (await client.listTasks({ state: 'unfinished' })).tasks;
+  const [waiting] = await client.listTasks({ state: 'unfinished' });
   t.match(await client.explain(waiting?.id as string), { summary: /groupLimits of queue note/ });
-  const { settings } = await client.updateQueue('note', { groupLimits: { slow: null } });
+  const { settings } = await client.queues.update('note', { groupLimits: { slow: null } });
   t.same(Object.entries(settings.groupLimits), [
     ['constructor', { concurrency: 3, rateLimit: null }],
   ]);
   await cluster.advance('30s');
   t.same(log, ['s@30', 's@40']);
-  const repeated = await client.upsertQueue('note', settings);
+  const repeated = await client.queues.upsert('note', settings);
   t.equal(JSON.stringify(repeated.settings), JSON.stringify(settings));
   const groupLimits = Object.fromEntries(Array.from({ length: 256 }, (_, n) => [`g${n}`, {}]));
-  await t.rejects(client.updateQueue('note', { groupLimits }), {
+  await t.rejects(client.queues.update('note', { groupLimits }), {
     code: 'invalidRequest',
     message: /more than 256 entries/,
   });
@@ -204,7 +204,7 @@ for (const onConflict of ['coalesce', 'replace'] as const)
     const task = { run: { type: 'handler', name: 'note' }, ...options } as const;
     const problem = { code: 'invalidRequest', message: /maxWait: only a single task/ };
     await t.rejects(client.submit({ ...task, id: 'a', array: { from: 0, to: 1 } }), problem);
-    await t.rejects(client.submitWorkflow({ id: 'w', tasks: [{ ...task, id: 'a' }] }), problem);
+    await t.rejects(client.workflows.submit({ id: 'w', tasks: [{ ...task, id: 'a' }] }), problem);
   });
 
 t.test('a key finds its newest task, also after that has finished', async (t) => {
@@ -223,7 +223,7 @@ t.test('a key finds its newest task, also after that has finished', async (t) =>
 
 t.test('a cancel by filter ends what matches, and lets no task of it start', async (t) => {
   const { cluster, client, log } = await start(t, {}, 10, '10s');
-  await client.upsertQueue('note', { ordered: true });
+  await client.queues.upsert('note', { ordered: true });
   for (let n = 0; n < 70; n++) await client.submit('note', `a${n}`, { group: 'a' });
   await client.submit('note', 'b', { group: 'b' });
   await cluster.advance('15s');
@@ -238,7 +238,7 @@ t.test('a cancel by filter ends what matches, and lets no task of it start', asy
   t.same(result, { cancelled: 69, rejected: [] });
   await cluster.advance('1m');
   t.same(log, ['a0@0', 'b@0', 'a1@10', 'c@16']);
-  t.match(await client.getQueue('note'), { counts: { succeeded: 3, cancelled: 69 } });
+  t.match(await client.queues.get('note'), { counts: { succeeded: 3, cancelled: 69 } });
   t.same(await client.cancelTasks({ state: 'succeeded' }), { cancelled: 0, rejected: [] });
 });
 
@@ -256,7 +256,7 @@ t.test('the limiter of from-bullmq.md starts ten tasks in each minute', async (t
   const page = readFileSync(join(packageRoot(), 'docs/guides/from-bullmq.md'), 'utf8');
   const row = /^\| `limiter: \{ max: 10, duration: 60000 \}` \|.*?rateLimit: (\{.*?\})/m.exec(page);
   const { cluster, client, log } = await start(t);
-  await client.upsertQueue('note', { rateLimit: new Function(`return ${row?.[1]}`)() });
+  await client.queues.upsert('note', { rateLimit: new Function(`return ${row?.[1]}`)() });
   for (let n = 0; n < 30; n++) await client.submit('note', '');
   await cluster.advance(59_999);
   t.equal(log.length, 10);

@@ -80,7 +80,7 @@ t.test('the retry of a workflow waits for a sleeping rollback', async (t) => {
     },
   });
   const task = (name: string) => ({ id: name, run: { type: 'handler', name } }) as const;
-  await client.submitWorkflow({
+  await client.workflows.submit({
     id: 'w',
     tasks: [task('deploy'), { ...task('rollback'), dependsOn: [{ id: 'deploy', on: 'failed' }] }],
   });
@@ -94,7 +94,7 @@ t.test('what follows a cancelled task waits for its last descendant', async (t) 
   for (const force of [false, true]) {
     const { cluster, client, effects, serve, stateOf } = await start(t);
     await serve();
-    await client.updateQueue('q', { ordered: true });
+    await client.queues.update('q', { ordered: true });
     const group = { queue: 'q', group: 'g' };
     await client.submit('top', null, { id: 'top', ...group });
     await client.submit('note', 'next', group);
@@ -102,7 +102,7 @@ t.test('what follows a cancelled task waits for its last descendant', async (t) 
     await cluster.advance('1s');
     await client.cancel('top', { force, reason: 'not needed' });
     t.equal(await stateOf('top'), force ? 'cancelled' : 'pending');
-    t.equal((await client.getQueue('stubborn')).counts.running, force ? 0 : 1);
+    t.equal((await client.queues.get('stubborn')).counts.running, force ? 0 : 1);
     t.equal(await stateOf('top', '1m'), 'cancelled');
     t.match((await client.getTask('top')).result, { error: containing('not needed') });
     t.same(effects, ['next', 'next'].toSpliced(force ? 2 : 0, 0, 'descendant stopped'));
@@ -159,7 +159,7 @@ t.test('pollers do not starve what they wait for', async (t) => {
   for (const [pollers, group] of [[1], [3, 'g'], [36]] as const) {
     const { cluster, client, effects, serve } = await start(t, 1);
     const options = { queue: 'q', ...(group && { group }) };
-    await client.updateQueue('q', { concurrency: 1 });
+    await client.queues.update('q', { concurrency: 1 });
     for (let count = 0; count < pollers; count++) await client.submit('poll', null, options);
     // Tasks of other queues put a distance between the pollers and the awaited task.
     await client.submit('nobody', null, { array: { from: 1, to: 100 } });
@@ -185,7 +185,7 @@ t.test('children inherit the priority, unless they have their own', async (t) =>
   });
   await client.submit('urgent', null, { priority: 7 });
   await cluster.advance('1s');
-  const { tasks } = await client.listTasks({ queue: 'nobody' });
+  const tasks = await client.listTasks({ queue: 'nobody' });
   t.same(tasks.map(({ priority }) => priority).sort(), [0, 7]);
 });
 
@@ -249,7 +249,7 @@ t.test('a cancelled task undoes its work before what follows it, unless forced',
     });
     const unique = { key: 'k', onConflict: 'replace' } as const;
     const cleanup = { type: 'handler', name: 'note', input: 'cleanup' } as const;
-    await client.submitWorkflow({
+    await client.workflows.submit({
       id: 'w',
       tasks: [
         { id: 'book', run: { type: 'handler', name: 'book' }, unique },

@@ -60,7 +60,7 @@ t.test('an empty array succeeds after its dependencies, and has no results', asy
   const all = flow.add('values', undefined, { dependsOn: [none, noMatrix] });
   await flow.submit();
   await cluster.advance('59s');
-  t.match(await client.getWorkflow('w:none'), { state: 'pending', size: 0 });
+  t.match(await client.workflows.get('w:none'), { state: 'pending', size: 0 });
   await cluster.advance('1s');
   t.strictSame(await all.result(), []);
   await client.submit('echo', undefined, { id: 'alone', array: { inputs: [] } });
@@ -87,7 +87,7 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
   const one = flow.add('where', undefined, { id: 'one', unique: 'deploy-${BRANCH}' });
   const test = flow.add('where', undefined, { id: 'test', array: { matrix } });
   const all = flow.add('values', undefined, { dependsOn: [test] });
-  await client.upsertSchedule({ id: 's', every: '1d', workflow: flow.definition });
+  await client.schedules.upsert('s', { every: '1d', workflow: flow.definition });
   await flow.submit();
   const place = { workflowId: 'w', step: 'one', arrayIndex: null, arraySize: null, parameters };
   t.strictSame(await one.result(), place);
@@ -104,13 +104,17 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
     })),
   );
   const listed: unknown[] = [];
-  for await (const task of client.workflowTasks('w:test')) listed.push(task.matrix);
+  for await (const task of client.workflows.listTasks('w:test')) listed.push(task.matrix);
   t.strictSame(listed, combinations);
   await t.rejects(
-    client.submitWorkflow({ ...flow.definition, id: 'w', parameters: { ...parameters, OS: 'x' } }),
+    client.workflows.submit({
+      ...flow.definition,
+      id: 'w',
+      parameters: { ...parameters, OS: 'x' },
+    }),
     { code: 'taskConflict' },
   );
-  const { taskId } = await client.runSchedule('s');
+  const { taskId } = await client.schedules.run('s');
   t.strictSame((await client.waitFor(`${taskId}:one`)).result?.value, {
     ...place,
     workflowId: taskId,
@@ -168,7 +172,7 @@ t.test('bad input names its field', async (t) => {
   ];
   for (const [expected, fields, parameters = {}] of cases) {
     const task = { id: 'a', ...sh('true'), ...fields } as TaskRequest as never;
-    const path = await client.submitWorkflow({ tasks: [task], parameters }).then(
+    const path = await client.workflows.submit({ tasks: [task], parameters }).then(
       () => 'accepted',
       (error: QuorateError) => error.path?.join('.'),
     );

@@ -37,7 +37,7 @@ t.test('a history of several pages is replayed and listed, and a sleep is ended'
   await t.rejects(client.wake('a', 'week'), { code: 'notSleeping' });
   await client.wake('a', 'month');
   t.same([await outcomeOf('a'), bodies], [count, count]);
-  const values = (await client.checkpoints('a')).map(({ value }) => value);
+  const values = (await client.listCheckpoints('a')).map(({ value }) => value);
   t.equal(values.join(), [...indexes, null].join());
 });
 
@@ -101,7 +101,7 @@ t.test('accepted tasks finish in a full cluster, and run each body once', async 
       return 'done';
     },
   });
-  await client.updateSettings({ maxPayloadStorageBytes: 1 << 20 });
+  await client.cluster.updateSettings({ maxPayloadStorageBytes: 1 << 20 });
   const ids = [...'abcdefgh'];
   for (const id of ids) await client.submit('tree', 1, { id, maxAttempts: 1, delay: '1s' });
   await outcomeOf('a', '3s');

@@ -289,11 +289,11 @@ for (const [where, expected] of [
     };
     await submit(main);
     await after('1s');
-    await client.pause('main');
+    await client.queues.pause('main');
     if (where === 'shutdown') void cluster.workers[0]?.close({ timeout: 0 });
     t.equal(await after('1m'), 'pending');
     await client.cancel('main');
-    await client.resume('main');
+    await client.queues.resume('main');
     await deploy(main);
     t.equal(await after('1m'), 'cancelled');
     t.same(log, expected);
@@ -310,7 +310,7 @@ t.test('a handler that reacts to the shutdown of its worker starts no children',
   void cluster.workers[0]?.close({ timeout: 0 });
   await deploy(main);
   t.equal(await after('1m'), null);
-  t.match(await client.checkpoints('main'), [{ name: 'charge' }]);
+  t.match(await client.listCheckpoints('main'), [{ name: 'charge' }]);
 });
 
 t.test('a lost worker is not thrown by a checkpoint between steps', async (t) => {

@@ -320,7 +320,7 @@ t.test('tasks that outgrow the state together all finish, and run no body twice'
     }
     s.effect('done')();
   });
-  await s.client.updateSettings({ maxStateBytes: 1 << 20 });
+  await s.client.cluster.updateSettings({ maxStateBytes: 1 << 20 });
   for (const n of range(12)) await s.submit({ id: `task${n}`, delay: '1s' });
   await s.cluster.advance('10m');
   t.equal(s.calls.get('done'), 12);

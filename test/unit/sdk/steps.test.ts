@@ -33,7 +33,8 @@ async function start(t: Test, handlers: Record<string, Run>, slots = 1) {
     return pendingReason ?? result?.errors[0]?.code ?? state;
   };
   const childrenOf = async (id: string): Promise<string> =>
-    (await client.checkpoints(id)).findLast(({ kind }) => kind === 'children')?.workflowId ?? '';
+    (await client.listCheckpoints(id)).findLast(({ kind }) => kind === 'children')?.workflowId ??
+    '';
   return { cluster, client, submit, outcomeOf, childrenOf };
 }
 
@@ -82,7 +83,7 @@ t.test('a handler continues through children, a signal and a sleep, on one attem
   t.strictSame(log, ['fulfil/charge', 'review']);
   t.match(await client.getTask('fulfil'), { attempt: 1 });
   t.strictSame(
-    (await client.checkpoints('fulfil')).map(({ kind, name, value }) => [kind, name, value]),
+    (await client.listCheckpoints('fulfil')).map(({ kind, name, value }) => [kind, name, value]),
     [
       ['step', 'charge', ['a', 'b']],
       ['children', 'labels', null],
@@ -275,11 +276,11 @@ t.test('parents that fill their queue, or the state, still get children', async 
       isLeaf ? 'leaf' : runChildren('below', Array(2).fill({ name: 'tree', input: true })),
     big: (_, { runChildren }) => runChildren('below', [{ name: 'echo', input: 'leaf' }]),
   });
-  await client.upsertQueue('tree', { maxPending: 2 });
+  await client.queues.upsert('tree', { maxPending: 2 });
   for (const id of ['tree1', 'tree2']) await submit(id, false, { delay: '1m' });
   t.strictSame(await outcomeOf('tree2', '2m'), ['leaf', 'leaf']);
 
-  await client.updateSettings({ maxStateBytes: 1 << 20 });
+  await client.cluster.updateSettings({ maxStateBytes: 1 << 20 });
   await submit('big', null, { delay: '1m' });
   // Those that follow cannot start, so only the first could make room.
   const backlog = Array.from({ length: 5000 }, (_, n) =>
@@ -371,7 +372,7 @@ t.test('a child that would wait for an ancestor is refused', async (t) => {
     inner: (options: object, { runChildren }) =>
       runChildren('b', [{ name: 'echo', input: 1, queue: 'outer', ...options }]),
   });
-  await client.upsertQueue('outer', { ordered: true });
+  await client.queues.upsert('outer', { ordered: true });
   const conflicts = ['reject', 'ignore', 'replace', 'coalesce'].map((onConflict) => ({
     unique: { key: 'k', onConflict },
   }));
@@ -412,7 +413,7 @@ t.test('the results of children outlast a purge until their parent has ended', a
   t.equal(await outcomeOf('parent', '89d'), 'suspended');
   t.strictSame(await outcomeOf('parent', '1d'), [large, null]);
   await client.deleteTask('parent');
-  await t.rejects(client.checkpoints('parent'), { code: 'taskNotFound' });
+  await t.rejects(client.listCheckpoints('parent'), { code: 'taskNotFound' });
 });
 
 t.test('checkpoints survive attempts, hold bytes, and are limited', async (t) => {

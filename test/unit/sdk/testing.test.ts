@@ -72,10 +72,10 @@ t.test('callers that wait do not make advance stop at each of their polls', asyn
 
 t.test('handlers can take virtual time, under the limits of their queue', async (t) => {
   const cluster: TestCluster = await start(t, { work: () => cluster.sleep('1h') });
-  await cluster.client.upsertQueue('work', { concurrency: 2 });
+  await cluster.client.queues.upsert('work', { concurrency: 2 });
   for (let count = 0; count < 5; count++) await cluster.client.submit('work', null);
   await cluster.advance('90m');
-  t.match((await cluster.client.cluster()).tasks, { succeeded: 2, running: 2, pending: 1 });
+  t.match((await cluster.client.cluster.get()).tasks, { succeeded: 2, running: 2, pending: 1 });
 });
 
 t.test('a worker that is lost after the side effect makes the handler run again', async (t) => {

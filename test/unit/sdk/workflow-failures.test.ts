@@ -34,12 +34,12 @@ async function start(t: Test) {
     id: string,
     steps: readonly Step[],
     options: Omit<WorkflowRequest, 'tasks'> = {},
-  ) => client.submitWorkflow({ id, tasks: steps.map(toTask), ...options } as never);
+  ) => client.workflows.submit({ id, tasks: steps.map(toTask), ...options } as never);
   /** The states of a workflow and its steps, after all that can happen within a minute. */
   const outcomeOf = async (id: string): Promise<string> => {
     await cluster.advance('1m');
-    const states: string[] = [(await client.getWorkflow(id)).state];
-    for await (const { skipped, allowed, state } of client.workflowTasks(id))
+    const states: string[] = [(await client.workflows.get(id)).state];
+    for await (const { skipped, allowed, state } of client.workflows.listTasks(id))
       states.push(skipped ? 'skipped' : allowed ? 'allowed' : String(state));
     return states.join(' ');
   };
@@ -129,7 +129,7 @@ t.test('the retry of an array that was replaced while it waited is a conflict', 
     await cluster.advance('1s');
   }
   await cluster.advance('2s');
-  t.equal((await client.getWorkflow('A3')).state, 'running');
+  t.equal((await client.workflows.get('A3')).state, 'running');
   for (const id of ['A2', 'A2:1']) await t.rejects(client.retry(id), { code: 'uniqueConflict' });
   await cluster.advance('1m');
 });
@@ -172,7 +172,7 @@ for (const retried of ['w', 'w:test'])
 
 t.test('a workflow is retried long after its queues have dropped its steps', async (t) => {
   const { cluster, client, failing, started, submit, outcomeOf } = await start(t);
-  await client.upsertQueue('brief', { retention: { succeeded: '1m', failed: '1m' } });
+  await client.queues.upsert('brief', { retention: { succeeded: '1m', failed: '1m' } });
   failing.add('w:b');
   await submit('w', [
     { id: 'a', queue: 'brief' },
@@ -255,7 +255,7 @@ t.test('what succeeded behind an allowed failure runs again only on request', as
     { id: 'build', dependsOn: ['lint'] },
   ]);
   t.equal(await outcomeOf('w'), 'succeeded allowed succeeded');
-  t.match(await client.getWorkflow('w'), { allowedFailures: 1, causedBy: null });
+  t.match(await client.workflows.get('w'), { allowedFailures: 1, causedBy: null });
   for (const dependents of [false, true]) {
     await client.retry('w:lint', { dependents });
     t.equal(await outcomeOf('w'), 'succeeded allowed succeeded');
@@ -294,8 +294,8 @@ t.test(
     ];
     await submit('w', steps, { failFast: true });
     t.equal(await outcomeOf('w'), 'failed failed cancelled cancelled succeeded succeeded');
-    t.match(await client.getWorkflow('w:tests'), { counts: { failed: 1, cancelled: 8 } });
-    t.match(await client.getWorkflow('w'), { causedBy: 'w:tests:1' });
+    t.match(await client.workflows.get('w:tests'), { counts: { failed: 1, cancelled: 8 } });
+    t.match(await client.workflows.get('w'), { causedBy: 'w:tests:1' });
     t.strictSame(started.slice(2), ['w:alarm@3', 'w:cleanup@3']);
     await t.rejects(submit('w', steps), { code: 'taskConflict' });
   },
@@ -311,7 +311,7 @@ t.test('a handler skips its step and what needs it, without another attempt', as
   ]);
   t.equal(await outcomeOf('w'), 'succeeded skipped skipped succeeded');
   t.match(await client.getTask('w:changes'), { attempts: [{ outcome: 'skipped' }] });
-  t.strictSame((await client.listErrorGroups()).groups, []);
+  t.strictSame((await client.getErrorGroups()).groups, []);
 });
 
 t.test(
@@ -346,22 +346,22 @@ t.test('a schedule cannot depend on a task that does not exist', async (t) => {
   const workflow = {
     tasks: [toTask({ id: 'build' }), toTask({ id: 'test', dependsOn: ['biuld'] })],
   };
-  await t.rejects(client.upsertSchedule({ id: 's', every: '1h', task }), {
+  await t.rejects(client.schedules.upsert('s', { every: '1h', task }), {
     code: 'dependencyNotFound',
   });
-  await t.rejects(client.upsertSchedule({ id: 's', every: '1h', workflow }), {
+  await t.rejects(client.schedules.upsert('s', { every: '1h', workflow }), {
     code: 'dependencyNotFound',
     message: /s:test depends on biuld/,
   });
   await client.submit(toTask({ id: 'setup' }));
-  t.equal((await client.upsertSchedule({ id: 's', every: '1h', task })).id, 's');
+  t.equal((await client.schedules.upsert('s', { every: '1h', task })).id, 's');
 });
 
 t.test('a step shows its error, and no start from before its retry', async (t) => {
   const { client, failing, submit, outcomeOf } = await start(t);
   const describe = async (): Promise<unknown[]> => {
     const steps: unknown[] = [];
-    for await (const { state, error, startedAt } of client.workflowTasks('w'))
+    for await (const { state, error, startedAt } of client.workflows.listTasks('w'))
       steps.push([state === 'failed' && error, startedAt !== null]);
     return steps;
   };

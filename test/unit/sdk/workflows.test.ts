@@ -76,13 +76,13 @@ t.test(
     await t.rejects(other.submit(), { code: 'taskConflict' });
     // @ts-expect-error: the input has a wrong type
     t.throws(() => flow.add('split', 'three'), /cannot grow/);
-    t.match((await collect(client.workflowTasks('w'))).at(-1), {
+    t.match((await collect(client.workflows.listTasks('w'))).at(-1), {
       id: 'w:sum-4',
       dependsOn: [{ id: 'w:step-2', on: 'succeeded' }, { id: 'w:step-3' }],
       nodeId: 'worker-1',
       finishedAt: 2e12,
     });
-    t.match(await collect(client.workflows({ label: 'team=a' })), [{ id: 'w' }]);
+    t.match(await collect(client.workflows.list({ label: 'team=a' })), [{ id: 'w' }]);
     const events = await collect(client.events({ since: 0, follow: false, types: ['workflow'] }));
     t.strictSame(
       events.map(({ type }) => type),
@@ -95,7 +95,7 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
   const { client } = await start(t);
   for (const id of ['gone', 'w:taken']) await client.run('step', undefined, { id });
   await client.deleteTask('gone');
-  await client.upsertQueue('small', { maxPending: 1 });
+  await client.queues.upsert('small', { maxPending: 1 });
   const task = (id: string, more: object = {}) => ({ id, run: step, ...more });
   const array = { from: 1, to: 60_000 };
   const names = Array.from({ length: 450 }, (_, index) => `n${index}`);
@@ -126,7 +126,7 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
     ],
     [Array.from({ length: 20_000 }, (_, index) => task(`n${index}`)), 'invalidRequest', /20000/],
   ] as const)
-    await t.rejects(client.submitWorkflow({ id: 'w', tasks: [task('first'), ...tasks] }), {
+    await t.rejects(client.workflows.submit({ id: 'w', tasks: [task('first'), ...tasks] }), {
       code,
       message,
     });
@@ -138,7 +138,7 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
     message: /a:3 exists/,
   });
   t.strictSame(
-    (await client.listTasks()).tasks.map(({ id }) => id),
+    (await client.listTasks()).map(({ id }) => id),
     ['a:3', 'w:taken'],
   );
 });
@@ -204,7 +204,7 @@ t.test(
   async (t) => {
     const { cluster, client } = await start(t);
     for (const queue of ['step', 'square'])
-      await client.upsertQueue(queue, { retention: { succeeded: 0 } });
+      await client.queues.upsert(queue, { retention: { succeeded: 0 } });
     await client.submit('step', { value: 5 }, { id: 'b', delay: '1s' });
     await client.submit('square', undefined, { id: 'array', array: { from: 2, to: 3 } });
     await client.submit('step', undefined, { id: 'unwanted' });
@@ -236,9 +236,9 @@ t.test('the retry of an error group also runs what ended because of it', async (
     { id: 'a', run: step },
     { id: 'b', run: step, dependsOn: ['a'] },
   ];
-  await client.submitWorkflow({ id: 'flow', tasks });
+  await client.workflows.submit({ id: 'flow', tasks });
   t.equal((await client.waitFor('flow')).state, 'failed');
-  const { groups } = await client.listErrorGroups();
+  const { groups } = await client.getErrorGroups();
   t.match(groups, [{ ids: ['flow:a'] }]);
   failing.clear();
   await client.retryErrorGroup(groups[0]?.fingerprint as string);
@@ -292,7 +292,7 @@ t.test(
   async (t) => {
     const { cluster, client, started, failing } = await start(t);
     failing.add('w:parts:2');
-    await client.upsertQueue('step', { retention: { succeeded: 0, failed: 0 } });
+    await client.queues.upsert('step', { retention: { succeeded: 0, failed: 0 } });
     const flow = client.workflow('w');
     const first = flow.add('step', { value: 10 }, { id: 'first', queue: 'kept' });
     const parts = flow.add(
@@ -315,7 +315,7 @@ t.test(
       counts: { succeeded: 3, failed: 0 },
     });
     await client.deleteTask('w');
-    t.strictSame((await client.listTasks()).tasks, [], 'its tasks are deleted with it');
+    t.strictSame(await client.listTasks(), [], 'its tasks are deleted with it');
   },
 );
 
@@ -330,7 +330,7 @@ t.test(
       { id: 'a', array: { from: 1, to: 5, maxParallel: 2 } },
     );
     await cluster.advance(0);
-    t.match(await client.getWorkflow('a'), {
+    t.match(await client.workflows.get('a'), {
       state: 'running',
       counts: { running: 2, pending: 3 },
     });
@@ -341,7 +341,7 @@ t.test(
     await client.cancel('a:4');
     await cluster.advance('5s');
     t.strictSame(seconds, { 'a:1': 0, 'a:2': 0, 'a:3': 1, 'a:5': 1 });
-    t.match(await client.getWorkflow('a'), {
+    t.match(await client.workflows.get('a'), {
       state: 'failed',
       size: 5,
       counts: { succeeded: 3, failed: 1, cancelled: 1 },
@@ -352,9 +352,9 @@ t.test(
       ['a:4', 'succeeded'],
     ] as const) {
       await client.retry(id);
-      t.match(await client.getWorkflow('a'), { state: 'running', finishedAt: null });
+      t.match(await client.workflows.get('a'), { state: 'running', finishedAt: null });
       await cluster.advance('2s');
-      t.match(await client.getWorkflow('a'), { state });
+      t.match(await client.workflows.get('a'), { state });
     }
   },
 );
@@ -375,7 +375,7 @@ t.test('D10: an element cannot depend on its twin in another array', async (t) =
     { id: 'a', run: step, array },
     { id: 'b', run: step, array, dependsOn: ['a:1'] },
   ];
-  await t.rejects(client.submitWorkflow({ tasks }), { code: 'dependencyNotFound' });
+  await t.rejects(client.workflows.submit({ tasks }), { code: 'dependencyNotFound' });
 });
 
 t.test('D13: a step stays in its graph, and ends as the holder of its key does', async (t) => {
@@ -412,7 +412,7 @@ t.test('a large result that a step has shared outlives its holder', async (t) =>
 
 t.test('a cancel stops running tasks first, and explain follows the chain', async (t) => {
   const { cluster, client, statesOf } = await start(t);
-  await client.pause('paused');
+  await client.queues.pause('paused');
   const flow = client.workflow('w');
   flow.add('step', { sleep: '10s' }, { id: 'slow' });
   let last = flow.add('step', undefined, { id: 'root', queue: 'paused' });
@@ -453,7 +453,7 @@ t.test('the graph collapses a fan-out and an array, and names what has failed', 
   const { cluster, client, failing } = await start(t);
   failing.add('w:part-7').add('w:rows:3');
   const parts = Array.from({ length: 10 }, (_, index) => `part-${index}`);
-  await client.submitWorkflow({
+  await client.workflows.submit({
     id: 'w',
     tasks: [
       { id: 'split', run: { ...step, input: { sleep: '5s' } } },
@@ -465,12 +465,12 @@ t.test('the graph collapses a fan-out and an array, and names what has failed', 
   });
   const ids = async (items: AsyncIterable<{ id: string }>) =>
     (await collect(items)).map(({ id }) => id);
-  t.match((await client.getWorkflowGraph('w')).steps.at(-1), { readyAt: null, startedAt: null });
-  t.strictSame(await ids(client.workflows({ state: 'pending' })), ['w:rows']);
-  t.strictSame(await ids(client.workflows({ state: 'running' })), ['w']);
+  t.match((await client.workflows.getGraph('w')).steps.at(-1), { readyAt: null, startedAt: null });
+  t.strictSame(await ids(client.workflows.list({ state: 'pending' })), ['w:rows']);
+  t.strictSame(await ids(client.workflows.list({ state: 'running' })), ['w']);
   await cluster.advance('10s');
   const at = (seconds: number) => 2e12 + seconds * 1000;
-  const { steps } = await client.getWorkflowGraph('w');
+  const { steps } = await client.workflows.getGraph('w');
   t.match(steps, [
     { id: 'w:split', type: 'task', readyAt: at(0), startedAt: at(0), finishedAt: at(5) },
     {
@@ -496,12 +496,15 @@ t.test('the graph collapses a fan-out and an array, and names what has failed', 
     steps[3]?.dependsOn.map(({ id }) => id),
     ['w:part-0', 'w:rows'],
   );
-  t.strictSame(await ids(client.workflowTasks('w', { step: 'w:part-0', state: 'failed' })), [
+  t.strictSame(await ids(client.workflows.listTasks('w', { step: 'w:part-0', state: 'failed' })), [
     'w:part-7',
   ]);
-  t.strictSame(await ids(client.workflowTasks('w:rows', { state: 'failed' })), ['w:rows:3']);
-  await t.rejects(ids(client.workflowTasks('w', { step: 'w:part-1' })), /has no step w:part-1/);
-  t.strictSame(await ids(client.workflows({ state: 'succeeded' })), []);
+  t.strictSame(await ids(client.workflows.listTasks('w:rows', { state: 'failed' })), ['w:rows:3']);
+  await t.rejects(
+    ids(client.workflows.listTasks('w', { step: 'w:part-1' })),
+    /has no step w:part-1/,
+  );
+  t.strictSame(await ids(client.workflows.list({ state: 'succeeded' })), []);
 });
 
 t.test('the graph of a large workflow is reused for a while, but not after its end', async (t) => {
@@ -511,8 +514,8 @@ t.test('the graph of a large workflow is reused for a while, but not after its e
     run: step,
     delay: '1h',
   }));
-  await client.submitWorkflow({ id: 'w', tasks });
-  const cancelled = async () => (await client.getWorkflowGraph('w')).steps[0]?.counts.cancelled;
+  await client.workflows.submit({ id: 'w', tasks });
+  const cancelled = async () => (await client.workflows.getGraph('w')).steps[0]?.counts.cancelled;
   t.equal(await cancelled(), 0);
   await client.cancel('w:t1');
   t.equal(await cancelled(), 0);
@@ -528,7 +531,7 @@ t.test('results and lists come in pages', async (t) => {
   t.strictSame(await client.run('sum', undefined, { dependsOn: ['a:2', 'a', 'a:3'] }), {
     total: 4 + (1100 * 1101 * 2201) / 6 + 9,
   });
-  const tasks: WorkflowTask[] = await collect(client.workflowTasks('a'));
+  const tasks: WorkflowTask[] = await collect(client.workflows.listTasks('a'));
   t.ok(tasks.length === 1100 && tasks.every(({ id }, index) => id === `a:${index + 1}`));
 });
 
@@ -540,15 +543,15 @@ t.test('schedules start workflows and arrays, and overlap applies to a whole run
     dependsOn: [flow.add('step', { sleep: '150s' }, { id: 'a' })],
   });
   const schedule = { id: 'skip', every: '1m', overlap: 'skip', workflow: flow.definition } as const;
-  const { revision, workflow } = await client.upsertSchedule(schedule);
+  const { revision, workflow } = await client.schedules.upsert(schedule.id, schedule);
   t.strictSame(
-    [workflow, (await client.upsertSchedule(schedule)).revision],
+    [workflow, (await client.schedules.upsert(schedule.id, schedule)).revision],
     [{ tasks: ['a', 'b'] }, revision],
   );
-  await t.rejects(client.upsertSchedule({ ...schedule, startWithin: '1m' }), {
+  await t.rejects(client.schedules.upsert(schedule.id, { ...schedule, startWithin: '1m' }), {
     code: 'invalidRequest',
   });
-  await t.rejects(client.upsertSchedule({ ...schedule, task: { run: step } }), {
+  await t.rejects(client.schedules.upsert(schedule.id, { ...schedule, task: { run: step } }), {
     code: 'invalidRequest',
   });
   const array = { from: 1, to: 2 };
@@ -559,15 +562,15 @@ t.test('schedules start workflows and arrays, and overlap applies to a whole run
     { every: '1m', overlap: 'replace', array },
   );
   await cluster.advance('230s');
-  t.match(await client.getSchedule('skip'), {
+  t.match(await client.schedules.get('skip'), {
     recentOutcomes: ['overlap', 'overlap', 'succeeded'],
   });
-  t.match(await client.getSchedule('replace'), {
+  t.match(await client.schedules.get('replace'), {
     recentOutcomes: ['cancelled', 'cancelled'],
     task: { array },
   });
   t.equal(started.filter((id) => id.startsWith('replace')).length, 4, 'the second run never began');
-  for (const id of ['skip', 'replace']) await client.removeSchedule(id);
+  for (const id of ['skip', 'replace']) await client.schedules.delete(id);
   await cluster.advance('200s');
 });
 
@@ -589,10 +592,10 @@ t.test('middleware sees each task of a workflow, and can stop the whole submit',
     { id: 'b', run: step, dependsOn: ['a'] },
   ];
   await t.rejects(
-    client.submitWorkflow({ id: 'w', tasks: [...tasks, { id: 'c', run: step, priority: 1 }] }),
+    client.workflows.submit({ id: 'w', tasks: [...tasks, { id: 'c', run: step, priority: 1 }] }),
     /not this/,
   );
-  await client.submitWorkflow({ id: 'w', tasks });
+  await client.workflows.submit({ id: 'w', tasks });
   t.strictSame(
     [seen, (await client.waitFor('w:b')).headers],
     [['w:a', 'w:b'], { via: 'middleware' }],
@@ -602,7 +605,7 @@ t.test('middleware sees each task of a workflow, and can stop the whole submit',
 t.test('a retry that could block an ordered group for ever is rejected', async (t) => {
   const { client, failing } = await start(t);
   failing.add('a');
-  await client.upsertQueue('step', { ordered: true });
+  await client.queues.upsert('step', { ordered: true });
   await client.submit('step', undefined, { id: 'a', group: 'g' });
   await client.submit('step', undefined, {
     group: 'g',
@@ -615,19 +618,19 @@ t.test('a retry that could block an ordered group for ever is rejected', async (
 
 t.test('an array keeps its place in an ordered group, also in a retry', async (t) => {
   const { client, failing, started } = await start(t);
-  await client.upsertQueue('step', { ordered: true });
+  await client.queues.upsert('step', { ordered: true });
   const array = (id: string, to: number) => ({ id, run: step, group: 'g', array: { from: 1, to } });
   const tasks = [array('a', 2), { id: 'b', run: step, group: 'g', dependsOn: ['a'] }];
   failing.add('w:a:1');
-  await client.submitWorkflow({ id: 'w', tasks });
-  t.match(await client.getWorkflow('w', { wait: '10s' }), { state: 'failed' });
+  await client.workflows.submit({ id: 'w', tasks });
+  t.match(await client.workflows.get('w', { wait: '10s' }), { state: 'failed' });
   failing.clear();
   await client.retry('w');
-  t.match(await client.getWorkflow('w', { wait: '10s' }), { state: 'succeeded' });
+  t.match(await client.workflows.get('w', { wait: '10s' }), { state: 'succeeded' });
   t.strictSame(started, ['w:a:1', 'w:a:2', 'w:a:1', 'w:b']);
   await t.rejects(client.submit(array('x', 1001)), /in ordered groups/);
   await t.rejects(
-    client.submitWorkflow({ tasks: [array('x', 600), array('y', 600)] }),
+    client.workflows.submit({ tasks: [array('x', 600), array('y', 600)] }),
     /in ordered groups/,
   );
 });
@@ -635,5 +638,5 @@ t.test('an array keeps its place in an ordered group, also in a retry', async (t
 t.test('a scheduled workflow cannot have a time that only one run could meet', async (t) => {
   const { client } = await start(t);
   const workflow = { tasks: [{ id: 'a', run: step, deadline: 2e12 + 60_000 }] };
-  await t.rejects(client.upsertSchedule({ id: 's', every: '1h', workflow }), /a has deadline/);
+  await t.rejects(client.schedules.upsert('s', { every: '1h', workflow }), /a has deadline/);
 });

@@ -127,8 +127,8 @@ t.test('a drain names the instances with a volume, and leaves them', async (t) =
   await c.elapse(10_000);
   t.strictSame(idsOf(await c.get('db')), idsOf(before));
   const source = {
-    getNode: async () => node,
-    getService: (id: string) => c.get(id),
+    nodes: { get: async () => node },
+    services: { get: (id: string) => c.get(id) },
     async *listTasks(query: object) {
       yield* (await c.call('listTasks', { query })).tasks;
     },

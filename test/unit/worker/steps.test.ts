@@ -22,9 +22,9 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   const client = cluster.closing(new QuorateClient({ managers, requestTimeout: '2m' }));
 
   const { id } = await client.submit('continues', null);
-  let seen: Awaited<ReturnType<typeof client.checkpoints>> = [];
+  let seen: Awaited<ReturnType<typeof client.listCheckpoints>> = [];
   const isWaiting = async (): Promise<boolean> => {
-    seen = await client.checkpoints(id);
+    seen = await client.listCheckpoints(id);
     return seen.some(({ kind }) => kind === 'wait');
   };
   await waitFor('the wait', isWaiting, () => JSON.stringify(seen));
@@ -33,7 +33,7 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   const { result, epoch } = await client.waitFor(id);
   t.strictSame(result?.value, [seen[0]?.value, 7, 'now']);
   t.match(
-    (await client.checkpoints(id)).find(({ kind }) => kind === 'value'),
+    (await client.listCheckpoints(id)).find(({ kind }) => kind === 'value'),
     { name: 'last', value: epoch },
   );
 
@@ -41,7 +41,7 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
     await t.rejects(client.run('leaks', how, { secrets: ['KEY'] }), { code: 'secretInResult' });
   const copy = await client.run('leaks', 'error', { id: 'caught', secrets: ['KEY'] });
   t.strictSame(copy, ['***', 'Error: ***', ['***']]);
-  t.match(await client.checkpoints('caught'), [{ kind: 'failure', error: 'Error: ***' }]);
+  t.match(await client.listCheckpoints('caught'), [{ kind: 'failure', error: 'Error: ***' }]);
 
   const listener = await client.submit('listens', null);
   const hasBegun = async () => (await client.getTask(listener.id)).progress !== null;

@@ -55,21 +55,21 @@ export async function runDemo(
 }
 
 async function configure(client: QuorateClient): Promise<void> {
-  await client.updateSettings({ name: 'demo' });
-  await client.pause('reports');
+  await client.cluster.updateSettings({ name: 'demo' });
+  await client.queues.pause('reports');
   await client.apply(MANIFEST);
   // This is rejected if the order from the last start has failed or was cancelled.
   await client.submit(ORDER).catch(() => {});
   // Run them once, so that they show outcomes from the start. This is rejected if a run from the
   // last start is still unfinished.
-  for (const id of ['heartbeat', 'sync-crm']) await client.runSchedule(id).catch(() => {});
+  for (const id of ['heartbeat', 'sync-crm']) await client.schedules.run(id).catch(() => {});
 }
 
 /** Returns a step that adds tasks to each queue that has room for them. */
 function taskRounds(client: QuorateClient): () => Promise<void> {
   const submitted = new Map<string, number>();
   return async () => {
-    const queues = await client.listQueues();
+    const queues = await client.queues.list();
     const tasks = STREAMS.flatMap((stream) => {
       const { queue, maxPending, perRound } = stream;
       const room = maxPending - (queues.find(({ name }) => name === queue)?.counts.pending ?? 0);
@@ -91,7 +91,7 @@ function workflowSeries(
   let last = 0;
   return async () => {
     let unfinished = 0;
-    for await (const { id, finishedAt } of client.workflows({ queue: 'default' })) {
+    for await (const { id, finishedAt } of client.workflows.list({ queue: 'default' })) {
       const n = new RegExp(`^${name}-(\\d+)$`).exec(id)?.[1];
       if (n === undefined) continue;
       last = Math.max(last, Number(n));
@@ -99,14 +99,14 @@ function workflowSeries(
     }
     if (unfinished >= MAX_UNFINISHED_WORKFLOWS) return;
     last++;
-    await client.submitWorkflow({ ...define(last), id: `${name}-${last}` });
+    await client.workflows.submit({ ...define(last), id: `${name}-${last}` });
   };
 }
 
 async function deployCrashingVersion(client: QuorateClient, signal: AbortSignal): Promise<void> {
-  const checkout = (await client.listServices()).find(({ id }) => id === 'checkout');
+  const checkout = (await client.services.list()).find(({ id }) => id === 'checkout');
   if (checkout === undefined) return;
   // Wait for the current rollout to complete, so that there is a version to roll back to.
-  await client.waitForService('checkout', { version: checkout.version, signal });
-  await client.upsertService('checkout', CRASHING_CHECKOUT);
+  await client.services.waitFor('checkout', { version: checkout.version, signal });
+  await client.services.upsert('checkout', CRASHING_CHECKOUT);
 }

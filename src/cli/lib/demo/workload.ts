@@ -135,7 +135,7 @@ export const ORDER = {
   queue: 'default',
 };
 
-export type WorkflowDefinition = Omit<Parameters<QuorateClient['submitWorkflow']>[0], 'id'>;
+export type WorkflowDefinition = Omit<Parameters<QuorateClient['workflows']['submit']>[0], 'id'>;
 
 const step = (id: string, ms: number, ...dependsOn: string[]) => ({
   id,

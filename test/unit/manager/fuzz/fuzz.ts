@@ -45,7 +45,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
     lease: '10m',
   });
   const values = new Values(seededRandom(seed));
-  const { token } = await admin.createToken({ name: 'team', role: 'worker', queues: ['team'] });
+  const { token } = await admin.tokens.create({ name: 'team', role: 'worker', queues: ['team'] });
   const keys = closing(new WorkerKeys({ token, nodeId: NODE.id, file: null }, systemClock));
   const workerTls = await keys.tls(m1.apiAddress);
   const clientTls = await createTrust(adminToken)(m1.apiAddress);
@@ -218,7 +218,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
   await t.test('the managers start again, and have the same state', NO_TIMEOUT, async (t) => {
     await Promise.all(managers.map((manager) => manager.stop()));
     const restarted = await Promise.all(managers.map((_, at) => cluster.start(at + 1)));
-    await admin.createToken({ name: 'after-restart', role: 'read' });
+    await admin.tokens.create({ name: 'after-restart', role: 'read' });
     const [first, second] = restarted as [RunningManager, RunningManager];
     let records: object[] = [];
     await until(() => {

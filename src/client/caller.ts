@@ -1,13 +1,14 @@
-import { type Clock, systemClock } from '../../shared/clock.js';
-import { type ErrorCode, QuorateError, fromProblem } from '../../protocol/errors.js';
-import type { RequestInput, ResponseOf } from '../../protocol/http.js';
-import type { RouteName } from '../../protocol/routes.js';
-import type { UnaryTransport } from '../../protocol/transport.js';
-import { type Random, systemRandom } from '../../shared/random.js';
-import { parseDurationOption } from '../duration.js';
-import { Managers } from '../managers.js';
-import { type OperationResult, type RetryContext, type RetryLimits, execute } from '../retry.js';
-import { withPayloads } from '../submit-batcher.js';
+import { type Clock, systemClock } from '../shared/clock.js';
+import { type ErrorCode, QuorateError, fromProblem } from '../protocol/errors.js';
+import type { RequestInput, ResponseOf } from '../protocol/http.js';
+import type { RouteName } from '../protocol/routes.js';
+import type { UnaryTransport } from '../protocol/transport.js';
+import { type Random, systemRandom } from '../shared/random.js';
+import { parseDurationOption } from './duration.js';
+import { type List, createList } from './list.js';
+import { Managers } from './managers.js';
+import { type OperationResult, type RetryContext, type RetryLimits, execute } from './retry.js';
+import { withPayloads } from './submit-batcher.js';
 
 export interface ClientOptions {
   /** Base URLs of some managers, such as http://127.0.0.1:7101. The client finds the others. */
@@ -26,6 +27,15 @@ export interface ClientOptions {
 
 const ROUTES_WITH_TASKS: readonly RouteName[] = ['submitWorkflow', 'upsertSchedule', 'apply'];
 
+/** The number of items that a list requests at a time. Other routes use the manager's default. */
+const PAGE_SIZES: Partial<Record<RouteName, number>> = {
+  listTasks: 1000,
+  listSchedules: 1000,
+  listWorkflows: 100,
+  listWorkflowTasks: 1000,
+  listAuditEvents: 1000,
+};
+
 /** The input of a call. The parts that have no required field may be omitted. */
 type CallInput<Name extends RouteName, Input = RequestInput<Name>> = Partial<RequestInput<Name>> & {
   [Part in keyof Input as Input[Part] extends null
@@ -35,12 +45,12 @@ type CallInput<Name extends RouteName, Input = RequestInput<Name>> = Partial<Req
       : Part]: Input[Part];
 };
 
-/** What the methods of all resources share: the known managers, time limits and retries. */
-export abstract class BaseClient {
+/** Calls routes at the leader, with time limits and retries. A client and its resources share one. */
+export class Caller {
   /** The limit for one operation with all its retries, in milliseconds. */
   readonly timeoutMs: number;
   readonly #attemptMs: number;
-  readonly #context: RetryContext;
+  readonly context: RetryContext;
 
   constructor(options: ClientOptions) {
     const { transport } = options;
@@ -49,42 +59,28 @@ export abstract class BaseClient {
     this.timeoutMs = parseDurationOption('requestTimeout', options.requestTimeout ?? '30s');
     this.#attemptMs = parseDurationOption('attemptTimeout', options.attemptTimeout ?? '5s');
     const managers = new Managers({ addresses: options.managers, transport, clock, random });
-    this.#context = { transport, managers, clock, random };
-  }
-
-  /** The last status of each manager while the client searches for a leader, otherwise null. */
-  get withoutLeader(): string | null {
-    return this.context.managers.searching ? this.context.managers.summary() : null;
-  }
-
-  /** Stops looking for managers. Later calls reject with `shuttingDown`. */
-  async close(): Promise<void> {
-    this.context.managers.close();
-  }
-
-  protected get context(): RetryContext {
-    return this.#context;
+    this.context = { transport, managers, clock, random };
   }
 
   /** The time limits of a call whose response the manager may hold for `wait`. */
-  protected limitsFor(wait: number | string | undefined = 0): RetryLimits {
+  limitsFor(wait: number | string | undefined = 0): RetryLimits {
     const waitMs = parseDurationOption('wait', wait ?? 0);
     return { timeoutMs: this.timeoutMs + waitMs, attemptMs: this.#attemptMs + waitMs };
   }
 
   /** Calls a route, with retries. A rejection is returned as a value. */
-  protected execute<Name extends RouteName>(
+  execute<Name extends RouteName>(
     name: Name,
     input: CallInput<Name>,
     limits = this.limitsFor(),
   ): Promise<OperationResult<Name>> {
     const { params = {}, query = {}, body: given = null } = input;
     const body = ROUTES_WITH_TASKS.includes(name) ? withPayloads(given) : given;
-    return execute(this.#context, name, { params, query, body } as RequestInput<Name>, limits);
+    return execute(this.context, name, { params, query, body } as RequestInput<Name>, limits);
   }
 
   /** Like `execute`, but throws a rejection as QuorateError. */
-  protected async request<Name extends RouteName>(
+  async request<Name extends RouteName>(
     name: Name,
     input: CallInput<Name>,
     limits?: RetryLimits,
@@ -94,22 +90,37 @@ export abstract class BaseClient {
     return result.response;
   }
 
+  /** The items of all pages of a route. A `limit` in the query applies to the whole list. */
+  list<Name extends RouteName, Item>(
+    name: Name,
+    input: CallInput<Name>,
+    itemsOf: (page: ResponseOf<Name>) => readonly Item[],
+    keyOf?: (item: Item) => string,
+  ): List<Item> {
+    const given: { readonly limit?: number } = input.query ?? {};
+    const { limit } = given;
+    const pageSize = PAGE_SIZES[name];
+    const query =
+      pageSize === undefined ? given : { ...given, limit: Math.min(limit ?? pageSize, pageSize) };
+    return createList(() => this.pages(name, { ...input, query }), itemsOf, { limit, keyOf });
+  }
+
   /** Requests one page after another, until a page has no cursor. */
-  protected async *pages<Name extends RouteName>(
+  async *pages<Name extends RouteName>(
     name: Name,
     input: CallInput<Name>,
   ): AsyncIterable<ResponseOf<Name>> {
     for (let next = input; ; ) {
       const page = await this.request(name, next);
       yield page;
-      const { cursor } = page as { readonly cursor: string | null };
+      const { cursor = null } = page as { readonly cursor?: string | null };
       if (cursor === null) return;
       next = { ...input, query: { ...(input.query as object), cursor } };
     }
   }
 
   /** If an earlier attempt had no response, "not found" means that it succeeded. */
-  protected async remove(
+  async remove(
     route:
       | 'deleteTask'
       | 'removeNode'

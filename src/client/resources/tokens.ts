@@ -1,0 +1,58 @@
+import type { CreateTokenBody, CreatedToken, TokenView } from '../../protocol/schemas/access.js';
+import type { ResponseOf } from '../../protocol/http.js';
+import { SECRET_LENGTH } from '../../protocol/token.js';
+import { randomString, systemRandom } from '../../shared/random.js';
+import { fromProblem } from '../../protocol/errors.js';
+import type { Caller } from '../caller.js';
+import type { List } from '../list.js';
+
+/** `client.tokens`: the credentials of people, programs and nodes. */
+export class TokensApi {
+  readonly #caller: Caller;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /**
+   * The name, role and queues of this client's token. `role` is null if the managers require no
+   * tokens.
+   */
+  whoAmI(): Promise<ResponseOf<'whoAmI'>> {
+    return this.#caller.request('whoAmI', {});
+  }
+
+  /** The tokens of the cluster, without their secrets. Needs the role admin. */
+  list(): List<TokenView> {
+    return this.#caller.list('listTokens', {}, (page) => page.tokens);
+  }
+
+  /**
+   * Creates a token. Only the response has its text, in `token`. Retries return the same token; to
+   * repeat the call after `outcomeUnknown`, pass a random `secret` of your own. Needs the role
+   * admin.
+   *
+   * @throws QuorateError invalidRequest, nameConflict.
+   */
+  create(request: CreateTokenBody): Promise<CreatedToken> {
+    // Not the client's own source of randomness, which may be seeded.
+    return this.#caller.request('createToken', {
+      body: { ...request, secret: request.secret ?? randomString(systemRandom, SECRET_LENGTH) },
+    });
+  }
+
+  /**
+   * Revokes a token. `schedules` has the ids of the schedules saved under its name, which keep
+   * running. Both fields are null if the response was lost. Rejects with `tokenNotFound` or
+   * `lastAdmin`.
+   */
+  async revoke(
+    id: string,
+  ): Promise<ResponseOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
+    const result = await this.#caller.execute('revokeToken', { params: { id } });
+    if (result.kind === 'ok') return result.response;
+    if (result.ambiguous && result.problem.code === 'tokenNotFound')
+      return { revision: null, schedules: null };
+    throw fromProblem(result.problem);
+  }
+}

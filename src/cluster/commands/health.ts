@@ -111,12 +111,15 @@ export function advanceRates(context: ApplyContext, node: NodeEntry): void {
   const { nowMs } = state;
   for (const rate of node.failureRates) {
     if (rateDueAt(rate) > nowMs) continue;
+    const { pausedUntil } = rate;
     if (isSlowed(rate) && rate.reviewAt <= nowMs)
       rate.reviewAt =
         doPeersProgress(state, rate) || isSlowedForMixed(state, node) ? nowMs + REVIEW_MS : 0;
     if (!isSlowed(rate) || rate.pausedUntil <= nowMs) rate.pausedUntil = 0;
     if (rateDueAt(rate) <= nowMs) removeRates(context, node, [rate]);
-    notify(context, node);
+    // PERF: after a notification the scheduler looks at all tasks again that this node has refused.
+    if (isSlowed(rate) && rate.pausedUntil === pausedUntil) state.dirty.nodes.set(node.id, node);
+    else notify(context, node);
   }
 }
 

@@ -61,7 +61,7 @@ try {
   progress('');
   const goals = [
     ['ratio 2', fanIn.ratio.median >= 2],
-    ['1 commit a step', chain.commitsPerTask.median < 1.1],
+    ['1 commit a task', chain.commitsPerTask.median < 1.1],
   ] as const;
   printTable(
     `Tasks per second, median (lowest .. highest) of ${values.rounds} interleaved rounds`,

@@ -16,7 +16,7 @@ interface KeyRange {
 
 /** This many bytes of a key name the kind of its record, such as finished tasks. */
 const KIND_BYTES = 7;
-const TABLES_PER_STEP = 8;
+const TABLES_PER_SLICE = 8;
 /** LevelDB compacts level 1 until it is below this size. */
 const LEVEL_1_BYTES = 10 << 20;
 const LEVELS = 7;
@@ -102,7 +102,7 @@ export class Compactor {
     return this.#database.status === 'open';
   }
 
-  /** The last key of each step. */
+  /** The last key of each slice. */
   #splitRange({ first, last }: KeyRange): Buffer[] {
     // Each table is listed as ` NUMBER:BYTES['FIRST KEY' @ ...`, with unprintable bytes as \xNN.
     const starts = Array.from(
@@ -118,7 +118,7 @@ export class Compactor {
     const inside = starts
       .filter((key) => key.compare(first) > 0 && key.compare(last) < 0)
       .sort(Buffer.compare);
-    return [...inside.filter((_, index) => (index + 1) % TABLES_PER_STEP === 0), last];
+    return [...inside.filter((_, index) => (index + 1) % TABLES_PER_SLICE === 0), last];
   }
 
   /** The statistics have a row for each level in use: number, files, size in MiB. */

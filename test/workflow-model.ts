@@ -13,7 +13,7 @@ export type On =
   | 'always';
 export type Outcome = 'succeeded' | 'failed' | 'cancelled' | 'skipped';
 
-/** A task; with `size` an array; with `steps`, in topological order, a workflow. Ids are whole. */
+/** A task; with `size` an array; with `members`, in topological order, a workflow. Ids are whole. */
 export interface Definition {
   readonly id: string;
   readonly needs: readonly { readonly id: string; readonly on: On }[];
@@ -22,7 +22,7 @@ export interface Definition {
   readonly unique?: { key: string; onConflict: 'reject' | 'ignore' | 'replace' | 'coalesce' };
   readonly size?: number;
   readonly maxParallel?: number;
-  readonly steps?: readonly Definition[];
+  readonly members?: readonly Definition[];
 }
 
 /** backoff: the attempt fails, and another is left. wait: all backoffs and grace periods pass. */
@@ -73,8 +73,8 @@ interface Task {
 
 const wantsSuccess = (on: On): boolean => on.startsWith('succeeded');
 const wantsFailure = (on: On): boolean => on === 'failed' || on === 'ranAndFailed';
-const kindOf = ({ definition: { steps, size } }: Task): string =>
-  steps ? 'workflow' : size === undefined ? 'task' : 'array';
+const kindOf = ({ definition: { members, size } }: Task): string =>
+  members ? 'workflow' : size === undefined ? 'task' : 'array';
 const isAllowed = ({ definition, life: { end } }: Task): boolean =>
   end?.outcome === 'failed' && end.isOwn && definition.allowFailure === true;
 /** Whether the task, or something before it, has yet to end. */
@@ -155,13 +155,13 @@ export class Model {
     }
     const created = [root];
     for (const task of created) {
-      const { id, steps, size } = task.definition;
+      const { id, members, size } = task.definition;
       const elements = Array.from({ length: size ?? 0 }, (_, n) => ({
         id: `${id}:${n}`,
         needs: [],
       }));
       if (kindOf(task) !== 'task')
-        task.members = (steps ?? elements).map((each) => create(each, task));
+        task.members = (members ?? elements).map((each) => create(each, task));
       created.push(...(task.members ?? []));
       this.#tasks.set(id, task);
     }
@@ -396,7 +396,7 @@ export class Model {
     return reached;
   }
 
-  /** A retry may close a cycle, which the steps that have joined a holder find by looking again. */
+  /** A retry may close a cycle, which the members that have joined a holder find by looking again. */
   #recheckJoins(retried: Task): void {
     for (const { life } of this.#awaited(retried))
       if (life.joined?.life.end === null) life.joined = null;

@@ -6,7 +6,7 @@ parameters:
 tasks:
   - id: lint
     run: [echo, linted]
-  # A rule becomes a test in the step, which exits with a code that skips it.
+  # A rule becomes a test in the member, which exits with a code that skips it.
   - id: release-notes
     run: [sh, -c, '[ -n "$MERGE_REQUEST" ] || exit 78; echo "notes of $MERGE_REQUEST"']
     skipExitCodes: [78]

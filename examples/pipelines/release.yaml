@@ -23,7 +23,7 @@ tasks:
   - id: upload
     run: [sh, -c, 'echo uploaded $(ls "$SHARED/$QUORATE_WORKFLOW_ID")']
     dependsOn: [attest]
-  # GitHub lets artifacts expire. Here a step removes them, even after a failure or a cancel.
+  # GitHub lets artifacts expire. Here a member removes them, even after a failure or a cancel.
   - id: clean
     run: [sh, -c, 'rm -rf "$SHARED/$QUORATE_WORKFLOW_ID"']
     dependsOn: [{ id: draft, on: always }, { id: upload, on: always }]

@@ -69,7 +69,7 @@ export type {
 export type {
   SubmittedWorkflow,
   WorkflowGraph,
-  WorkflowStep,
+  WorkflowStage,
   WorkflowTask,
   WorkflowView,
 } from '../protocol/schemas/workflows.js';

@@ -313,10 +313,10 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     [{}, replica.state.graph.workflows.size],
   ]);
   gauge(
-    'workflow_steps_pending',
+    'workflow_updates_pending',
     'Tasks and workflows that wait to be expanded, retried or ended by a cascade',
     [],
-    () => [[{}, replica.state.graph.steps.items.length]],
+    () => [[{}, replica.state.graph.pendingWork.items.length]],
   );
   counter(
     'schedule_runs_skipped_total',

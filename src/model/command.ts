@@ -1,4 +1,9 @@
-import type { InstanceStatus, InstanceTemplate, ServiceSettings, ServiceStep } from './service.js';
+import type {
+  InstanceStatus,
+  InstanceTemplate,
+  ServiceSettings,
+  ServiceChange,
+} from './service.js';
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { RetryHints } from './attempts.js';
 import type { HistoryWrite } from './history.js';
@@ -181,7 +186,7 @@ type CommandBody =
       readonly type: 'reconcileService';
       readonly id: string;
       readonly revision: Revision;
-      readonly step: ServiceStep;
+      readonly change: ServiceChange;
     }
   /** `id` is the name of the volume. `isPinned`: a user has chosen the node. */
   | {

@@ -351,15 +351,15 @@ export const INSTANCE_STATES = [
 ] as const;
 export type InstanceState = (typeof INSTANCE_STATES)[number];
 
-/** One step of the controller. */
-export interface ServiceStep {
+/** One change of the controller. */
+export interface ServiceChange {
   readonly stop: readonly {
     readonly id: TaskId;
     readonly reason: string;
     readonly isFailure?: true;
-    /** The step counts on it to end at once, and is void if it has been assigned since. */
+    /** The change counts on it to end at once, and is void if it has been assigned since. */
     readonly isPending?: true;
-    /** It was healthy when the step was planned. Any other is kept if it is healthy by then. */
+    /** It was healthy when the change was planned. Any other is kept if it is healthy by then. */
     readonly isHealthy?: true;
   }[];
   /** A healthy instance is stopped only if this many others are still healthy by then. */
@@ -373,7 +373,7 @@ export interface ServiceStep {
   readonly hasServed: boolean;
   /** Why the rollout has missed its progress deadline, or null. */
   readonly failure: string | null;
-  /** `findHoldAction` has returned an action. It is asked again when the step is applied. */
+  /** `findHoldAction` has returned an action. It is asked again when the change is applied. */
   readonly hasHoldAction?: true;
 }
 

@@ -86,10 +86,10 @@ export interface HandlerContext {
   readonly arrayIndex: number | null;
   /** The number of elements of its array, or null. */
   readonly arraySize: number | null;
-  /** The id of the workflow of which it, or its array, is a step; else null. */
+  /** The id of the workflow of which it, or its array, is a member; else null. */
   readonly workflowId: string | null;
-  /** The name of that step, or null. */
-  readonly workflowStep: string | null;
+  /** The name of that member, or null. */
+  readonly workflowMember: string | null;
   /** The parameters of its workflow, and its values of the array's matrix. */
   readonly parameters: { readonly [name: string]: string };
   /** For the links of a span. null unless it has dependencies and a `traceparent` header. */

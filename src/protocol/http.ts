@@ -165,7 +165,7 @@ const ROWS = {
   listWorkflowTasks: {
     query: Query({
       state: workflows.MemberStateSchema,
-      step: { ...Id, description: 'The id of a step of its graph' } as typeof Id,
+      stage: { ...Id, description: 'The id of a stage of its graph' } as typeof Id,
       ...PageFields,
     }),
     response: workflows.WorkflowTasksResponseSchema,

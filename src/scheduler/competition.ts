@@ -16,7 +16,7 @@ const submittedFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
 
 /**
  * The other jobs on `nodes`, which are those that could run the due job.
- * PERF: reads every class with due tasks, and takes one step for each task ahead.
+ * PERF: reads every class with due tasks, and visits each task ahead.
  */
 export function findCompetition(
   scheduler: Scheduler,

@@ -76,7 +76,7 @@ export class NodeIndex {
   /** Increases whenever a node changes in anything but its load. */
   version = 0;
   /** How many subtrees all searches have looked at. */
-  steps = 0;
+  visits = 0;
   readonly packing = new Packing<Scope>((scope) => this.#resolve(scope).groups);
   readonly #state: ClusterState;
   readonly #isConnected: (node: NodeId) => boolean;
@@ -216,7 +216,7 @@ export class NodeIndex {
     const found: IndexedNode[] = [];
     const visit = (branch: NodeBranch | null, limit: number): void => {
       if (branch === null || found.length >= limit) return;
-      this.steps++;
+      this.visits++;
       const { max: top, item, left, right } = branch;
       if (cpuMillis > top[TOTAL_CPU] || memoryMiB > top[TOTAL_MEMORY] || slots > top[TOTAL_SLOTS])
         return;
@@ -247,7 +247,7 @@ export class NodeIndex {
 
   #findFirst(branch: NodeBranch | null, query: NodeQuery, guarded: boolean): IndexedNode | null {
     if (branch === null) return null;
-    this.steps++;
+    this.visits++;
     const { item } = branch;
     if (!this.#mayFit(branch.max, item.group, query, guarded)) return null;
     return (

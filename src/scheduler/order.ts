@@ -11,7 +11,7 @@ import type {
 import {
   newcomerTurn,
   ranksFirst,
-  TURN_STEP,
+  TURN_INCREMENT,
   urgentFirst,
 } from '../cluster/state/queues/groups.js';
 import { Heap, setHeapIndex } from '../cluster/state/heap.js';
@@ -124,7 +124,7 @@ export class TaskOrder {
     this.#nowMs = nowMs;
     this.#freed = this.#findFreed();
     const starts = this.#changes.reduce((sum, each) => sum + each.starts, 0);
-    this.#turn = state.queues.turn + TURN_STEP * starts;
+    this.#turn = state.queues.turn + TURN_INCREMENT * starts;
   }
 
   /** Whether the queue may start another task in this pass. */

@@ -213,9 +213,9 @@ export class Pass {
     }
   }
 
-  /** Steps over a task, because a later one of its class may have a short enough timeout. */
+  /** Skips a task, because a later one of its class may have a short enough timeout. */
   #skipToBackfill(): void {
-    this.#context.reservations.backfillSteps++;
+    this.#context.reservations.backfillSkips++;
     this.#order.skipTask();
   }
 

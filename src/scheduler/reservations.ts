@@ -29,8 +29,8 @@ const MAX_RESERVATIONS = 64;
 const SAMPLE_SIZE = 8;
 /** With timeouts, a fuller node may well be free first. */
 const TIMED_SAMPLE_SIZE = 64;
-/** How many tasks one pass steps over in search of one with a short enough timeout. */
-const MAX_BACKFILL_STEPS = 256;
+/** How many tasks one pass skips in search of one with a short enough timeout. */
+const MAX_BACKFILL_SKIPS = 256;
 /** After this time a reservation may leave a node that does not drain. Doubles with each move. */
 const PATIENCE_MS = 30_000;
 /** A node does not drain if its tasks are this many times older than those of another. */
@@ -72,7 +72,7 @@ export class Reservations {
   all: readonly Reservation[] = [];
   /** What the current pass has placed. */
   planned: { readonly node: NodeEntry; readonly requirements: Requirements }[] = [];
-  backfillSteps = 0;
+  backfillSkips = 0;
   readonly #state: ClusterState;
   readonly #nodes: NodeIndex;
   readonly #inFlight: InFlight;
@@ -98,7 +98,7 @@ export class Reservations {
   beginPass(nowMs: ClusterTime, opened: readonly Opening[]): void {
     this.#nowMs = nowMs;
     this.planned = [];
-    this.backfillSteps = 0;
+    this.backfillSkips = 0;
     for (const reservation of this.all) {
       if (!this.#isValid(reservation, reservation.indexed)) this.release(reservation);
       else
@@ -157,7 +157,7 @@ export class Reservations {
       if (this.#admitsAny(each, query.requirements, priority)) return true;
       const { fitsAt } = this.termsOf(each);
       return (
-        Number.isFinite(fitsAt) && fitsAt > this.#nowMs && this.backfillSteps < MAX_BACKFILL_STEPS
+        Number.isFinite(fitsAt) && fitsAt > this.#nowMs && this.backfillSkips < MAX_BACKFILL_SKIPS
       );
     });
   }

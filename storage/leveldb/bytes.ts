@@ -70,7 +70,7 @@ export function unmask(masked: number): number {
   return ((rotated >>> 17) | (rotated << 15)) >>> 0;
 }
 
-/** CRC-32C (Castagnoli), which zlib lacks. PERF: eight bytes a step, about 1 GB/s. */
+/** CRC-32C (Castagnoli), which zlib lacks. PERF: eight bytes at a time, about 1 GB/s. */
 const TABLES = createTables();
 
 function createTables(): Int32Array {

@@ -16,7 +16,7 @@ import { Links } from './links.js';
 import type { Pipeline } from './pipeline.js';
 
 /** An action on the cluster under load. */
-export type Step = (stage: Stage) => Promise<void>;
+export type Phase = (stage: Stage) => Promise<void>;
 
 /**
  * Kills, partitions and freezes real managers while clients submit, read and cancel the same few
@@ -24,10 +24,10 @@ export type Step = (stage: Stage) => Promise<void>;
  * README.md describes the format.
  */
 export interface HistoryRunOptions extends Pick<LocalClusterOptions, 'mainOf'> {
-  /** A sequence of faults or steps, or random faults for a number of seconds. */
+  /** A sequence of faults or phases, or random faults for a number of seconds. */
   readonly plan:
     | { readonly faults: readonly Fault[] }
-    | { readonly steps: readonly Step[] }
+    | { readonly phases: readonly Phase[] }
     | { readonly seconds: number };
   readonly seed: number;
   readonly managers?: number;
@@ -229,10 +229,10 @@ class Run implements Stage {
 
   async #nemesis(): Promise<void> {
     const { plan, tell } = this.#options;
-    if ('steps' in plan) {
-      for (const step of plan.steps) {
+    if ('phases' in plan) {
+      for (const phase of plan.phases) {
         await this.acknowledged(BETWEEN, this.#serverIds);
-        await step(this);
+        await phase(this);
       }
       await this.acknowledged(BETWEEN, this.#serverIds);
       return;

@@ -8,7 +8,7 @@ import { packageRoot } from '../package-root.js';
 import { waitFor } from '../e2e/cluster.js';
 import { fetchWith } from '../e2e/http.js';
 import type { Stage } from './faults.js';
-import { type HistoryRun, runHistory, type Step } from './history.js';
+import { type HistoryRun, runHistory, type Phase } from './history.js';
 import { makeNextBuild } from './next-build.js';
 
 /**
@@ -158,13 +158,13 @@ async function quorate(
 }
 
 /** One of each build. */
-const startWorkers: Step = async ({ cluster }) => {
+const startWorkers: Phase = async ({ cluster }) => {
   for (const build of ['before', 'after'])
     await cluster.startWorker(build, ['--label', `build=${build}`]).ready;
 };
 
 /** Upgrade, roll back, and upgrade again. The last round kills the managers. */
-const rolling = (fleet: Fleet): Step[] => [
+const rolling = (fleet: Fleet): Phase[] => [
   ...MANAGERS.map((id) => async (stage: Stage): Promise<void> => {
     await fleet.change(stage, id, fleet.after);
     await fleet.everybodyWorks(stage);
@@ -193,7 +193,7 @@ const NEW_FIELD: Feature = {
 };
 
 /** The feature is accepted only once the upgrade is finished, and the older build only before. */
-const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void): Step => {
+const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void): Phase => {
   return async (stage) => {
     const { cluster } = stage;
     const submit = async (): Promise<string> => {
@@ -257,7 +257,7 @@ export function runUpgrade(
   const fleet = new Fleet(before, after, options.tell);
   return runHistory({
     plan: {
-      steps: [
+      phases: [
         startWorkers,
         ...rolling(fleet),
         ...(options.feature ? [finishing(fleet, options.feature, options.tell)] : []),

@@ -100,7 +100,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   await t.test('a container leaves a value in a file, and later ones get variables', async (t) => {
     const write = (script: string) => `f=$QUORATE_VALUE_FILE; ${script}`;
     const show =
-      'echo $QUORATE_RESULT_BUILD_TAG $QUORATE_WORKFLOW_ID $QUORATE_STEP $QUORATE_ARRAY_SIZE';
+      'echo $QUORATE_RESULT_BUILD_TAG $QUORATE_WORKFLOW_ID $QUORATE_WORKFLOW_MEMBER $QUORATE_ARRAY_SIZE';
     const tasks = [
       sh('build', write(`echo '{"tag":"v1"}' > $f`), {}, { user: '1234' }),
       sh(

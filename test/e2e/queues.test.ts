@@ -125,7 +125,7 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
   const gate = new Promise<void>((resolve) => {
     open = resolve;
   });
-  const step = async (n: number) => {
+  const work = async (n: number) => {
     started.push(n);
     await gate;
   };
@@ -135,29 +135,29 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
       managers: local.addresses,
       ...local.credentials,
       dataDir: null,
-      handlers: { step },
+      handlers: { work },
     });
     t.teardown(() => worker.close());
     await worker.start();
   }
-  await client.queues.upsert('step', { concurrency: 2, ordered: true });
+  await client.queues.upsert('work', { concurrency: 2, ordered: true });
   const inputs = Array.from({ length: 30 }, (_, n) => n);
   await client.submitMany(
     inputs.map((input) => ({
       id: `s${input}`,
       group: `g${input % 3}`,
-      run: { type: 'handler', name: 'step', input },
+      run: { type: 'handler', name: 'work', input },
     })),
   );
   await waitFor('two starts', () => started.length >= 2);
   await cluster.killLeader();
-  t.match(await client.queues.get('step'), { pendingReasons: { limit: 28 } });
-  await client.queues.update('step', { concurrency: 9 });
+  t.match(await client.queues.get('work'), { pendingReasons: { limit: 28 } });
+  await client.queues.update('work', { concurrency: 9 });
   await waitFor('the third group', () => started.includes(2));
   t.match((await client.explain('s3')).summary, /\bs0\b/, 'explain names the task ahead');
   t.equal(new Set(started).size, 3);
   open();
-  await waitFor('all tasks', async () => (await client.queues.get('step')).counts.succeeded === 30);
+  await waitFor('all tasks', async () => (await client.queues.get('work')).counts.succeeded === 30);
   const byGroup = (list: number[]) => [...new Set(list)].sort((a, b) => (a % 3) - (b % 3));
   t.same(byGroup(started), byGroup(inputs));
 });

@@ -72,19 +72,23 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   t.match(await cluster.cli('nodes', 'drain', 'w1'), { stderr: /volume db stays on w1/ });
   await client.nodes.undrain('w1');
 
-  const step = (script: string) => ({
+  const member = (script: string) => ({
     run: { type: 'exec' as const, argv: ['sh', '-c', `cd $QUORATE_VOLUME_MY_FILES; ${script}`] },
     volumes: [{ name: 'my-files', shared: true }],
   });
   await client.workflows.submit({
     id: 'flow',
     tasks: [
-      { id: 'a', ...step('echo a > a') },
-      { id: 'b', ...step('echo b > b') },
-      { id: 'both', ...step('cat a b'), dependsOn: ['a', 'b'] },
+      { id: 'a', ...member('echo a > a') },
+      { id: 'b', ...member('echo b > b') },
+      { id: 'both', ...member('cat a b'), dependsOn: ['a', 'b'] },
     ],
   });
-  t.equal((await client.waitFor('flow:both', LIMIT)).result?.output, 'a\nb\n', 'steps pass files');
+  t.equal(
+    (await client.waitFor('flow:both', LIMIT)).result?.output,
+    'a\nb\n',
+    'members pass files',
+  );
 
   await client.services.waitFor('db', LIMIT);
   await cluster.killWorker('w1');

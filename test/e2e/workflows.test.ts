@@ -131,7 +131,7 @@ tasks:
     array: { matrix: { PYTHON: [3.9, 3.10] }, maxParallel: 1 }
     dependsOn: [build]
   - id: copy
-    run: [sh, -c, 'echo $QUORATE_STEP $QUORATE_RESULT_BUILD_FILE $QUORATE_ARRAY_INPUT of $QUORATE_ARRAY_SIZE']
+    run: [sh, -c, 'test $QUORATE_STEP = $QUORATE_WORKFLOW_MEMBER && echo $QUORATE_WORKFLOW_MEMBER $QUORATE_RESULT_BUILD_FILE $QUORATE_ARRAY_INPUT of $QUORATE_ARRAY_SIZE']
     array: { inputs: [0640, { to: $(id) }], maxParallel: 1 }
     dependsOn: [build, test]
 `;
@@ -272,15 +272,15 @@ t.test('an array of 100,000 and a chain of 10,000 cause no election', async (t) 
   await client.submit('frame', null, { id: 'array', array: { from: 1, to: 100_000 } });
   await client.submit('encode', null, { id: 'after', dependsOn: ['array'] });
   const flow = client.workflow('chain');
-  let last = flow.add('step', null);
-  for (let count = 1; count < 10_000; count++) last = flow.add('step', null, { dependsOn: [last] });
+  let last = flow.add('work', null);
+  for (let count = 1; count < 10_000; count++) last = flow.add('work', null, { dependsOn: [last] });
   await flow.submit();
   t.match(
     (await client.explain(last.id)).summary,
-    /held up by task chain:step-1, through 9998 more/,
+    /held up by task chain:work-1, through 9998 more/,
   );
-  await client.cancel('chain:step-1');
-  t.match(await flow.wait(), { counts: { cancelled: 10_000 }, causedBy: 'chain:step-1' });
+  await client.cancel('chain:work-1');
+  t.match(await flow.wait(), { counts: { cancelled: 10_000 }, causedBy: 'chain:work-1' });
   await client.cancel('array');
   await until(client, 'array', ({ counts }) => counts.cancelled > 50_000);
   t.equal((await client.cluster.getLeader()).term, term);

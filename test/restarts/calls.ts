@@ -36,7 +36,7 @@ const HANDLERS = ['a', 'b'];
 const NODES = ['n1', 'n2', 'n3'];
 const TASKS = ['t1', 't2', 't3', 't4', 't5', 't6', 't7', 't8'];
 const WORKFLOWS = ['w1', 'w2', 'w3'];
-const STEPS = ['x', 'y', 'z'];
+const NAMES = ['x', 'y', 'z'];
 const SCHEDULES = ['s1', 's2'];
 const VOLUMES = ['a', 'b'];
 const SERVICES = ['web', 'db'];
@@ -96,7 +96,7 @@ export class Draw {
     this.one(
       ...this.many(3, () => this.one(...TASKS)),
       this.one(...WORKFLOWS),
-      `${this.one(...WORKFLOWS)}:${this.one(...STEPS)}`,
+      `${this.one(...WORKFLOWS)}:${this.one(...NAMES)}`,
       `${this.one(...TASKS)}:${this.one(0, 1)}`,
       `new${Math.max(0, this.#newIds - this.one(0, 1, 2, 5))}`,
       this.one(...TASKS, ...Array.from(this.#scene.attempts.values(), ({ taskId }) => taskId)),
@@ -166,12 +166,12 @@ export class Draw {
     }),
   });
 
-  steps = () =>
-    STEPS.slice(0, this.one(1, 2, 3)).map((id, at) => ({
+  members = () =>
+    NAMES.slice(0, this.one(1, 2, 3)).map((id, at) => ({
       id,
       ...this.template(),
       ...(at > 0 &&
-        this.flag() && { dependsOn: this.dependencies(() => this.one(...STEPS.slice(0, at))) }),
+        this.flag() && { dependsOn: this.dependencies(() => this.one(...NAMES.slice(0, at))) }),
     }));
 
   queueOptions = (): BodyOf<'upsertQueue'> => {
@@ -199,7 +199,7 @@ export class Draw {
     ...this.one({ every: this.one(2000, 10_000) }, { cron: '*/5 * * * * *' }, { at: this.date() }),
     ...(this.#random.chance(0.7)
       ? { task: this.template() }
-      : { workflow: { tasks: this.steps() } }),
+      : { workflow: { tasks: this.members() } }),
     overlap: this.one('allow', 'skip', 'replace'),
     catchUp: this.one('latest', 'all', 'all'),
     ...this.some({ startWithin: this.duration }),
@@ -233,7 +233,7 @@ export class Draw {
 
   #entry = () => ({
     kind: this.one('begin', 'step', 'failure', 'note'),
-    name: this.one(...STEPS),
+    name: this.one(...NAMES),
     payload: this.#payload(),
     seen: this.one(0, 2, 1000),
   });
@@ -246,12 +246,12 @@ export class Draw {
     return {
       seq: this.#writes,
       entries: [...this.many(2, this.#entry), ...waits],
-      values: this.one([], [{ name: this.one(...STEPS), payload: this.#payload(), seen: 0 }]),
+      values: this.one([], [{ name: this.one(...NAMES), payload: this.#payload(), seen: 0 }]),
     };
   }
 
   /** The task and the name of a sleep that may be open. */
-  sleep = (): [string, string] => this.#sleeps.pop() ?? [this.taskId(), this.one(...STEPS)];
+  sleep = (): [string, string] => this.#sleeps.pop() ?? [this.taskId(), this.one(...NAMES)];
 
   #child = () => {
     const { array: _, ...child } = this.template();
@@ -259,7 +259,7 @@ export class Draw {
   };
 
   #wait = () => ({
-    name: this.one(...STEPS),
+    name: this.one(...NAMES),
     nonCancellable: this.one(false, false, true),
     ...this.one(
       { kind: 'sleep', delay: this.one(this.duration(), 600_000) },
@@ -352,7 +352,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
     request: (_, draw) => ({
       body: {
         id: draw.one(...WORKFLOWS, draw.newId()),
-        tasks: draw.steps(),
+        tasks: draw.members(),
         ...draw.some({ parameters: () => ({ A: draw.one('1', '2') }) }),
         ...draw.some({
           dependsOn: () => draw.dependencies(draw.taskId),
@@ -384,7 +384,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
     request: (_, { taskId, one }) => ({
       ...byId(taskId()),
       body: {
-        name: one(...STEPS),
+        name: one(...NAMES),
         value: one(1, LARGE_TEXT),
         ...one({}, { requestId: one('r1', 'r2') }),
       },

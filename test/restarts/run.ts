@@ -194,8 +194,8 @@ const LIFECYCLE_WEIGHTS = {
   purgeTasks: 2,
 };
 
-/** Makes `steps` rounds of random calls. Throws at the first difference between the replicas. */
-export async function runSeed(seed: number, steps: number, coverage: Coverage): Promise<void> {
+/** Makes `rounds` rounds of random calls. Throws at the first difference between the replicas. */
+export async function runSeed(seed: number, rounds: number, coverage: Coverage): Promise<void> {
   const run = await Run.open(seed, coverage);
   const { random, cluster } = run;
   const isNarrow = seed % 3 === 0;
@@ -205,7 +205,7 @@ export async function runSeed(seed: number, steps: number, coverage: Coverage): 
     Object.entries(CALLS).map(([name, { weight }]) => [name, weight * random.pick([0.2, 1, 1, 3])]),
   ) as Record<JsonRoute, number>;
   for (let count = 0; count < 3; count++) await cluster.wait(run.call('registerNode', draw));
-  for (let step = 0; step < steps; step++) {
+  for (let round = 0; round < rounds; round++) {
     // Calls that are made together share an entry.
     const calls = draw.many(3, () =>
       run.call(isNarrow ? random.weighted(LIFECYCLE_WEIGHTS) : random.weighted(weights), draw),

@@ -80,7 +80,7 @@ export class GraphWorkload {
       ...(random.chance(0.3) && { padding: `${owner} `.padEnd(2100, id) }),
     };
     const chosen = candidates.filter(() => random.chance(1.5 / (candidates.length + 1)));
-    // Steps of the same name share a key.
+    // Members of the same name share a key.
     const isKeyed = id !== owner && random.chance(0.3);
     return {
       id,

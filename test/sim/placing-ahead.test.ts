@@ -137,7 +137,7 @@ function simulate(seed: number, groupedQueue?: string) {
       { type: 'upsertQueue', name: 'ordered', settings: { ordered: true }, merge: true },
       { type: 'upsertQueue', name: 'rated', settings: { perGroup: { rateLimit } }, merge: true },
     );
-  for (let step = 0; step < 150; step++) {
+  for (let iteration = 0; iteration < 150; iteration++) {
     at += random.pick([0, 5, 20]);
     propose(Array.from({ length: random.between(1, 3) }, drawCommand));
     for (const depth = random.between(0, seed % 3); batches.length > depth; ) {

@@ -181,7 +181,7 @@ const address = (): Command =>
 const okToStop = (): Command =>
   createClusterCommand(
     'ok-to-stop',
-    'Check whether the cluster keeps working if this manager stops now. Exits with 0 if so, else with 1. For the steps of a rolling restart.',
+    'Check whether the cluster keeps working if this manager stops now. Exits with 0 if so, else with 1. Use it during a rolling restart.',
   )
     .argument('<name>', 'the manager')
     .option('--wait <duration>', 'wait up to this long until it is safe to stop', '0s')

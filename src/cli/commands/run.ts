@@ -56,7 +56,7 @@ export const command = (): Command =>
     .passThroughOptions()
     .addHelpText(
       'after',
-      '\nEach task, also each step of a workflow, gets one attempt, unless --max-attempts or the file says otherwise.\nCtrl-C cancels the task, unless it is shared with another caller; a second one exits at once.\nExample: quorate run --timeout 1m -- sha256sum /etc/hostname',
+      '\nEach task, also each member of a workflow, gets one attempt, unless --max-attempts or the file says otherwise.\nCtrl-C cancels the task, unless it is shared with another caller; a second one exits at once.\nExample: quorate run --timeout 1m -- sha256sum /etc/hostname',
     )
     .action(async (argv: string[], flags: Flags) => {
       const taskFlags = { ...flags, maxAttempts: flags['maxAttempts'] ?? String(ATTEMPTS) };

@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { MEMBER_STATES, type MemberState } from '../../model/workflow.js';
-import type { WorkflowStep, WorkflowView } from '../../protocol/schemas/workflows.js';
+import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { clusterNowMs } from '../lib/date.js';
 import { formatDependencies, formatLabels } from '../lib/describe.js';
 import { UsageError } from '../lib/exit.js';
@@ -26,7 +26,7 @@ interface Flags extends ClusterFlags {
   limit: string;
   state?: MemberState;
   text?: string;
-  step?: string;
+  stage?: string;
   graph?: boolean;
 }
 
@@ -44,12 +44,12 @@ export const command = (): Command =>
     )
     .option('--text <text>', 'only workflows with this text in their id, labels or error')
     .addOption(
-      new Option('--graph', 'show its steps, with fan-outs and long chains collapsed').conflicts([
+      new Option('--graph', 'show its stages, with fan-outs and long chains collapsed').conflicts([
         'state',
-        'step',
+        'stage',
       ]),
     )
-    .option('--step <id>', 'only the tasks of this step of its graph')
+    .option('--stage <id>', 'only the tasks of this stage of its graph')
     .action(async (id: string | undefined, flags: Flags) => {
       const max = parseLimit(flags.limit);
       const hasMore = await withClient(flags, (client) =>
@@ -62,8 +62,8 @@ export const command = (): Command =>
 
 /** Returns whether there are more than `max`. */
 async function list(client: Client, max: number, flags: Flags): Promise<boolean> {
-  const { state, text, step, graph } = flags;
-  if (state === 'skipped' || state === 'purged' || step !== undefined || graph === true)
+  const { state, text, stage, graph } = flags;
+  if (state === 'skipped' || state === 'purged' || stage !== undefined || graph === true)
     throw new UsageError('this option is for the tasks of one workflow: give its id');
   const filter = { ...(state && { state }), ...(text && { text }) };
   const ifEmpty =
@@ -82,16 +82,16 @@ const formatWorkflows = (views: readonly WorkflowView[]): string =>
 
 /** Returns whether it has more than `max` tasks. */
 async function show(client: Client, id: string, max: number, flags: Flags): Promise<boolean> {
-  const { state, step, text } = flags;
+  const { state, stage, text } = flags;
   if (text !== undefined) throw new UsageError('--text is for the list of workflows: give no id');
   const view = await client.workflows.get(id);
   printResult(flags, view, () => `${formatWorkflow(view)}\n`);
   if (flags.graph === true) {
-    const { steps } = await client.workflows.getGraph(id);
-    printList(flags, steps, formatSteps);
+    const { stages } = await client.workflows.getGraph(id);
+    printList(flags, stages, formatStages);
     return false;
   }
-  const filter = { ...(state && { state }), ...(step && { step }) };
+  const filter = { ...(state && { state }), ...(stage && { stage }) };
   return printFirst(flags, client.workflows.listTasks(id, filter), max, (tasks) =>
     formatItems(tasks, [
       column('ID', formatMemberId),
@@ -106,16 +106,16 @@ async function show(client: Client, id: string, max: number, flags: Flags): Prom
   );
 }
 
-const DEPENDS_ON = column<Pick<WorkflowStep, 'dependsOn'>>(
+const DEPENDS_ON = column<Pick<WorkflowStage, 'dependsOn'>>(
   'DEPENDS ON',
   ({ dependsOn }) => formatDependencies(dependsOn) || '-',
   { shrinks: true, maxWidth: 200 },
 );
 
-const formatSteps = (steps: readonly WorkflowStep[]): string =>
-  formatItems(steps, [
-    column('STEP', (step) => step.id),
-    column('TYPE', (step) => step.type),
+const formatStages = (stages: readonly WorkflowStage[]): string =>
+  formatItems(stages, [
+    column('STAGE', (stage) => stage.id),
+    column('TYPE', (stage) => stage.type),
     column('TASKS', formatCounts),
     DEPENDS_ON,
   ]);

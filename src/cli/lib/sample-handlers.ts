@@ -11,10 +11,10 @@ export default {
   /** {ms}: waits, and reports its progress. */
   sleep: async (input: { readonly ms?: number } | null, { signal, progress }) => {
     const ms = input?.ms ?? 1000;
-    const steps = Math.max(1, Math.min(20, Math.floor(ms / 250)));
-    for (let step = 0; step < steps; step += 1) {
-      await pause(ms / steps, undefined, { signal });
-      progress((step + 1) / steps);
+    const parts = Math.max(1, Math.min(20, Math.floor(ms / 250)));
+    for (let part = 0; part < parts; part += 1) {
+      await pause(ms / parts, undefined, { signal });
+      progress((part + 1) / parts);
     }
     return { slept: ms };
   },

@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import type { AgentWorker, InProcessWorker, WorkerSetup } from '../../agent/worker.js';
 import { systemClock, type Timer } from '../../shared/clock.js';
 import { parseDurationOption, type WorkerCloseOptions } from '../../worker/options.js';
-import { HANDLER_OOM_SCORE_STEP } from '../../worker/resources/cgroups.js';
+import { HANDLER_OOM_SCORE_OFFSET } from '../../worker/resources/cgroups.js';
 import { type CliCode, toErrorCode, UsageError } from './exit.js';
 import { STOP_EXTRA_MS } from './lifetime.js';
 
@@ -162,7 +162,7 @@ function raiseOomScore(): void {
   const file = '/proc/self/oom_score_adj';
   try {
     const score = Number(readFileSync(file, 'utf8'));
-    writeFileSync(file, String(Math.max(score, Math.min(999, score + HANDLER_OOM_SCORE_STEP))));
+    writeFileSync(file, String(Math.max(score, Math.min(999, score + HANDLER_OOM_SCORE_OFFSET))));
   } catch {
     // Only Linux has this file.
   }

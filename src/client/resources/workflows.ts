@@ -59,7 +59,7 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
     );
   }
 
-  /** A workflow as at most 60 steps. Throws QuorateError workflowNotFound. */
+  /** A workflow as at most 60 stages. Throws QuorateError workflowNotFound. */
   getGraph(id: string): Promise<WorkflowGraph> {
     return this.#caller.request('getWorkflowGraph', { params: { id } });
   }
@@ -71,7 +71,7 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
    */
   listTasks(
     id: string,
-    filter: Pick<QueryOf<'listWorkflowTasks'>, 'state' | 'step'> = {},
+    filter: Pick<QueryOf<'listWorkflowTasks'>, 'state' | 'stage'> = {},
   ): List<WorkflowTask> {
     return this.#caller.list(
       'listWorkflowTasks',

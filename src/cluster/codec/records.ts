@@ -47,7 +47,7 @@ export const parsePackKey = (key: string): number => Number.parseInt(key.slice(2
 /** The key of a pack of finished tasks. */
 export const finishedKey = (first: number): string => `f/${formatSeq(first)}`;
 
-/** The key of a payload. PERF: far from `t/`, whose scans would step over deleted ones. */
+/** The key of a payload. PERF: far from `t/`, whose scans would have to skip deleted ones. */
 export const payloadKey = (id: number): string => `i/${formatSeq(id)}`;
 
 /** Bounds of the event log. */

@@ -16,7 +16,7 @@ import { failRollout, releaseVersion, withVersion } from './rollouts.js';
 
 /* What the tasks of instances, and of `beforeRollout`, do to their service. */
 
-/** A service keeps this many failures, and the next step deletes the tasks of older ones. */
+/** A service keeps this many failures, and the next change deletes the tasks of older ones. */
 export const MAX_FAILURES = 10;
 const MAX_REASON_CHARS = 512;
 const MAX_OUTPUT_CHARS = 4096;

@@ -7,7 +7,7 @@ import { recordBytes } from '../codec/payload.js';
 import { copyResult } from '../state/payloads.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { replacesOthers, scopedKey } from '../state/unique-keys.js';
-import { BYTES_PER_STEP, endTask, getSearchCost } from './members.js';
+import { BYTES_PER_WORK_UNIT, endTask, getSearchCost } from './members.js';
 import { finishTask, setKeyClaim, stopWorkflow } from './tasks.js';
 import { checkRival, findRival, replace, replaceRival, type Rival } from './unique-keys.js';
 import { listOpenChildren } from '../queries/history.js';
@@ -26,7 +26,7 @@ function describeElements(task: Task): string {
   return JSON.stringify([uses, array?.from, array?.to, inputs, matrix]);
 }
 
-/** Takes the key, joins its holder, or ends the task. Returns the cost in steps. */
+/** Takes the key, joins its holder, or ends the task. Returns the cost in work units. */
 export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   const { state } = context;
   const unique = task.own.unique as Unique;
@@ -51,7 +51,7 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   return 0;
 }
 
-/** Joins or replaces an unfinished task. Returns the cost in steps. */
+/** Joins or replaces an unfinished task. Returns the cost in work units. */
 function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): number {
   const { onConflict } = task.own.unique as Unique;
   // Only a holder that is not cancelled can make the task wait for ever.
@@ -73,7 +73,7 @@ function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): num
 
 /**
  * Called after a retry, whose waits may close a cycle through a joined holder. The members for
- * which the task waits look at their keys again, and so find it. Returns the cost in steps.
+ * which the task waits look at their keys again, and so find it. Returns the cost in work units.
  */
 export function recheckJoins(context: ApplyContext, id: TaskId): number {
   const { tasks, graph } = context.state;
@@ -100,7 +100,7 @@ function shareEnd(context: ApplyContext, task: TaskEntry, holder: Task): number 
 
 /**
  * Gives a pending task the state and result of one that did its work, or only `fallback` if that is
- * gone. Returns the cost in steps.
+ * gone. Returns the cost in work units.
  */
 export function finishLike(
   context: ApplyContext,
@@ -114,5 +114,5 @@ export function finishLike(
   changeLinks(context, task, { hasRunElsewhere: true });
   const copy = copyResult(context.state, kept, context.lookup);
   finishTask(context, task, state as FinishedState, copy, `${state} under its unique key`);
-  return (JSON.stringify(kept).length + recordBytes(kept?.payload)) / BYTES_PER_STEP;
+  return (JSON.stringify(kept).length + recordBytes(kept?.payload)) / BYTES_PER_WORK_UNIT;
 }

@@ -10,17 +10,17 @@ import { changeLinks } from '../state/change-task.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { finishTask, stopWorkflow } from './tasks.js';
 
-/* What the steps of workflows.ts, retry.ts and keys.ts have in common. */
+/* The code that workflows.ts, retry.ts and member-keys.ts share. */
 
-/** The work of one batch, in tasks that are created or ended. The leader proposes more batches. */
-export const MAX_STEPS_PER_BATCH = 1000;
-/** Updating an edge is much cheaper than a step. */
-export const EDGES_PER_STEP = 32;
-export const BYTES_PER_STEP = 4096;
+/** One work unit creates or ends one task. The leader proposes more batches for the rest. */
+export const MAX_WORK_PER_BATCH = 1000;
+/** Updating an edge is much cheaper than creating a task. */
+export const EDGES_PER_WORK_UNIT = 32;
+export const BYTES_PER_WORK_UNIT = 4096;
 
-/** The cost in steps of a call of `findAwaited`. */
+/** The cost in work units of a call of `findAwaited`. */
 export const getSearchCost = (awaited: { readonly visits: number } | null): number =>
-  awaited === null ? MAX_STEPS_PER_BATCH : awaited.visits / EDGES_PER_STEP;
+  awaited === null ? MAX_WORK_PER_BATCH : awaited.visits / EDGES_PER_WORK_UNIT;
 
 /** Ends a pending task, or stops a workflow with all its members. */
 export function endTask(context: ApplyContext, task: TaskEntry, ending: ForcedEnding | Stop): void {

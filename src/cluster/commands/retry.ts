@@ -19,7 +19,7 @@ import {
 } from '../../model/model.js';
 import { findAwaited } from '../queries/waits.js';
 import { recheckJoins } from './member-keys.js';
-import { EDGES_PER_STEP, getSearchCost } from './members.js';
+import { EDGES_PER_WORK_UNIT, getSearchCost } from './members.js';
 import { addTask, cancelChildren, requeue } from './tasks.js';
 import { diskBytes, taskBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
@@ -45,10 +45,10 @@ import { dropHistory, findRetryObstacle, reopenHistory } from './history/reopen.
 import { endChildren, endWait, isCancelled } from './history/waits.js';
 
 /** A retry writes a pack of finished tasks again. */
-const STEPS_PER_RETRY = 4;
+const WORK_PER_RETRY = 4;
 
 /** The work done so far, to which the checks add theirs. */
-type Cost = { steps: number };
+type Cost = { units: number };
 
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
@@ -128,7 +128,7 @@ function retryMembers(
 }
 
 /**
- * Visits one member for the retry of a workflow, and returns the cost in steps. Members are in
+ * Visits one member for the retry of a workflow, and returns the cost in work units. Members are in
  * topological order, so each is reopened after its dependencies, and an array with its elements.
  */
 export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
@@ -138,7 +138,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
   const workflow = entry.spec as WorkflowSpec;
   if (retry.next >= workflowSize(workflow)) {
     graph.update(entry, { retry: null });
-    return 1 + entry.members.size / EDGES_PER_STEP + recheckJoins(context, record.id);
+    return 1 + entry.members.size / EDGES_PER_WORK_UNIT + recheckJoins(context, record.id);
   }
   const id = memberId(record.id, workflow, retry.next);
   const member = tasks.get(id) ?? findRemains(context, id);
@@ -153,7 +153,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
   const wantsFailed = retry.selects === 'failed' || reopened.length > 0;
   let { next } = retry;
   let { notRetried } = record;
-  const cost = { steps: 1 + dependencies.length };
+  const cost = { units: 1 + dependencies.length };
   const node = graph.nodes.get(id);
   const isStopping = node?.workflow?.record.stop != null;
   const mustWait =
@@ -168,7 +168,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
     const { outcome, isAllowed } = getEnding(member);
     const isUnsuccessful = outcome === 'skipped' ? reopened.length > 0 : outcome !== 'succeeded';
     if (isOutdated || (wantsFailed && isUnsuccessful)) {
-      cost.steps += STEPS_PER_RETRY;
+      cost.units += WORK_PER_RETRY;
       const keepsFollowers = (isAllowed && !isOutdated && !retry.dependents) || undefined;
       const needsGrace = dependencies.some(
         ({ own, status: { state } }) =>
@@ -176,7 +176,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
       );
       const retriedSeq = needsGrace ? context.state.finishedSeq : undefined;
       if (checkRetry(context, member, cost, isOutdated) === null) {
-        cost.steps += reopen(context, member, { retriedSeq, keepsFollowers }, isOutdated);
+        cost.units += reopen(context, member, { retriedSeq, keepsFollowers }, isOutdated);
         retryMembers(context, id, isOutdated ? 'all' : selectMembers(member), retry.dependents);
       } else notRetried++;
     }
@@ -184,7 +184,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
   }
   const waitsFor = mustWait || graph.workflows.get(id)?.record.retry != null ? id : null;
   graph.update(entry, { retry: { ...retry, next, waitsFor }, notRetried });
-  return cost.steps;
+  return cost.units;
 }
 
 /** Makes what follows a finished member wait for those of its dependencies that run again. */
@@ -212,7 +212,7 @@ function reopenOnRequest(
   const rejection =
     checkKey(state, task) ??
     checkOverlap(state, task) ??
-    checkRetry(context, task, { steps: 0 }, fresh) ??
+    checkRetry(context, task, { units: 0 }, fresh) ??
     reopenParent(context, task, dependents);
   if (rejection !== null) return rejection;
   const parent = task.own.links?.parent;
@@ -233,7 +233,7 @@ function reopenOnRequest(
   return null;
 }
 
-/** Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in steps. */
+/** Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in work units. */
 function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh: boolean): number {
   const { state } = context;
   const { epoch, attempts, original, history, generation } = finished.status;
@@ -380,7 +380,7 @@ function waitsInOrderedGroup(state: ClusterState, ids: TaskId[], cost: Cost): bo
   const isBehind = (task: TaskEntry | undefined): boolean =>
     task !== undefined && isInOrderedGroup(queues, task) && task.previous !== null;
   const awaited = findAwaited(state, ids);
-  cost.steps += getSearchCost(awaited);
+  cost.units += getSearchCost(awaited);
   return awaited === null || [...awaited.ends].some((id) => isBehind(tasks.get(id)));
 }
 

@@ -8,7 +8,7 @@ import {
   MAX_SERVICES,
   type Service,
   type ServiceSettings,
-  type ServiceStep,
+  type ServiceChange,
   type ServiceVersion,
   toBeforeRolloutSpec,
   toInstanceSpec,
@@ -291,16 +291,16 @@ export function changeService(
   return ok;
 }
 
-/** Takes a step of the controller, unless the service has changed since it was planned. */
+/** Applies a change of the controller, unless the service has changed since it was planned. */
 export function reconcileService(
   context: ApplyContext,
-  { id, revision, step }: CommandOf<'reconcileService'>,
+  { id, revision, change }: CommandOf<'reconcileService'>,
 ): Outcome {
   const { state, index } = context;
   const { services } = state;
   if (services.byId.get(id)?.revision !== revision)
     return { code: 'stale', reason: `service ${id} has changed` };
-  const assigned = step.stop.find(
+  const assigned = change.stop.find(
     (each) => each.isPending && (state.tasks.get(each.id)?.status.state ?? 'pending') !== 'pending',
   );
   if (assigned !== undefined)
@@ -311,13 +311,13 @@ export function reconcileService(
   for (const each of brokenNodeIds.size > 0 ? observeAll(state, id) : [])
     if (each.instance.version !== before.version && hasWorked(before, each, state.nowMs))
       brokenNodeIds.delete(each.nodeId as NodeId);
-  stopInstances(context, id, step);
+  stopInstances(context, id, change);
   const service = services.byId.get(id) as Service;
-  for (const failed of step.forget) {
+  for (const failed of change.forget) {
     const instance = services.instances.get(failed);
     if (instance !== undefined) services.removeInstance(instance);
   }
-  for (const placement of step.start) startInstance(context, asRunning(service), placement);
+  for (const placement of change.start) startInstance(context, asRunning(service), placement);
   for (const { instanceId } of service.failures.slice(0, -MAX_FAILURES)) {
     const task = findFinished(state.finished, instanceId, context.lookup);
     if (task?.options.serviceId === id) deleteTask(context, instanceId, 0);
@@ -327,20 +327,20 @@ export function reconcileService(
     ...service,
     rollout: { ...service.rollout, brokenNodeIds: [...brokenNodeIds] },
     failures: service.failures.slice(-MAX_FAILURES),
-    servedVersions: step.hasServed
+    servedVersions: change.hasServed
       ? [...servedVersions.filter((each) => each !== version), version]
       : servedVersions,
   };
-  if (step.failure !== null) {
+  if (change.failure !== null) {
     const failure = { instanceId: null, version, nodeId: null, at: state.nowMs, output: '' };
-    failRollout(context, changed, { ...failure, reason: step.failure });
-  } else if (!step.isDone) putService(context, changed, false);
+    failRollout(context, changed, { ...failure, reason: change.failure });
+  } else if (!change.isDone) putService(context, changed, false);
   else if (!service.isRemoving) putService(context, completeRollout(changed));
   else {
     services.remove(id);
     state.recorder.record('service', id, service.rollout.state, null, service.queue);
   }
-  if (step.hasHoldAction) takeHoldAction(context, services.byId.get(id) as Service);
+  if (change.hasHoldAction) takeHoldAction(context, services.byId.get(id) as Service);
   return { code: 'ok', revision: index };
 }
 
@@ -371,7 +371,11 @@ function takeHoldAction(context: ApplyContext, held: Service): void {
   }
 }
 
-function stopInstances(context: ApplyContext, id: string, { stop, minHealthy }: ServiceStep): void {
+function stopInstances(
+  context: ApplyContext,
+  id: string,
+  { stop, minHealthy }: ServiceChange,
+): void {
   if (stop.length === 0) return;
   const { state } = context;
   let healthy = observeAll(state, id).filter((each) => each.state === 'healthy').length;

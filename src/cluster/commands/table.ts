@@ -258,13 +258,13 @@ function note(context: ApplyContext, { kind, id }: CommandOf<'note'>): Outcome {
 }
 
 /** Skips all epochs and sessions that may have been used after the state was saved. */
-const TIMELINE_STEP = 2 ** 40;
+const TIMELINE_GAP = 2 ** 40;
 
 function beginTimeline(context: ApplyContext): Outcome {
   const { state, index } = context;
   distrustVolumes(context);
-  state.epoch = epoch(state.epoch + TIMELINE_STEP);
-  state.session = session(state.session + TIMELINE_STEP);
+  state.epoch = epoch(state.epoch + TIMELINE_GAP);
+  state.session = session(state.session + TIMELINE_GAP);
   state.hasOldLeases = true;
   state.recorder.timelineStart = index;
   return { code: 'ok', revision: index };

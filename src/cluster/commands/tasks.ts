@@ -135,7 +135,7 @@ const waitsForChildren = (state: ClusterState, task: TaskEntry): boolean =>
     ({ id }) => state.graph.workflows.get(id)?.record.stop?.level !== STOP_LEVELS.force,
   );
 
-/** Only marks their workflows, so a deep tree is cancelled in steps (workflows.ts). */
+/** Only marks their workflows, so a deep tree is cancelled in slices (workflows.ts). */
 export function cancelChildren(
   context: ApplyContext,
   task: TaskEntry,
@@ -221,7 +221,7 @@ const isOnLostNode = ({ nodes }: ClusterState, { id, status }: TaskEntry): boole
   return node?.state === 'lost' && node.assigned.has(id);
 };
 
-/** Lets the steps of workflows.ts end its members, and then the workflow itself. */
+/** Lets workflows.ts end its members, and then the workflow itself. */
 export function stopWorkflow(context: ApplyContext, task: TaskEntry, wanted: Stop): void {
   const { state } = context;
   const { graph, uniqueKeys } = state;

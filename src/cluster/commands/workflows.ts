@@ -22,7 +22,7 @@ import {
   getStop,
   type GraphNode,
   isDone,
-  needsKeyStep,
+  needsKeyCheck,
   type WorkflowEntry,
 } from '../state/graph.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
@@ -31,11 +31,11 @@ import { settleLinkedTasks } from '../state/unique-keys.js';
 import { finishLike, resolveKey } from './member-keys.js';
 import { retryNext } from './retry.js';
 import {
-  BYTES_PER_STEP,
-  EDGES_PER_STEP,
+  BYTES_PER_WORK_UNIT,
+  EDGES_PER_WORK_UNIT,
   endTask,
   finishAs,
-  MAX_STEPS_PER_BATCH,
+  MAX_WORK_PER_BATCH,
 } from './members.js';
 import { addTask, cancel, finishTask } from './tasks.js';
 
@@ -47,30 +47,31 @@ export function advanceGraph(context: ApplyContext): void {
   const { graph, nowMs } = state;
   if (graph.dueAt > nowMs) return;
   state.recorder.beginCommand(BY_WORKFLOW);
-  for (let budget = MAX_STEPS_PER_BATCH; budget > 0; ) {
-    const node = graph.steps.first;
-    if (node === undefined || node.stepAt > nowMs) break;
-    budget -= step(context, node, budget);
+  for (let budget = MAX_WORK_PER_BATCH; budget > 0; ) {
+    const node = graph.pendingWork.first;
+    if (node === undefined || node.workAt > nowMs) break;
+    budget -= advanceNode(context, node, budget);
   }
   if (settleLinkedTasks(state)) context.placeable = true;
 }
 
 /**
- * Does what is due for a node, and returns the cost in steps. The cost must be 0 if nothing changes,
- * because only a restarted replica repeats such a step.
+ * Does what is due for a node, and returns the cost in work units. The cost must be 0 if nothing changes,
+ * because only a restarted replica repeats such a call.
  */
-function step(context: ApplyContext, node: GraphNode, budget: number): number {
+function advanceNode(context: ApplyContext, node: GraphNode, budget: number): number {
   const { tasks, graph, nowMs } = context.state;
   const { id, edges, workflow } = node;
   if (workflow !== null && workflow.record.unexpanded > 0) return expand(context, workflow, budget);
   if (workflow !== null && graph.canContinue(workflow.record)) return retryNext(context, workflow);
   const dependents = graph.targets.get(id)?.edges.size ?? 0;
-  const cost = 1 + (edges.length + dependents + (workflow?.members.size ?? 0)) / EDGES_PER_STEP;
+  const cost =
+    1 + (edges.length + dependents + (workflow?.members.size ?? 0)) / EDGES_PER_WORK_UNIT;
   const task = tasks.get(id) as TaskEntry;
   const stop = getStop(node);
   if (node.isEarlyEnd) graph.removeEarlyEnd(id);
   else if (node.isActive) return stopAttempt(context, node, task) ? cost : 0;
-  else if (needsKeyStep(node)) return cost + resolveKey(context, task);
+  else if (needsKeyCheck(node)) return cost + resolveKey(context, task);
   else if (workflow !== null && isDone(node)) finishWorkflow(context, task, workflow.record);
   else if (stop?.shares !== undefined) {
     const found = findEnded(context, (stop.cause + id.slice(id.lastIndexOf(':'))) as TaskId);
@@ -85,7 +86,7 @@ function step(context: ApplyContext, node: GraphNode, budget: number): number {
 /** Cancels an active member if the stop of its workflow asks for that. Returns whether it did. */
 function stopAttempt(context: ApplyContext, node: GraphNode, { status }: TaskEntry): boolean {
   // Its dependencies are checked again when it is no longer active.
-  context.state.graph.setStepAt(node, Number.POSITIVE_INFINITY);
+  context.state.graph.setWorkAt(node, Number.POSITIVE_INFINITY);
   const stop = getStop(node);
   const isForced = stop?.level === STOP_LEVELS.force;
   const isEnding = status.cancelRequested || status.closing !== null;
@@ -110,7 +111,7 @@ function expand(context: ApplyContext, entry: WorkflowEntry, budget: number): nu
   const workflow = entry.spec as WorkflowSpec;
   const links = { dependsOn: [], parent: id, isElement: true } as const;
   const element = fromTemplate({ ...(workflow.template as TaskTemplate), links });
-  const cost = Math.ceil((entry.elementBytes + entry.elementPayloadBytes) / BYTES_PER_STEP);
+  const cost = Math.ceil((entry.elementBytes + entry.elementPayloadBytes) / BYTES_PER_WORK_UNIT);
   const count = Math.min(unexpanded, Math.ceil(budget / cost));
   const first = workflowSize(workflow) - unexpanded;
   const inputs = getHandlerInputs(workflow);

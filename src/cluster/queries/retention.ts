@@ -17,12 +17,12 @@ const MAX_READ_PACKS = 64;
 const MAX_CHECKED_GROUPS = 5000;
 
 /** The slots for one `purge` command. */
-export interface PurgeStep {
+export interface PurgeSlice {
   upTo: number;
   readonly seqs: number[];
   /** The number of selected slots. */
   slots: number;
-  /** The finishedSeq at which the next step begins, or null at the end. */
+  /** The finishedSeq at which the next slice begins, or null at the end. */
   next: number | null;
 }
 
@@ -37,13 +37,13 @@ export function selectPurge(
   from: number,
   isDue: (slot: SlotGroup) => boolean,
   accept: (slot: Slot) => boolean = () => true,
-): PurgeStep {
-  const step: PurgeStep = { upTo: 0, seqs: [], slots: 0, next: null };
+): PurgeSlice {
+  const slice: PurgeSlice = { upTo: 0, seqs: [], slots: 0, next: null };
   let head = findHead(finished, from, 1);
   let isPrefix = head === findHead(finished, 1, 1);
   for (let packs = 0, groups = 0; head !== null; head = findHead(finished, head.last + 1, 1)) {
-    if (step.slots >= MAX_PURGED_TASKS || packs >= MAX_READ_PACKS || groups >= MAX_CHECKED_GROUPS)
-      return { ...step, next: head.first };
+    if (slice.slots >= MAX_PURGED_TASKS || packs >= MAX_READ_PACKS || groups >= MAX_CHECKED_GROUPS)
+      return { ...slice, next: head.first };
     groups += head.groups.length;
     if (!head.groups.some(isDue)) {
       isPrefix = false;
@@ -58,12 +58,12 @@ export function selectPurge(
         isPrefix = false;
         continue;
       }
-      step.slots++;
-      if (isPrefix) step.upTo = seq;
-      else step.seqs.push(seq);
+      slice.slots++;
+      if (isPrefix) slice.upTo = seq;
+      else slice.seqs.push(seq);
     }
   }
-  return step;
+  return slice;
 }
 
 /** Time during which all managers were down does not count, as nobody could read the task. */

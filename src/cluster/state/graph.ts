@@ -60,8 +60,8 @@ export interface GraphNode {
   /** Its index in its parent's `waiting` and `admitted`, or -1. */
   waitingIndex: number;
   admittedIndex: number;
-  /** When it needs a step (commands/workflows.ts); Infinity if it needs none. */
-  stepAt: ClusterTime;
+  /** When commands/workflows.ts has work to do for it, or Infinity if it has none. */
+  workAt: ClusterTime;
   heapIndex: number;
   isUnsettled: boolean;
 }
@@ -146,7 +146,7 @@ const createNode = (id: TaskId, queuedSeq: number, isEarlyEnd: boolean): GraphNo
   delayedUntil: NEVER,
   waitingIndex: -1,
   admittedIndex: -1,
-  stepAt: NEVER,
+  workAt: NEVER,
   heapIndex: -1,
   isUnsettled: false,
 });
@@ -164,9 +164,9 @@ export class TaskGraph {
   /** Records to write or, with null, to delete. */
   readonly dirty = new Map<TaskId, WorkflowRecord | null>();
   readonly dirtyEarlyEnds = new Map<TaskId, EarlyEnd | null>();
-  /** In a total order, so that all replicas take the same steps in a batch. */
-  readonly steps = new Heap<GraphNode>(
-    (a, b) => (a.stepAt === b.stepAt ? olderFirst(a, b) : a.stepAt < b.stepAt),
+  /** In a total order, so that all replicas do the same work in a batch. */
+  readonly pendingWork = new Heap<GraphNode>(
+    (a, b) => (a.workAt === b.workAt ? olderFirst(a, b) : a.workAt < b.workAt),
     setHeapIndex,
   );
   /** Tasks that may have to enter or leave their queue. The content may differ between replicas. */
@@ -178,7 +178,7 @@ export class TaskGraph {
 
   /** When the next batch has work to do here; Infinity if never. */
   get dueAt(): ClusterTime {
-    return this.unsettled.first === undefined ? (this.steps.first?.stepAt ?? NEVER) : 0;
+    return this.unsettled.first === undefined ? (this.pendingWork.first?.workAt ?? NEVER) : 0;
   }
 
   /** Whether a dependency or its workflow keeps the task from starting. */
@@ -372,8 +372,8 @@ export class TaskGraph {
   /** Updates what follows from the counters of a node. */
   refresh(node: GraphNode): void {
     const { workflow } = node;
-    const stepAt = this.#getStepAt(node);
-    if (stepAt !== node.stepAt) this.setStepAt(node, stepAt);
+    const workAt = this.#getWorkAt(node);
+    if (workAt !== node.workAt) this.setWorkAt(node, workAt);
     if (node.isEarlyEnd) return;
     if (workflow === null) {
       if (!node.isUnsettled) this.unsettled.push(node);
@@ -386,10 +386,10 @@ export class TaskGraph {
     for (const member of workflow.members) this.refresh(member);
   }
 
-  setStepAt(node: GraphNode, stepAt: ClusterTime): void {
-    node.stepAt = stepAt;
-    if (stepAt === NEVER) this.steps.delete(node.heapIndex);
-    else this.steps.upsert(node, node.heapIndex);
+  setWorkAt(node: GraphNode, workAt: ClusterTime): void {
+    node.workAt = workAt;
+    if (workAt === NEVER) this.pendingWork.delete(node.heapIndex);
+    else this.pendingWork.upsert(node, node.heapIndex);
   }
 
   /** Whether the retry of a workflow can visit its next member. */
@@ -400,9 +400,9 @@ export class TaskGraph {
     return !(member?.isActive === true || array?.retry != null || array?.stop != null);
   }
 
-  #getStepAt(node: GraphNode): ClusterTime {
+  #getWorkAt(node: GraphNode): ClusterTime {
     if (node.isEarlyEnd) return node.open === 0 ? 0 : NEVER;
-    if (needsKeyStep(node)) return 0;
+    if (needsKeyCheck(node)) return 0;
     if (node.workflow === null) return Math.min(getEndAt(node), node.delayedUntil);
     const { record } = node.workflow;
     if (record.unexpanded > 0 || this.canContinue(record) || isDone(node)) return 0;
@@ -469,7 +469,7 @@ export class TaskGraph {
   }
 
   #detach(node: GraphNode): void {
-    this.steps.delete(node.heapIndex);
+    this.pendingWork.delete(node.heapIndex);
     for (const edge of node.edges) this.#removeEdge(edge);
     if (node.joined !== null) this.#removeEdge(node.joined);
   }
@@ -598,7 +598,7 @@ export const isHeld = (node: GraphNode): boolean =>
   !node.isActive && (node.workflow !== null || node.lacksKey || mustWait(node));
 
 /** Whether a member must look at its unique key, or at the end of the task that it has joined. */
-export const needsKeyStep = (node: GraphNode): boolean =>
+export const needsKeyCheck = (node: GraphNode): boolean =>
   node.lacksKey &&
   node.joined?.target.end !== null &&
   node.workflow?.record.stop == null &&

@@ -92,7 +92,7 @@ function enqueueIfFree({ queues, uniqueKeys, graph, nowMs }: Blockers, task: Tas
   return enqueue(queues, task, nowMs);
 }
 
-/** Limits the work of one call. Queueing a task is much cheaper than a step of a workflow. */
+/** Limits the work of one call. Queueing a task is much cheaper than creating a member of a workflow. */
 const MAX_SETTLED = 5000;
 
 /** Moves up to `max` tasks with links into or out of their queues. Returns whether one is placeable. */

@@ -57,7 +57,7 @@ export function* tasksInList(first: TaskEntry | null): Generator<Task, void, und
   for (let task = first; task !== null; task = task.next) yield task;
 }
 
-/** Counts the due tasks without a group that go first. PERF: one step for each of them. */
+/** Counts the due tasks without a group that go first. PERF: visits each of them. */
 export function countBefore(
   { priorityQueues }: SchedulingClass,
   priority: number,

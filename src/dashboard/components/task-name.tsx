@@ -6,7 +6,7 @@ import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { linkTo } from '../router.js';
 import { formatWords } from '../../protocol/run-text.js';
 import { runOf } from '../views/tasks/facts.js';
-import { shortName } from './workflow/steps.js';
+import { shortName } from './workflow/stages.js';
 
 export type NamedTask = Pick<TaskView, 'id' | 'run' | 'submittedAt' | 'workflowId'>;
 
@@ -40,14 +40,14 @@ export const useDescription = (task: NamedTask): readonly [name: string, detail:
     return [name, isLong ? `${detail.slice(0, MAX_DETAIL_CHARS)}…` : detail];
   }, [task.id, task.submittedAt]);
 
-/** The workflow step that a task is, or else its id. */
+/** The workflow member that a task is, or else its id. */
 export function TaskIdentity({ task }: { readonly task: NamedTask }) {
   const { id, workflowId } = task;
   if (workflowId === undefined)
     return <small class="task-id">{runOf(task).type === 'workflow' ? 'workflow' : id}</small>;
   return (
     <small class="task-id">
-      step {shortName(workflowId, id)} of{' '}
+      member {shortName(workflowId, id)} of{' '}
       <a href={linkTo(['workflows', workflowId])}>{workflowId}</a>
     </small>
   );

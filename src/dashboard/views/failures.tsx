@@ -25,7 +25,7 @@ const SPANS = new Map([
 const FIELDS = ['queue', 'handler', 'nodeId'] as const;
 /** Filters that get an input field only if the URL contains them. */
 const RARE_FIELDS = ['until', 'fingerprint'] as const;
-const GROUPS_PER_STEP = 50;
+const GROUPS_PER_PAGE = 50;
 
 function readFilter(query: Query): Filter {
   const since = query['since'] || DEFAULT_SINCE;
@@ -112,7 +112,7 @@ function canRetry(caller: Caller, { kind, what, queues }: ErrorGroup): boolean {
 
 function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: Caller }) {
   const { found, error, isSearching, reload, searchFurther } = useErrorGroups(filter);
-  const [shown, setShown] = useState(GROUPS_PER_STEP);
+  const [shown, setShown] = useState(GROUPS_PER_PAGE);
   const [retried, setRetried] = useState<string | null>(null);
   if (found === null)
     return error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />;
@@ -144,7 +144,7 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
         />
       ))}
       {groups.length > shown && (
-        <button type="button" onClick={() => setShown(shown + GROUPS_PER_STEP)}>
+        <button type="button" onClick={() => setShown(shown + GROUPS_PER_PAGE)}>
           Show more groups
         </button>
       )}

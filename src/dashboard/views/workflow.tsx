@@ -1,6 +1,6 @@
 import { useEffect, useRef } from 'preact/hooks';
 import { getGraphMaxAge } from '../../model/workflow.js';
-import type { WorkflowStep, WorkflowView } from '../../protocol/schemas/workflows.js';
+import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { callApi } from '../api.js';
 import {
   Ago,
@@ -15,7 +15,7 @@ import { Cause, Holdup } from '../components/workflow/causes.js';
 import { WorkflowGraphView } from '../components/workflow/graph.js';
 import { Members } from '../components/workflow/members.js';
 import { Progress } from '../components/workflow/progress.js';
-import { formatCounts, stepName } from '../components/workflow/steps.js';
+import { formatCounts, stageName } from '../components/workflow/stages.js';
 import { Timeline } from '../components/workflow/timeline.js';
 import { useAction, useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
@@ -75,7 +75,7 @@ export function Workflow({ id, query, scope }: DetailProps) {
             `. The last retry left out ${count(notRetried)}: retry one of them to see why.`}
         </p>
       </div>
-      <Steps workflow={workflow} opened={query['step']} showsNodes={scope === undefined} />
+      <Stages workflow={workflow} opened={query['stage']} showsNodes={scope === undefined} />
       <Section title="Details">
         <Details workflow={workflow} />
       </Section>
@@ -83,16 +83,16 @@ export function Workflow({ id, query, scope }: DetailProps) {
   );
 }
 
-interface StepsProps {
+interface StagesProps {
   readonly workflow: WorkflowView;
   readonly showsNodes: boolean;
 }
 
-function Steps({
+function Stages({
   workflow,
   opened,
   showsNodes,
-}: StepsProps & { readonly opened: string | undefined }) {
+}: StagesProps & { readonly opened: string | undefined }) {
   const { id, size, array, counts, finishedAt } = workflow;
   const maxAgeMs = array === null ? getGraphMaxAge(size) : 0;
   const everyMs = finishedAt === null ? Math.max(POLL_MS, maxAgeMs) : 0;
@@ -109,10 +109,10 @@ function Steps({
     if (finishedAt !== null && (isOutdated || error !== null)) refresh();
     readAt.current = finishedAt;
   }, [workflow]);
-  const steps = graph?.steps ?? [];
+  const stages = graph?.stages ?? [];
   const cause =
-    steps.find(({ failedTask }) => failedTask !== null)?.failedTask ?? workflow.causedBy;
-  const step = steps.find((each) => each.id === opened && each.type !== 'task');
+    stages.find(({ failedTask }) => failedTask !== null)?.failedTask ?? workflow.causedBy;
+  const stage = stages.find((each) => each.id === opened && each.type !== 'task');
   const isOld = graph !== null && finishedAt === null && maxAgeMs > POLL_MS;
   return (
     <>
@@ -131,35 +131,39 @@ function Steps({
         >
           <ErrorMessage error={error} />
           {graph === null && error === null && <p role="status">Loading…</p>}
-          {graph !== null && <WorkflowGraphView workflowId={id} steps={steps} opened={opened} />}
+          {graph !== null && <WorkflowGraphView workflowId={id} stages={stages} opened={opened} />}
         </Section>
       ) : (
         <Section title="Tasks">
           <Members id={id} counts={counts} size={size} showsNodes={showsNodes} />
         </Section>
       )}
-      {step !== undefined && array === null && (
-        <OpenedStep key={step.id} workflow={workflow} step={step} showsNodes={showsNodes} />
+      {stage !== undefined && array === null && (
+        <OpenedStage key={stage.id} workflow={workflow} stage={stage} showsNodes={showsNodes} />
       )}
-      <Timeline workflowId={id} steps={steps} />
+      <Timeline workflowId={id} stages={stages} />
     </>
   );
 }
 
-function OpenedStep({ workflow, step, showsNodes }: StepsProps & { readonly step: WorkflowStep }) {
-  const title = `Tasks of ${stepName(workflow.id, step)}`;
+function OpenedStage({
+  workflow,
+  stage,
+  showsNodes,
+}: StagesProps & { readonly stage: WorkflowStage }) {
+  const title = `Tasks of ${stageName(workflow.id, stage)}`;
   const section = useRef<HTMLElement>(null);
   useEffect(() => section.current?.focus(), []);
   const source =
-    step.type === 'array'
-      ? { id: step.id, size: step.size }
-      : { id: workflow.id, step: step.id, size: workflow.size };
+    stage.type === 'array'
+      ? { id: stage.id, size: stage.size }
+      : { id: workflow.id, stage: stage.id, size: workflow.size };
   return (
     <section class="flow-opened" aria-label={title} ref={section} tabIndex={-1}>
       <h2>
         {title} <a href={linkTo(['workflows', workflow.id])}>Close</a>
       </h2>
-      <Members {...source} counts={step.counts} showsNodes={showsNodes} />
+      <Members {...source} counts={stage.counts} showsNodes={showsNodes} />
     </section>
   );
 }

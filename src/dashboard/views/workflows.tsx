@@ -6,7 +6,7 @@ import { Ago, ErrorMessage, State } from '../components/common.js';
 import { Choice, Field, Form } from '../components/form.js';
 import { Pager } from '../components/pager.js';
 import { Progress } from '../components/workflow/progress.js';
-import { formatCounts, shortName } from '../components/workflow/steps.js';
+import { formatCounts, shortName } from '../components/workflow/stages.js';
 import { useLoader } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
 import { clusterNow, count, duration } from '../text.js';

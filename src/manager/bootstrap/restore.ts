@@ -24,7 +24,7 @@ import { ensureEmptyDirectory, retireDirectory } from './prepare.js';
 import { findEntityKind, NODES, NODE_OWNERS } from '../../cluster/state/entities.js';
 
 /** Server ids to skip: some may have been assigned since the backup, and ids are never reused. */
-const ID_STEP = 1000;
+const ID_GAP = 1000;
 const LOST_REASON = 'the cluster was restored from a backup';
 
 /** Decrypts a backup's CAs, or returns null if it has none. Throws BackupError on a wrong key. */
@@ -97,7 +97,7 @@ export async function restore(
   if (retiredPath !== null) onReplaced?.(retiredPath);
   const directory = await ensureEmptyDirectory(path);
   const oldBook = parseAddressBook(meta.configuration);
-  const self = serverId(oldBook.nextId + ID_STEP);
+  const self = serverId(oldBook.nextId + ID_GAP);
   // The old cluster may have begun more timelines since, and others may have restored this backup
   // too. The time makes the latest restore the newest timeline.
   const timeline = {

@@ -100,9 +100,9 @@ function withParents(
 ): Assignment {
   const getParent = ({ own }: TaskSpec) => own.links?.parent && tasks.get(own.links.parent);
   const arrayIndex = getArrayIndex(spec);
-  const step = arrayIndex === null ? spec : (getParent(spec) as TaskSpec);
-  const owner = getParent(step);
-  const { array, inputs, matrix } = workflowOf(step) ?? {};
+  const member = arrayIndex === null ? spec : (getParent(spec) as TaskSpec);
+  const owner = getParent(member);
+  const { array, inputs, matrix } = workflowOf(member) ?? {};
   const values = {
     ...(owner && workflowOf(owner)?.parameters),
     ...(matrix && getCombination(matrix, arrayIndex as number)),
@@ -110,7 +110,7 @@ function withParents(
   const hasValues = Object.keys(values).length > 0;
   const placed = {
     ...assignment,
-    ...(owner && { workflowId: owner.id, step: step.id.slice(owner.id.length + 1) }),
+    ...(owner && { workflowId: owner.id, member: member.id.slice(owner.id.length + 1) }),
     ...(array && { arrayIndex: arrayIndex as number, arraySize: arraySize(array) }),
   };
   if (placed.run.type === 'handler') return hasValues ? { ...placed, parameters: values } : placed;

@@ -5,9 +5,9 @@ import { MIXED_WORK } from '../../cluster/state/health.js';
 import type { FailureRate } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 
-const STEP_MS = 60_000;
+const INTERVAL_MS = 60_000;
 /** A quarter of an hour, of which the last minute is incomplete. */
-const STEPS = 15;
+const INTERVALS = 15;
 const MAX_KEPT_FAILURES = 10;
 
 type AttemptFailed = Extract<ClusterEvent, { type: 'attemptFailed' }>;
@@ -18,8 +18,8 @@ export interface NodeFailure extends Pick<AttemptFailed, 'taskId' | 'queue' | 'o
 }
 
 interface History {
-  /** Oldest first, without the steps in which nothing failed. */
-  readonly steps: { readonly step: number; count: number }[];
+  /** Oldest first, without the intervals in which nothing failed. */
+  readonly intervals: { readonly interval: number; count: number }[];
   /** Newest first. */
   readonly last: NodeFailure[];
 }
@@ -39,13 +39,13 @@ export class NodeFailures {
     const node = nodes.get(nodeId);
     // An exclusive attempt can end after its node was removed.
     if (node === undefined) return;
-    const history = this.#byNode.get(nodeId) ?? { steps: [], last: [] };
+    const history = this.#byNode.get(nodeId) ?? { intervals: [], last: [] };
     this.#byNode.set(nodeId, history);
-    const { steps, last } = history;
-    const step = Math.floor(nowMs / STEP_MS);
-    const current = steps.at(-1);
-    if (current?.step === step) current.count++;
-    else if (steps.push({ step, count: 1 }) > STEPS) steps.shift();
+    const { intervals, last } = history;
+    const interval = Math.floor(nowMs / INTERVAL_MS);
+    const current = intervals.at(-1);
+    if (current?.interval === interval) current.count++;
+    else if (intervals.push({ interval, count: 1 }) > INTERVALS) intervals.shift();
     // Copied, because a slice would keep the whole stack trace in memory.
     const error = reason === null ? null : Buffer.from(summarizeError(reason)).toString();
     if (last.unshift({ taskId, queue, outcome, error, at: nowMs }) > MAX_KEPT_FAILURES) last.pop();
@@ -56,10 +56,10 @@ export class NodeFailures {
 
   /** How many failed in the last quarter of an hour. */
   count(nodeId: NodeId, nowMs: ClusterTime): number {
-    const oldest = Math.floor(nowMs / STEP_MS) - STEPS + 1;
+    const oldest = Math.floor(nowMs / INTERVAL_MS) - INTERVALS + 1;
     let sum = 0;
-    for (const { step, count } of this.#byNode.get(nodeId)?.steps ?? [])
-      if (step >= oldest) sum += count;
+    for (const { interval, count } of this.#byNode.get(nodeId)?.intervals ?? [])
+      if (interval >= oldest) sum += count;
     return sum;
   }
 

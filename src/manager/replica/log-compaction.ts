@@ -16,7 +16,7 @@ const MARKS = 8;
 /** The log may grow by this factor during a snapshot transfer, so that the peer can catch up. */
 const STREAMING_FACTOR = 4;
 
-/** Decides how far to compact the log. It advances in steps of `retainedBytes / MARKS` bytes. */
+/** Decides how far to compact the log. It advances in increments of `retainedBytes / MARKS` bytes. */
 export class LogCompaction {
   readonly #retainedBytes: number;
   #marks = new Denque<Mark>();

@@ -59,7 +59,7 @@ export class Membership {
   }
 
   /**
-   * Resolves with the changed entry when the first step of the change is committed; further steps
+   * Resolves with the changed entry when the first phase of the change is committed; further phases
    * follow by themselves. Rejects with a QuorateError: the reason of the rejection, or noLeader and
    * outcomeUnknown as for every write.
    */

@@ -21,7 +21,7 @@ const MAX_BACKLOG = 6000;
 /** The same for payloads, which stay in memory until they are written. */
 const MAX_UNWRITTEN_BYTES = 4 << 20;
 const MAX_UNWRITTEN_RECORDS = 10_000;
-const PACKS_PER_STEP = 4;
+const PACKS_PER_SLICE = 4;
 
 /** A random factor between 2/3 and 1. */
 const randomShare = (random: Random): number => (2 + fraction(random)) / 3;
@@ -151,8 +151,8 @@ export class StateWriter {
     if (this.#packsToEncode === null || this.#packsToEncode <= 0) return false;
     const deadline = this.#clock.nowMs() + SLICE_MS;
     do {
-      this.#encode(() => tasks.encodeDirty(PACKS_PER_STEP));
-      this.#packsToEncode -= PACKS_PER_STEP;
+      this.#encode(() => tasks.encodeDirty(PACKS_PER_SLICE));
+      this.#packsToEncode -= PACKS_PER_SLICE;
     } while (this.#packsToEncode > 0 && this.#clock.nowMs() < deadline);
     return true;
   }

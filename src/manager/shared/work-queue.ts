@@ -164,9 +164,9 @@ export class WorkQueue {
   #schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    const steps = Math.min(this.#size, MAX_JOBS_PER_SLICE);
-    if (steps > 0) this.#clock.soon(this.#beginSlice);
-    for (let step = 0; step < steps; step += 1) this.#clock.soon(this.#step);
+    const turns = Math.min(this.#size, MAX_JOBS_PER_SLICE);
+    if (turns > 0) this.#clock.soon(this.#beginSlice);
+    for (let turn = 0; turn < turns; turn += 1) this.#clock.soon(this.#runNextJob);
     this.#clock.soon(this.#endSlice);
   }
 
@@ -177,7 +177,7 @@ export class WorkQueue {
     this.#sliceEndsAt = isAccepting ? nowMs : nowMs + SLICE_MS;
   };
 
-  readonly #step = (): void => {
+  readonly #runNextJob = (): void => {
     const nowMs = this.#clock.nowMs();
     this.#charge(nowMs);
     if (!this.#hasTime(nowMs)) return;

@@ -24,7 +24,7 @@ export const workflowRoutes = {
     ...READ,
     path: '/v1/workflows/:id/graph',
     summary:
-      'A workflow as at most 60 steps with edges, counts and times. Beyond 500 tasks it may be up to 1 ms old for each task',
+      'A workflow as at most 60 stages with edges, counts and times. Beyond 500 tasks it may be up to 1 ms old for each task',
   },
   listWorkflowTasks: {
     ...READ,

@@ -45,7 +45,7 @@ const OptionalFields = {
     description: 'Set if it is exclusive: it may run only under a lease of this many milliseconds',
   }),
   workflowId: Type.String(),
-  step: Type.String({ description: 'The name of it, or its array, in the workflow' }),
+  member: Type.String({ description: 'The name of it, or its array, in the workflow' }),
   parameters: Type.Record(Type.String(), Type.String(), {
     description: 'For a handler. Those of a program or container are filled into its run',
   }),

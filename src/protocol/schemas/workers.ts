@@ -273,9 +273,9 @@ export interface Assignment extends RunOptions {
   readonly labels?: { readonly [name: string]: string };
   /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */
   readonly leaseDuration?: number;
-  /** Missing unless it, or its array, is a step of a workflow. `step` is its name there. */
+  /** Missing unless it, or its array, is a member of a workflow. `member` is its name there. */
   readonly workflowId?: string;
-  readonly step?: string;
+  readonly member?: string;
   /** For a handler. Those of a program or container are filled into its run. */
   readonly parameters?: { readonly [name: string]: string };
   /** Missing unless it is an element of an array. */

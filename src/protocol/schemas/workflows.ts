@@ -130,31 +130,33 @@ export const WorkflowTaskSchema = Type.Object({
  */
 export type WorkflowTask = Static<typeof WorkflowTaskSchema>;
 
-const WorkflowStepSchema = Type.Object({
+const WorkflowStageSchema = Type.Object({
   id: Type.String({ description: 'Of its task or array, or of the first task of a group' }),
   lastId: Type.String({ description: 'Of the last task of a group; otherwise `id`' }),
   type: Type.Enum(['task', 'array', 'group']),
   handler: Nullable(Type.String({ description: 'If all its tasks have the same' })),
   size: Type.Integer({ description: 'The number of its tasks. An array in a group counts as one' }),
   counts: Type.Object({ ...Counts, purged: Count }, { description: 'They add up to `size`' }),
-  dependsOn: Type.Array(DependencyViewSchema, { description: 'Earlier steps of the graph' }),
+  dependsOn: Type.Array(DependencyViewSchema, { description: 'Earlier stages of the graph' }),
   failedTask: Nullable(
     Type.String({ description: 'Its first task that has failed, and not because of another' }),
   ),
   readyAt: Nullable(
-    Type.Number({ description: 'Since when no other step holds back its first task' }),
+    Type.Number({ description: 'Since when no other stage holds back its first task' }),
   ),
   startedAt: Nullable(Type.Number({ description: 'Of a task, the start of its last attempt' })),
   finishedAt: TimeOrNull,
 });
 /** A task, an array, or a group of tasks in a workflow's graph. Times are milliseconds since 1970. */
-export type WorkflowStep = Static<typeof WorkflowStepSchema>;
+export type WorkflowStage = Static<typeof WorkflowStageSchema>;
 
 export const WorkflowGraphSchema = Type.Object({
-  steps: Type.Array(WorkflowStepSchema, { description: 'At most 60, each after its dependencies' }),
+  stages: Type.Array(WorkflowStageSchema, {
+    description: 'At most 60, each after its dependencies',
+  }),
   at: Type.Number({ description: 'When it was computed' }),
 });
-/** A workflow of any size as a few steps, in which fan-outs and long chains are collapsed. */
+/** A workflow of any size as a few stages, in which fan-outs and long chains are collapsed. */
 export type WorkflowGraph = Static<typeof WorkflowGraphSchema>;
 
 export const DependencyResultSchema = Type.Object({

@@ -16,7 +16,7 @@ import {
   type InstancePlacement,
   isSingleWriter,
   type Service,
-  type ServiceStep,
+  type ServiceChange,
   type ServiceVersion,
   toInstanceSpec,
   withoutSurge,
@@ -25,7 +25,7 @@ import { Room } from './room.js';
 import type { ServiceContext } from './spread.js';
 import { volumesOf } from '../../model/volume.js';
 
-/** Limits of one step. Each start looks at every node. */
+/** Limits of one change. Each start looks at every node. */
 export const MAX_CHANGES = 256;
 const MAX_NODE_VISITS = 50_000;
 /** After errors, Traefik does not poll for up to 21 s, so it would not notice an unlisting. */
@@ -33,7 +33,7 @@ const HOLD_AFTER_OUTAGE_MS = 30_000;
 /** An instance that is pending for this long lacks room. */
 export const PATIENCE_MS = 5000;
 
-/** One step of a service while it is being planned, and what its rules need to know. */
+/** One change of a service while it is being planned, and what its rules need to know. */
 export class Plan {
   readonly context: ServiceContext;
   readonly service: Service;
@@ -54,7 +54,7 @@ export class Plan {
   readonly isSingleWriter: boolean;
   readonly update: Service['update'];
   readonly maxStarts: number;
-  readonly stops = new Map<ObservedInstance, ServiceStep['stop'][number]>();
+  readonly stops = new Map<ObservedInstance, ServiceChange['stop'][number]>();
   readonly forgotten = new Set<TaskId>();
   readonly starts: InstancePlacement[] = [];
   /** How many must stay healthy, if that many are. */
@@ -93,7 +93,7 @@ export class Plan {
       : 0;
   }
 
-  /** The room for a version before this step. PERF: the first call is O(nodes). */
+  /** The room for a version before this change. PERF: the first call is O(nodes). */
   room(version = this.version): Room {
     const room = this.#rooms.get(version) ?? new Room(this.context.state, this.service, version);
     this.#rooms.set(version, room);
@@ -129,14 +129,14 @@ export class Plan {
     this.stop(each, this.isMoving(each) ? `node ${each.nodeId} is draining` : update);
   }
 
-  /** The instances that are unfinished after this step. A stopped pending task ends at once. */
+  /** The instances that are unfinished after this change. A stopped pending task ends at once. */
   live(instances = this.all): ObservedInstance[] {
     return instances.filter(
       (each) => each.state !== 'failed' && !(each.state === 'pending' && this.stops.has(each)),
     );
   }
 
-  /** The instances that are active and not being stopped, by this step or an earlier one. */
+  /** The instances that are active and not being stopped, by this change or an earlier one. */
   active(instances = this.all): ObservedInstance[] {
     return instances.filter(
       (each) => each.state !== 'failed' && each.state !== 'stopping' && !this.stops.has(each),

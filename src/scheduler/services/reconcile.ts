@@ -11,7 +11,7 @@ import {
   getVersion,
   isRollingOut,
   type Service,
-  type ServiceStep,
+  type ServiceChange,
 } from '../../model/service.js';
 import { planGlobal } from './global.js';
 import { findObstacle } from './obstacles.js';
@@ -20,24 +20,24 @@ import { planReplicated } from './replicated.js';
 import type { ServiceContext } from './spread.js';
 
 /**
- * The next step towards what a service should be (docs/guides/services.md), or null if there is none now.
+ * The next change towards what a service should be (docs/guides/services.md), or null if there is none now.
  * It follows from the state alone, so a new leader continues a rollout. PERF: O(instances), and
  * O(nodes) for a global service, an update or a start.
  */
-export function planService(context: ServiceContext, service: Service): ServiceStep | null {
+export function planService(context: ServiceContext, service: Service): ServiceChange | null {
   const { hold } = getVersion(service);
   const hasHoldAction = findHoldAction(context.state, service) !== null;
-  const step =
+  const change =
     hold === undefined || service.isRemoving
       ? planInstances(new Plan(context, service))
       : planHeld(context, service, hasHoldAction);
-  if (hasHoldAction) return { ...(step ?? NO_CHANGE), hasHoldAction };
-  // Every step updates the claims on static ports, even an empty one.
+  if (hasHoldAction) return { ...(change ?? NO_CHANGE), hasHoldAction };
+  // Every change updates the claims on static ports, even an empty one.
   const claims = findPortClaims(context.state, service);
-  return step ?? (isSame(claims, service.portClaims ?? {}) ? null : NO_CHANGE);
+  return change ?? (isSame(claims, service.portClaims ?? {}) ? null : NO_CHANGE);
 }
 
-const NO_CHANGE: ServiceStep = {
+const NO_CHANGE: ServiceChange = {
   stop: [],
   minHealthy: 0,
   forget: [],
@@ -48,7 +48,7 @@ const NO_CHANGE: ServiceStep = {
 };
 
 /** Keeps the previous version running while the desired one is held. */
-function planHeld(context: ServiceContext, service: Service, isDue: boolean): ServiceStep | null {
+function planHeld(context: ServiceContext, service: Service, isDue: boolean): ServiceChange | null {
   if (!isDue && isHoldOverdue(context, service))
     return { ...NO_CHANGE, failure: describeOverdue(context, service) };
   const running = asRunning(service);
@@ -70,7 +70,7 @@ function isHoldOverdue(context: ServiceContext, service: Service): boolean {
   return status.state === 'pending' && waitedMs >= service.update.progressDeadline;
 }
 
-function planInstances(plan: Plan): ServiceStep | null {
+function planInstances(plan: Plan): ServiceChange | null {
   const { context, service, isHeld } = plan;
   const { isRemoving, replicas, rollout, version, stableVersion, servedVersions } = service;
   const { all, silent, stops, forgotten, starts } = plan;
@@ -184,7 +184,7 @@ function isNoWorse(plan: Plan): boolean {
   );
 }
 
-/** Returns why the rollout fails, or null if that must wait for the next step. */
+/** Returns why the rollout fails, or null if that must wait for the next change. */
 function giveUp(plan: Plan): string | null {
   const reason = describeOverdue(plan.context, plan.service);
   plan.starts.length = 0;

@@ -41,7 +41,7 @@ export async function writeResults(
   descriptor: number,
 ): Promise<Record<string, string>> {
   const variables: Record<string, string> = {};
-  /** A name that is given twice must have neither value, or one step could speak for another. */
+  /** A name that is given twice must have neither value, or one member could speak for another. */
   const seen = new Set<string>();
   let remaining = MAX_VARIABLE_BYTES;
   let omitted: string | undefined;
@@ -74,14 +74,14 @@ function toVariables(
   { id, state, value }: ResultsPage['results'][number],
   workflowId: string | undefined,
 ): [name: string, text: string][] {
-  const isStep = workflowId !== undefined && id.startsWith(`${workflowId}:`);
-  const step = isStep ? id.slice(workflowId.length + 1) : id;
-  // A name with a colon is an element of an array, or a step of another workflow.
-  if (state !== 'succeeded' || value == null || step.includes(':')) return [];
+  const isMember = workflowId !== undefined && id.startsWith(`${workflowId}:`);
+  const member = isMember ? id.slice(workflowId.length + 1) : id;
+  // A name with a colon is an element of an array, or a member of another workflow.
+  if (state !== 'succeeded' || value == null || member.includes(':')) return [];
   const isObject = Object.getPrototypeOf(value) === Object.prototype;
   const fields: [string, unknown][] = isObject
-    ? Object.entries(value).map(([field, each]) => [`${step}_${field}`, each])
-    : [[step, value]];
+    ? Object.entries(value).map(([field, each]) => [`${member}_${field}`, each])
+    : [[member, value]];
   return fields.map(([name, each]) => [
     `QUORATE_RESULT_${name.replace(/\W/g, '_').toUpperCase()}`,
     toVariableText(each),
@@ -98,9 +98,14 @@ async function* readPages(read: ResultReader | undefined, decode: (page: unknown
 
 /** The variables for a task's place in a workflow, and for its files, which are in `directory`. */
 export function toWorkflowVariables(assignment: Assignment, directory: string) {
-  const { workflowId, step, arrayIndex, arraySize, hasResults, instance } = assignment;
+  const { workflowId, member, arrayIndex, arraySize, hasResults, instance } = assignment;
   return {
-    ...(workflowId !== undefined && { QUORATE_WORKFLOW_ID: workflowId, QUORATE_STEP: `${step}` }),
+    ...(workflowId !== undefined && {
+      QUORATE_WORKFLOW_ID: workflowId,
+      QUORATE_WORKFLOW_MEMBER: `${member}`,
+      // Its name in 0.3.0. A shell would expand it to nothing, as in `rm -r work/$QUORATE_STEP`.
+      QUORATE_STEP: `${member}`,
+    }),
     ...(arrayIndex !== undefined && {
       QUORATE_ARRAY_INDEX: String(arrayIndex),
       QUORATE_ARRAY_SIZE: String(arraySize),

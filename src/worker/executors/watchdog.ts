@@ -14,7 +14,7 @@ export type WatchdogTarget =
 /** Tags the processes of an exclusive attempt. */
 export const LEASE_VARIABLE = 'QUORATE_LEASE';
 /** /proc/uptime is rounded down to this. The worker must not see a kill before the lease's end. */
-const UPTIME_STEP_MS = 10;
+const UPTIME_RESOLUTION_MS = 10;
 /** The pause before a watchdog that has died is replaced. */
 const RESPAWN_MS = 200;
 
@@ -97,7 +97,7 @@ export class Watchdog {
   /** The uptime is read first, so a pause between the two clocks can only shorten the lease. */
   #deadline(): string {
     const uptimeS = Number.parseFloat(readFileSync('/proc/uptime', 'latin1'));
-    const remainingMs = this.#lease.expiresAt - this.#clock.nowMs() + 2 * UPTIME_STEP_MS;
+    const remainingMs = this.#lease.expiresAt - this.#clock.nowMs() + 2 * UPTIME_RESOLUTION_MS;
     return (uptimeS + remainingMs / 1000).toFixed(3);
   }
 

@@ -115,7 +115,7 @@ export const maxTaskMemoryMiB = (capacityMiB = 0): number =>
   Math.min(capacityMiB || Number.POSITIVE_INFINITY, allocatableMiB(ownLimits().memoryMiB));
 
 /** How far the oom_score_adj of an agent's handlers lies above that of its manager. */
-export const HANDLER_OOM_SCORE_STEP = 250;
+export const HANDLER_OOM_SCORE_OFFSET = 250;
 
 /**
  * The oom_score_adj of a task that requested `memoryMiB`. When memory runs out, the kernel prefers
@@ -123,7 +123,8 @@ export const HANDLER_OOM_SCORE_STEP = 250;
  * score already, so only the maximum is above it.
  */
 export function oomScoreAdjFor(memoryMiB: number): number {
-  return memoryMiB === 0 || Number(tryReadFile('/proc/self/oom_score_adj')) > HANDLER_OOM_SCORE_STEP
+  return memoryMiB === 0 ||
+    Number(tryReadFile('/proc/self/oom_score_adj')) > HANDLER_OOM_SCORE_OFFSET
     ? 1000
     : 500;
 }

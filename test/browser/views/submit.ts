@@ -156,7 +156,11 @@ async function checkCopies(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.getByText('More options').click();
   await fill(page, { [MORE]: JSON.stringify({ labels }) });
   const { workflowId, dependsOn } = await submit(page, demo);
-  t.strictSame([workflowId, dependsOn], [undefined, undefined], 'the copy of a step is no step');
+  t.strictSame(
+    [workflowId, dependsOn],
+    [undefined, undefined],
+    'the copy of a member is no member',
+  );
 }
 
 async function checkTokens(t: Test, demo: Demo): Promise<void> {

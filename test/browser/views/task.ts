@@ -42,12 +42,12 @@ export default async (t: Test, demo: Demo): Promise<void> => {
 type Show = (id: string) => Promise<Page>;
 
 async function checkRefusedRetries(t: Test, { client }: Demo, show: Show): Promise<void> {
-  const step = { ...own, run: handler('heartbeat') };
+  const member = { ...own, run: handler('heartbeat') };
   await client.workflows.submit({
     id: 'fine',
     tasks: [
-      { ...step, id: 'work' },
-      { ...step, id: 'alarm', dependsOn: [{ id: 'work', on: 'failed' }] },
+      { ...member, id: 'work' },
+      { ...member, id: 'alarm', dependsOn: [{ id: 'work', on: 'failed' }] },
     ],
   });
   // A submit that takes longer than the deadline is rejected.
@@ -219,7 +219,7 @@ async function checkKinds(t: Test, demo: Demo, show: Show): Promise<void> {
   await show('release-1:deploy');
   t.match(
     await page.locator('.title').innerText(),
-    /^runStep step: deploy, ms: 2000\s+step deploy of release-1/,
+    /^runScript script: deploy, ms: 2000\s+member deploy of release-1/,
   );
   const memberLinks = await links(page);
   for (const link of ['/workflows/release-1', '/tasks/release-1%3Amigrate'])

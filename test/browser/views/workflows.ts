@@ -4,13 +4,13 @@ import { waitFor } from '../../e2e/cluster.js';
 import type { Demo } from '../demo.js';
 
 const region = (page: Page, name: string) => page.getByRole('region', { name, exact: true });
-const stepOf = (page: Page, name: RegExp) => region(page, 'Graph').getByRole('link', { name });
+const stageOf = (page: Page, name: RegExp) => region(page, 'Graph').getByRole('link', { name });
 const actions = (page: Page) => page.getByRole('button', { name: /^(Retry|Cancel)/ }).count();
 
-/** The step `migrate` fails. The zone keeps it from the broken node. */
-const task = (id: string, step: string, ...dependsOn: string[]) => ({
+/** The script `migrate` fails. The zone keeps it from the broken node. */
+const task = (id: string, script: string, ...dependsOn: string[]) => ({
   id,
-  run: { type: 'handler', name: 'runStep', input: { step, ms: 0 } } as const,
+  run: { type: 'handler', name: 'runScript', input: { script, ms: 0 } } as const,
   queue: 'default',
   constraints: [{ label: 'zone', operator: 'in' as const, values: ['eu-west-1b'] }],
   dependsOn,
@@ -31,12 +31,12 @@ async function listAndDiamond(t: Test, demo: Demo): Promise<void> {
   await page.getByRole('link', { name: 'import-1', exact: true }).waitFor({ state: 'detached' });
   await page.getByRole('link', { name: 'release-1', exact: true }).click();
 
-  await stepOf(page, /^deploy: not run, after test and migrate/).waitFor();
+  await stageOf(page, /^deploy: not run, after test and migrate/).waitFor();
   t.match(await region(page, 'Cause').innerText(), /^migrate failed.*contains null values/s);
   t.match(await region(page, 'Timeline').innerText(), /build\s+succeeded in [\d.]+ s, waited/);
   t.equal(await actions(page), 0, 'a reader cannot retry');
   await demo.inspect(t, page, 'workflow');
-  await stepOf(page, /^build/).focus();
+  await stageOf(page, /^build/).focus();
   await page.keyboard.press('Tab');
   await page.keyboard.press('Tab');
   await page.keyboard.press('Enter');
@@ -45,7 +45,7 @@ async function listAndDiamond(t: Test, demo: Demo): Promise<void> {
 
 async function array(t: Test, demo: Demo): Promise<void> {
   const page = await demo.open('admin', '/workflows/import-2');
-  await stepOf(page, /^rows: \w+, array of 500, \d+ failed/).click();
+  await stageOf(page, /^rows: \w+, array of 500, \d+ failed/).click();
   const tasks = region(page, 'Tasks of rows');
   await tasks.getByRole('link', { name: 'import-2:rows:2', exact: true }).waitFor();
   t.match(await tasks.getByRole('button', { pressed: true }).innerText(), /failed/);
@@ -71,20 +71,20 @@ async function fanOut(t: Test, demo: Demo): Promise<void> {
     ],
   });
   const page = await demo.open('admin', `/workflows/${id}`);
-  await stepOf(page, /^part-0 … part-11: failed, 12 tasks, 1 failed, 11 succeeded/).click();
+  await stageOf(page, /^part-0 … part-11: failed, 12 tasks, 1 failed, 11 succeeded/).click();
   const tasks = region(page, 'Tasks of part-0 … part-11');
   await tasks.getByRole('table').waitFor();
-  t.same(await tasks.getByRole('rowheader').allInnerTexts(), [`${id}:part-9 runStep`]);
+  t.same(await tasks.getByRole('rowheader').allInnerTexts(), [`${id}:part-9 runScript`]);
   await region(page, 'What it waits for').getByRole('link', { name: 'alarm' }).waitFor();
   await demo.inspect(t, page, 'workflow-fan-out');
 
   await page.getByRole('button', { name: 'Cancel' }).click();
   await page.getByRole('button', { name: 'Cancel: are you sure?' }).click();
-  await stepOf(page, /^alarm: cancelled/).waitFor();
+  await stageOf(page, /^alarm: cancelled/).waitFor();
   await page.getByRole('button', { name: 'Retry' }).click();
   const attempts = async () => (await client.getTask(`${id}:part-9`)).attempts.length;
   await waitFor('a second attempt', async () => (await attempts()) === 2);
-  await stepOf(page, /^alarm: pending/).waitFor();
+  await stageOf(page, /^alarm: pending/).waitFor();
 
   await client.cancel(id);
   await client.workflows.get(id, { wait: '1m' });
@@ -103,11 +103,11 @@ async function scoped(t: Test, demo: Demo): Promise<void> {
   // The handler must be in the token's scope, too.
   for (const [name, buttons] of [
     ['mail', 1],
-    ['runStep', 0],
+    ['runScript', 0],
   ] as const) {
     const { id } = await submit(`browser-${name}`, name);
     await page.goto(new URL(`/workflows/${id}`, demo.address).href);
-    await stepOf(page, /^a: pending/).waitFor();
+    await stageOf(page, /^a: pending/).waitFor();
     t.equal(await actions(page), buttons, `a workflow of the handler ${name}`);
     await demo.client.cancel(id);
     await demo.client.workflows.get(id, { wait: '1m' });

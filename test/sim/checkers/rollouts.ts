@@ -68,7 +68,7 @@ export class RolloutChecker {
         this.#data = { nodeId: null, versions: new Set() };
       if (before === undefined || service.isRemoving) continue;
       const stops = commands.flatMap((command) =>
-        command.type === 'reconcileService' && command.id === id ? command.step.stop : [],
+        command.type === 'reconcileService' && command.id === id ? command.change.stop : [],
       );
       const stopped = before.live.filter(
         (old) =>
@@ -85,7 +85,7 @@ export class RolloutChecker {
       const change = { state, commands, before, after, stopped, requests };
       this.#checkSilence(change);
       this.#checkRollback(change);
-      // Otherwise it is unknown which definition applied to the step.
+      // Otherwise it is unknown which definition applied to the change.
       if (requests.length > 0 || before.service.version !== service.version) continue;
       if (asRunning(before.service).version !== asRunning(service).version) continue;
       const running = { ...change, after: { ...after, service: asRunning(service) } };
@@ -120,7 +120,7 @@ export class RolloutChecker {
     const left = before.live.filter(
       (each) => !stopped.includes(each) && !each.isStopping && each.isOnLeavingNode,
     );
-    // A replacement may have failed between the plan and the step.
+    // A replacement may have failed between the plan and the change.
     const hasJustFailed =
       before.service.failures.some(({ at }) => state.nowMs - at < 1000) ||
       before.live.some(({ unhealthySince }) => unhealthySince !== null);

@@ -65,7 +65,7 @@ export function findDeviation(state: ClusterState, service: Service): string | n
     : `${id} (${replicas ?? 'global'}, version ${version}, ${rollout.state}) has ${JSON.stringify(live)}`;
 }
 
-/** Checks each step of the controller against `maxSurge` and `maxUnavailable`. */
+/** Checks each change of the controller against `maxSurge` and `maxUnavailable`. */
 export class ServiceChecker {
   readonly stats = { starts: 0, stops: 0, atMaxSurge: 0, atMaxUnavailable: 0, rollbacks: 0 };
   #last = new Map<string, { readonly service: Service; readonly live: readonly Live[] }>();
@@ -86,10 +86,10 @@ export class ServiceChecker {
       if (before === undefined) continue;
       if (service.rollout.state === 'rolledBack' && before.service.rollout.state === 'rollingBack')
         this.stats.rollbacks++;
-      // It is unknown which limits applied to the step.
+      // It is unknown which limits applied to the change.
       if (getLimits(before.service) !== getLimits(service)) continue;
       const stopped = commands.flatMap((command) =>
-        command.type === 'reconcileService' && command.id === id ? command.step.stop : [],
+        command.type === 'reconcileService' && command.id === id ? command.change.stop : [],
       );
       this.#checkStarts(service, before.live, live);
       this.#checkStops(service, before.live, live, new Set(stopped.map((each) => each.id)));
@@ -129,7 +129,7 @@ export class ServiceChecker {
     this.stats.stops += stopped.length;
     if (stopped.length === 0 || isRemoving || getVersion(service).template.task.exclusive) return;
     if (stopped.some(({ isExclusive }) => isExclusive)) return;
-    // What failed in the same batch may have done so after the step.
+    // What failed in the same batch may have done so after the change.
     const left = [...before, ...after].filter((each) => each.isHealthy && !stopped.includes(each));
     const unavailable =
       replicas === null

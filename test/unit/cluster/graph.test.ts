@@ -2,7 +2,7 @@ import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { MAX_STEPS_PER_BATCH } from '../../../src/cluster/commands/members.js';
+import { MAX_WORK_PER_BATCH } from '../../../src/cluster/commands/members.js';
 import { EventTail } from '../../../src/cluster/queries/events.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { listResults } from '../../../src/cluster/queries/workflows.js';
@@ -58,9 +58,9 @@ t.test('the work of a submit is weighed by all the tasks that it creates', async
 });
 
 t.test(
-  'expansions, cascades and retries take bounded steps, and a restart changes none',
+  'expansions, cascades and retries take bounded slices, and a restart changes none',
   async (t) => {
-    const size = 1.2 * MAX_STEPS_PER_BATCH;
+    const size = 1.2 * MAX_WORK_PER_BATCH;
     const replicas = [new Replica(), new Replica()] as const;
     const [live, restarted] = replicas;
     let index = 0;
@@ -76,7 +76,7 @@ t.test(
     const finish = (...commands: Command[]): void => {
       const work = [apply(...commands).work];
       while (live.state.graph.dueAt <= live.state.nowMs) work.push(apply().work);
-      t.ok(Math.max(...work) <= MAX_STEPS_PER_BATCH + 1, `${work}`);
+      t.ok(Math.max(...work) <= MAX_WORK_PER_BATCH + 1, `${work}`);
     };
     apply(linked('array', { array: { from: 1, to: size } }));
     t.ok(live.state.tasks.size < size);
@@ -137,7 +137,7 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
   apply(register('n', { capacity: { slots: 3 } }));
   const starts: string[] = [];
   const everything: string[] = [];
-  for (let step = 0; step < 70; step++) {
+  for (let iteration = 0; iteration < 70; iteration++) {
     // Only calls about unfinished tasks are the same with and without purges.
     const unfinished = [...c.state.graph.nodes.keys()].sort();
     const running = [...c.node('n').assigned.values()];
@@ -149,7 +149,7 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
       retry: 3,
       wait: 0.5,
     });
-    const id = `wf-${step}`;
+    const id = `wf-${iteration}`;
     if (what === 'submit' && random.chance(0.4)) apply(linked(id, drawLinks(unfinished)));
     else if (what === 'submit') {
       const names = [':a', ':b', ':c', ':d'];
@@ -184,7 +184,7 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
       const candidates = seed % 2 === 0 ? [] : everything;
       if (candidates.length > 0) apply(retry(random.pick(candidates)));
     } else if (what === 'wait') c.wait(100_000);
-    apply({ type: 'purge', upTo: purges && step % 3 === 0 ? c.state.finishedSeq : 0 });
+    apply({ type: 'purge', upTo: purges && iteration % 3 === 0 ? c.state.finishedSeq : 0 });
   }
   for (const [name, count] of Object.entries(checker.stats))
     totals[name] = (totals[name] ?? 0) + count;
@@ -229,7 +229,7 @@ t.test('a purge keeps the large input of a member only while that can be retried
 });
 
 t.test(
-  'the large inputs of all elements count at the submit, and are written in steps',
+  'the large inputs of all elements count at the submit, and are written in slices',
   async (t) => {
     const c = new Cluster();
     const input = randomBytes(400_000);
@@ -293,7 +293,7 @@ t.test('a queue does not become ordered while a task waits for one behind it', a
 t.test('nor while an array has grouped elements that are yet to be created', async (t) => {
   const c = new Cluster();
   const spec = specFromRequest({ run: handler, group: 'g' }, taskId('array'));
-  const size = 2 * MAX_STEPS_PER_BATCH;
+  const size = 2 * MAX_WORK_PER_BATCH;
   const links = { run: handler, array: { from: 1, to: size }, dependsOn: ['a'] };
   const settings = { ordered: true };
   const order: Command = { type: 'upsertQueue', name: handler.name, merge: true, settings };

@@ -91,9 +91,9 @@ class Fleet {
       isConnected: () => true,
       loads: new Map(),
     };
-    const step = planService(context, service);
-    assert.ok(step);
-    this.apply({ type: 'reconcileService', id, revision: service.revision, step });
+    const change = planService(context, service);
+    assert.ok(change);
+    this.apply({ type: 'reconcileService', id, revision: service.revision, change });
     return this;
   }
 

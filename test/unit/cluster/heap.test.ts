@@ -10,13 +10,13 @@ interface Item {
 t.test(
   'the heap agrees with a sorted list under random pushes, removals and updates of the top',
   async (t) => {
-    const step = fc.oneof(
+    const operation = fc.oneof(
       fc.record({ do: fc.constant('push' as const), key: fc.nat(20) }),
       fc.record({ do: fc.constant('remove' as const), at: fc.nat() }),
       fc.record({ do: fc.constant('later' as const), by: fc.nat(20) }),
     );
     fc.assert(
-      fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
+      fc.property(fc.array(operation, { maxLength: 60 }), (operations) => {
         const heap = new Heap<Item>(
           (a, b) => a.key < b.key,
           (item, index) => {
@@ -24,7 +24,7 @@ t.test(
           },
         );
         const held: Item[] = [];
-        for (const one of steps) {
+        for (const one of operations) {
           if (one.do === 'push') {
             const item = { key: one.key, index: -1 };
             held.push(item);

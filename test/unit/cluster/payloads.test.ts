@@ -1,5 +1,5 @@
 /**
- * Large inputs and results. Each step runs on a leader, a follower and a replica that restarts. They must read
+ * Large inputs and results. Each operation runs on a leader, a follower and a replica that restarts. They must read
  * the same inputs, and the restart checks that no record is lost or left behind.
  */
 import t from '../../exact-tap.js';

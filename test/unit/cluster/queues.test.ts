@@ -1,4 +1,4 @@
-/** Settings, limits, order and counts of queues. Each step runs on three replicas; one restarts. */
+/** Settings, limits, order and counts of queues. Each operation runs on three replicas; one restarts. */
 import type { TaskEntry } from '../../../src/cluster/state/state.js';
 import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';

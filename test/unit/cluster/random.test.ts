@@ -28,10 +28,10 @@ const NODES = ['n1', 'n2', 'n3'];
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;
 
 /**
- * An abstract step, which is turned into a command that fits the current state. Purely random
+ * An abstract operation, which is turned into a command that fits the current state. Purely random
  * commands would almost all be rejected.
  */
-const step = fc.oneof(
+const operation = fc.oneof(
   {
     weight: 6,
     arbitrary: fc.record({ do: fc.constant('submit' as const), task: fc.nat(6), kind: fc.nat(11) }),
@@ -102,17 +102,17 @@ const step = fc.oneof(
   },
   { weight: 2, arbitrary: fc.record({ do: fc.constant('tick' as const) }) },
 );
-type Step = typeof step extends fc.Arbitrary<infer Value> ? Value : never;
+type Operation = typeof operation extends fc.Arbitrary<infer Value> ? Value : never;
 
 const turn = fc.record({
-  steps: fc.array(step, { minLength: 0, maxLength: 4 }),
+  operations: fc.array(operation, { minLength: 0, maxLength: 4 }),
   waitMs: fc.constantFrom(0, 0, 1, 50, 400, -30),
   leader: fc.constantFrom('none', 'none', 'take', 'durable'),
   restart: fc.nat(3),
 });
 type Turn = typeof turn extends fc.Arbitrary<infer Value> ? Value : never;
 
-function commandOf(replica: Replica, what: Step): Command {
+function commandOf(replica: Replica, what: Operation): Command {
   const { state } = replica;
   const task = (n: number): TaskId => taskId(TASKS[n] as string);
   const node = (n: number): NodeId => nodeId(NODES[n] as string);
@@ -402,7 +402,10 @@ function run(turns: readonly Turn[]): void {
     at = Math.max(0, at + now.waitMs);
     // Commands are built from the same state and applied as one batch, so the later ones meet a
     // state that has changed.
-    const batch: CommandBatch = { at, commands: now.steps.map((what) => commandOf(leader, what)) };
+    const batch: CommandBatch = {
+      at,
+      commands: now.operations.map((what) => commandOf(leader, what)),
+    };
     const applied = leader.apply(batch, i + 1);
     const bytes = encodeBatch(batch);
     assert.deepEqual(

@@ -159,14 +159,16 @@ t.test('history decides nothing: the same tasks start if each is deleted at its 
   const getStarts = (isDeleting: boolean): string[] => {
     const c = createCluster({ rateLimit: { max: 1, per: 1500, burst: 1 } });
     const starts: string[] = [];
-    for (let step = 0; step < 16; step++) {
+    for (let iteration = 0; iteration < 16; iteration++) {
       const onConflict =
-        (['reject', 'ignore', 'replace', 'coalesce'] as const)[step % 4] ?? 'reject';
+        (['reject', 'ignore', 'replace', 'coalesce'] as const)[iteration % 4] ?? 'reject';
       c.wait(1000).apply(
-        submit(`t${step}`, { unique: { key: `k${step % 3}`, ttl: 4000, maxWait: 0, onConflict } }),
+        submit(`t${iteration}`, {
+          unique: { key: `k${iteration % 3}`, ttl: 4000, maxWait: 0, onConflict },
+        }),
       );
       for (const id of Object.keys(c.place())) {
-        starts.push(`${id} at ${step}`);
+        starts.push(`${id} at ${iteration}`);
         c.report(id, 'succeeded');
         if (isDeleting) c.one(remove(id), 'ok');
       }

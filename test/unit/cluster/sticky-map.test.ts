@@ -6,10 +6,10 @@ import { seededRandom } from '../../seeded-random.js';
 t.test('a sticky map has the content of a Map, whatever comes and goes', async (t) => {
   const random = seededRandom(1);
   const [map, expected] = [new StickyMap<number, object>(), new Map<number, object>()];
-  for (let step = 0; step < 10_000; step++) {
+  for (let iteration = 0; iteration < 10_000; iteration++) {
     const key = random.uint32() % 1000;
     assert.equal(map.get(key), expected.get(key));
-    const value = random.uint32() % 2 === 0 ? { step } : null;
+    const value = random.uint32() % 2 === 0 ? { iteration } : null;
     for (const each of [map, expected])
       if (value === null) each.delete(key);
       else each.set(key, value);

@@ -94,8 +94,8 @@ t.test('explain counts the tasks ahead of a task', async (t) => {
     );
 });
 
-/** An abstract step, which is turned into a command that fits the current state. */
-const step = fc.oneof(
+/** An abstract operation, which is turned into a command that fits the current state. */
+const operation = fc.oneof(
   {
     weight: 5,
     arbitrary: fc.record({
@@ -125,7 +125,7 @@ const step = fc.oneof(
   { weight: 1, arbitrary: fc.record({ do: fc.constant('write' as const), who: fc.nat(1) }) },
   { weight: 1, arbitrary: fc.record({ do: fc.constant('restart' as const), who: fc.nat(1) }) },
 );
-type Step = typeof step extends fc.Arbitrary<infer Value> ? Value : never;
+type Operation = typeof operation extends fc.Arbitrary<infer Value> ? Value : never;
 const KINDS: Parameters<typeof submit>[1][] = [
   {},
   {},
@@ -138,7 +138,7 @@ const KINDS: Parameters<typeof submit>[1][] = [
 t.test(
   'random backlogs: replicas that write and restart at different times behave identically',
   async (t) => {
-    const run = (steps: readonly Step[]): void => {
+    const run = (operations: readonly Operation[]): void => {
       const replicas = [new Replica(), new Replica()];
       const [plain] = replicas as [Replica, ...Replica[]];
       let index = 0;
@@ -155,7 +155,7 @@ t.test(
         register('n1', { capacity: { cpuMillis: 0, memoryMiB: 0, slots: 12 } }),
         register('n2', { capacity: { slots: 8 }, labels: { zone: 'a' } }),
       );
-      for (const [at, now] of steps.entries()) {
+      for (const [at, now] of operations.entries()) {
         if (now.do === 'submit') {
           const kind = KINDS[now.kind] as Parameters<typeof submit>[1];
           const from = next;
@@ -219,9 +219,9 @@ t.test(
           }
         }
         for (const replica of replicas) checkInvariants(replica.state);
-        // States that diverge stay different, and comparing whole states is the most expensive step
+        // States that diverge stay different, and comparing whole states is the most expensive operation
         // here.
-        if (at % 5 === 0 || at === steps.length - 1) {
+        if (at % 5 === 0 || at === operations.length - 1) {
           const dump = plain.dump();
           for (const replica of replicas) assert.equal(replica.dump(), dump, 'the same state');
         }
@@ -230,10 +230,13 @@ t.test(
       }
     };
     t.doesNotThrow(() =>
-      fc.assert(fc.property(fc.array(step, { minLength: 10, maxLength: 40, size: 'max' }), run), {
-        seed: 20_241_124,
-        numRuns: 60,
-      }),
+      fc.assert(
+        fc.property(fc.array(operation, { minLength: 10, maxLength: 40, size: 'max' }), run),
+        {
+          seed: 20_241_124,
+          numRuns: 60,
+        },
+      ),
     );
   },
 );

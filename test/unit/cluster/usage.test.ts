@@ -1,5 +1,5 @@
 /**
- * The size limit of the state. Each step runs on a leader, a follower and a replica that restarts.
+ * The size limit of the state. Each operation runs on a leader, a follower and a replica that restarts.
  */
 import { withOptions } from '../../../src/model/spec.js';
 import t from '../../exact-tap.js';

@@ -22,13 +22,13 @@ const SKIP_CODE = 78;
 const START_MS = 1e6;
 
 /** What the model does not know. */
-type Step = Definition & { readonly options?: OptionChanges; readonly inputs?: string[] };
+type Member = Definition & { readonly options?: OptionChanges; readonly inputs?: string[] };
 
 /** `prefix` is the id of its workflow, to which the ids of a template are relative. */
-function toSpec(definition: Step, prefix = ''): TaskSpec {
+function toSpec(definition: Member, prefix = ''): TaskSpec {
   const {
     needs,
-    steps,
+    members,
     size,
     maxParallel,
     failFast,
@@ -39,8 +39,8 @@ function toSpec(definition: Step, prefix = ''): TaskSpec {
     taskId(id.startsWith(`${prefix}:`) ? id.slice(prefix.length) : id);
   const id = relative(definition.id);
   const dependsOn = needs.map((need) => ({ ...need, id: relative(need.id) }));
-  if (steps !== undefined) {
-    const members = steps.map((step) => toSpec(step, id));
+  if (members !== undefined) {
+    const parts = members.map((member) => toSpec(member, id));
     const own = {
       id,
       labels: {},
@@ -50,10 +50,10 @@ function toSpec(definition: Step, prefix = ''): TaskSpec {
     };
     const workflow = {
       digest: '',
-      members: members.map(toTemplate),
+      members: parts.map(toTemplate),
       ...(failFast && { failFast }),
     };
-    return toWorkflowTask(own, members, { dependsOn }, workflow);
+    return toWorkflowTask(own, parts, { dependsOn }, workflow);
   }
   const backoff = { delay: 10_000, maxDelay: 10_000 };
   const options = {
@@ -136,7 +136,7 @@ class Product {
     const batch = { at: ++this.#at, commands: [command] };
     const [first, second] = this.replicas.map((replica) => replica.applyUnchecked(batch).outcomes);
     assert.deepEqual(second, first);
-    assert.ok(this.replicas[0].state.graph.dueAt > batch.at, 'all steps were taken');
+    assert.ok(this.replicas[0].state.graph.dueAt > batch.at, 'all members were taken');
     return first?.[0] as NonNullable<typeof first>[number];
   }
 
@@ -205,10 +205,10 @@ function drawDefinition(
   const definition = draw(id, earlier, kind);
   if (kind !== 'workflow') return definition;
   const ids = [...'abcdef'].slice(0, random.between(2, 6)).map((name) => `${id}:${name}`);
-  const steps = ids.map((each, index) =>
+  const members = ids.map((each, index) =>
     draw(each, [...earlier, ...ids.slice(0, index)], random.chance(0.2) ? 'array' : 'task'),
   );
-  return { ...definition, steps };
+  return { ...definition, members };
 }
 
 /** Returns null if the drawn kind of action is not possible now. */
@@ -258,7 +258,7 @@ function compare(seed: number): void {
   const [model, product] = [new Model(), new Product()];
   const history: string[] = [];
   let { states } = model;
-  for (let step = 0; step < 120; step++) {
+  for (let member = 0; member < 120; member++) {
     const action = drawAction(random, states, product, keyChance);
     if (action === null) continue;
     history.push(JSON.stringify(action));
@@ -285,7 +285,7 @@ function compare(seed: number): void {
 }
 
 t.test('the model: a cleanup waits for all before it, and runs again after a retry', async (t) => {
-  const step = (name: string, on: 'succeeded' | 'finished', ...needs: string[]): Definition => ({
+  const member = (name: string, on: 'succeeded' | 'finished', ...needs: string[]): Definition => ({
     id: `w:${name}`,
     needs: needs.map((each) => ({ id: `w:${each}`, on })),
   });
@@ -293,13 +293,13 @@ t.test('the model: a cleanup waits for all before it, and runs again after a ret
     { type: 'start', id: `w:${name}` },
     { type: 'report', id: `w:${name}`, outcome },
   ];
-  const steps = [
-    step('lint', 'succeeded'),
-    step('test', 'succeeded'),
-    step('publish', 'succeeded', 'lint', 'test'),
-    step('cleanup', 'finished', 'publish'),
+  const members = [
+    member('lint', 'succeeded'),
+    member('test', 'succeeded'),
+    member('publish', 'succeeded', 'lint', 'test'),
+    member('cleanup', 'finished', 'publish'),
   ];
-  const actions: Action[] = [{ type: 'submit', definition: { id: 'w', needs: [], steps } }];
+  const actions: Action[] = [{ type: 'submit', definition: { id: 'w', needs: [], members } }];
   const after = (...more: Action[]): string => {
     actions.push(...more);
     return Object.values(play(actions)).join(' ');
@@ -329,8 +329,8 @@ class Story {
     return this;
   }
 
-  submit = (definition: Step) => this.do({ type: 'submit', definition });
-  flow = (id: string, ...steps: Step[]) => this.submit({ id, needs: [], steps });
+  submit = (definition: Member) => this.do({ type: 'submit', definition });
+  flow = (id: string, ...members: Member[]) => this.submit({ id, needs: [], members });
   start = (id: string) => this.do({ type: 'start', id });
   end = (id: string, outcome: 'succeeded' | 'failed' | 'backoff' = 'succeeded') =>
     this.do({ type: 'report', id, outcome });
@@ -348,7 +348,11 @@ class Story {
   }
 }
 
-const step = (id: string, needs: Record<string, On> = {}, more: Partial<Step> = {}): Step => ({
+const member = (
+  id: string,
+  needs: Record<string, On> = {},
+  more: Partial<Member> = {},
+): Member => ({
   id,
   needs: Object.entries(needs).map(([each, on]) => ({ id: each, on })),
   ...more,
@@ -359,10 +363,10 @@ const LATE = { options: { startDeadline: START_MS + 1000 } };
 
 t.test('an array shares the end only of one with the same elements', async () => {
   new Story()
-    .submit(step('h', {}, { ...SHARED, size: 1 }))
-    .submit(step('h:1'))
+    .submit(member('h', {}, { ...SHARED, size: 1 }))
+    .submit(member('h:1'))
     .run('h:1')
-    .flow('w', step('w:a', {}, { ...SHARED, size: 2 }))
+    .flow('w', member('w:a', {}, { ...SHARED, size: 2 }))
     .run('h:0')
     .expect({ 'w:a:0': 'ready', 'w:a:1': 'ready' });
   for (const [inputs, state] of [
@@ -370,26 +374,26 @@ t.test('an array shares the end only of one with the same elements', async () =>
     [['y'], 'ready'],
   ] as const)
     new Story(false)
-      .submit(step('h', {}, { ...RETAINED, size: 1, inputs: ['x'] }))
+      .submit(member('h', {}, { ...RETAINED, size: 1, inputs: ['x'] }))
       .run('h:0')
-      .flow('w', step('w:a', {}, { ...RETAINED, size: 1, inputs: [...inputs] }))
+      .flow('w', member('w:a', {}, { ...RETAINED, size: 1, inputs: [...inputs] }))
       .expect({ 'w:a:0': state });
 });
 
 t.test('a retained key of a workflow is no more alike than it was before its end', async (t) => {
-  const { product } = new Story(false).submit(step('h', {}, { ...RETAINED, size: 1 })).run('h:0');
-  const steps = [step('w:a')];
-  const task = toSpec(step('w', {}, { ...SHARED, steps }));
+  const { product } = new Story(false).submit(member('h', {}, { ...RETAINED, size: 1 })).run('h:0');
+  const members = [member('w:a')];
+  const task = toSpec(member('w', {}, { ...SHARED, members }));
   t.equal(product.send({ type: 'submit', task }).code, 'uniqueConflict');
 });
 
 t.test('an element takes nothing from a task that has reused the id of its twin', async () => {
-  const story = new Story(false).submit(step('h', {}, { ...RETAINED, size: 1 })).run('h:0');
+  const story = new Story(false).submit(member('h', {}, { ...RETAINED, size: 1 })).run('h:0');
   story.product.purgeMembers(['h:0']);
   story
-    .submit(step('h:0'))
+    .submit(member('h:0'))
     .run('h:0', 'failed')
-    .flow('w', step('w:a', {}, { ...RETAINED, size: 1 }))
+    .flow('w', member('w:a', {}, { ...RETAINED, size: 1 }))
     .expect({ 'w:a:0': 'succeeded' });
 });
 
@@ -397,23 +401,23 @@ t.test('a deadline that passes behind a dependency is no allowed failure', async
   const create = () =>
     new Story(false).flow(
       'w',
-      step('w:test'),
-      step('w:scan', { 'w:test': 'succeeded' }, { ...LATE, allowFailure: true }),
-      step('w:publish', { 'w:scan': 'succeeded' }),
+      member('w:test'),
+      member('w:scan', { 'w:test': 'succeeded' }, { ...LATE, allowFailure: true }),
+      member('w:publish', { 'w:scan': 'succeeded' }),
     );
   create().wait().run('w:test', 'failed').expect({ 'w:publish': 'failed' });
   create().run('w:test').wait().expect({ 'w:scan': 'failed', 'w:publish': 'ready' });
 });
 
-t.test('what follows a kept step waits for a retry before that step', async () => {
+t.test('what follows a kept member waits for a retry before that member', async () => {
   const create = (options: OptionChanges, story = new Story()) =>
     story
       .flow(
         'w',
-        step('w:a', {}, { allowFailure: true, options }),
-        step('w:b', { 'w:a': 'succeeded' }),
-        step('w:c', { 'w:b': 'succeeded' }),
-        step('w:d', { 'w:c': 'succeeded' }, { options }),
+        member('w:a', {}, { allowFailure: true, options }),
+        member('w:b', { 'w:a': 'succeeded' }),
+        member('w:c', { 'w:b': 'succeeded' }),
+        member('w:d', { 'w:c': 'succeeded' }, { options }),
       )
       .run('w:a', 'failed')
       .run('w:b')
@@ -436,14 +440,14 @@ function withOrderedQueue(): Story {
 }
 
 t.test('a retry with its dependents reruns what failFast has cancelled', async () => {
-  const steps = [
-    step('w:0'),
-    step('w:1'),
-    step('w:join', { 'w:0': 'succeeded', 'w:1': 'succeeded' }),
+  const members = [
+    member('w:0'),
+    member('w:1'),
+    member('w:join', { 'w:0': 'succeeded', 'w:1': 'succeeded' }),
   ];
-  for (const members of [{ steps }, { size: 2 }])
+  for (const parts of [{ members }, { size: 2 }])
     new Story()
-      .submit(step('w', {}, { ...members, failFast: true }))
+      .submit(member('w', {}, { ...parts, failFast: true }))
       .start('w:0')
       .run('w:1', 'failed')
       .end('w:0', 'failed')
@@ -456,18 +460,18 @@ t.test('an array has run only if one of its elements has', async () => {
   const create = () =>
     new Story(false).flow(
       'w',
-      step('w:deploy', {}, { ...LATE, size: 2, allowFailure: true }),
-      step('w:rollback', { 'w:deploy': 'ranAndFailed' }),
-      step('w:next', { 'w:deploy': 'succeeded' }),
+      member('w:deploy', {}, { ...LATE, size: 2, allowFailure: true }),
+      member('w:rollback', { 'w:deploy': 'ranAndFailed' }),
+      member('w:next', { 'w:deploy': 'succeeded' }),
     );
   create().wait().expect({ 'w:rollback': 'skipped', 'w:next': 'ready' });
   create().run('w:deploy:0').wait().expect({ 'w:rollback': 'ready', 'w:next': 'ready' });
 });
 
-t.test('a step forgets the holder that it joined when its dependency runs again', async () => {
+t.test('a member forgets the holder that it joined when its dependency runs again', async () => {
   new Story()
-    .submit(step('h', {}, SHARED))
-    .flow('w', step('w:d'), step('w:s', { 'w:d': 'finished' }, SHARED))
+    .submit(member('h', {}, SHARED))
+    .flow('w', member('w:d'), member('w:s', { 'w:d': 'finished' }, SHARED))
     .run('w:d', 'failed')
     .retry('w:d')
     .run('h')
@@ -477,9 +481,9 @@ t.test('a step forgets the holder that it joined when its dependency runs again'
 
 t.test('a retry of many elements does not search what their array waits for', async (t) => {
   const story = withOrderedQueue()
-    .submit(step('a', {}, { size: 300 }))
-    .submit(step('b', { a: 'finished' }, { size: 30 }))
-    .submit(step('c', { b: 'finished' }));
+    .submit(member('a', {}, { size: 300 }))
+    .submit(member('b', { a: 'finished' }, { size: 30 }))
+    .submit(member('c', { b: 'finished' }));
   for (let index = 0; index < 30; index++)
     story.product.apply({ type: 'cancel', id: `b:${index}`, force: false });
   const { nodes } = story.product.replicas[0].state.graph;
@@ -493,11 +497,11 @@ t.test('a retry of many elements does not search what their array waits for', as
   t.ok(lookups < 2000, `${lookups} lookups`);
 });
 
-t.test('a workflow can be retried before a dependency of its step', async () => {
+t.test('a workflow can be retried before a dependency of its member', async () => {
   const create = () =>
     new Story()
-      .submit(step('x'))
-      .flow('w', step('w:s', { x: 'succeeded' }))
+      .submit(member('x'))
+      .flow('w', member('w:s', { x: 'succeeded' }))
       .run('x', 'failed')
       .retry('w');
   create().retry('x').run('x').expect({ 'w:s': 'ready' });
@@ -506,22 +510,22 @@ t.test('a workflow can be retried before a dependency of its step', async () => 
 
 t.test('a retry does not share a failure that a ttl has kept', async () => {
   new Story(false)
-    .submit(step('h', {}, RETAINED))
+    .submit(member('h', {}, RETAINED))
     .run('h', 'failed')
-    .flow('w', step('w:s', {}, RETAINED))
+    .flow('w', member('w:s', {}, RETAINED))
     .expect({ 'w:s': 'failed' })
     .retry('w')
     .expect({ 'w:s': 'ready' });
 });
 
-t.test('a step fails if a retry makes the holder that it joined wait for it', async () => {
-  const behind = step('x:a', { w: 'succeeded' });
-  for (const x of [{ ...behind, id: 'x' }, step('x', {}, { steps: [behind] })])
+t.test('a member fails if a retry makes the holder that it joined wait for it', async () => {
+  const behind = member('x:a', { w: 'succeeded' });
+  for (const x of [{ ...behind, id: 'x' }, member('x', {}, { members: [behind] })])
     new Story()
-      .flow('w', step('w:s', {}, SHARED))
+      .flow('w', member('w:s', {}, SHARED))
       .run('w:s', 'failed')
       .submit(x)
-      .submit(step('h', { x: 'finished' }, SHARED))
+      .submit(member('h', { x: 'finished' }, SHARED))
       .retry('w')
       .expect({ 'w:s': 'waiting', h: 'ready' })
       .retry('x')

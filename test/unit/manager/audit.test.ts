@@ -27,7 +27,7 @@ type Change = {
 }[JsonRoute];
 type ByPeople = Exclude<Change, Machine | 'createLogin' | 'deleteLogin'>;
 
-interface Step {
+interface Operation {
   readonly input: { readonly params?: unknown; readonly body?: unknown };
   /** The expected change, as VERB KIND.STATE ID. */
   readonly told: string;
@@ -37,7 +37,7 @@ const work = { type: 'handler', name: 'work' } as const;
 const named = (id: string) => ({ params: { id } });
 
 /** The routes are called in this order. Omitting one is a compile error. */
-const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
+const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (tokenId) => ({
   submitTasks: {
     input: {
       body: ['old', 'older', 'a'].map((id) => ({
@@ -177,8 +177,11 @@ t.test('each route that changes something is recorded with its caller', async (t
       1,
     ),
   );
-  const steps = STEPS(() => [...leader.replica.state.access.tokens.keys()][0] as string);
-  for (const [route, { input, told: reported }] of Object.entries(steps) as [ByPeople, Step][]) {
+  const operations = OPERATIONS(() => [...leader.replica.state.access.tokens.keys()][0] as string);
+  for (const [route, { input, told: reported }] of Object.entries(operations) as [
+    ByPeople,
+    Operation,
+  ][]) {
     // It does not matter whether the membership change is allowed now: the request is recorded
     // before it is carried out.
     const code = await sim.codeOf(sim.call(leader, route, input, { caller: boss }));
@@ -200,7 +203,7 @@ t.test('each route that changes something is recorded with its caller', async (t
     );
   t.equal(
     events.filter(({ kind, action }) => kind !== 'node' || !action.endsWith('Volume')).length,
-    Object.keys(steps).length - 2,
+    Object.keys(operations).length - 2,
     'everything except submits is in the event log by people',
   );
   const { events: seen } = await sim.wait(

@@ -116,12 +116,12 @@ t.test(
 t.test(
   'no order of probes, crashes and wiped disks bootstraps a second cluster after one has accepted work',
   async (t) => {
-    const step = fc.record({
+    const operation = fc.record({
       who: fc.nat(2),
       what: fc.constantFrom('look', 'look', 'look', 'stop', 'start', 'empty'),
     });
     fc.assert(
-      fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
+      fc.property(fc.array(operation, { maxLength: 120 }), (operations) => {
         const disks = NAMES.map((name) => ({
           name,
           up: true,
@@ -131,7 +131,7 @@ t.test(
         let bootstrapped = 0;
         /** Clusters that had three members at once, and so may have accepted work. */
         const open = new Set<string>();
-        for (const { who, what } of steps) {
+        for (const { who, what } of operations) {
           const disk = disks[who] as (typeof disks)[number];
           if (what === 'stop') disk.up = false;
           else if (what === 'start') disk.up = true;

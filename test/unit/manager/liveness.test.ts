@@ -226,14 +226,14 @@ t.test('liveness: checking 10,000 healthy nodes reads only one of them', async (
   );
 });
 
-t.test('liveness: many nodes are lost in steps, after one outage grace period', async (t) => {
+t.test('liveness: many nodes are lost in slices, after one outage grace period', async (t) => {
   const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
   const ids = Array.from({ length: 2 * MAX_LOSSES_AT_ONCE + 1 }, (_, index) => nodeId(`n${index}`));
   for (const id of ids) liveness.admit(id, session(1), 0);
-  const countSteps = (nowMs: number) => [0, 1, 2, 3].map((ms) => liveness.due(nowMs + ms).length);
-  const steps = [MAX_LOSSES_AT_ONCE, MAX_LOSSES_AT_ONCE, 1, 0];
-  t.same(countSteps(6000), [0, 0, 0, 0]);
-  t.same(countSteps(12_000), steps);
+  const countSlices = (nowMs: number) => [0, 1, 2, 3].map((ms) => liveness.due(nowMs + ms).length);
+  const slices = [MAX_LOSSES_AT_ONCE, MAX_LOSSES_AT_ONCE, 1, 0];
+  t.same(countSlices(6000), [0, 0, 0, 0]);
+  t.same(countSlices(12_000), slices);
   for (const id of ids) liveness.declarationFailed(id, session(1), 13_000);
-  t.same(countSteps(14_000), steps, 'also when they are declared again');
+  t.same(countSlices(14_000), slices, 'also when they are declared again');
 });

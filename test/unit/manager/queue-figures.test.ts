@@ -188,14 +188,18 @@ t.test(
   'a failed workflow needs attention for an hour, or until it is retried or deleted',
   async (t) => {
     const { sim, call, end } = await open(9);
-    const step = (id: string, queue: string, more = {}) => ({
+    const member = (id: string, queue: string, more = {}) => ({
       id,
       queue,
       maxAttempts: 1,
       run: { type: 'handler', name: 'work' },
       ...more,
     });
-    const fail = async (id: string, tasks: object[] = [step('a', 'own')], failing = `${id}:a`) => {
+    const fail = async (
+      id: string,
+      tasks: object[] = [member('a', 'own')],
+      failing = `${id}:a`,
+    ) => {
       await call(sim.leader, 'submitWorkflow', { body: { id, tasks } });
       await sim.elapse(100);
       await end(failing, 'failed');
@@ -207,8 +211,8 @@ t.test(
       return alerts.flatMap(({ about }) => (about?.startsWith('workflows') ? about : []));
     };
     await fail('first');
-    await fail('nested', [step('a', 'own', { array: { from: 0, to: 0 } })], 'nested:a:0');
-    await fail('shared', [step('a', 'own'), step('b', 'other', { dependsOn: ['a'] })]);
+    await fail('nested', [member('a', 'own', { array: { from: 0, to: 0 } })], 'nested:a:0');
+    await fail('shared', [member('a', 'own'), member('b', 'other', { dependsOn: ['a'] })]);
     const all = ['workflows/shared', 'workflows/nested', 'workflows/first'];
     t.same(await links(), all, 'newest first, and not the array within one');
     t.same(await links(team('own')), all.slice(1), 'a team does not see one that has other queues');

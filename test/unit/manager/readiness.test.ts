@@ -62,7 +62,7 @@ t.test('a change of membership returns the manager as it is afterwards', async (
 t.test('a leader that demotes itself returns itself as a learner', async (t) => {
   const { sim, writeMs } = await open();
   const { leader } = sim;
-  // With slow disks it still leads when the first step of the change is committed.
+  // With slow disks it still leads when the first phase of the change is committed.
   for (const { id } of sim.managers) writeMs.set(id, 200);
   const demoted = sim.call(leader, 'demoteManager', { params: { id: leader.config.name } });
   t.equal((await sim.wait(demoted)).role, 'learner');

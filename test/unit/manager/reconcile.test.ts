@@ -62,11 +62,13 @@ for (let seed = 1; seed <= SEEDS; seed++)
     const draw = new Draw(run);
     const history = [new Records()];
     const work = async (): Promise<void> => {
-      for (let step = 1; step <= 150; step++) {
-        await cluster.wait(run.call(step < 3 ? 'registerNode' : random.weighted(WEIGHTS), draw));
+      for (let iteration = 1; iteration <= 150; iteration++) {
+        await cluster.wait(
+          run.call(iteration < 3 ? 'registerNode' : random.weighted(WEIGHTS), draw),
+        );
         if (random.chance(0.1)) await cluster.elapse(random.pick([10, 300, 2000]));
         if (manager.fatal !== null) throw manager.fatal;
-        if (step % 30 > 0) continue;
+        if (iteration % 30 > 0) continue;
         await cluster.wait(manager.replica.flush());
         checkInvariants(manager.replica.state);
         history.push(await readRecords(manager.replica.storagePort));

@@ -318,32 +318,35 @@ slow.test(
   },
 );
 
-t.test('a step of a plain chain or fan-in is assigned in the batch that releases it', async (t) => {
-  const leader = new Leader();
-  const after = (id: string, ...dependsOn: string[]): Command => ({
-    type: 'submit',
-    task: withLinks(
-      specFromRequest({ run: handler }, taskId(id)),
-      { run: handler, dependsOn },
-      null,
-    ),
-  });
-  leader.apply(
-    register('n', { capacity: { slots: 2 } }),
-    ...[submit('a'), submit('b'), after('c', 'a', 'b'), after('d', 'c')],
-    ...[submit('x'), submit('y'), submit('z')],
-  );
-  leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
-  t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['x:n']);
-  t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['c:n']);
-  t.equal(rejected([...leader.commit(), ...leader.commit()]), 0);
-  t.same(leader.propose(leader.report('n', [['c', 'succeeded']])), ['d:n']);
-  leader.commit();
-  t.same(
-    leader.propose(leader.report('n', [['x', 'failed']])),
-    [],
-    'only apply knows what follows',
-  );
-  t.same(leader.propose(leader.report('n', [['d', 'succeeded']])), [], 'also for later batches');
-  t.same(plan(leader.state, 100, leader.ahead), [], 'and no pass uses their slots');
-});
+t.test(
+  'a member of a plain chain or fan-in is assigned in the batch that releases it',
+  async (t) => {
+    const leader = new Leader();
+    const after = (id: string, ...dependsOn: string[]): Command => ({
+      type: 'submit',
+      task: withLinks(
+        specFromRequest({ run: handler }, taskId(id)),
+        { run: handler, dependsOn },
+        null,
+      ),
+    });
+    leader.apply(
+      register('n', { capacity: { slots: 2 } }),
+      ...[submit('a'), submit('b'), after('c', 'a', 'b'), after('d', 'c')],
+      ...[submit('x'), submit('y'), submit('z')],
+    );
+    leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+    t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['x:n']);
+    t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['c:n']);
+    t.equal(rejected([...leader.commit(), ...leader.commit()]), 0);
+    t.same(leader.propose(leader.report('n', [['c', 'succeeded']])), ['d:n']);
+    leader.commit();
+    t.same(
+      leader.propose(leader.report('n', [['x', 'failed']])),
+      [],
+      'only apply knows what follows',
+    );
+    t.same(leader.propose(leader.report('n', [['d', 'succeeded']])), [], 'also for later batches');
+    t.same(plan(leader.state, 100, leader.ahead), [], 'and no pass uses their slots');
+  },
+);

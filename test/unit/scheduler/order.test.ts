@@ -110,11 +110,11 @@ t.test('a plan equals the naive order, whatever is batched, purged or restarted'
       replica.apply({ at, commands }, replica.state.revision + 1).outcomes.map(({ code }) => code);
     for (const replica of [bulk, single, purged, restarted])
       apply(replica, register('n', { capacity: { slots: SLOTS } }));
-    for (let step = 0; step < 50; step++) {
-      const where = `seed ${seed}, step ${step}`;
+    for (let iteration = 0; iteration < 50; iteration++) {
+      const where = `seed ${seed}, iteration ${iteration}`;
       at += random.pick([0, 10, 150]);
       const commands = Array.from({ length: random.between(1, 8) }, (_, n) =>
-        drawCommand(random, bulk.state, `t${step}-${n}`),
+        drawCommand(random, bulk.state, `t${iteration}-${n}`),
       );
       const codes = apply(bulk, ...commands);
       assert.deepEqual(

@@ -20,11 +20,11 @@ const on = (label: string, ...values: string[]): Constraint[] => [
 ];
 
 /** How many nodes and subtrees the scheduler looks at. */
-function countSteps(cluster: ReplayCluster, run: () => void): number {
+function countVisits(cluster: ReplayCluster, run: () => void): number {
   const { nodes } = cluster.scheduler as Scheduler;
-  const before = nodes.steps;
+  const before = nodes.visits;
   run();
-  return nodes.steps - before;
+  return nodes.visits - before;
 }
 
 t.test('a pass costs neither the parked requests nor the nodes', async (t) => {
@@ -34,11 +34,11 @@ t.test('a pass costs neither the parked requests nor the nodes', async (t) => {
   t.same([c.pass(), c.scheduler?.hasMore], [[], true], 'a pass has a budget');
   t.match(c.place(), [{ taskId: 'urgent' }], 'and later ones continue');
   runUnrelated(c);
-  const unrelated = countSteps(c, () => runUnrelated(c));
-  t.ok(unrelated < 40, `an unrelated task takes ${unrelated} steps`);
+  const unrelated = countVisits(c, () => runUnrelated(c));
+  t.ok(unrelated < 40, `an unrelated task takes ${unrelated} visits`);
   c.finish('busy1234');
-  const freed = countSteps(c, () => t.same(c.place(), [{ taskId: 'p0', nodeId: 'n1234' }]));
-  t.ok(freed < 1000, `a freed GPU takes ${freed} steps`);
+  const freed = countVisits(c, () => t.same(c.place(), [{ taskId: 'p0', nodeId: 'n1234' }]));
+  t.ok(freed < 1000, `a freed GPU takes ${freed} visits`);
 });
 
 t.test('a freed slot wakes only the tasks that could use its node', async (t) => {
@@ -52,7 +52,7 @@ t.test('a freed slot wakes only the tasks that could use its node', async (t) =>
   t.equal(c.place().length, 500);
   c.place();
   c.finish('a7');
-  t.ok(countSteps(c, () => t.same(c.place(), [{ taskId: 'b7', nodeId: 'n7' }])) < 10);
+  t.ok(countVisits(c, () => t.same(c.place(), [{ taskId: 'b7', nodeId: 'n7' }])) < 10);
   c.register('new', { capacity, secrets: ['S9'] });
   t.same(c.place(), [{ taskId: 'never9', nodeId: 'new' }]);
 });
@@ -66,8 +66,8 @@ t.test('requests that lack either CPU or memory are ruled out without a scan', a
     c.submit(`p${i}`, { resources: { cpuMillis: i, memoryMiB: 4000 - i } });
   c.place();
   c.finish('short');
-  const steps = countSteps(c, () => t.same(c.place(), []));
-  t.ok(steps < 200, `${steps} steps`);
+  const visits = countVisits(c, () => t.same(c.place(), []));
+  t.ok(visits < 200, `${visits} visits`);
 });
 
 function randomWorkload(seed: number) {

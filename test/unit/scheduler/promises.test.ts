@@ -28,14 +28,14 @@ async function start(t: Test, slots: number) {
   return { cluster, client: cluster.client, starts, submitBacklog };
 }
 
-t.test('the steps of a chain keep their place before a younger backlog', async (t) => {
+t.test('the members of a chain keep their place before a younger backlog', async (t) => {
   const { cluster, client, starts, submitBacklog } = await start(t, 4);
   for (let i = 0; i < 5; i++)
-    await client.submit(task('step', { id: `s${i}`, dependsOn: i > 0 ? [`s${i - 1}`] : [] }));
+    await client.submit(task('member', { id: `s${i}`, dependsOn: i > 0 ? [`s${i - 1}`] : [] }));
   await submitBacklog();
   await cluster.advance(5500);
   t.same(
-    starts.filter(([name]) => name === 'step').map(([, second]) => second),
+    starts.filter(([name]) => name === 'member').map(([, second]) => second),
     [0, 1, 2, 3, 4],
   );
   const [before, last] = [await client.getTask('s3'), await client.getTask('s4')];
@@ -43,12 +43,12 @@ t.test('the steps of a chain keep their place before a younger backlog', async (
   t.equal(last.attempts[0]?.assignedAt, before.finishedAt);
 });
 
-/** A graph in the shape of a Montage mosaic: three bands of four images, in 58 steps. */
+/** A graph in the shape of a Montage mosaic: three bands of four images, in 58 members. */
 function buildMontage() {
-  const steps: { id: string; ms: number; dependsOn: string[] }[] = [];
+  const members: { id: string; ms: number; dependsOn: string[] }[] = [];
   const add = (kind: string, ms: number, dependsOn: string[]): string => {
-    const id = `${kind}${steps.length}`;
-    steps.push({ id, ms: ms + 7 * steps.length, dependsOn });
+    const id = `${kind}${members.length}`;
+    members.push({ id, ms: ms + 7 * members.length, dependsOn });
     return id;
   };
   const mosaics = [0, 1, 2].map(() => {
@@ -61,12 +61,15 @@ function buildMontage() {
     return mosaic;
   });
   add('view', 1000, mosaics);
-  return steps;
+  return members;
 }
 
 t.test('a younger backlog gets only the slots that a Montage graph cannot use', async (t) => {
-  const steps = buildMontage();
-  const tasks = steps.map(({ id, ms, dependsOn }) => ({ ...task(id, { dependsOn }, { ms }), id }));
+  const members = buildMontage();
+  const tasks = members.map(({ id, ms, dependsOn }) => ({
+    ...task(id, { dependsOn }, { ms }),
+    id,
+  }));
   // Alone it takes 60 s and 23 s. The backlog keeps the slots that it gets while the graph is narrow.
   for (const [slots, withinMs] of [
     [4, 69_000],
@@ -78,8 +81,8 @@ t.test('a younger backlog gets only the slots that a Montage graph cannot use', 
     await cluster.advance(withinMs);
     t.equal((await client.getTask('montage')).state, 'succeeded', `${slots} slots`);
     const startOf = new Map(starts);
-    const overtaken = steps.filter(({ id, dependsOn }) => {
-      const inputs = steps.filter((each) => dependsOn.includes(each.id));
+    const overtaken = members.filter(({ id, dependsOn }) => {
+      const inputs = members.filter((each) => dependsOn.includes(each.id));
       // Starts are rounded down to seconds.
       const ends = inputs.map((each) => (startOf.get(each.id) as number) + 1 + each.ms / 1000);
       const before = starts.slice(

@@ -84,7 +84,7 @@ for (const group of ['', 'ann'])
     const { cluster, client, worker, log, note } = await start(
       t,
       {
-        step(name: string) {
+        work(name: string) {
           note(name);
           // The bound makes a wrong order fail the test, and not hang it.
           if (name !== 'c' && !log.includes('c@0') && log.length < 9) throw new PostponeError(0);
@@ -93,7 +93,7 @@ for (const group of ['', 'ann'])
       1,
     );
     await worker.pause();
-    for (const name of 'abc') await client.submit('step', name, { group });
+    for (const name of 'abc') await client.submit('work', name, { group });
     await worker.resume();
     await cluster.advance(0);
     t.same(log, ['a@0', 'b@0', 'c@0', 'a@0', 'b@0']);

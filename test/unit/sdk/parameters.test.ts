@@ -20,8 +20,9 @@ async function start(t: Test) {
     },
     double: { input: z.number(), run: (input) => 2 * input },
     where: (_: undefined, context: HandlerContext) => {
-      const { workflowId, workflowStep: step, arrayIndex, arraySize, parameters } = context;
-      return { workflowId, step, arrayIndex, arraySize, parameters };
+      const { workflowId, workflowMember: member, arrayIndex, arraySize, parameters } = context;
+      t.equal(Reflect.get(context, 'workflowStep'), member, 'a handler written for 0.3.0');
+      return { workflowId, member, arrayIndex, arraySize, parameters };
     },
     values: async (_: undefined, { results }: HandlerContext) =>
       (await results()).map(({ value }) => value),
@@ -89,7 +90,7 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
   const all = flow.add('values', undefined, { dependsOn: [test] });
   await client.schedules.upsert('s', { every: '1d', workflow: flow.definition });
   await flow.submit();
-  const place = { workflowId: 'w', step: 'one', arrayIndex: null, arraySize: null, parameters };
+  const place = { workflowId: 'w', member: 'one', arrayIndex: null, arraySize: null, parameters };
   t.strictSame(await one.result(), place);
   t.equal((await client.getTask('w:one')).unique?.key, 'deploy-main');
   const combinations = matrix.OS.flatMap((OS) => matrix.NODE.map((NODE) => ({ OS, NODE })));
@@ -97,7 +98,7 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
     await all.result(),
     combinations.map((values, arrayIndex) => ({
       ...place,
-      step: 'test',
+      member: 'test',
       arrayIndex,
       arraySize: 6,
       parameters: { ...parameters, ...values },

@@ -4,7 +4,7 @@ import { defineHandlers, type HandlerContext, SkipError } from '../../../src/ind
 import type { WorkflowRequest } from '../../../src/protocol/schemas/workflows.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
 
-type Step = Omit<WorkflowRequest['tasks'][number], 'run'> & { readonly seconds?: number };
+type Member = Omit<WorkflowRequest['tasks'][number], 'run'> & { readonly seconds?: number };
 
 async function start(t: Test) {
   /** `ID@SECOND` for each attempt. */
@@ -12,7 +12,7 @@ async function start(t: Test) {
   const failing = new Set<string>();
   const skipping = new Set<string>();
   const handlers = defineHandlers({
-    async step(seconds: number, { taskId, signal }: HandlerContext) {
+    async work(seconds: number, { taskId, signal }: HandlerContext) {
       started.push(`${taskId}@${cluster.now() / 1000 - 2e9}`);
       for (let second = 0; second < seconds; second++) await cluster.sleep('1s');
       signal.throwIfAborted();
@@ -28,14 +28,18 @@ async function start(t: Test) {
   })) as unknown as TestCluster;
   t.teardown(() => cluster.close());
   const { client } = cluster;
-  const toTask = ({ seconds = 0, ...step }: Step) =>
-    ({ maxAttempts: 1, ...step, run: { type: 'handler', name: 'step', input: seconds } }) as const;
+  const toTask = ({ seconds = 0, ...member }: Member) =>
+    ({
+      maxAttempts: 1,
+      ...member,
+      run: { type: 'handler', name: 'work', input: seconds },
+    }) as const;
   const submit = (
     id: string,
-    steps: readonly Step[],
+    members: readonly Member[],
     options: Omit<WorkflowRequest, 'tasks'> = {},
-  ) => client.workflows.submit({ id, tasks: steps.map(toTask), ...options } as never);
-  /** The states of a workflow and its steps, after all that can happen within a minute. */
+  ) => client.workflows.submit({ id, tasks: members.map(toTask), ...options } as never);
+  /** The states of a workflow and its members, after all that can happen within a minute. */
   const outcomeOf = async (id: string): Promise<string> => {
     await cluster.advance('1m');
     const states: string[] = [(await client.workflows.get(id)).state];
@@ -52,7 +56,7 @@ const on = (
 ) => ({ id, on: condition });
 const SHARED = { key: 'k', onConflict: 'ignore' } as const;
 
-t.test('a step that joins a failing one fails too, with its error', async (t) => {
+t.test('a member that joins a failing one fails too, with its error', async (t) => {
   const { client, failing, started, submit, outcomeOf } = await start(t);
   failing.add('one:a');
   for (const id of ['one', 'two']) await submit(id, [{ id: 'a', seconds: 5, unique: SHARED }]);
@@ -61,7 +65,7 @@ t.test('a step that joins a failing one fails too, with its error', async (t) =>
   t.strictSame(started, ['one:a@0']);
 });
 
-t.test('a step whose holder is cancelled runs itself', async (t) => {
+t.test('a member whose holder is cancelled runs itself', async (t) => {
   const { cluster, client, started, submit, outcomeOf } = await start(t);
   for (const id of ['one', 'two']) await submit(id, [{ id: 'a', seconds: 2, unique: SHARED }]);
   await cluster.advance('1s');
@@ -71,10 +75,10 @@ t.test('a step whose holder is cancelled runs itself', async (t) => {
 });
 
 t.test(
-  'a step shares the end of a holder within its ttl, and an array that of an array',
+  'a member shares the end of a holder within its ttl, and an array that of an array',
   async (t) => {
     const { client, started, submit, outcomeOf } = await start(t);
-    const steps = [
+    const members = [
       { id: 'a', unique: { ...SHARED, ttl: '1h' } },
       {
         id: 'b',
@@ -84,7 +88,7 @@ t.test(
       },
     ];
     for (const id of ['one', 'two']) {
-      await submit(id, steps);
+      await submit(id, members);
       t.equal(await outcomeOf(id), 'succeeded succeeded succeeded');
     }
     t.strictSame(started, ['one:a@0', 'one:b:1@0', 'one:b:2@0']);
@@ -93,7 +97,7 @@ t.test(
 );
 
 t.test(
-  'a step fails on a key that it rejects, or whose holder waits for its workflow',
+  'a member fails on a key that it rejects, or whose holder waits for its workflow',
   async (t) => {
     const { client, toTask, submit, outcomeOf } = await start(t);
     await submit('w', [
@@ -111,7 +115,7 @@ t.test(
 );
 
 for (const onConflict of ['replace', 'coalesce'] as const)
-  t.test(`with ${onConflict} an older step never runs after a newer one`, async (t) => {
+  t.test(`with ${onConflict} an older member never runs after a newer one`, async (t) => {
     const { client, submit, outcomeOf } = await start(t);
     const deploy = { id: 'deploy', unique: { key: 'k', onConflict }, dependsOn: ['test'] };
     await submit('old', [{ id: 'test', seconds: 9 }, deploy]);
@@ -170,7 +174,7 @@ for (const retried of ['w', 'w:test'])
     t.strictSame(started.slice(3), ['w:test@6', 'w:cleanup@7', 'w:summary@12']);
   });
 
-t.test('a workflow is retried long after its queues have dropped its steps', async (t) => {
+t.test('a workflow is retried long after its queues have dropped its members', async (t) => {
   const { cluster, client, failing, started, submit, outcomeOf } = await start(t);
   await client.queues.upsert('brief', { retention: { succeeded: '1m', failed: '1m' } });
   failing.add('w:b');
@@ -212,22 +216,25 @@ t.test(
   },
 );
 
-t.test('an alarm runs if any step has failed, and a rollback only if its step ran', async (t) => {
-  const { client, failing, submit, outcomeOf } = await start(t);
-  failing.add('w:build');
-  await submit('w', [
-    { id: 'lint' },
-    { id: 'build' },
-    { id: 'deploy', dependsOn: ['build'] },
-    { id: 'alarm', dependsOn: [on('lint', 'failed'), on('deploy', 'failed')] },
-    { id: 'rollback', dependsOn: [on('deploy', 'ranAndFailed')] },
-  ]);
-  t.equal(await outcomeOf('w'), 'failed succeeded failed failed succeeded skipped');
-  failing.clear();
-  failing.add('w:deploy');
-  await client.retry('w');
-  t.equal(await outcomeOf('w'), 'failed succeeded succeeded failed succeeded succeeded');
-});
+t.test(
+  'an alarm runs if any member has failed, and a rollback only if its member ran',
+  async (t) => {
+    const { client, failing, submit, outcomeOf } = await start(t);
+    failing.add('w:build');
+    await submit('w', [
+      { id: 'lint' },
+      { id: 'build' },
+      { id: 'deploy', dependsOn: ['build'] },
+      { id: 'alarm', dependsOn: [on('lint', 'failed'), on('deploy', 'failed')] },
+      { id: 'rollback', dependsOn: [on('deploy', 'ranAndFailed')] },
+    ]);
+    t.equal(await outcomeOf('w'), 'failed succeeded failed failed succeeded skipped');
+    failing.clear();
+    failing.add('w:deploy');
+    await client.retry('w');
+    t.equal(await outcomeOf('w'), 'failed succeeded succeeded failed succeeded succeeded');
+  },
+);
 
 for (const force of [false, true])
   t.test(`a cancel with force ${force} and the cleanup`, async (t) => {
@@ -285,23 +292,23 @@ t.test(
   async (t) => {
     const { client, failing, started, submit, outcomeOf } = await start(t);
     failing.add('w:tests:1');
-    const steps = [
+    const members = [
       { id: 'tests', seconds: 1, array: { from: 1, to: 9, maxParallel: 1 } },
       { id: 'build', seconds: 3 },
       { id: 'publish', dependsOn: ['build'] },
       { id: 'alarm', dependsOn: [on('publish', 'failed')] },
       { id: 'cleanup', dependsOn: [on('publish', 'finished')] },
     ];
-    await submit('w', steps, { failFast: true });
+    await submit('w', members, { failFast: true });
     t.equal(await outcomeOf('w'), 'failed failed cancelled cancelled succeeded succeeded');
     t.match(await client.workflows.get('w:tests'), { counts: { failed: 1, cancelled: 8 } });
     t.match(await client.workflows.get('w'), { causedBy: 'w:tests:1' });
     t.strictSame(started.slice(2), ['w:alarm@3', 'w:cleanup@3']);
-    await t.rejects(submit('w', steps), { code: 'taskConflict' });
+    await t.rejects(submit('w', members), { code: 'taskConflict' });
   },
 );
 
-t.test('a handler skips its step and what needs it, without another attempt', async (t) => {
+t.test('a handler skips its member and what needs it, without another attempt', async (t) => {
   const { client, skipping, submit, outcomeOf } = await start(t);
   skipping.add('w:changes');
   await submit('w', [
@@ -318,22 +325,22 @@ t.test(
   'a new run of a branch replaces the old one after its cleanup, or waits, or joins',
   async (t) => {
     const { cluster, client, started, submit, outcomeOf } = await start(t);
-    const steps = [
+    const members = [
       { id: 'a', seconds: 4 },
       { id: 'z', seconds: 1, dependsOn: [on('a', 'always')] },
     ];
-    const run = async (id: string, onConflict: 'replace' | 'coalesce', more: Step[] = []) => {
-      await submit(id, [...steps, ...more], { unique: { key: 'main', onConflict } });
+    const run = async (id: string, onConflict: 'replace' | 'coalesce', more: Member[] = []) => {
+      await submit(id, [...members, ...more], { unique: { key: 'main', onConflict } });
       await cluster.advance('1s');
     };
     await run('r1', 'replace');
     await run('r2', 'replace');
     await run('r3', 'coalesce', [{ id: 'added', queue: 'other', dependsOn: ['z'] }]);
     const flow = client.workflow('r4', { unique: { key: 'main', onConflict: 'ignore' } });
-    const handle = flow.add('step', 0, { id: 'a' });
+    const handle = flow.add('work', 0, { id: 'a' });
     t.match(await flow.submit(), { id: 'r3', existing: true, uniqueKey: 'main' });
     t.equal(handle.id, 'r3:a');
-    await t.rejects(submit('r5', steps, { unique: 'main' }), { code: 'uniqueConflict' });
+    await t.rejects(submit('r5', members, { unique: 'main' }), { code: 'uniqueConflict' });
     t.equal(await outcomeOf('r1'), 'cancelled cancelled succeeded');
     t.equal(await outcomeOf('r2'), 'cancelled cancelled cancelled');
     t.strictSame(started, ['r1:a@0', 'r1:z@4', 'r3:a@5', 'r3:z@9', 'r3:added@10']);
@@ -357,13 +364,13 @@ t.test('a schedule cannot depend on a task that does not exist', async (t) => {
   t.equal((await client.schedules.upsert('s', { every: '1h', task })).id, 's');
 });
 
-t.test('a step shows its error, and no start from before its retry', async (t) => {
+t.test('a member shows its error, and no start from before its retry', async (t) => {
   const { client, failing, submit, outcomeOf } = await start(t);
   const describe = async (): Promise<unknown[]> => {
-    const steps: unknown[] = [];
+    const members: unknown[] = [];
     for await (const { state, error, startedAt } of client.workflows.listTasks('w'))
-      steps.push([state === 'failed' && error, startedAt !== null]);
-    return steps;
+      members.push([state === 'failed' && error, startedAt !== null]);
+    return members;
   };
   failing.add('w:a');
   await submit('w', [{ id: 'a' }, { id: 'alarm', dependsOn: [on('a', 'failed')] }]);

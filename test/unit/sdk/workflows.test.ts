@@ -16,7 +16,7 @@ async function start(t: Test) {
   const seconds: Record<string, number> = {};
   const failing = new Set<string>();
   const handlers = defineHandlers({
-    async step(input: { sleep?: string; value?: unknown } | undefined, { taskId }: HandlerContext) {
+    async work(input: { sleep?: string; value?: unknown } | undefined, { taskId }: HandlerContext) {
       started.push(taskId);
       seconds[taskId] = cluster.now() / 1000 - 2e9;
       if (input?.sleep !== undefined) await cluster.sleep(input.sleep);
@@ -32,7 +32,7 @@ async function start(t: Test) {
     results: (_: undefined, { results }: HandlerContext) => results(),
     async split(count: number, { taskId }: HandlerContext): Promise<string> {
       const flow = cluster.client.workflow(`${taskId}:parts`);
-      const parts = Array.from({ length: count }, (_, value) => flow.add('step', { value }));
+      const parts = Array.from({ length: count }, (_, value) => flow.add('work', { value }));
       flow.add('sum', undefined, { id: 'sum', dependsOn: parts });
       return (await flow.submit()).id;
     },
@@ -46,7 +46,7 @@ async function start(t: Test) {
   return { cluster, client, started, seconds, failing, statesOf };
 }
 
-const step = { type: 'handler', name: 'step' } as const;
+const work = { type: 'handler', name: 'work' } as const;
 const collect = async <Item>(items: AsyncIterable<Item>): Promise<Item[]> => {
   const all: Item[] = [];
   for await (const item of items) all.push(item);
@@ -59,8 +59,8 @@ t.test(
     const { client, started, seconds } = await start(t);
     const build = () => {
       const flow = client.workflow('w', { labels: { team: 'a' } });
-      const top = flow.add('step', undefined, { id: 'top' });
-      const sides = [1, 2].map((value) => flow.add('step', { value }, { dependsOn: [top] }));
+      const top = flow.add('work', undefined, { id: 'top' });
+      const sides = [1, 2].map((value) => flow.add('work', { value }, { dependsOn: [top] }));
       return { flow, sum: flow.add('sum', undefined, { dependsOn: sides }) };
     };
     const { flow, sum } = build();
@@ -69,16 +69,16 @@ t.test(
     t.equal(total, 3);
     t.match(await flow.wait(), { state: 'succeeded', counts: { succeeded: 4, pending: 0 } });
     t.match(await build().flow.submit(), { existing: true });
-    t.strictSame(started, ['w:top', 'w:step-2', 'w:step-3']);
+    t.strictSame(started, ['w:top', 'w:work-2', 'w:work-3']);
     t.strictSame(Object.values(seconds), [0, 0, 0]);
     const other = build().flow;
-    other.add('step');
+    other.add('work');
     await t.rejects(other.submit(), { code: 'taskConflict' });
     // @ts-expect-error: the input has a wrong type
     t.throws(() => flow.add('split', 'three'), /cannot grow/);
     t.match((await collect(client.workflows.listTasks('w'))).at(-1), {
       id: 'w:sum-4',
-      dependsOn: [{ id: 'w:step-2', on: 'succeeded' }, { id: 'w:step-3' }],
+      dependsOn: [{ id: 'w:work-2', on: 'succeeded' }, { id: 'w:work-3' }],
       nodeId: 'worker-1',
       finishedAt: 2e12,
     });
@@ -93,10 +93,10 @@ t.test(
 
 t.test('D3, D4: a rejected graph stores nothing', async (t) => {
   const { client } = await start(t);
-  for (const id of ['gone', 'w:taken']) await client.run('step', undefined, { id });
+  for (const id of ['gone', 'w:taken']) await client.run('work', undefined, { id });
   await client.deleteTask('gone');
   await client.queues.upsert('small', { maxPending: 1 });
-  const task = (id: string, more: object = {}) => ({ id, run: step, ...more });
+  const task = (id: string, more: object = {}) => ({ id, run: work, ...more });
   const array = { from: 1, to: 60_000 };
   const names = Array.from({ length: 450 }, (_, index) => `n${index}`);
   for (const [tasks, code, message] of [
@@ -130,11 +130,11 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
       code,
       message,
     });
-  await t.rejects(client.submit('step', undefined, { dependsOn: ['gone'] }), {
+  await t.rejects(client.submit('work', undefined, { dependsOn: ['gone'] }), {
     code: 'dependencyNotFound',
   });
-  await client.run('step', undefined, { id: 'a:3' });
-  await t.rejects(client.submit('step', undefined, { id: 'a', array: { from: 1, to: 5 } }), {
+  await client.run('work', undefined, { id: 'a:3' });
+  await t.rejects(client.submit('work', undefined, { id: 'a', array: { from: 1, to: 5 } }), {
     message: /a:3 exists/,
   });
   t.strictSame(
@@ -148,7 +148,7 @@ t.test('D1, D5: an end passes down the graph by the conditions, and names its ca
   failing.add('w:bad');
   const flow = client.workflow('w');
   const add = (id: string, ...dependsOn: (string | { id: string; on: 'failed' | 'finished' })[]) =>
-    flow.add('step', undefined, {
+    flow.add('work', undefined, {
       id,
       dependsOn: dependsOn.map((each) =>
         typeof each === 'string' ? each : { task: each.id, on: each.on },
@@ -156,7 +156,7 @@ t.test('D1, D5: an end passes down the graph by the conditions, and names its ca
     });
   add('bad');
   add('good');
-  flow.add('step', undefined, { id: 'held', delay: '1h' });
+  flow.add('work', undefined, { id: 'held', delay: '1h' });
   add('child', 'bad');
   const grandchild = add('grandchild', 'child', 'good');
   add('alarm', { id: 'child', on: 'failed' });
@@ -194,7 +194,7 @@ t.test('D1, D5: an end passes down the graph by the conditions, and names its ca
 t.test('a workflow whose failure handler is not needed succeeds', async (t) => {
   const { client } = await start(t);
   const flow = client.workflow();
-  flow.add('step', undefined, { dependsOn: [{ task: flow.add('step'), on: 'failed' }] });
+  flow.add('work', undefined, { dependsOn: [{ task: flow.add('work'), on: 'failed' }] });
   await flow.submit();
   t.match(await flow.wait(), { state: 'succeeded', counts: { succeeded: 1, skipped: 1 } });
 });
@@ -203,11 +203,11 @@ t.test(
   'D2, D14: results outlive deletes, purges and retention for as long as they are needed',
   async (t) => {
     const { cluster, client } = await start(t);
-    for (const queue of ['step', 'square'])
+    for (const queue of ['work', 'square'])
       await client.queues.upsert(queue, { retention: { succeeded: 0 } });
-    await client.submit('step', { value: 5 }, { id: 'b', delay: '1s' });
+    await client.submit('work', { value: 5 }, { id: 'b', delay: '1s' });
     await client.submit('square', undefined, { id: 'array', array: { from: 2, to: 3 } });
-    await client.submit('step', undefined, { id: 'unwanted' });
+    await client.submit('work', undefined, { id: 'unwanted' });
     const dependsOn = ['b', 'array', { id: 'unwanted', results: false }];
     await client.submit('results', undefined, { id: 'reader', dependsOn, delay: '3h' });
     await cluster.advance('2s');
@@ -216,7 +216,7 @@ t.test(
     await cluster.advance('2h');
     for (const id of ['b', 'array', 'array:2'])
       await t.rejects(client.getTask(id), { code: 'taskNotFound' });
-    await t.rejects(client.submit('step', { value: 6 }, { id: 'b' }), { code: 'taskConflict' });
+    await t.rejects(client.submit('work', { value: 6 }, { id: 'b' }), { code: 'taskConflict' });
     await cluster.advance('3h');
     t.match((await client.getTask('reader')).result?.value, [
       { id: 'b', state: 'succeeded', value: 5 },
@@ -225,7 +225,7 @@ t.test(
     ]);
     t.notMatch(JSON.stringify((await client.getTask('reader')).result), containing('unwanted'));
     for (const id of ['b', 'array:2'])
-      t.equal(await client.run('step', { value: 6 }, { id }), 6, 'then they are gone');
+      t.equal(await client.run('work', { value: 6 }, { id }), 6, 'then they are gone');
   },
 );
 
@@ -233,8 +233,8 @@ t.test('the retry of an error group also runs what ended because of it', async (
   const { client, failing } = await start(t);
   failing.add('flow:a');
   const tasks = [
-    { id: 'a', run: step },
-    { id: 'b', run: step, dependsOn: ['a'] },
+    { id: 'a', run: work },
+    { id: 'b', run: work, dependsOn: ['a'] },
   ];
   await client.workflows.submit({ id: 'flow', tasks });
   t.equal((await client.waitFor('flow')).state, 'failed');
@@ -252,9 +252,9 @@ for (const order of ['abc', 'cba', 'bca'])
       const { cluster, client, started, failing, statesOf } = await start(t);
       failing.add('a');
       await client.submitMany([
-        { id: 'a', run: { ...step, input: { sleep: '5m' } } },
-        { id: 'b', run: step, dependsOn: ['a'] },
-        { id: 'c', run: step, dependsOn: ['b'] },
+        { id: 'a', run: { ...work, input: { sleep: '5m' } } },
+        { id: 'b', run: work, dependsOn: ['a'] },
+        { id: 'c', run: work, dependsOn: ['b'] },
       ]);
       await cluster.advance('6m');
       t.strictSame(await statesOf('a', 'b', 'c'), ['failed', 'failed', 'failed']);
@@ -270,9 +270,9 @@ t.test('D7, D15: retry reports what ended because of a task, and can include it'
   const { cluster, client, failing, statesOf } = await start(t);
   failing.add('a');
   await client.submitMany([
-    { id: 'a', run: step },
-    { id: 'b', run: step, dependsOn: ['a'] },
-    { id: 'c', run: step, dependsOn: ['b'], array: { from: 1, to: 1 } },
+    { id: 'a', run: work },
+    { id: 'b', run: work, dependsOn: ['a'] },
+    { id: 'c', run: work, dependsOn: ['b'], array: { from: 1, to: 1 } },
   ]);
   await client.waitFor('c');
   await client.retry('b');
@@ -292,11 +292,11 @@ t.test(
   async (t) => {
     const { cluster, client, started, failing } = await start(t);
     failing.add('w:parts:2');
-    await client.queues.upsert('step', { retention: { succeeded: 0, failed: 0 } });
+    await client.queues.upsert('work', { retention: { succeeded: 0, failed: 0 } });
     const flow = client.workflow('w');
-    const first = flow.add('step', { value: 10 }, { id: 'first', queue: 'kept' });
+    const first = flow.add('work', { value: 10 }, { id: 'first', queue: 'kept' });
     const parts = flow.add(
-      'step',
+      'work',
       { value: 1 },
       { id: 'parts', array: { from: 1, to: 3 }, dependsOn: [first] },
     );
@@ -325,7 +325,7 @@ t.test(
     const { cluster, client, seconds, failing } = await start(t);
     failing.add('a:1');
     await client.submit(
-      'step',
+      'work',
       { sleep: '1s' },
       { id: 'a', array: { from: 1, to: 5, maxParallel: 2 } },
     );
@@ -361,9 +361,9 @@ t.test(
 
 t.test('D11: a delay passes while the dependency runs', async (t) => {
   const { cluster, client, seconds } = await start(t);
-  await client.submit('step', { sleep: '3s' }, { id: 'a' });
-  await client.submit('step', undefined, { id: 'short', dependsOn: ['a'], delay: '2s' });
-  await client.submit('step', undefined, { id: 'long', dependsOn: ['a'], delay: '4s' });
+  await client.submit('work', { sleep: '3s' }, { id: 'a' });
+  await client.submit('work', undefined, { id: 'short', dependsOn: ['a'], delay: '2s' });
+  await client.submit('work', undefined, { id: 'long', dependsOn: ['a'], delay: '4s' });
   await cluster.advance('5s');
   t.strictSame(seconds, { a: 0, short: 3, long: 4 });
 });
@@ -372,19 +372,19 @@ t.test('D10: an element cannot depend on its twin in another array', async (t) =
   const { client } = await start(t);
   const array = { from: 1, to: 3 };
   const tasks = [
-    { id: 'a', run: step, array },
-    { id: 'b', run: step, array, dependsOn: ['a:1'] },
+    { id: 'a', run: work, array },
+    { id: 'b', run: work, array, dependsOn: ['a:1'] },
   ];
   await t.rejects(client.workflows.submit({ tasks }), { code: 'dependencyNotFound' });
 });
 
-t.test('D13: a step stays in its graph, and ends as the holder of its key does', async (t) => {
+t.test('D13: a member stays in its graph, and ends as the holder of its key does', async (t) => {
   const { cluster, client, started } = await start(t);
   const unique = { key: 'k', onConflict: 'ignore' } as const;
-  await client.submit('step', { value: 7 }, { id: 'holder', unique, delay: '3s' });
+  await client.submit('work', { value: 7 }, { id: 'holder', unique, delay: '3s' });
   const flow = client.workflow('w');
-  const first = flow.add('step', { sleep: '1s' }, { id: 'first' });
-  const shared = flow.add('step', { value: 8 }, { id: 'shared', unique, dependsOn: [first] });
+  const first = flow.add('work', { sleep: '1s' }, { id: 'first' });
+  const shared = flow.add('work', { value: 8 }, { id: 'shared', unique, dependsOn: [first] });
   const sum = flow.add('sum', undefined, { dependsOn: [shared] });
   t.match(await flow.submit(), { size: 3 });
   await cluster.advance('2s');
@@ -397,13 +397,13 @@ t.test('D13: a step stays in its graph, and ends as the holder of its key does',
   t.equal((await client.getTask('w:shared')).joined, 'holder');
 });
 
-t.test('a large result that a step has shared outlives its holder', async (t) => {
+t.test('a large result that a member has shared outlives its holder', async (t) => {
   const { cluster, client } = await start(t);
   const unique = { key: 'k', onConflict: 'ignore' } as const;
   const value = 'large '.repeat(20_000);
-  await client.submit('step', { value }, { id: 'holder', unique, delay: '1s' });
+  await client.submit('work', { value }, { id: 'holder', unique, delay: '1s' });
   const flow = client.workflow('w');
-  const shared = flow.add('step', undefined, { unique });
+  const shared = flow.add('work', undefined, { unique });
   await flow.submit();
   await cluster.advance('1s');
   await client.deleteTask('holder');
@@ -414,12 +414,12 @@ t.test('a cancel stops running tasks first, and explain follows the chain', asyn
   const { cluster, client, statesOf } = await start(t);
   await client.queues.pause('paused');
   const flow = client.workflow('w');
-  flow.add('step', { sleep: '10s' }, { id: 'slow' });
-  let last = flow.add('step', undefined, { id: 'root', queue: 'paused' });
+  flow.add('work', { sleep: '10s' }, { id: 'slow' });
+  let last = flow.add('work', undefined, { id: 'root', queue: 'paused' });
   for (let count = 0; count < 20; count++)
-    last = flow.add('step', undefined, { dependsOn: [last] });
+    last = flow.add('work', undefined, { dependsOn: [last] });
   await flow.submit();
-  await client.submit('step', undefined, { id: 'after', dependsOn: ['w'] });
+  await client.submit('work', undefined, { id: 'after', dependsOn: ['w'] });
   const { summary, unblock, waitsFor } = await client.explain(last.id);
   t.match(summary, /held up by task w:root, through 19 more: .*paused/);
   t.match(
@@ -456,22 +456,22 @@ t.test('the graph collapses a fan-out and an array, and names what has failed', 
   await client.workflows.submit({
     id: 'w',
     tasks: [
-      { id: 'split', run: { ...step, input: { sleep: '5s' } } },
-      ...parts.map((id) => ({ id, run: step, dependsOn: ['split'] })),
-      { id: 'rows', run: step, array: { from: 1, to: 4 }, delay: '8s', dependsOn: ['split'] },
-      { id: 'join', run: step, dependsOn: [...parts, 'rows'] },
-      { id: 'alarm', run: step, dependsOn: [{ id: 'join', on: 'failed' }] },
+      { id: 'split', run: { ...work, input: { sleep: '5s' } } },
+      ...parts.map((id) => ({ id, run: work, dependsOn: ['split'] })),
+      { id: 'rows', run: work, array: { from: 1, to: 4 }, delay: '8s', dependsOn: ['split'] },
+      { id: 'join', run: work, dependsOn: [...parts, 'rows'] },
+      { id: 'alarm', run: work, dependsOn: [{ id: 'join', on: 'failed' }] },
     ],
   });
   const ids = async (items: AsyncIterable<{ id: string }>) =>
     (await collect(items)).map(({ id }) => id);
-  t.match((await client.workflows.getGraph('w')).steps.at(-1), { readyAt: null, startedAt: null });
+  t.match((await client.workflows.getGraph('w')).stages.at(-1), { readyAt: null, startedAt: null });
   t.strictSame(await ids(client.workflows.list({ state: 'pending' })), ['w:rows']);
   t.strictSame(await ids(client.workflows.list({ state: 'running' })), ['w']);
   await cluster.advance('10s');
   const at = (seconds: number) => 2e12 + seconds * 1000;
-  const { steps } = await client.workflows.getGraph('w');
-  t.match(steps, [
+  const { stages } = await client.workflows.getGraph('w');
+  t.match(stages, [
     { id: 'w:split', type: 'task', readyAt: at(0), startedAt: at(0), finishedAt: at(5) },
     {
       id: 'w:part-0',
@@ -493,16 +493,16 @@ t.test('the graph collapses a fan-out and an array, and names what has failed', 
     { id: 'w:alarm', counts: { succeeded: 1 }, dependsOn: [{ id: 'w:join', on: 'failed' }] },
   ]);
   t.strictSame(
-    steps[3]?.dependsOn.map(({ id }) => id),
+    stages[3]?.dependsOn.map(({ id }) => id),
     ['w:part-0', 'w:rows'],
   );
-  t.strictSame(await ids(client.workflows.listTasks('w', { step: 'w:part-0', state: 'failed' })), [
+  t.strictSame(await ids(client.workflows.listTasks('w', { stage: 'w:part-0', state: 'failed' })), [
     'w:part-7',
   ]);
   t.strictSame(await ids(client.workflows.listTasks('w:rows', { state: 'failed' })), ['w:rows:3']);
   await t.rejects(
-    ids(client.workflows.listTasks('w', { step: 'w:part-1' })),
-    /has no step w:part-1/,
+    ids(client.workflows.listTasks('w', { stage: 'w:part-1' })),
+    /has no stage w:part-1/,
   );
   t.strictSame(await ids(client.workflows.list({ state: 'succeeded' })), []);
 });
@@ -511,11 +511,11 @@ t.test('the graph of a large workflow is reused for a while, but not after its e
   const { cluster, client } = await start(t);
   const tasks = Array.from({ length: 600 }, (_, index) => ({
     id: `t${index}`,
-    run: step,
+    run: work,
     delay: '1h',
   }));
   await client.workflows.submit({ id: 'w', tasks });
-  const cancelled = async () => (await client.workflows.getGraph('w')).steps[0]?.counts.cancelled;
+  const cancelled = async () => (await client.workflows.getGraph('w')).stages[0]?.counts.cancelled;
   t.equal(await cancelled(), 0);
   await client.cancel('w:t1');
   t.equal(await cancelled(), 0);
@@ -538,9 +538,9 @@ t.test('results and lists come in pages', async (t) => {
 t.test('schedules start workflows and arrays, and overlap applies to a whole run', async (t) => {
   const { cluster, client, started } = await start(t);
   const flow = client.workflow();
-  flow.add('step', undefined, {
+  flow.add('work', undefined, {
     id: 'b',
-    dependsOn: [flow.add('step', { sleep: '150s' }, { id: 'a' })],
+    dependsOn: [flow.add('work', { sleep: '150s' }, { id: 'a' })],
   });
   const schedule = { id: 'skip', every: '1m', overlap: 'skip', workflow: flow.definition } as const;
   const { revision, workflow } = await client.schedules.upsert(schedule.id, schedule);
@@ -551,13 +551,13 @@ t.test('schedules start workflows and arrays, and overlap applies to a whole run
   await t.rejects(client.schedules.upsert(schedule.id, { ...schedule, startWithin: '1m' }), {
     code: 'invalidRequest',
   });
-  await t.rejects(client.schedules.upsert(schedule.id, { ...schedule, task: { run: step } }), {
+  await t.rejects(client.schedules.upsert(schedule.id, { ...schedule, task: { run: work } }), {
     code: 'invalidRequest',
   });
   const array = { from: 1, to: 2 };
   await client.schedule(
     'replace',
-    'step',
+    'work',
     { sleep: '150s' },
     { every: '1m', overlap: 'replace', array },
   );
@@ -588,11 +588,11 @@ t.test('middleware sees each task of a workflow, and can stop the whole submit',
     ],
   });
   const tasks = [
-    { id: 'a', run: step },
-    { id: 'b', run: step, dependsOn: ['a'] },
+    { id: 'a', run: work },
+    { id: 'b', run: work, dependsOn: ['a'] },
   ];
   await t.rejects(
-    client.workflows.submit({ id: 'w', tasks: [...tasks, { id: 'c', run: step, priority: 1 }] }),
+    client.workflows.submit({ id: 'w', tasks: [...tasks, { id: 'c', run: work, priority: 1 }] }),
     /not this/,
   );
   await client.workflows.submit({ id: 'w', tasks });
@@ -605,9 +605,9 @@ t.test('middleware sees each task of a workflow, and can stop the whole submit',
 t.test('a retry that could block an ordered group for ever is rejected', async (t) => {
   const { client, failing } = await start(t);
   failing.add('a');
-  await client.queues.upsert('step', { ordered: true });
-  await client.submit('step', undefined, { id: 'a', group: 'g' });
-  await client.submit('step', undefined, {
+  await client.queues.upsert('work', { ordered: true });
+  await client.submit('work', undefined, { id: 'a', group: 'g' });
+  await client.submit('work', undefined, {
     group: 'g',
     delay: '1h',
     dependsOn: [{ id: 'a', on: 'finished' }],
@@ -618,9 +618,9 @@ t.test('a retry that could block an ordered group for ever is rejected', async (
 
 t.test('an array keeps its place in an ordered group, also in a retry', async (t) => {
   const { client, failing, started } = await start(t);
-  await client.queues.upsert('step', { ordered: true });
-  const array = (id: string, to: number) => ({ id, run: step, group: 'g', array: { from: 1, to } });
-  const tasks = [array('a', 2), { id: 'b', run: step, group: 'g', dependsOn: ['a'] }];
+  await client.queues.upsert('work', { ordered: true });
+  const array = (id: string, to: number) => ({ id, run: work, group: 'g', array: { from: 1, to } });
+  const tasks = [array('a', 2), { id: 'b', run: work, group: 'g', dependsOn: ['a'] }];
   failing.add('w:a:1');
   await client.workflows.submit({ id: 'w', tasks });
   t.match(await client.workflows.get('w', { wait: '10s' }), { state: 'failed' });
@@ -637,6 +637,6 @@ t.test('an array keeps its place in an ordered group, also in a retry', async (t
 
 t.test('a scheduled workflow cannot have a time that only one run could meet', async (t) => {
   const { client } = await start(t);
-  const workflow = { tasks: [{ id: 'a', run: step, deadline: 2e12 + 60_000 }] };
+  const workflow = { tasks: [{ id: 'a', run: work, deadline: 2e12 + 60_000 }] };
   await t.rejects(client.schedules.upsert('s', { every: '1h', workflow }), /a has deadline/);
 });

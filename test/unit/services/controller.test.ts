@@ -111,7 +111,7 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
       outageEndedAt: 0,
       pausedAt: 0,
     };
-    const step = planService(context, service) as NonNullable<ReturnType<typeof planService>>;
+    const change = planService(context, service) as NonNullable<ReturnType<typeof planService>>;
     const { session } = c.workers.get('w1') as FakeWorker;
     const pairs = [...state.services.instances.keys()].map((taskId) => ({
       taskId,
@@ -119,7 +119,7 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
       session,
     }));
     apply({ type: 'assign', pairs } as never);
-    apply({ type: 'reconcileService', id: 'api', revision: service.revision, step });
+    apply({ type: 'reconcileService', id: 'api', revision: service.revision, change });
     t.same(
       [...state.tasks.values()].map((task) => task.status.state),
       ['assigned'],

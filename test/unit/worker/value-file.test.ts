@@ -54,7 +54,7 @@ t.test("the worker does not read another user's file for a program", async (t) =
   t.equal(readValueFile(join(directory, 'swapped'), uid), NO_VALUE);
 });
 
-t.test('the values of steps that succeeded become variables with a prefix', async (t) => {
+t.test('the values of members that succeeded become variables with a prefix', async (t) => {
   const results = [
     ['w:my-build', { version: '1.2', PATH: '/evil', 'a=b': [1], nul: '\0', Version: 'again' }],
     ['w:count', 3],

@@ -18,7 +18,7 @@ const MAX_UNFINISHED_WORKFLOWS = 2;
 
 /**
  * Fills a cluster that has the workers of machines.ts, and keeps it busy until `signal` aborts. It
- * can run again on the same data. A step that fails, as without a quorum, is reported and repeated.
+ * can run again on the same data. An action that fails, as without a quorum, is reported and repeated.
  */
 export async function runDemo(
   client: QuorateClient,
@@ -26,10 +26,10 @@ export async function runDemo(
   onError: (error: Error) => void,
 ): Promise<void> {
   const wait = (ms: number) => pause(ms, undefined, { signal }).catch(() => {});
-  const persist = async (step: () => Promise<unknown>): Promise<void> => {
+  const persist = async (action: () => Promise<unknown>): Promise<void> => {
     while (!signal.aborted) {
       try {
-        await step();
+        await action();
         return;
       } catch (error) {
         if (!signal.aborted) onError(error as Error);
@@ -37,9 +37,9 @@ export async function runDemo(
       }
     }
   };
-  const repeat = async (everyMs: number, step: () => Promise<unknown>): Promise<void> => {
+  const repeat = async (everyMs: number, action: () => Promise<unknown>): Promise<void> => {
     while (!signal.aborted) {
-      await persist(step);
+      await persist(action);
       await wait(everyMs);
     }
   };
@@ -65,7 +65,7 @@ async function configure(client: QuorateClient): Promise<void> {
   for (const id of ['heartbeat', 'sync-crm']) await client.schedules.run(id).catch(() => {});
 }
 
-/** Returns a step that adds tasks to each queue that has room for them. */
+/** Returns an action that adds tasks to each queue that has room for them. */
 function taskRounds(client: QuorateClient): () => Promise<void> {
   const submitted = new Map<string, number>();
   return async () => {
@@ -82,7 +82,7 @@ function taskRounds(client: QuorateClient): () => Promise<void> {
   };
 }
 
-/** Returns a step that submits the workflow `NAME-N`, with the next N after all that exist. */
+/** Returns an action that submits the workflow `NAME-N`, with the next N after all that exist. */
 function workflowSeries(
   client: QuorateClient,
   name: string,

@@ -50,16 +50,16 @@ async function writeScratchFile(isDiskFull: boolean): Promise<void> {
   await writeFile(isDiskFull ? FULL_DEVICE : devNull, 'pixels');
 }
 
-/** Takes `ms` in all, and reports each step. */
+/** Takes `ms` in all, and reports each phase. */
 async function work(
-  steps: readonly string[],
+  phases: readonly string[],
   ms: number,
   { signal, progress, log }: HandlerContext,
 ): Promise<void> {
-  for (const [index, step] of steps.entries()) {
-    log(step);
-    progress(index / steps.length, step);
-    await pause(ms / steps.length, undefined, { signal });
+  for (const [index, phase] of phases.entries()) {
+    log(phase);
+    progress(index / phases.length, phase);
+    await pause(ms / phases.length, undefined, { signal });
   }
 }
 
@@ -120,9 +120,9 @@ export const createHandlers = ({ isDiskFull }: { readonly isDiskFull: boolean })
     return JSON.parse(`{"row":${arrayIndex},"price":${isBroken ? '19,90' : '19.90'}}`) as unknown;
   },
 
-  async runStep({ step, ms }: { step: string; ms: number }, context: HandlerContext) {
-    await work([`starting ${step}`, `running ${step}`], ms, context);
-    if (step === 'migrate')
+  async runScript({ script, ms }: { script: string; ms: number }, context: HandlerContext) {
+    await work([`starting ${script}`, `running ${script}`], ms, context);
+    if (script === 'migrate')
       throw Object.assign(
         new Error('column "currency" of relation "orders" contains null values'),
         {
@@ -131,7 +131,7 @@ export const createHandlers = ({ isDiskFull }: { readonly isDiskFull: boolean })
           nonRetryable: true,
         },
       );
-    return { step };
+    return { script };
   },
 
   async fulfilOrder(
@@ -145,10 +145,10 @@ export const createHandlers = ({ isDiskFull }: { readonly isDiskFull: boolean })
       if (attempt > 1) return { chargedCents: cents };
       throw new HttpError(new Response(null, { status: 503, statusText: 'Service Unavailable' }));
     });
-    const labels = [1, 2].map((parcel) => ({ step: `label ${parcel}`, ms: 1200 }));
+    const labels = [1, 2].map((parcel) => ({ script: `label ${parcel}`, ms: 1200 }));
     await runChildren(
       'print labels',
-      labels.map((input) => ({ name: 'runStep', input, queue: 'default' })),
+      labels.map((input) => ({ name: 'runScript', input, queue: 'default' })),
     );
     log('waiting for the warehouse');
     const parcel = await waitForSignal('packed', { timeout: '2d' });

@@ -137,9 +137,9 @@ export const ORDER = {
 
 export type WorkflowDefinition = Omit<Parameters<QuorateClient['workflows']['submit']>[0], 'id'>;
 
-const step = (id: string, ms: number, ...dependsOn: string[]) => ({
+const member = (id: string, ms: number, ...dependsOn: string[]) => ({
   id,
-  run: run('runStep', { step: id, ms }),
+  run: run('runScript', { script: id, ms }),
   queue: 'default',
   dependsOn,
 });
@@ -148,10 +148,10 @@ const step = (id: string, ms: number, ...dependsOn: string[]) => ({
 export const release = (): WorkflowDefinition => ({
   labels: { team: 'platform' },
   tasks: [
-    step('build', 1500),
-    step('test', 3000, 'build'),
-    step('migrate', 1500, 'build'),
-    step('deploy', 2000, 'test', 'migrate'),
+    member('build', 1500),
+    member('test', 3000, 'build'),
+    member('migrate', 1500, 'build'),
+    member('deploy', 2000, 'test', 'migrate'),
   ],
 });
 
@@ -159,7 +159,7 @@ export const release = (): WorkflowDefinition => ({
 export const importRows = (n: number): WorkflowDefinition => ({
   labels: { customer: pick(CUSTOMERS, n) },
   tasks: [
-    step('download', 500),
+    member('download', 500),
     {
       id: 'rows',
       run: run('importRow', { ms: n === 1 ? 0 : 4000, brokenRows: n % 2 === 0 ? [2, 137] : [] }),
@@ -168,6 +168,6 @@ export const importRows = (n: number): WorkflowDefinition => ({
       array: { from: 1, to: 500, maxParallel: n === 1 ? 50 : 2 },
       dependsOn: ['download'],
     },
-    step('index', 500, 'rows'),
+    member('index', 500, 'rows'),
   ],
 });

@@ -33,7 +33,7 @@ export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
  * What a start adds to the turns. A group that had no due task gets a turn from nearly this many
  * rounds ago. That turn advances by at least 1 per start, so busy groups keep one start in as many.
  */
-export const TURN_STEP = 4;
+export const TURN_INCREMENT = 4;
 
 /** Called when a task of the group becomes due (1) or stops waiting (-1). */
 export function countDue(round: QueueEntry['round'], group: GroupTurn, sign: 1 | -1): void {
@@ -47,17 +47,17 @@ export function countDue(round: QueueEntry['round'], group: GroupTurn, sign: 1 |
 /** Sends the queue and the group of a task that has started to the end of their lines. */
 export function takeTurn(queues: Queues, task: TaskEntry): void {
   const queue = task.schedulingClass.queueEntry;
-  queues.turn += TURN_STEP;
+  queues.turn += TURN_INCREMENT;
   queue.turn = queues.turn;
   takeGroupTurn(queue.round, task.lane?.group ?? queue.ungrouped);
 }
 
 export function takeGroupTurn(round: QueueEntry['round'], group: GroupTurn): void {
-  round.turn += TURN_STEP;
+  round.turn += TURN_INCREMENT;
   group.turn = round.turn;
   if (group.due > 0 && !group.isBusy) round.busyGroups++;
   group.isBusy = group.due > 0;
-  const leadTurns = TURN_STEP * Math.max(0, TURN_STEP * round.busyGroups - 2) + 1;
+  const leadTurns = TURN_INCREMENT * Math.max(0, TURN_INCREMENT * round.busyGroups - 2) + 1;
   round.newTurn = Math.max(round.newTurn + 1, round.turn - leadTurns);
 }
 

@@ -3,7 +3,7 @@ import type { WorkflowView } from '../../../protocol/schemas/workflows.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { ErrorView } from '../error-view.js';
-import { shortName } from './steps.js';
+import { shortName } from './stages.js';
 
 const POLL_MS = 3000;
 
@@ -11,7 +11,7 @@ interface Props {
   readonly workflow: WorkflowView;
 }
 
-const StepLink = ({ workflow, id }: Props & { readonly id: string }) => (
+const MemberLink = ({ workflow, id }: Props & { readonly id: string }) => (
   <a href={linkTo(['tasks', id])}>{shortName(workflow.id, id)}</a>
 );
 
@@ -26,7 +26,7 @@ export function Cause({ workflow, id }: Props & { readonly id: string }) {
   return (
     <section class={`callout ${hasFailed ? 'bad' : ''}`} aria-label="Cause">
       <h2>
-        <StepLink workflow={workflow} id={id} /> {hasFailed ? 'failed' : 'was cancelled'}{' '}
+        <MemberLink workflow={workflow} id={id} /> {hasFailed ? 'failed' : 'was cancelled'}{' '}
         {task?.nodeId != null && <small>on {task.nodeId}</small>}
       </h2>
       {text && (
@@ -48,7 +48,7 @@ export function Holdup({ workflow }: Props) {
         Waiting{' '}
         {id !== undefined && (
           <>
-            for <StepLink workflow={workflow} id={id} />
+            for <MemberLink workflow={workflow} id={id} />
           </>
         )}
       </h2>

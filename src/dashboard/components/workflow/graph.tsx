@@ -1,8 +1,8 @@
 import { Graph, layout, type Point } from '@dagrejs/dagre';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
-import type { WorkflowStep } from '../../../protocol/schemas/workflows.js';
+import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
 import { clusterNow, count, duration } from '../../text.js';
-import { formatCounts, stepLink, stepName, stepState } from './steps.js';
+import { formatCounts, stageLink, stageName, stageState } from './stages.js';
 
 /** Sizes are in pixels. The width of a character is that of the monospaced names. */
 const CHAR_WIDTH = 7.6;
@@ -23,8 +23,8 @@ const CONDITIONS: { readonly [on: string]: string } = {
 
 interface Props {
   readonly workflowId: string;
-  readonly steps: readonly WorkflowStep[];
-  /** The id of the step whose tasks are shown. */
+  readonly stages: readonly WorkflowStage[];
+  /** The id of the stage whose tasks are shown. */
   readonly opened: string | undefined;
 }
 
@@ -38,15 +38,15 @@ const shorten = (name: string): string =>
     ? name
     : `${name.slice(0, MAX_NAME_CHARS / 2 - 1)}…${name.slice(-MAX_NAME_CHARS / 2)}`;
 
-function computeLayout(workflowId: string, steps: readonly WorkflowStep[]) {
+function computeLayout(workflowId: string, stages: readonly WorkflowStage[]) {
   const graph = new Graph();
   graph.setGraph({ rankdir: 'LR', nodesep: 18, ranksep: 44, edgesep: 10, marginx: 8, marginy: 8 });
-  const keys = new Map(steps.map(({ id }, index) => [id, String(index)]));
-  for (const [index, step] of steps.entries()) {
-    const { width, height } = SIZES[step.type === 'task' ? 'task' : 'collapsed'];
-    const nameWidth = shorten(stepName(workflowId, step)).length * CHAR_WIDTH + 2 * PADDING;
+  const keys = new Map(stages.map(({ id }, index) => [id, String(index)]));
+  for (const [index, stage] of stages.entries()) {
+    const { width, height } = SIZES[stage.type === 'task' ? 'task' : 'collapsed'];
+    const nameWidth = shorten(stageName(workflowId, stage)).length * CHAR_WIDTH + 2 * PADDING;
     graph.setNode(String(index), { width: Math.max(width, Math.ceil(nameWidth)), height });
-    for (const { id, on } of step.dependsOn)
+    for (const { id, on } of stage.dependsOn)
       graph.setEdge(keys.get(id) as string, String(index), {
         text: CONDITIONS[on],
         ...(on in CONDITIONS && { ...LABEL, labelpos: 'c' }),
@@ -57,7 +57,7 @@ function computeLayout(workflowId: string, steps: readonly WorkflowStep[]) {
   return {
     width,
     height,
-    boxes: steps.map((_, index) => graph.node(String(index)) as Box),
+    boxes: stages.map((_, index) => graph.node(String(index)) as Box),
     edges: graph.edges().map((edge) => {
       const { points, text, x, y } = graph.edge(edge);
       const [from, to] = [edge.v, edge.w].map((key) => graph.node(key)) as [Box, Box];
@@ -83,15 +83,16 @@ function toPath(from: Box, between: readonly Point[], to: Box): string {
   return path;
 }
 
-/** The steps as links, in the order of their dependencies. */
-export function WorkflowGraphView({ workflowId, steps, opened }: Props) {
-  const shape = JSON.stringify(steps.map(({ id, lastId, dependsOn }) => [id, lastId, dependsOn]));
-  const { width, height, boxes, edges } = useMemo(() => computeLayout(workflowId, steps), [shape]);
+/** The stages as links, in the order of their dependencies. */
+export function WorkflowGraphView({ workflowId, stages, opened }: Props) {
+  const shape = JSON.stringify(stages.map(({ id, lastId, dependsOn }) => [id, lastId, dependsOn]));
+  const { width, height, boxes, edges } = useMemo(() => computeLayout(workflowId, stages), [shape]);
   const area = useRef<HTMLDivElement>(null);
-  // A graph that does not fit begins at the step that matters.
+  // A graph that does not fit begins at the stage that matters.
   useEffect(() => {
-    const failed = steps.findIndex(({ failedTask }) => failedTask !== null);
-    const box = boxes[failed >= 0 ? failed : steps.findIndex((step) => step.finishedAt === null)];
+    const failed = stages.findIndex(({ failedTask }) => failedTask !== null);
+    const box =
+      boxes[failed >= 0 ? failed : stages.findIndex((stage) => stage.finishedAt === null)];
     const { current } = area;
     if (box !== undefined)
       current?.scrollTo(box.x - current.clientWidth / 2, box.y - current.clientHeight / 2);
@@ -99,7 +100,7 @@ export function WorkflowGraphView({ workflowId, steps, opened }: Props) {
   return (
     <div class="flow-graph" ref={area}>
       {/* biome-ignore lint/a11y/useSemanticElements: a fieldset cannot be drawn on */}
-      <svg width={width} height={height} role="group" aria-label="Steps and their dependencies">
+      <svg width={width} height={height} role="group" aria-label="Stages and their dependencies">
         <marker
           id="flow-arrow"
           markerUnits="userSpaceOnUse"
@@ -119,31 +120,35 @@ export function WorkflowGraphView({ workflowId, steps, opened }: Props) {
             )}
           </g>
         ))}
-        {steps.map((step, index) => (
-          <Step key={step.id} {...{ workflowId, steps, opened, step }} box={boxes[index] as Box} />
+        {stages.map((stage, index) => (
+          <Stage
+            key={stage.id}
+            {...{ workflowId, stages, opened, stage }}
+            box={boxes[index] as Box}
+          />
         ))}
       </svg>
     </div>
   );
 }
 
-function Step({
+function Stage({
   workflowId,
-  steps,
+  stages,
   opened,
-  step,
+  stage,
   box: { x, y, width, height },
-}: Props & { readonly step: WorkflowStep; readonly box: Box }) {
-  const { type, size, counts, startedAt, finishedAt, dependsOn } = step;
-  const name = stepName(workflowId, step);
-  const { tone, word } = stepState(step);
+}: Props & { readonly stage: WorkflowStage; readonly box: Box }) {
+  const { type, size, counts, startedAt, finishedAt, dependsOn } = stage;
+  const name = stageName(workflowId, stage);
+  const { tone, word } = stageState(stage);
   const isCollapsed = type !== 'task';
   const took = startedAt === null ? null : duration((finishedAt ?? clusterNow()) - startedAt);
   const detail = { task: took, array: `array of ${count(size)}`, group: `${count(size)} tasks` }[
     type
   ];
   const after = dependsOn.map(({ id, on }) => {
-    const other = stepName(workflowId, steps.find((each) => each.id === id) as WorkflowStep);
+    const other = stageName(workflowId, stages.find((each) => each.id === id) as WorkflowStage);
     return on in CONDITIONS ? `${other} (${CONDITIONS[on]})` : other;
   });
   const label = [
@@ -154,9 +159,9 @@ function Step({
   ].filter(Boolean);
   return (
     <a
-      href={stepLink(workflowId, step)}
-      class={`step ${tone}${step.failedTask === null ? '' : ' cause'}`}
-      aria-current={opened === step.id ? 'true' : undefined}
+      href={stageLink(workflowId, stage)}
+      class={`stage ${tone}${stage.failedTask === null ? '' : ' cause'}`}
+      aria-current={opened === stage.id ? 'true' : undefined}
     >
       <title>{label.join(', ')}</title>
       <g transform={`translate(${x - width / 2} ${y - height / 2})`}>

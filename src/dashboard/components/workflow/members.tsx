@@ -5,7 +5,7 @@ import { callApi } from '../../api.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
 import { ErrorMessage, NodeLink, State, TaskLink } from '../common.js';
-import { type Counts, listCounts } from './steps.js';
+import { type Counts, listCounts } from './stages.js';
 import { type Column, Table } from '../table.js';
 
 const PAGE = 25;
@@ -15,8 +15,8 @@ const MAX_LIVE_TASKS = 1000;
 interface Props {
   /** A workflow or an array. */
   readonly id: string;
-  /** Limits the list to a step of the workflow. */
-  readonly step?: string;
+  /** Limits the list to a stage of the workflow. */
+  readonly stage?: string;
   readonly counts: Counts;
   /** The number of tasks of the whole workflow or array. */
   readonly size: number;
@@ -56,7 +56,7 @@ interface Found {
 
 function MemberList({
   id,
-  step,
+  stage,
   size,
   state,
   total,
@@ -77,7 +77,7 @@ function MemberList({
         const query = {
           state,
           limit: PAGE - tasks.length,
-          ...(step && { step }),
+          ...(stage && { stage }),
           ...(cursor && { cursor }),
         };
         const page = await callApi('listWorkflowTasks', { params: { id }, query });

@@ -1,4 +1,4 @@
-import { type Counts, listCounts } from './steps.js';
+import { type Counts, listCounts } from './stages.js';
 
 const FILLED = ['succeeded', 'skipped', 'cancelled', 'failed', 'running'] as const;
 

@@ -1,10 +1,10 @@
-import type { WorkflowStep } from '../../../protocol/schemas/workflows.js';
+import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
 import { clusterNow, duration, formatDateTime } from '../../text.js';
 import { Section } from '../common.js';
 import { listTimes, type Span, TimeChart } from '../time-chart.js';
-import { stepLink, stepName, stepState } from './steps.js';
+import { stageLink, stageName, stageState } from './stages.js';
 
-function toSpans({ readyAt, startedAt, finishedAt }: WorkflowStep, now: number) {
+function toSpans({ readyAt, startedAt, finishedAt }: WorkflowStage, now: number) {
   const end = finishedAt ?? now;
   const ran: Span = startedAt === null ? null : [startedAt, end];
   const isWaiting = ran === null && finishedAt === null;
@@ -15,35 +15,35 @@ function toSpans({ readyAt, startedAt, finishedAt }: WorkflowStep, now: number) 
   return { waited, ran };
 }
 
-function describe(step: WorkflowStep, waited: Span, ran: Span): string {
-  const { word } = stepState(step);
+function describe(stage: WorkflowStage, waited: Span, ran: Span): string {
+  const { word } = stageState(stage);
   if (ran !== null) {
     const wait = waited === null ? '' : `, waited ${duration(waited[1] - waited[0])}`;
     const took = duration(ran[1] - ran[0]);
-    return `${word} ${step.finishedAt === null ? 'for' : 'in'} ${took}${wait}`;
+    return `${word} ${stage.finishedAt === null ? 'for' : 'in'} ${took}${wait}`;
   }
   if (waited !== null) return `waiting for ${duration(waited[1] - waited[0])}`;
-  return word === 'pending' ? 'waits for other steps' : word;
+  return word === 'pending' ? 'waits for other stages' : word;
 }
 
-/** How long each step has waited once its dependencies had ended, and how long it has run. */
+/** How long each stage has waited once its dependencies had ended, and how long it has run. */
 export function Timeline({
   workflowId,
-  steps,
+  stages,
 }: {
   readonly workflowId: string;
-  readonly steps: readonly WorkflowStep[];
+  readonly stages: readonly WorkflowStage[];
 }) {
   const now = clusterNow();
-  const rows = steps.map((step) => {
-    const { waited, ran } = toSpans(step, now);
+  const rows = stages.map((stage) => {
+    const { waited, ran } = toSpans(stage, now);
     const label = (
-      <a class="id" href={stepLink(workflowId, step)}>
-        {stepName(workflowId, step)}
+      <a class="id" href={stageLink(workflowId, stage)}>
+        {stageName(workflowId, stage)}
       </a>
     );
-    const summary = describe(step, waited, ran);
-    return { key: step.id, label, waited, ran, tone: stepState(step).tone, summary };
+    const summary = describe(stage, waited, ran);
+    return { key: stage.id, label, waited, ran, tone: stageState(stage).tone, summary };
   });
   const times = listTimes(rows);
   if (times.length === 0) return null;

@@ -7,7 +7,7 @@ import { clusterNow } from '../../text.js';
 import { type Filter, toApiQuery } from '../tasks/filter.js';
 import { type Axis, toAxis } from './trend.js';
 
-/** One step of a search ends after this many failures or requests. */
+/** One round of a search ends after this many failures or requests. */
 const MAX_FAILURES = 5000;
 const MAX_REQUESTS = 100;
 /** A search of many requests is repeated less often, so that an open page adds little load. */
@@ -22,13 +22,13 @@ export interface FoundGroups {
   readonly axis: Axis;
 }
 
-async function search(filter: Filter, steps: number, signal: AbortSignal): Promise<FoundGroups> {
+async function search(filter: Filter, rounds: number, signal: AbortSignal): Promise<FoundGroups> {
   const totals = new ErrorGroupTotals(Number.POSITIVE_INFINITY);
   const query: QueryOf<'listFailures'> = toApiQuery(filter);
   for (let requests = 1; ; requests++) {
     const { groups, cursor } = await callApi('listFailures', { query });
     for (const group of groups) totals.add(group);
-    const isEnough = totals.count >= steps * MAX_FAILURES || requests >= steps * MAX_REQUESTS;
+    const isEnough = totals.count >= rounds * MAX_FAILURES || requests >= rounds * MAX_REQUESTS;
     if (cursor === null || isEnough || signal.aborted)
       return { ...summarize(totals, query, cursor === null), requests };
     query.cursor = cursor;
@@ -50,13 +50,13 @@ export function useErrorGroups(filter: Filter) {
   const [found, setFound] = useState<FoundGroups | null>(null);
   const [error, setError] = useState<ApiError | null>(null);
   const [isSearching, setSearching] = useState(true);
-  const [depth, setDepth] = useState({ steps: 1 });
+  const [depth, setDepth] = useState({ rounds: 1 });
   useEffect(() => {
     const controller = new AbortController();
     const { signal } = controller;
     const poll = async (): Promise<void> => {
       while (!signal.aborted) {
-        const result = await search(filter, depth.steps, signal).catch((error: ApiError) => error);
+        const result = await search(filter, depth.rounds, signal).catch((error: ApiError) => error);
         if (signal.aborted) return;
         const hasFailed = result instanceof Error;
         if (!hasFailed) setFound(result);
@@ -75,6 +75,6 @@ export function useErrorGroups(filter: Filter) {
     error,
     isSearching,
     reload: (): void => setDepth({ ...depth }),
-    searchFurther: (): void => setDepth({ steps: depth.steps * 4 }),
+    searchFurther: (): void => setDepth({ rounds: depth.rounds * 4 }),
   };
 }

@@ -7,38 +7,45 @@ const HEIGHT = 32;
 /** Keeps one failure visible beside thousands. */
 const MIN_BAR_HEIGHT = 2;
 const DAY_MS = 86_400_000;
-const STEPS_MS = [5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600].map((each) => each * 1000);
+const INTERVALS_MS = [5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600].map(
+  (each) => each * 1000,
+);
 
 /** The time axis that all groups share, so that they can be compared. */
 export interface Axis {
   readonly startAt: number;
-  readonly stepMs: number;
+  readonly intervalMs: number;
   /** Earlier failures were not searched. */
   readonly searchedSince: number;
 }
 
-/** The axis with the shortest steps that reach from `oldestAt` to `untilAt`. */
+/** The axis with the shortest intervals that reach from `oldestAt` to `untilAt`. */
 export function toAxis(oldestAt: number, untilAt: number, searchedSince: number): Axis {
   const leastMs = (untilAt - oldestAt) / (BARS - 1);
-  const stepMs = STEPS_MS.find((ms) => ms >= leastMs) ?? Math.ceil(leastMs / DAY_MS) * DAY_MS;
-  return { startAt: (Math.floor(untilAt / stepMs) - BARS + 1) * stepMs, stepMs, searchedSince };
+  const intervalMs =
+    INTERVALS_MS.find((ms) => ms >= leastMs) ?? Math.ceil(leastMs / DAY_MS) * DAY_MS;
+  return {
+    startAt: (Math.floor(untilAt / intervalMs) - BARS + 1) * intervalMs,
+    intervalMs,
+    searchedSince,
+  };
 }
 
-/** How many tasks of a group failed in each step. PERF: SVG, because a page has 50 of them. */
+/** How many tasks of a group failed in each interval. PERF: SVG, because a page has 50 of them. */
 export function Trend({
   failedAt,
-  axis: { startAt, stepMs, searchedSince },
+  axis: { startAt, intervalMs, searchedSince },
 }: {
   readonly failedAt: readonly number[];
   readonly axis: Axis;
 }) {
-  const toBar = (at: number): number => Math.floor((at - startAt) / stepMs);
+  const toBar = (at: number): number => Math.floor((at - startAt) / intervalMs);
   const counts = new Map<number, number>();
   for (const at of failedAt) counts.set(toBar(at), (counts.get(toBar(at)) ?? 0) + 1);
   const max = Math.max(...counts.values());
   const format = (at: number): string =>
-    BARS * stepMs >= DAY_MS ? formatDayTime(at) : formatTime(at, stepMs < 60_000);
-  const peak = `up to ${count(max)} in ${formatExactDuration(stepMs)}`;
+    BARS * intervalMs >= DAY_MS ? formatDayTime(at) : formatTime(at, intervalMs < 60_000);
+  const peak = `up to ${count(max)} in ${formatExactDuration(intervalMs)}`;
   return (
     <figure class="trend">
       <svg viewBox={`0 0 ${BARS * BAR_WIDTH} ${HEIGHT}`} role="img" aria-label={`Trend: ${peak}`}>
@@ -53,7 +60,7 @@ export function Trend({
               width={BAR_WIDTH - 1}
               height={height}
             >
-              <title>{`${format(startAt + bar * stepMs)}: ${count(tasks)} failed`}</title>
+              <title>{`${format(startAt + bar * intervalMs)}: ${count(tasks)} failed`}</title>
             </rect>
           );
         })}

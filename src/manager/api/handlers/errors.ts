@@ -7,7 +7,7 @@ import type { ClusterVersion } from '../../../model/versions.js';
 export const taskNotFound = (id: string | TaskId): QuorateError =>
   new QuorateError(
     'taskNotFound',
-    `there is no task ${id}: it was never submitted, or was deleted after its retention. The id of a workflow's step is WORKFLOW:STEP`,
+    `there is no task ${id}: it was never submitted, or was deleted after its retention. The id of a workflow's member is WORKFLOW:MEMBER`,
   );
 export const scheduleNotFound = (id: string): QuorateError =>
   new QuorateError('scheduleNotFound', `there is no schedule ${id}; quorate schedules lists them`);

@@ -286,9 +286,9 @@ async function scanFinished(
     // The state is read again after each pause, because tasks finish and are deleted meanwhile.
     const state = live();
     const { finished } = state;
-    const step = newest ? -1 : 1;
-    const next = newest && seq === 0 ? state.finishedSeq : seq + step;
-    const head = findHead(finished, next, step);
+    const direction = newest ? -1 : 1;
+    const next = newest && seq === 0 ? state.finishedSeq : seq + direction;
+    const head = findHead(finished, next, direction);
     if (head === null || (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs))
       return null;
     const { first, last } = head;
@@ -305,7 +305,7 @@ async function scanFinished(
       for (
         let current = Math.min(Math.max(next, first), last);
         current >= first && current <= last;
-        current += step
+        current += direction
       ) {
         if (page.full) return { ...position, seq };
         const task = tasks[current - first];

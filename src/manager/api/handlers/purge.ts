@@ -5,7 +5,7 @@ import { requireDuration } from './task-options.js';
 import type { SlotGroup } from '../../../cluster/state/pack-header.js';
 import { holdsTask } from '../../../cluster/codec/records.js';
 import { Needs } from '../../../cluster/commands/purge.js';
-import { isOlderThan, type PurgeStep, selectPurge } from '../../../cluster/queries/retention.js';
+import { isOlderThan, type PurgeSlice, selectPurge } from '../../../cluster/queries/retention.js';
 import { requireLeadership } from './reads.js';
 import { taskId } from '../../../model/ids.js';
 import { inScope } from '../../../model/scope.js';
@@ -33,11 +33,11 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
         state === (body.state ?? state) &&
         queue === (body.queue ?? queue) &&
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
-      const selectTasks = (from: number): PurgeStep =>
+      const selectTasks = (from: number): PurgeSlice =>
         selectPurge(replica.state, replica.finished, from, isDue);
       // Members are purged before their workflow, and keep their payloads in case it is retried.
       // This second pass selects the payloads that are no longer needed.
-      const selectPayloads = (from: number): PurgeStep => {
+      const selectPayloads = (from: number): PurgeSlice => {
         const { state, finished: lookup } = replica;
         const needs = new Needs({ state, lookup });
         return selectPurge(
@@ -55,9 +55,9 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
       for (const select of caller?.queues ? [selectTasks] : [selectTasks, selectPayloads])
         for (let from: number | null = 1; from !== null; ) {
           requireLeadership(replica);
-          const step = select(from);
-          const { upTo, seqs, slots } = step;
-          from = step.next;
+          const slice = select(from);
+          const { upTo, seqs, slots } = slice;
+          from = slice.next;
           if (slots === 0) {
             await replica.work.yield('request');
             continue;

@@ -27,11 +27,11 @@ import type { TaskIds } from './task-ids.js';
 import { timeMs, validateTaskOptions } from './task-options.js';
 import { countTasks } from '../../../model/workflow.js';
 import {
-  countOrderedSteps,
+  countOrderedWork,
   hasLinks,
   untilExpanded,
   validateLinks,
-  validateOrderedSteps,
+  validateOrderedWork,
   withLinks,
 } from './workflows/links.js';
 import { validateReferences } from './workflows/parameters.js';
@@ -281,7 +281,7 @@ export function validateTask(
     (request.run.type === 'handler' ? null : validateReferences(request, workflow?.parameters)) ??
     validateConstraints(request.constraints) ??
     (hasLinks(request) ? validateLinks(request, id, workflow?.maxDependencies) : null) ??
-    validateOrderedSteps(countOrderedSteps(deps.replica, request, size + storedBytes), 'array');
+    validateOrderedWork(countOrderedWork(deps.replica, request, size + storedBytes), 'array');
   return invalid === null ? size + storedBytes : rejectTask(id, invalid);
 }
 

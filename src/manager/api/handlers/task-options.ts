@@ -23,7 +23,7 @@ export const hasMaxWait = ({ unique }: Pick<TaskRequest, 'unique'>): boolean =>
   typeof unique === 'object' && toMilliseconds(unique?.maxWait ?? 0) > 0;
 export const MAX_WAIT_PROBLEM: Problem = {
   path: ['unique', 'maxWait'],
-  reason: 'only a single task can be debounced, and not an array, a workflow or one of its steps',
+  reason: 'only a single task can be debounced, and not an array, a workflow or one of its members',
 };
 
 /** Returns what is wrong with the first invalid option, or null. */

@@ -60,7 +60,7 @@ export interface GatewayOptions {
   readonly logger: Logger;
 }
 
-/** The pause before workers are notified, so that the steps of an election make one message. */
+/** The pause before workers are notified, so that the phases of an election make one message. */
 const NOTIFY_MS = 10;
 /** Connections notified of a new leader at once. The next batch waits behind their calls. */
 const NOTIFY_BATCH_SIZE = 200;

@@ -39,13 +39,13 @@ export function serviceController({ watches, handoffCache }: ControllerContext):
           break;
         }
         const { id, revision, replicas } = service;
-        const step = planService(context, service);
-        const visitsNodes = replicas === null || isRollingOut(service) || step !== null;
+        const change = planService(context, service);
+        const visitsNodes = replicas === null || isRollingOut(service) || change !== null;
         visits += 10 + services.instancesOf(id).size + (visitsNodes ? nodes.size : 0);
-        if (step === null) continue;
-        commands.push({ type: 'reconcileService', id, revision, step });
-        changes += 1 + step.start.length + step.stop.length + step.forget.length;
-        visits += step.start.length * (10 + nodes.size / 10);
+        if (change === null) continue;
+        commands.push({ type: 'reconcileService', id, revision, change });
+        changes += 1 + change.start.length + change.stop.length + change.forget.length;
+        visits += change.start.length * (10 + nodes.size / 10);
       }
       if (commands.length > 0) yield { commands, bytes: changes * BYTES_PER_CHANGE };
     },

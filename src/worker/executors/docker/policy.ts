@@ -85,9 +85,9 @@ async function resolveMountSource(
         'mountNotAllowed',
         `${source} may not be mounted on this node: ${formatAllowed(directories, 'its worker needs --allow-mount DIRECTORY')}`,
       );
-    const step = await followFirstLink(start.directory, start.rest.split(sep)).catch(missing);
-    if (!step.hadLink) return step.path;
-    path = step.path;
+    const followed = await followFirstLink(start.directory, start.rest.split(sep)).catch(missing);
+    if (!followed.hadLink) return followed.path;
+    path = followed.path;
   }
   return missing();
 }

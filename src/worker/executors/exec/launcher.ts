@@ -29,15 +29,15 @@ export interface ProgramExit {
   readonly signal: number | null;
 }
 
-/** The steps of a start, in their order. group: join the control groups. */
-export type StartStep = 'fork' | 'group' | 'user' | 'chdir' | 'exec';
+/** The phases of a start, in their order. group: join the control groups. */
+export type StartPhase = 'fork' | 'group' | 'user' | 'chdir' | 'exec';
 
 /**
  * Why a program did not start. The process that was to become the program finds this out, as the
  * program's user. The worker never looks at a path of a task: it could block, and has more rights.
  */
 export interface StartFailure {
-  readonly step: StartStep;
+  readonly phase: StartPhase;
   /** The name of the errno, such as ENOENT. */
   readonly code: string;
   /** The file of the program, if one was found. */

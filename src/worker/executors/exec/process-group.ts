@@ -49,7 +49,7 @@ export class ProcessGroup implements ProcessLauncher {
     const failed = (error: NodeJS.ErrnoException): void => {
       this.close();
       events.onStartError({
-        step: error.code === 'E2BIG' ? 'exec' : 'fork',
+        phase: error.code === 'E2BIG' ? 'exec' : 'fork',
         code: String(error.code),
       });
       events.onEmpty();
@@ -176,7 +176,7 @@ function confine(
     for (const group of groups) writeFileSync(`${group}/cgroup.procs`, String(pid));
     stdin?.end('\n');
   } catch (error) {
-    events.onStartError({ step: 'group', code: String((error as NodeJS.ErrnoException).code) });
+    events.onStartError({ phase: 'group', code: String((error as NodeJS.ErrnoException).code) });
     stdin?.end();
   }
 }

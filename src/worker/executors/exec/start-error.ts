@@ -11,7 +11,7 @@ export type StartError = Pick<AttemptResult, 'exitCode' | 'error' | 'errors'>;
 
 /** Explains a failed start. ENOENT can mean a missing program, directory, interpreter or loader. */
 export function explainStartError(program: Program, failure: StartFailure): StartError {
-  const { step, code, file, interpreter } = failure;
+  const { phase, code, file, interpreter } = failure;
   const { argv, cwd } = program;
   const name = argv[0] as string;
   const toError = (exitCode: number, reason: string): StartError => {
@@ -19,16 +19,16 @@ export function explainStartError(program: Program, failure: StartFailure): Star
     const message = error.slice(0, MAX_MESSAGE_CHARS);
     return { exitCode, error, errors: [{ name: 'StartError', message, code: null }] };
   };
-  if (step === 'fork')
+  if (phase === 'fork')
     return toError(NOT_RUNNABLE, `this node could not create a process (${code})`);
-  if (step === 'group')
+  if (phase === 'group')
     return toError(NOT_RUNNABLE, `its memory and processor time could not be limited (${code})`);
-  if (step === 'user')
+  if (phase === 'user')
     return toError(
       NOT_RUNNABLE,
       `the worker could not switch to the user ${program.user?.name} (${code})`,
     );
-  if (step === 'chdir')
+  if (phase === 'chdir')
     return toError(
       NOT_RUNNABLE,
       `the working directory ${cwd} ${code === 'ENOTDIR' ? 'is not a directory' : 'cannot be used'} (${code})`,
@@ -58,7 +58,7 @@ export function explainStartError(program: Program, failure: StartFailure): Star
       // execvp(3) reports EACCES for a missing program if PATH has a directory that the user cannot
       // search.
       if (file === undefined && !name.includes('/'))
-        return explainStartError(program, { step, code: 'ENOENT' });
+        return explainStartError(program, { phase, code: 'ENOENT' });
       if (failure.isDirectory === true)
         return toError(NOT_RUNNABLE, `${file} is a directory (EACCES)`);
       return toError(

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import type { Program, StartFailure, StartStep } from './launcher.js';
+import type { Program, StartFailure, StartPhase } from './launcher.js';
 
 /**
  * Starts a program without a supervisor. Node.js cannot do that alone: it would enter the working
@@ -12,15 +12,15 @@ import type { Program, StartFailure, StartStep } from './launcher.js';
 const SCRIPT = `
 fail() { printf '%s\\0' "$@" >&3; exit 126; }
 
-# Fails step $1, with the reason why the path $2 cannot be reached. More fields may follow.
+# Fails phase $1, with the reason why the path $2 cannot be reached. More fields may follow.
 fail_lookup() {
-  step=$1 path=$2 code=ENOENT
+  phase=$1 path=$2 code=ENOENT
   shift 2
   until [ -e "$path" ]; do
-    case $path in ?*/*) path=\${path%/*} ;; *) fail "$step" ENOENT "$@" ;; esac
+    case $path in ?*/*) path=\${path%/*} ;; *) fail "$phase" ENOENT "$@" ;; esac
   done
   if [ ! -d "$path" ]; then code=ENOTDIR; elif [ ! -x "$path" ]; then code=EACCES; fi
-  fail "$step" $code "$@"
+  fail "$phase" $code "$@"
 }
 
 is_runnable() { [ -f "$1" ] && [ -x "$1" ]; }
@@ -73,9 +73,9 @@ export function toStartCommand({ cwd, argv }: Program, masked: readonly number[]
 
 /** Reads what the script has written to descriptor 3. */
 export function parseStartFailure(report: string): StartFailure {
-  const [step, code = '', file, kind, interpreter] = report.split('\0');
+  const [phase, code = '', file, kind, interpreter] = report.split('\0');
   return {
-    step: step as StartStep,
+    phase: phase as StartPhase,
     code,
     file: file || undefined,
     isDirectory: kind === 'directory',

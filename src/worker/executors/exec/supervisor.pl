@@ -22,7 +22,7 @@
 #   kill          sends SIGKILL to every process, until none is left
 # A response is a line:
 #   ready               the first response
-#   failed STEP ERRNO   the program was not started; STEP is fork, group, user, chdir or exec. If
+#   failed PHASE ERRNO   the program was not started; PHASE is fork, group, user, chdir or exec. If
 #                       the program's file was found, three fields follow: its path in hex;
 #                       `directory` or `file`; its interpreter in hex, or nothing
 #   stdout LENGTH       LENGTH bytes of output follow; likewise stderr
@@ -225,7 +225,7 @@ sub keep_bind_capability {
   return syscall($capset + 0, $header, $sets) == 0 && syscall($prctl + 0, 47, 2, 10, 0, 0) == 0;
 }
 
-# Replaces this process with the program. Returns the step that failed, with its error in $!.
+# Replaces this process with the program. Returns the phase that failed, with its error in $!.
 sub exec_program {
   my ($groups, $oom_score_adj, $bind_calls, $directory, @argv) = @_;
   write_file('/proc/self/oom_score_adj', $oom_score_adj);
@@ -283,9 +283,9 @@ sub run {
     open STDERR, '>&', $merge ? $stdout : $stderr;
     # Perl ignores SIGFPE.
     $SIG{$_} = 'DEFAULT' for 'PIPE', 'CHLD', 'FPE';
-    my $step = exec_program(\@groups, $oom_score_adj, $bind_calls, $directory, @rest);
-    my @failure = ($step, $! + 0);
-    push @failure, describe_program($rest[0]) if $step eq 'exec';
+    my $phase = exec_program(\@groups, $oom_score_adj, $bind_calls, $directory, @rest);
+    my @failure = ($phase, $! + 0);
+    push @failure, describe_program($rest[0]) if $phase eq 'exec';
     syswrite $responses, "failed @failure\n";
     kill 'KILL', $$;
   }

@@ -8,7 +8,7 @@ import type {
   Program,
   ProgramEvents,
   ProcessLauncher,
-  StartStep,
+  StartPhase,
 } from './launcher.js';
 import { OWN_PROCESS_KEY, SUPERVISOR } from '../../resources/processes.js';
 import { REMOVE_SCRATCH } from './scratch.js';
@@ -207,7 +207,7 @@ export class Supervisor implements ProcessLauncher {
         const [errno, file, kind, interpreter] = rest;
         this.#notStarted = true;
         this.#events?.onStartError({
-          step: first as StartStep,
+          phase: first as StartPhase,
           code: Number(errno) > 0 ? getSystemErrorName(-Number(errno)) : 'no errno',
           file: fromHex(file),
           isDirectory: kind === 'directory',

@@ -58,6 +58,11 @@ import {
 import { EMPTY_MAP } from '../../../model/options/types.js';
 import { toProgressData } from './progress.js';
 
+/** The names of 0.3.0. They do not compile, but a handler in JavaScript would read undefined. */
+interface FormerNames {
+  readonly workflowStep: HandlerContext['workflowMember'];
+}
+
 /**
  * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
  * that checks the input first. It returns a JSON value or a Uint8Array, or a promise of one. `undefined` counts as
@@ -281,43 +286,45 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const { readResults } = this.#hooks;
     const read: ResultReader | undefined =
       readResults && ((cursor) => this.#getSteps().inTurn(readResults(cursor)));
-    const context: Omit<HandlerContext, 'signal'> & Partial<OfAttempt & Suspendable> = {
-      taskId,
-      handler: name,
-      queue: this.#assignment.queue ?? name,
-      group: this.#assignment.group ?? '',
-      labels: this.#assignment.labels ?? EMPTY_MAP,
-      submittedAt: this.#assignment.submittedAt ?? 0,
-      headers,
-      epoch,
-      attempt,
-      maxAttempts,
-      devices: this.#resources.devices,
-      secrets: this.#resources.secrets,
-      volumes: this.#resources.volumes
-        ? Object.fromEntries(this.#resources.volumes.map(({ name, path }) => [name, path]))
-        : {},
-      arrayIndex: this.#assignment.arrayIndex ?? null,
-      arraySize: this.#assignment.arraySize ?? null,
-      workflowId: this.#assignment.workflowId ?? null,
-      workflowStep: this.#assignment.step ?? null,
-      parameters: this.#assignment.parameters ?? EMPTY_MAP,
-      dependencyTraces: this.#assignment.dependencyTraces ?? null,
-      results: read === undefined ? noResults : () => collectResults(read),
-      streamResults: read === undefined ? streamNoResults : () => streamResults(read),
-      step: (name, body, options) => this.#getSteps().step(name, body, options) as never,
-      sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
-      waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
-      runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
-      nonCancellable: (body) => this.#getSteps().nonCancellable(body) as never,
-      getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
-      setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
-      progress: (value, message) => this.#progress(value, message),
-      log: (text) => {
-        if (!this.#finished && this.#steps?.admitOutput() !== false)
-          this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
-      },
-    };
+    const context: Omit<HandlerContext, 'signal'> & Partial<OfAttempt & Suspendable> & FormerNames =
+      {
+        taskId,
+        handler: name,
+        queue: this.#assignment.queue ?? name,
+        group: this.#assignment.group ?? '',
+        labels: this.#assignment.labels ?? EMPTY_MAP,
+        submittedAt: this.#assignment.submittedAt ?? 0,
+        headers,
+        epoch,
+        attempt,
+        maxAttempts,
+        devices: this.#resources.devices,
+        secrets: this.#resources.secrets,
+        volumes: this.#resources.volumes
+          ? Object.fromEntries(this.#resources.volumes.map(({ name, path }) => [name, path]))
+          : {},
+        arrayIndex: this.#assignment.arrayIndex ?? null,
+        arraySize: this.#assignment.arraySize ?? null,
+        workflowId: this.#assignment.workflowId ?? null,
+        workflowMember: this.#assignment.member ?? null,
+        workflowStep: this.#assignment.member ?? null,
+        parameters: this.#assignment.parameters ?? EMPTY_MAP,
+        dependencyTraces: this.#assignment.dependencyTraces ?? null,
+        results: read === undefined ? noResults : () => collectResults(read),
+        streamResults: read === undefined ? streamNoResults : () => streamResults(read),
+        step: (name, body, options) => this.#getSteps().step(name, body, options) as never,
+        sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
+        waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
+        runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
+        nonCancellable: (body) => this.#getSteps().nonCancellable(body) as never,
+        getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
+        setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
+        progress: (value, message) => this.#progress(value, message),
+        log: (text) => {
+          if (!this.#finished && this.#steps?.admitOutput() !== false)
+            this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
+        },
+      };
     // PERF: computed keys in the literal would be added by slow calls into V8's runtime.
     context[ATTEMPT] = this;
     context[NEXT_SETTLED] = () => this.#steps?.abandonCalls();

@@ -1,5 +1,5 @@
 import type { Clock } from '../../../../shared/clock.js';
-import { collapse } from '../../../../cluster/queries/workflow-steps.js';
+import { collapse } from '../../../../cluster/queries/workflow-stages.js';
 import {
   countActiveMembers,
   getCountedState,
@@ -17,7 +17,7 @@ import {
   workflowOf,
   workflowSize,
 } from '../../../../model/workflow.js';
-import type { WorkflowGraph, WorkflowStep } from '../../../../protocol/schemas/workflows.js';
+import type { WorkflowGraph, WorkflowStage } from '../../../../protocol/schemas/workflows.js';
 import type { ListSource } from '../list-tasks.js';
 
 const MAX_CACHED_GRAPHS = 16;
@@ -38,15 +38,15 @@ const NO_COUNTS: Readonly<Record<MemberState, number>> = {
 
 export interface ComputedGraph {
   readonly graph: WorkflowGraph;
-  /** For each member, the index of its step. Empty for an array, which is one step. */
-  readonly stepIndexes: readonly number[];
+  /** For each member, the index of its stage. Empty for an array, which is one stage. */
+  readonly stageIndexes: readonly number[];
 }
 
-/** A member as a step of its own. */
-interface Member extends Omit<WorkflowStep, 'lastId' | 'readyAt'> {
+/** A member as a stage of its own. */
+interface Member extends Omit<WorkflowStage, 'lastId' | 'readyAt'> {
   /** The name of its handler, program or image. */
   readonly kind: string;
-  /** The state under which it is counted in a collapsed step, where an array counts as one task. */
+  /** The state under which it is counted in a collapsed stage, where an array counts as one task. */
   readonly state: MemberState;
   /** When it was submitted or retried. */
   readonly queuedAt: number | null;
@@ -106,21 +106,21 @@ export class WorkflowGraphs {
       dependencies: dependsOn.flatMap(({ id }) => indexes.get(id) ?? []),
     }));
     await yieldLoop();
-    const stepIndexes = collapse(nodes);
+    const stageIndexes = collapse(nodes);
     await yieldLoop();
     const groups: Member[][] = [];
-    for (const [index, step] of stepIndexes.entries()) {
-      groups[step] ??= [];
-      groups[step].push(members[index] as Member);
+    for (const [index, stage] of stageIndexes.entries()) {
+      groups[stage] ??= [];
+      groups[stage].push(members[index] as Member);
     }
     const find = (id: string): Placed | undefined => {
       const index = indexes.get(id);
       if (index === undefined) return undefined;
-      const stepId = groups[stepIndexes[index] as number]?.[0]?.id as string;
-      return { member: members[index] as Member, stepId };
+      const stageId = groups[stageIndexes[index] as number]?.[0]?.id as string;
+      return { member: members[index] as Member, stageId };
     };
-    const steps = groups.map((group) => toStep(group, find));
-    return { graph: { steps, at }, stepIndexes: isArray ? [] : stepIndexes };
+    const stages = groups.map((group) => toStage(group, find));
+    return { graph: { stages, at }, stageIndexes: isArray ? [] : stageIndexes };
   }
 
   async #readMembers(owner: Task, active: ReadonlyMap<TaskId, number>): Promise<Member[]> {
@@ -197,11 +197,14 @@ const pickTime = (times: readonly (number | null)[], pick: typeof Math.min): num
 
 interface Placed {
   readonly member: Member;
-  readonly stepId: string;
+  readonly stageId: string;
 }
 
 /** `find` returns undefined for a task outside the workflow. */
-function toStep(group: readonly Member[], find: (id: string) => Placed | undefined): WorkflowStep {
+function toStage(
+  group: readonly Member[],
+  find: (id: string) => Placed | undefined,
+): WorkflowStage {
   const first = group[0] as Member;
   const isGroup = group.length > 1;
   const counts = { ...NO_COUNTS };
@@ -211,9 +214,10 @@ function toStep(group: readonly Member[], find: (id: string) => Placed | undefin
     counts[state]++;
     let readyAt = queuedAt;
     for (const { id, on } of dependsOn) {
-      const { member, stepId } = find(id) ?? {};
-      if (member === undefined || stepId === undefined) continue;
-      if (stepId !== first.id && conditions.get(stepId) !== 'succeeded') conditions.set(stepId, on);
+      const { member, stageId } = find(id) ?? {};
+      if (member === undefined || stageId === undefined) continue;
+      if (stageId !== first.id && conditions.get(stageId) !== 'succeeded')
+        conditions.set(stageId, on);
       if (member.state === 'purged' || readyAt === null) continue;
       readyAt = member.finishedAt === null ? null : Math.max(readyAt, member.finishedAt);
     }

@@ -1,7 +1,7 @@
 import { createSpec, optionsOf, withOptions } from '../../../../model/spec.js';
 import { createHash } from 'node:crypto';
 import { toTemplate } from '../../../../cluster/commands/links.js';
-import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/members.js';
+import { BYTES_PER_WORK_UNIT, MAX_WORK_PER_BATCH } from '../../../../cluster/commands/members.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import { toStoredValue, toTemplateInput } from '../../../../cluster/codec/payload.js';
@@ -115,25 +115,25 @@ function isUnfitVariable(input: unknown): boolean {
   return text.includes('\0') || Buffer.byteLength(text) > MAX_VARIABLE_BYTES;
 }
 
-/** The steps of creating an array in an ordered group, or 0. `bytes` is the size of the request. */
-export function countOrderedSteps(replica: Replica, request: TaskRequest, bytes: number): number {
+/** The work units of creating an array in an ordered group, or 0. `bytes` is the size of the request. */
+export function countOrderedWork(replica: Replica, request: TaskRequest, bytes: number): number {
   const { array, run, queue = '', group = '' } = request;
   return array !== undefined &&
     isInOrderedGroup(replica.state.queues, { run, options: { queue }, own: { group } })
     ? countElements(array) *
-        Math.ceil(bytes / ((array.inputs ?? array.payloads)?.length || 1) / BYTES_PER_STEP)
+        Math.ceil(bytes / ((array.inputs ?? array.payloads)?.length || 1) / BYTES_PER_WORK_UNIT)
     : 0;
 }
 
 /** Rejects arrays in ordered groups that are too large for one log entry to create all elements. */
-export const validateOrderedSteps = (
-  steps: number,
+export const validateOrderedWork = (
+  units: number,
   field: 'array' | 'tasks',
 ): FieldProblem | null =>
-  steps > MAX_STEPS_PER_BATCH
+  units > MAX_WORK_PER_BATCH
     ? {
         path: [field],
-        reason: `arrays in ordered groups can have ${MAX_STEPS_PER_BATCH} elements, each counted once for every ${BYTES_PER_STEP} bytes, and this has ${steps}: split it, or use maxParallel 1 in place of the group`,
+        reason: `arrays in ordered groups can have ${MAX_WORK_PER_BATCH} elements, each counted once for every ${BYTES_PER_WORK_UNIT} bytes, and this has ${units}: split it, or use maxParallel 1 in place of the group`,
       }
     : null;
 

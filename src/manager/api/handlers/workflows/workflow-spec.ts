@@ -24,14 +24,14 @@ import type { WorkflowDefinition } from '../../../../protocol/schemas/workflows.
 import type { Caller } from '../../access/roles.js';
 import {
   countElements,
-  countOrderedSteps,
+  countOrderedWork,
   digestRequests,
   parseDependencies,
   toLinks,
   toWorkflowTask,
   validateIdLength,
   validateLinks,
-  validateOrderedSteps,
+  validateOrderedWork,
 } from './links.js';
 import { fillKey } from './parameters.js';
 import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
@@ -82,7 +82,7 @@ export async function toWorkflowSpec(
   const keys = new Set<string>();
   const members: TaskSpec[] = [];
   const edges: number[][] = [];
-  const totals = { bytes: parametersText.length, edges: 0, elements: 0, orderedSteps: 0 };
+  const totals = { bytes: parametersText.length, edges: 0, elements: 0, orderedWork: 0 };
   let digest = parametersText;
   for (const [index, written] of tasks.entries()) {
     const task = fillKey(written, parameters, (why) => invalid(['tasks', index, 'unique'], why));
@@ -131,7 +131,7 @@ export async function toWorkflowSpec(
     totals.bytes += bytes;
     totals.edges += own.length;
     totals.elements += task.array === undefined ? 0 : countElements(task.array);
-    totals.orderedSteps += countOrderedSteps(deps.replica, task, bytes);
+    totals.orderedWork += countOrderedWork(deps.replica, task, bytes);
     if (totals.bytes > maxBytes)
       throw new QuorateError(
         'bodyTooLarge',
@@ -145,7 +145,7 @@ export async function toWorkflowSpec(
   ] as const)
     if (count > max)
       throw invalid(['tasks'], `it has ${count} ${what}, and at most ${max} are allowed: split it`);
-  check(validateOrderedSteps(totals.orderedSteps, 'tasks'));
+  check(validateOrderedWork(totals.orderedWork, 'tasks'));
   const { order, cycle } = sortTopologically(edges);
   if (cycle !== null) {
     const names = cycle.map((index) => tasks[index]?.id);

@@ -67,14 +67,14 @@ export function workflowHandlers(options: HandlersOptions) {
     workflowView(replica.state, task, active) as WorkflowView;
 
   /** Returns a test for the index of a member. */
-  async function selectStep(owner: Task, step: string | undefined) {
-    if (step === undefined) return () => true;
-    const { graph, stepIndexes } = await graphs.get(owner);
-    const wanted = graph.steps.findIndex(({ id }) => id === step);
-    if (wanted >= 0) return (index: number) => (stepIndexes[index] ?? 0) === wanted;
+  async function selectStage(owner: Task, stage: string | undefined) {
+    if (stage === undefined) return () => true;
+    const { graph, stageIndexes } = await graphs.get(owner);
+    const wanted = graph.stages.findIndex(({ id }) => id === stage);
+    if (wanted >= 0) return (index: number) => (stageIndexes[index] ?? 0) === wanted;
     throw new QuorateError(
       'invalidRequest',
-      `workflow ${owner.id} has no step ${step}: take the id of a step from its graph`,
+      `workflow ${owner.id} has no stage ${stage}: take the id of a stage from its graph`,
     );
   }
 
@@ -167,7 +167,7 @@ export function workflowHandlers(options: HandlersOptions) {
       await untilConsistent(replica, query.consistency);
       const [from = 0] = parsePosition(parseCursor(replica, query.cursor));
       const owner = requireWorkflow(params.id, caller);
-      const isInStep = await selectStep(owner, query.step);
+      const isInStage = await selectStage(owner, query.stage);
       const { state } = replica;
       const { matrix } = workflowOf(owner) ?? {};
       const active = query.state === undefined ? null : countActiveMembers(state);
@@ -175,7 +175,7 @@ export function workflowHandlers(options: HandlersOptions) {
         listMembers(createReader(), owner, from),
         query.limit ?? DEFAULT_PAGE_SIZE,
         ({ index, id, task }) => {
-          if (!isInStep(index)) return null;
+          if (!isInStage(index)) return null;
           const view = memberView(state, id, task);
           return active === null || getCountedState(state, task, view, active) === query.state
             ? { ...view, ...(matrix && { matrix: getCombination(matrix, index) }) }

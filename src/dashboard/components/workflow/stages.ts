@@ -1,5 +1,5 @@
 import type { MemberState } from '../../../model/workflow.js';
-import type { WorkflowStep } from '../../../protocol/schemas/workflows.js';
+import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
 import { linkTo } from '../../router.js';
 import { count } from '../../text.js';
 
@@ -31,16 +31,16 @@ export const formatCounts = (counts: Counts, max = ORDER.length): string =>
 export const shortName = (workflowId: string, id: string): string =>
   id.startsWith(`${workflowId}:`) ? id.slice(workflowId.length + 1) : id;
 
-export const stepName = (workflowId: string, { id, lastId }: WorkflowStep): string =>
+export const stageName = (workflowId: string, { id, lastId }: WorkflowStage): string =>
   (id === lastId ? [id] : [id, lastId]).map((each) => shortName(workflowId, each)).join(' … ');
 
-/** A task has its own page. The tasks of other steps open on the page of the workflow. */
-export const stepLink = (workflowId: string, { id, type }: WorkflowStep): string =>
-  type === 'task' ? linkTo(['tasks', id]) : linkTo(['workflows', workflowId], { step: id });
+/** A task has its own page. The tasks of other stages open on the page of the workflow. */
+export const stageLink = (workflowId: string, { id, type }: WorkflowStage): string =>
+  type === 'task' ? linkTo(['tasks', id]) : linkTo(['workflows', workflowId], { stage: id });
 
 /** `tone` is a class of `.state`. */
-export function stepState(step: WorkflowStep): { readonly tone: string; readonly word: string } {
-  const { counts, size, failedTask, startedAt } = step;
+export function stageState(stage: WorkflowStage): { readonly tone: string; readonly word: string } {
+  const { counts, size, failedTask, startedAt } = stage;
   const unfinished = counts.pending + counts.running;
   const [[worst] = ['purged']] = listCounts(counts);
   if (unfinished > 0) {

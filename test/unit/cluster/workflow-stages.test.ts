@@ -3,8 +3,8 @@ import {
   type CollapsibleMember,
   collapse,
   MAX_EDGE_LENGTH,
-  MAX_STEPS,
-} from '../../../src/cluster/queries/workflow-steps.js';
+  MAX_STAGES,
+} from '../../../src/cluster/queries/workflow-stages.js';
 import { MAX_WORKFLOW_TASKS } from '../../../src/model/workflow.js';
 
 const member = (kind: string, ...dependencies: number[]) => ({ kind, dependencies });
@@ -15,7 +15,7 @@ t.test('a small graph stays as it is', async (t) => {
   t.same(collapse([member('a'), ...times(6, () => member('a', 0))]), [0, 1, 2, 3, 4, 5, 6]);
 });
 
-t.test('a fan-out is one step, apart from other kinds beside it', async (t) => {
+t.test('a fan-out is one stage, apart from other kinds beside it', async (t) => {
   const members = [member('a'), ...times(7, () => member('b', 0)), member('c', 0), member('b', 8)];
   t.same(collapse(members), [0, ...times(7, () => 1), 2, 3]);
 });
@@ -41,11 +41,11 @@ t.test('any shape gives a small graph without cycles', async (t) => {
     'each after all earlier ones': times(50, (index) => member('a', ...times(index, (at) => at))),
   };
   for (const [name, members] of Object.entries(shapes)) {
-    const steps = collapse(members);
-    const size = new Set(steps).size;
-    t.ok(size <= MAX_STEPS && steps.every((step) => step < size), `${name}: ${size} steps`);
+    const stages = collapse(members);
+    const size = new Set(stages).size;
+    t.ok(size <= MAX_STAGES && stages.every((stage) => stage < size), `${name}: ${size} stages`);
     const edges = members.flatMap(({ dependencies }, to) =>
-      dependencies.map((from) => [steps[from] as number, steps[to] as number] as const),
+      dependencies.map((from) => [stages[from] as number, stages[to] as number] as const),
     );
     t.ok(
       edges.every(([from, to]) => from <= to),

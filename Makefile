@@ -59,9 +59,13 @@ build: $(DIST) ## compile to dist/
 demo: build ## hash node_modules on a cluster while its leader and a worker are killed
 	node dist/bench/demo/demo.js
 
-# Three processes keep two cores busy, because many tests wait for timers and disks.
-test: build ## run the quick tests (about 3 minutes; FILES='dist/test/unit/raft/*.test.js' selects files)
-	@$(RUN_TESTS) --test-concurrency=3 --test-timeout=900000 $(or $(FILES),dist/groups/*.test.js)
+test: build ## run the quick tests (FILES='dist/test/unit/raft/*.test.js' selects files)
+	@$(if $(FILES),$(RUN_TESTS) --test-concurrency=3 --test-timeout=900000 $(FILES),TAP_TIMEOUT=400 node dist/test/run-groups.js dist/groups/*.test.js)
+
+test-file: $(NODE_MODULES) ## run FILE=test/unit/cluster/retry.test.ts on the sources as they are, without checking types
+	$(if $(FILE),,@echo 'error: name a test, as in FILE=test/unit/cluster/retry.test.ts' >&2; exit 2)
+	@node test/tap/compile.js
+	@$(RUN_TESTS) $(patsubst %.ts,dist/%.js,$(FILE))
 
 docs: build ## regenerate the reference pages in docs/
 	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/docs/*.test.js

@@ -40,7 +40,12 @@ interface System {
 /** Runs the `quorate` command of a build. Resolves when its node is ready. */
 async function startNode(root: string, args: readonly string[]): Promise<Started> {
   const command = join(root, 'dist', 'bin', 'quorate.js');
-  const started = start(process.execPath, [command, ...args, '--data-dir', temporary('idle')]);
+  const started = start(process.execPath, [
+    command,
+    ...args,
+    '--data-dir',
+    join(temporary('idle'), 'data'),
+  ]);
   const isRegistered = async () => /registered/.test(started.said()) || null;
   await waitFor('the registration of a node', isRegistered, 60_000, started.said);
   return started;

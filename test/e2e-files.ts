@@ -24,6 +24,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/events',
   'e2e/exclusive',
   'e2e/failures',
+  'e2e/full-disk',
   'e2e/handler-faults',
   'e2e/identities',
   'e2e/instances',

@@ -3,7 +3,6 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from './exact-tap.js';
-import { formatGroup } from './group-source.js';
 import { packageRoot } from './package-root.js';
 
 /**
@@ -15,18 +14,16 @@ const REPORTER = join(import.meta.dirname, 'reporter.js');
 const TAP = join(packageRoot(), 'node_modules/tap/dist/esm/index.js');
 const IMPORT = `import t from ${JSON.stringify(TAP)};`;
 
-/** Runs one test file, which may import the `files` beside it, and returns the reporter's output. */
+/** Runs one test file, and returns the reporter's output. */
 function run(
   t: { teardown(handler: () => void): void },
   body: string,
   requiredTools = '',
-  files: Readonly<Record<string, string>> = {},
 ): { readonly code: number | null; readonly output: string } {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-reporter-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
   const file = join(directory, 'sample.test.mjs');
-  for (const [name, text] of Object.entries({ ...files, 'sample.test.mjs': body }))
-    writeFileSync(join(directory, name), text.startsWith(IMPORT) ? text : `${IMPORT}\n${text}`);
+  writeFileSync(file, `${IMPORT}\n${body}`);
   const { NODE_TEST_CONTEXT: _, TAP: __, ...env } = process.env;
   const { status, stdout } = spawnSync(
     process.execPath,
@@ -98,19 +95,4 @@ t.test('a long error is cut to its beginning, and a long stderr to its end', asy
   t.match(output, /\.\.\. \d+ more lines\n/);
   t.match(output, /line 99\n/);
   t.notMatch(output, /line 50\n/);
-});
-
-t.test('a group runs the tests of a file that loads slowly, and fails if one throws', async (t) => {
-  const group = formatGroup(['./quick.mjs', './slow.mjs'], TAP);
-  const runWith = (last: string) =>
-    run(t, group, '', {
-      // A teardown makes tap end as soon as it is idle.
-      'quick.mjs': `t.teardown(() => {}); t.test('quick', async (t) => { t.ok(1); });`,
-      'slow.mjs': `await new Promise((resolve) => setTimeout(resolve, 300)); ${last}`,
-    });
-  t.match(runWith(`t.test('slow', async (t) => { t.ok(1); });`), {
-    code: 0,
-    output: /\n2 passed, 0 failed, 0 skipped\n$/,
-  });
-  t.match(runWith(`throw new Error('cannot load');`), { code: 1, output: /cannot load/ });
 });

@@ -13,7 +13,18 @@ import { lacksRequiredTool } from './required-tools.js';
 /** The most lines shown of an error, and of the stderr before it. */
 const MAX_LINES = 30;
 
-type Outcome = 'passed' | 'failed' | 'skipped';
+/** Begins the line that a group writes to stderr when one of its files has ended (group.ts). */
+export const FILE_ENDED = 'file ended: ';
+
+/** The reasons for what `make test` leaves out. These skips are counted instead of listed. */
+export const LEFT_OUT = {
+  slowTests: 'tests for `make test-long ONLY=slow-cases`',
+  slowFiles: 'files for `make test-long ONLY=slow-cases`',
+  e2eFiles: 'files for `make test-e2e`',
+  longFiles: 'files for other parts of `make test-long`',
+} as const;
+
+export type Outcome = 'passed' | 'failed' | 'skipped';
 
 interface TestResult {
   readonly file: string;
@@ -36,7 +47,8 @@ function formatError(error: unknown): string {
     : text;
 }
 
-function formatFile(results: readonly TestResult[]): string {
+/** The line for the top-level tests of one file. */
+export function formatFile(results: readonly TestResult[]): string {
   if (results[0] === undefined) return '';
   const status =
     count(results, 'failed') > 0 ? 'FAIL' : count(results, 'skipped') > 0 ? 'skip' : 'ok';
@@ -47,11 +59,13 @@ function formatFile(results: readonly TestResult[]): string {
 }
 
 export default async function* report(
-  events: AsyncIterable<TestEvent>,
+  events: AsyncIterable<TestEvent> | Iterable<TestEvent>,
+  { summaryOnly = false } = {},
 ): AsyncGenerator<string, void> {
   const results: TestResult[] = [];
   const failures: string[] = [];
   const skips: string[] = [];
+  const leftOut = new Map<string, number>(Object.values(LEFT_OUT).map((reason) => [reason, 0]));
   const stderr = new Map<string, string>();
   const failedFiles = new Set<string>();
   /** The titles of the current test and of those around it, outermost first. */
@@ -70,6 +84,8 @@ export default async function* report(
 
     const file = relative('.', data.file ?? '');
     titles.pop();
+    // A slow group filters out the tests that `make test` has run.
+    if (data.skip === 'filter: only') continue;
     const title = [...titles, data.name].join(' > ');
     const describe = (text: string): string =>
       `\n  ${title}\n    ${file}:${data.line ?? 1}\n${indent(text)}\n`;
@@ -88,7 +104,9 @@ export default async function* report(
         failures.push(describe(`skipped, but REQUIRED_TOOLS demands it: ${reason}`));
         outcome = 'failed';
       } else {
-        skips.push(`  ${title}: ${reason}\n`);
+        const before = leftOut.get(reason);
+        if (before !== undefined) leftOut.set(reason, before + 1);
+        else skips.push(`  ${title}: ${reason}\n`);
         if (outcome === 'passed') outcome = 'skipped';
       }
     }
@@ -96,7 +114,7 @@ export default async function* report(
     if (titles.length > 0) continue;
 
     if (fileResults[0]?.file !== file) {
-      yield formatFile(fileResults);
+      if (!summaryOnly) yield formatFile(fileResults);
       fileResults = [];
     }
     const result = { file, outcome, durationMs: data.details.duration_ms };
@@ -105,7 +123,7 @@ export default async function* report(
     if (outcome === 'failed') failedFiles.add(file);
     outcome = 'passed';
   }
-  yield formatFile(fileResults);
+  if (!summaryOnly) yield formatFile(fileResults);
 
   if (failures.length > 0) {
     process.exitCode = 1;
@@ -113,6 +131,7 @@ export default async function* report(
   }
   for (const [file, text] of stderr)
     if (failedFiles.has(file)) yield `\n  the end of the stderr of ${file}:\n${indent(text)}\n`;
+  for (const [reason, times] of leftOut) if (times > 0) skips.push(`  ${reason}: ${times}\n`);
   if (skips.length > 0) yield `\nSKIPPED, and so not tested here:\n${skips.join('')}`;
   const totals = (['passed', 'failed', 'skipped'] as const).map(
     (each) => `${count(results, each)} ${each}`,

@@ -1,13 +1,25 @@
 /**
- * Marks the cases that `make test` leaves out. They run whenever their file is run directly, as
- * mutants and `make test FILES=...` do. `make test-long ONLY=slow-cases` runs every file that
- * imports this one.
+ * Marks the cases that `make test` skips. They run in `make test-long ONLY=slow-cases`, and whenever
+ * their file is run directly, as mutants and `make test-file` do.
  */
 import { basename, dirname } from 'node:path';
-import t from './exact-tap.js';
+import t, { type Test } from './exact-tap.js';
+import { LEFT_OUT } from './reporter.js';
+
+type Body = (t: Test) => unknown;
+type Options = { readonly timeout?: number; readonly skip?: string | boolean };
+
+const folder = basename(dirname(process.argv[1] ?? ''));
 
 /** True in the processes of `make test`, which start from dist/groups (groups.ts). */
-export const isQuick = basename(dirname(process.argv[1] ?? '')) === 'groups';
+export const isQuick = folder === 'groups';
 
-/** `slow.test` takes the place of `t.test` for a top-level test that needs over 5 s of CPU. */
-export const slow = isQuick ? ({ test: () => {} } as unknown as typeof t) : t;
+function test(title: string, ...rest: [Body] | [Options, Body]): void {
+  const [options, body] = rest.length === 1 ? [{}, rest[0]] : rest;
+  const selection = isQuick ? { skip: LEFT_OUT.slowTests } : { only: t.runOnly, runOnly: false };
+  void t.test(title, { ...options, ...selection }, body);
+}
+
+/** `slow.test` takes the place of `t.test` for a top-level test that needs over a second of CPU. */
+export const slow: { readonly test: typeof test } =
+  isQuick || folder === 'slow-groups' ? { test } : (t as { test: typeof test });

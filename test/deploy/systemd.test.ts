@@ -90,7 +90,7 @@ for (const verb of ['manager', 'worker', 'agent'])
               '--name',
               'm1',
               '--data-dir',
-              data,
+              join(data, 'data'),
               '--initial-cluster',
               `m1=127.0.0.1:${port}`,
               '--listen-peer',

@@ -438,6 +438,7 @@ t.test(
     t.not(await terminal.run('quorate run -- id -u'), '0\n');
     if (process.getuid?.() === 0)
       await t.rejects(terminal.run(`${first} --exec-user root`), /no programs as root/);
+    else t.pass('programs as root are refused', { skip: 'needs root' });
 
     t.comment('it grows');
     const load = startLoad(t, [dataDir], { type: 'exec', argv: ['true'] });

@@ -41,7 +41,11 @@ export function faults(verdict: Verdict): Record<string, readonly string[]> {
 /** A directory that is gone after the test. */
 export function temporary(t: Test): string {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-e2e-'));
-  const remove = (): void => rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
+  const remove = (): void => {
+    // An agent keeps its volumes beside its data directory.
+    for (const path of [directory, `${directory}-volumes`])
+      rmSync(path, { recursive: true, force: true, maxRetries: 3 });
+  };
   t.teardown(() => {
     try {
       remove();

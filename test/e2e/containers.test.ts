@@ -13,8 +13,6 @@ import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 
 t.setTimeout(600_000);
 const missing = PrivateEngine.missing();
-if (missing !== null)
-  process.stderr.write(`\nSKIPPED: no task was run in a container, because ${missing}\n\n`);
 
 type Container = Extract<TaskRequest['run'], { type: 'container' }>;
 const WAIT = { timeout: 120_000 };

@@ -104,10 +104,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   );
   if ((await client.nodes.get('n')).limits)
     t.match(big, { code: 137, stderr: /failed \(outOfMemory: it took more than the 32 MiB/ });
-  else
-    console.error(
-      'SKIPPED: memory limits were not tested, because this machine gives a worker no control groups',
-    );
+  else t.pass('memory limits', { skip: 'this machine gives a worker no control groups' });
   t.match(await cli(t, ['worker', '--secrets', join(folder, 'nowhere')], { managers }), {
     code: 2,
     stderr: /^error \[invalidConfig\]: --secrets .*: not a directory/,

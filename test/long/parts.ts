@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { E2E_FILES } from '../e2e-files.js';
 import { packageRoot } from '../package-root.js';
@@ -112,8 +112,8 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'slow-cases',
-    what: 'the test files of which `make test` runs only a part (test/slow.ts)',
-    args: [...TEST, '--test-concurrency=2', ...findFiles('.test.js').filter(hasSlowCases)],
+    what: 'the slow tests, files and sizes that `make test` leaves out (test/slow.ts, test/slow-files.ts)',
+    args: ['dist/test/run-groups.js', ...findFiles('.test.js', 'dist/slow-groups')],
     env: { TAP_TIMEOUT: '400' },
   },
   {
@@ -246,14 +246,10 @@ export const PARTS: readonly Part[] = [
 ];
 
 /** The compiled files with this ending, relative to the package folder. */
-function findFiles(ending: string): string[] {
-  return readdirSync(join(packageRoot(), 'dist/test'), { recursive: true, encoding: 'utf8' })
+function findFiles(ending: string, folder = 'dist/test'): string[] {
+  return readdirSync(join(packageRoot(), folder), { recursive: true, encoding: 'utf8' })
     .filter((name) => name.endsWith(ending))
-    .map((name) => `dist/test/${name}`);
-}
-
-function hasSlowCases(file: string): boolean {
-  return readFileSync(join(packageRoot(), file), 'utf8').includes("/slow.js';");
+    .map((name) => `${folder}/${name}`);
 }
 
 function hasOwnPart(file: string): boolean {

@@ -1,5 +1,4 @@
 import t from '../exact-tap.js';
-import { slow } from '../slow.js';
 import { BUGS } from './bugs.js';
 import { explore, type Result } from './explore.js';
 import { begin, FAMILIES, type Family } from './families.js';
@@ -76,7 +75,7 @@ t.test('a planted bug is found and reported with the violated rule and a trace',
   t.end();
 });
 
-slow.test('a bug planted inside the core is found and named', async (t) => {
+t.test('a bug planted inside the core is found and named', async (t) => {
   const planted: readonly [string, string, Partial<Budget>, string][] = [
     ['no-consistency-check', 'figure-8', { elections: 2 }, 'log matching'],
     ['commits-old-terms', 'figure-8', { elections: 2, silences: 1 }, 'leader completeness'],

@@ -1,6 +1,5 @@
 /** Generated handlers, with a fault at every point, against plain async functions (README.md). */
 import t from '../exact-tap.js';
-import { isQuick } from '../slow.js';
 import { SimRandom } from './random.js';
 import { FAULTS, type Fault, ProgramCluster, Trial } from './reference/cluster.js';
 import { judge } from './reference/judge.js';
@@ -42,13 +41,11 @@ async function check(seed: number, size: number, plan: FaultPlan): Promise<strin
 }
 
 t.test('a handler equals its plain function, with a fault at every point', async (t) => {
-  const faults = isQuick ? (['crash'] as const) : FAULTS;
   const everywhere: FaultPlan = (points) =>
-    faults.flatMap((fault) =>
+    FAULTS.flatMap((fault) =>
       Array.from({ length: points }, (_, point): [number, Fault][] => [[point, fault]]),
     );
-  for (const seed of listSeeds(isQuick ? 1 : 2))
-    if (!t.equal(await check(seed, isQuick ? 4 : 6, everywhere), null)) break;
+  for (const seed of listSeeds(2)) if (!t.equal(await check(seed, 6, everywhere), null)) break;
 });
 
 t.test('a handler equals its plain function, with two faults in a larger program', async (t) => {
@@ -63,7 +60,7 @@ t.test('a handler equals its plain function, with two faults in a larger program
         [point + distance, random.pick(others)],
       ];
     });
-  for (const seed of [...listSeeds(isQuick ? 2 : 30), ...(isQuick ? [] : REGRESSIONS)])
+  for (const seed of [...listSeeds(30), ...REGRESSIONS])
     if (!t.equal(await check(seed, 16, anywhere), null)) break;
 });
 

@@ -17,11 +17,10 @@ import t from '../../exact-tap.js';
 import { checkInvariants, checkPayloads } from '../../invariants.js';
 import { CALLS, Draw } from '../../restarts/calls.js';
 import { Run } from '../../restarts/run.js';
-import { isQuick } from '../../slow.js';
 import { batch, OPTIONS } from '../storage/helpers.js';
 
 t.setTimeout(0);
-const SEEDS = Number(process.env['SEEDS'] ?? (isQuick ? 1 : 10));
+const SEEDS = Number(process.env['SEEDS'] ?? 10);
 const ALL = { gte: '', lt: '~', limit: 1e9, reverse: false };
 const WEIGHTS = Object.fromEntries(
   Object.entries(CALLS).map(([name, { weight }]) => [name, weight]),

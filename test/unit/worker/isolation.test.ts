@@ -202,7 +202,7 @@ t.test('a worker switches users by default, or warns that it cannot', async (t) 
     chmodSync(secrets, 0o711);
     t.match((await open({ secrets })).warnings, containing(`can read ${secrets}`));
     t.capture(process as { getuid(): number }, 'getuid', () => 1000);
-  }
+  } else t.pass('a worker that runs as root', { skip: 'needs root' });
   t.match(await open({}), { user: null, warnings: /can read its key/ });
   t.equal((await open({ token: undefined })).warnings, '', 'a development cluster has no key');
   await t.rejects(open({ execUser: '54321' }), {

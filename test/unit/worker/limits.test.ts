@@ -128,13 +128,8 @@ function serviceGroup(): { readonly memory: string; readonly cpu: string } | nul
 
 t.test('real control groups limit programs to the resources that they requested', async (t) => {
   const service = serviceGroup();
-  if (service === null) {
-    console.error(
-      'SKIPPED: limits of programs were not tested: that needs root, and control groups of version 1',
-    );
-    t.pass('skipped');
-    return;
-  }
+  if (service === null)
+    return void t.pass('limits', { skip: 'needs root, and control groups of version 1' });
   t.teardown(async () => {
     await waitUntil('the groups are gone', () => {
       try {

@@ -73,7 +73,7 @@ t.test(
         { state: 'succeeded', result: { output: 'hi\nho\n' } },
         'also by another user',
       );
-    }
+    } else t.pass('also by another user', { skip: 'needs root' });
   },
 );
 

@@ -1,0 +1,38 @@
+/**
+ * Files in which most tests are slow, because they start programs or search at random. `make test`
+ * skips them. `make test-long ONLY=slow-cases` runs them, in CI too. For single tests, see slow.ts.
+ */
+export const SLOW_FILES: readonly string[] = [
+  'chaos/history',
+  'chaos/storage-kill',
+  'clocks',
+  'deploy/systemd',
+  'e2e/bad-input',
+  'e2e/guides',
+  'e2e/jobs',
+  'e2e/task-changes',
+  'fixtures/from-0.3',
+  'fixtures/unsupported',
+  'model/model',
+  'reporter',
+  'restarts/restarts',
+  'run-groups',
+  'sim/placing-ahead',
+  'sim/reference',
+  'tap/compile',
+  'unit/bench/stolen',
+  'unit/cli/configuration',
+  'unit/cli/loading',
+  'unit/cli/nobody',
+  'unit/cli/watch',
+  'unit/jobs/types',
+  'unit/manager/fuzz',
+  'unit/manager/lost-majority',
+  'unit/manager/manager',
+  'unit/manager/prometheus',
+  'unit/manager/reconcile',
+  'unit/manager/restore',
+  'unit/worker/isolation',
+  'unit/worker/program-ends',
+  'unit/worker/steps',
+].map((name) => `test/${name}.test.js`);

@@ -24,7 +24,6 @@ export const SLOW_FILES: readonly string[] = [
   'unit/cli/configuration',
   'unit/cli/loading',
   'unit/cli/nobody',
-  'unit/cli/watch',
   'unit/jobs/types',
   'unit/manager/fuzz',
   'unit/manager/lost-majority',

@@ -57,7 +57,7 @@ t.test('the work of a submit is weighed by all the tasks that it creates', async
   t.equal(graph.type === 'submit' && countTasks(graph.task), 53);
 });
 
-t.test(
+slow.test(
   'expansions, cascades and retries take bounded slices, and a restart changes none',
   async (t) => {
     const size = 1.2 * MAX_WORK_PER_BATCH;
@@ -301,7 +301,7 @@ t.test('nor while an array has grouped elements that are yet to be created', asy
   t.same(c.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: size }]);
 });
 
-t.test('retries in any order cannot close a cycle through an ordered group', async (t) => {
+slow.test('retries in any order cannot close a cycle through an ordered group', async (t) => {
   const c = new Cluster();
   const last = specFromRequest({ run: handler, group: 'g' }, taskId('c'));
   c.apply(

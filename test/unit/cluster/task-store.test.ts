@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, type TaskId, taskId } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
@@ -135,7 +136,7 @@ const KINDS: Parameters<typeof submit>[1][] = [
   { constraints: [{ label: 'zone', operator: 'exists' }], run: { type: 'exec', argv: ['true'] } },
 ];
 
-t.test(
+slow.test(
   'random backlogs: replicas that write and restart at different times behave identically',
   async (t) => {
     const run = (operations: readonly Operation[]): void => {

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { containing } from '../../pattern.js';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { MetricsPage } from '../../../src/metrics/page.js';
 import { packageRoot } from '../../package-root.js';
 import { DEPLOY, faultsOf, missingIn, promtool, RULES } from '../metrics/rules.js';
@@ -59,7 +60,7 @@ t.test(
   },
 );
 
-t.test(
+slow.test(
   'each alert fires and clears, stays quiet during planned work, and has a section in the runbook',
   async (t) => {
     promtool(t, ['check', 'rules', RULES]);

@@ -3,6 +3,7 @@
  * Uses virtual time.
  */
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import type { LogIndex } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
 import { VirtualCluster, Reader, running, succeeded } from './helpers.js';
@@ -800,7 +801,7 @@ t.test('large arrays and long lists are split into bounded pieces', async (t) =>
   );
 });
 
-t.test(
+slow.test(
   'a stale list makes progress through thousands of records whose tasks have finished since they were written',
   async (t) => {
     const sim = await VirtualCluster.open({ timing: { flushIntervalMs: 3_600_000 } });

@@ -1,6 +1,7 @@
 /** Random workloads with queues and groups, against a naive order and against their own variants. */
 import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import type { TaskEntry } from '../../../src/cluster/state/entries.js';
 import { findHold } from '../../../src/cluster/state/queues/holds.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
@@ -95,7 +96,7 @@ function findNext(state: ClusterState): string | undefined {
   )[0]?.id;
 }
 
-t.test('a plan equals the naive order, whatever is batched, purged or restarted', async (t) => {
+slow.test('a plan equals the naive order, whatever is batched, purged or restarted', async (t) => {
   let starts = 0;
   for (let seed = 1; seed <= Number(process.env.SEEDS ?? 8); seed++) {
     const random = new SimRandom(seed, 'queues');

@@ -1,6 +1,7 @@
 /** Parked tasks cost nothing, and start as soon as they can. */
 import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { gpuNode, loadBuild, ReplayCluster } from '../../../bench/scheduler/cluster.js';
 import { createBacklog, runUnrelated } from '../../../bench/scheduler/cost.js';
 import type { Command } from '../../../src/model/command.js';
@@ -112,7 +113,7 @@ t.test('classes that are read lazily give the same order as all classes at once'
   }
 });
 
-t.test('after any changes, no task stays parked that a full scan would start', async (t) => {
+slow.test('after any changes, no task stays parked that a full scan would start', async (t) => {
   let placed = 0;
   let reserved = 0;
   for (let seed = 1; seed <= Number(process.env['PARKING_SEEDS'] ?? 12); seed++) {

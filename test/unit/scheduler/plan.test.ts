@@ -5,6 +5,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command } from '../../../src/model/command.js';
 import type { Requirements } from '../../../src/cluster/state/entries.js';
@@ -651,7 +652,7 @@ t.test('explain lists at most 100 nodes, closest fit first, and gives the total'
   t.match(text.summary, /1 node of 150 could run it now.*100 of 150 nodes are listed/);
 });
 
-t.test(
+slow.test(
   '200,000 waiting tasks take under 150 bytes of heap each, and a plan reads only the heads of the queues',
   async (t) => {
     setFlagsFromString('--expose-gc');

@@ -392,7 +392,7 @@ t.test('a child that would wait for an ancestor is refused', async (t) => {
   t.strictSame(await outcomeOf('outer9'), [[1]]);
 });
 
-t.test('the results of children outlast a purge until their parent has ended', async (t) => {
+slow.test('the results of children outlast a purge until their parent has ended', async (t) => {
   const large = randomBytes(5000).toString('hex');
   const { client, submit, outcomeOf, childrenOf } = await start(t, {
     fail: () => refuse(),

@@ -1,4 +1,5 @@
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision } from '../../../src/model/ids.js';
@@ -17,7 +18,7 @@ t.test("a dead node's instances start elsewhere within 12 s", async (t) => {
   c.sim.checkAll();
 });
 
-t.test('1,000 healthy instances add nothing to the log', async (t) => {
+slow.test('1,000 healthy instances add nothing to the log', async (t) => {
   const c = await ServiceCluster.open(['a', 'a', 'b', 'b'], 250);
   t.equal((await c.deploy('api', { replicas: 1000 })).counts.healthy, 1000);
   await c.elapse(2000);
@@ -26,7 +27,7 @@ t.test('1,000 healthy instances add nothing to the log', async (t) => {
   t.equal(c.sim.leader.replica.status().commit, commit);
 });
 
-t.test('a crash loop has a backoff, and a bounded history', async (t) => {
+slow.test('a crash loop has a backoff, and a bounded history', async (t) => {
   const c = await ServiceCluster.open(['a']);
   await c.apply('api', { command: ['crash'] });
   await c.elapse(900_000);

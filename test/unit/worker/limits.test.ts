@@ -11,6 +11,7 @@ import {
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import {
@@ -126,7 +127,7 @@ function serviceGroup(): { readonly memory: string; readonly cpu: string } | nul
   }
 }
 
-t.test('real control groups limit programs to the resources that they requested', async (t) => {
+slow.test('real control groups limit programs to the resources that they requested', async (t) => {
   const service = serviceGroup();
   if (service === null)
     return void t.pass('limits', { skip: 'needs root, and control groups of version 1' });

@@ -118,7 +118,9 @@ export function advanceRates(context: ApplyContext, node: NodeEntry): void {
     if (!isSlowed(rate) || rate.pausedUntil <= nowMs) rate.pausedUntil = 0;
     if (rateDueAt(rate) <= nowMs) removeRates(context, node, [rate]);
     // PERF: after a notification the scheduler looks at all tasks again that this node has refused.
-    if (isSlowed(rate) && rate.pausedUntil === pausedUntil) state.dirty.nodes.set(node.id, node);
+    // A failure on a degradable node is free, so last attempts may now go there.
+    const isSame = isSlowed(rate) && rate.pausedUntil === pausedUntil && !isDegradable(rate);
+    if (isSame) state.dirty.nodes.set(node.id, node);
     else notify(context, node);
   }
 }

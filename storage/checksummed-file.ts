@@ -1,6 +1,7 @@
 import * as fs from 'node:fs';
 import { dirname } from 'node:path';
 import { crc32 } from 'node:zlib';
+import { replaceFileSync, syncDirectorySync } from './files.js';
 
 /**
  * A small file with a checksum and one JSON value. Synchronous, because callers must not continue
@@ -28,22 +29,10 @@ export function formatChecksummed(value: unknown): string {
 
 /** Replaces the file atomically and durably. Throws the error of the file system. */
 export function writeChecksummed(path: string, value: unknown, mode = 0o666): void {
-  const next = `${path}.next`;
-  fs.writeFileSync(next, formatChecksummed(value), { flush: true, mode });
-  fs.renameSync(next, path);
-  syncFolder(dirname(path));
+  replaceFileSync(path, formatChecksummed(value), mode);
 }
 
 export function removeChecksummed(path: string): void {
   fs.rmSync(path, { force: true });
-  syncFolder(dirname(path));
-}
-
-function syncFolder(path: string): void {
-  const handle = fs.openSync(path, 'r');
-  try {
-    fs.fsyncSync(handle);
-  } finally {
-    fs.closeSync(handle);
-  }
+  syncDirectorySync(dirname(path));
 }

@@ -1,5 +1,6 @@
 import * as fsp from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
+import { getNextPath, syncPath, writeFileDurably } from './files.js';
 import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
 import { StorageError } from './storage.js';
 
@@ -60,7 +61,7 @@ const IGNORED: readonly string[] = [
   VOLUMES,
   KEYS,
   RESERVE,
-  ...[PEERS, START, JOINING].flatMap((name) => [name, `${name}.next`]),
+  ...[PEERS, START, JOINING].flatMap((name) => [name, getNextPath(name)]),
 ];
 export const isIgnored = (name: string): boolean =>
   IGNORED.includes(name) || name.startsWith(RETIRED);
@@ -214,24 +215,3 @@ const exists = (path: string): Promise<boolean> =>
       throw error;
     },
   );
-
-export async function writeFileDurably(path: string, content: string | Uint8Array): Promise<void> {
-  const file = await fsp.open(path, 'w');
-  try {
-    await file.writeFile(content);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
-  await syncPath(dirname(path));
-}
-
-/** Syncs a file or a directory. */
-export async function syncPath(path: string): Promise<void> {
-  const handle = await fsp.open(path, 'r');
-  try {
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
-}

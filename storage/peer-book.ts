@@ -1,7 +1,7 @@
-import { renameSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import type { LogIndex, ServerId } from '../raft/ids.js';
-import { PEERS, START, syncPath } from './directory.js';
+import { PEERS, START } from './directory.js';
+import { beginReplacement, getNextPath } from './files.js';
 import { formatChecksummed, readChecksummed, writeChecksummed } from './checksummed-file.js';
 
 /** One boot of a disk, with the history that led to it (src/manager/peers/starts.ts). */
@@ -53,7 +53,7 @@ export class PeerStore {
   constructor(directory: string, onError: (error: Error) => void = () => {}) {
     this.#onError = onError;
     this.#path = join(directory, PEERS);
-    const found = readChecksummed(`${this.#path}.next`) ?? readChecksummed(this.#path);
+    const found = readChecksummed(getNextPath(this.#path)) ?? readChecksummed(this.#path);
     if (found != null) this.#content = found as Content;
     this.damage =
       found === null
@@ -81,20 +81,12 @@ export class PeerStore {
    */
   save(seen: ReadonlyMap<ServerId, BootRecord>): void {
     const content = { ...this.#content, seen: Object.fromEntries(seen) };
-    const next = `${this.#path}.next`;
     const isNewest = (): boolean => this.#content === content;
     this.#content = content;
-    writeFileSync(next, formatChecksummed(content));
-    this.#syncing = this.#syncing
-      .then(async () => {
-        if (isNewest()) await syncPath(next);
-        if (!isNewest()) return;
-        renameSync(next, this.#path);
-        await syncPath(dirname(next));
-      })
-      .catch((error: Error) => {
-        if (isNewest()) this.#onError(error);
-      });
+    const complete = beginReplacement(this.#path, formatChecksummed(content), isNewest);
+    this.#syncing = this.#syncing.then(complete).catch((error: Error) => {
+      if (isNewest()) this.#onError(error);
+    });
   }
 
   flush(): Promise<void> {

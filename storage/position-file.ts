@@ -3,7 +3,8 @@ import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import type { Device } from './device.js';
-import { type DataDirectory, POSITION, writeFileDurably } from './directory.js';
+import { type DataDirectory, POSITION } from './directory.js';
+import { writeFileDurably } from './files.js';
 import { SLOT_BYTES } from './position.js';
 import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
 

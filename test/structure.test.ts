@@ -10,7 +10,7 @@ import { packageRoot } from './package-root.js';
 const root = packageRoot();
 
 /**
- * A module may import itself and the listed ones. docs/design.md has a diagram, and
+ * A module may import itself and the listed modules or files. docs/design.md has a diagram, and
  * docs/decisions/code.md explains the sideways arrows.
  */
 const ARROWS: Record<string, readonly string[]> = {
@@ -24,6 +24,7 @@ const ARROWS: Record<string, readonly string[]> = {
   'src/metrics': [],
   'src/client': ['src/protocol', 'src/cluster', 'src/model', 'src/shared'],
   'src/worker': [
+    'storage/files.ts',
     'src/client',
     'src/metrics',
     'src/protocol',
@@ -208,7 +209,7 @@ t.test(
         const file = target(source, from);
         if (file === null) continue;
         const to = roomOf(file);
-        if (to !== room && !allowed.includes(to))
+        if (to !== room && !allowed.includes(to) && !allowed.includes(file))
           broken.push(
             `${source.path} imports ${file}: ${room} may import ${allowed.join(', ') || 'nothing'}, not ${to}`,
           );
@@ -217,6 +218,14 @@ t.test(
     t.same(broken, []);
   },
 );
+
+t.test('only storage/files.ts syncs files, so that no other writer forgets a sync', async (t) => {
+  const syncing = sources.filter(({ code }) => /\bfsync(Sync)?\(|\.sync\(\)/.test(code));
+  t.same(
+    syncing.map(({ path }) => path),
+    ['storage/files.ts'],
+  );
+});
 
 t.test('inside a folder, a layer imports only lower layers', async (t) => {
   const broken: string[] = [];

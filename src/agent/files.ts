@@ -1,14 +1,7 @@
 /** What an agent keeps beside its manager's data. Short commands load this, so it imports little. */
-import {
-  existsSync,
-  readFileSync,
-  readlinkSync,
-  renameSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, readFileSync, readlinkSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
+import { replaceFileSync } from '../../storage/files.js';
 
 /**
  * The folder that only the agent's user can enter. It has the lock, the worker's identity and logs,
@@ -45,8 +38,7 @@ export function writeAccess(dataDir: string, access: AgentAccess): void {
   if (stored?.address === access.address && stored.token === access.token) return;
   for (const name of ['token', 'address'] as const) {
     const path = join(getAgentFolder(dataDir), name);
-    writeFileSync(`${path}.new`, `${access[name] ?? ''}\n`, { mode: 0o600, flush: true });
-    renameSync(`${path}.new`, path);
+    replaceFileSync(path, `${access[name] ?? ''}\n`, 0o600);
   }
 }
 

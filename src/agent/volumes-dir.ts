@@ -1,7 +1,8 @@
 /** Where an agent keeps its volumes: docs/decisions/services.md#where-an-agent-keeps-volumes. */
 import * as fs from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';
-import { syncPath, VOLUMES } from '../../storage/directory.js';
+import { VOLUMES } from '../../storage/directory.js';
+import { syncPath } from '../../storage/files.js';
 import type { Logger } from '../shared/logger.js';
 import { ConfigError } from '../manager/shared/config.js';
 import { readNodeId } from '../worker/identity.js';

@@ -1,15 +1,8 @@
-import {
-  chmodSync,
-  existsSync,
-  readFileSync,
-  realpathSync,
-  renameSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { chmodSync, existsSync, readFileSync, realpathSync, symlinkSync } from 'node:fs';
 import { homedir, hostname, tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { v4 } from 'uuid';
+import { replaceFileSync } from '../../storage/files.js';
 import { type FolderLock, lockFolder } from './shared/folder-lock.js';
 import { createOwnDirectory } from './shared/root-directory.js';
 import { findOwnInstance } from './own-instance.js';
@@ -184,14 +177,9 @@ export class StoredIdentity implements WorkerIdentity {
     await this.#lock?.release();
   }
 
-  /** Atomic, but not synced: after a power loss the file may be gone, and this is a new worker. */
   #write(): void {
-    const path = join(this.#directory, FILE);
-    writeFileSync(
-      `${path}.new`,
-      `${JSON.stringify({ key: this.key, nodeId: this.nodeId } satisfies IdentityFile)}\n`,
-    );
-    renameSync(`${path}.new`, path);
+    const identity: IdentityFile = { key: this.key, nodeId: this.nodeId };
+    replaceFileSync(join(this.#directory, FILE), `${JSON.stringify(identity)}\n`);
   }
 }
 

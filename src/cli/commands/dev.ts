@@ -1,8 +1,9 @@
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { Command, Option } from 'commander';
 import { createDirectory, openFailed } from '../../../storage/directory.js';
+import { replaceFileSync } from '../../../storage/files.js';
 import type { QuorateClient } from '../../client/index.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
@@ -131,7 +132,7 @@ async function dataDirectory(
       throw new UsageError(
         `--managers ${managers}: the data in ${path} belongs to ${before} managers; use --managers ${before}, or another directory`,
       );
-    writeFileSync(file, `${JSON.stringify({ managers })}\n`);
+    if (!existsSync(file)) replaceFileSync(file, `${JSON.stringify({ managers })}\n`);
     return { path, temporary: false };
   } catch (error) {
     throw error instanceof UsageError ? error : openFailed(path, error);

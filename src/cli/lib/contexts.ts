@@ -1,6 +1,7 @@
-import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { replaceFileSync } from '../../../storage/files.js';
 
 /** A cluster that `quorate login` has stored. */
 export interface Context {
@@ -40,8 +41,7 @@ export function readContexts(): Contexts {
 export function writeContexts(contexts: Contexts): void {
   const file = contextsPath();
   mkdirSync(dirname(file), { recursive: true, mode: 0o700 });
-  writeFileSync(`${file}.new`, `${JSON.stringify(contexts, null, 2)}\n`, { mode: 0o600 });
-  renameSync(`${file}.new`, file);
+  replaceFileSync(file, `${JSON.stringify(contexts, null, 2)}\n`, 0o600);
 }
 
 /** Refreshes the managers of the current context, unless the list is from another cluster. */

@@ -1,10 +1,8 @@
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
-import * as fsp from 'node:fs/promises';
-import { dirname } from 'node:path';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
-import { syncPath } from '../../../storage/directory.js';
+import { replaceFile } from '../../../storage/files.js';
 import { BACKUP_FORMAT, BackupError, type BackupHeader, FORMAT_OF_0_3 } from './header.js';
 import { ChecksumVerifier, TRAILER_BYTES, encodeTrailer } from './checksum.js';
 
@@ -60,34 +58,23 @@ export async function saveBackup(
   bytes: AsyncIterable<Uint8Array>,
   onProgress: (bytes: number) => void = () => {},
 ): Promise<number> {
-  const part = `${path}${PART_SUFFIX}`;
-  const check = new ChecksumVerifier();
   let size = 0;
-  try {
-    // Only the owner may read it: tasks contain the values of their environment variables.
-    const file = await fsp.open(part, 'w', 0o600);
-    try {
-      for await (const chunk of bytes) {
-        check.add(chunk);
-        await file.writeFile(chunk);
-        size += chunk.byteLength;
-        onProgress(size);
-      }
-      if (!check.isValid())
-        throw new BackupError(
-          'backupDamaged',
-          `${path} was not written: the backup arrived incomplete. Make it again`,
-        );
-      await file.sync();
-    } finally {
-      await file.close();
+  async function* verify(): AsyncIterable<Uint8Array> {
+    const check = new ChecksumVerifier();
+    for await (const chunk of bytes) {
+      check.add(chunk);
+      yield chunk;
+      size += chunk.byteLength;
+      onProgress(size);
     }
-    await fsp.rename(part, path);
-  } catch (error) {
-    await fsp.rm(part, { force: true }).catch(() => undefined);
-    throw error;
+    if (!check.isValid())
+      throw new BackupError(
+        'backupDamaged',
+        `${path} was not written: the backup arrived incomplete. Make it again`,
+      );
   }
-  await syncPath(dirname(path));
+  // Only the owner may read it: tasks contain the values of their environment variables.
+  await replaceFile(path, verify(), { temporary: `${path}${PART_SUFFIX}`, mode: 0o600 });
   return size;
 }
 

@@ -3,7 +3,8 @@ import { join } from 'node:path';
 import type { Entry } from '../../../raft/entry.js';
 import type { WriteSeq } from '../../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { KEYS, PEERS, START, syncPath } from '../../../storage/directory.js';
+import { KEYS, PEERS, START } from '../../../storage/directory.js';
+import { syncPath } from '../../../storage/files.js';
 import { fillDirectory } from '../../../storage/fill.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
@@ -98,6 +99,5 @@ async function copyDurably(from: string, to: string): Promise<void> {
     await fsp.mkdir(to, { mode: stats.mode });
     for (const name of await fsp.readdir(from)) await copyDurably(join(from, name), join(to, name));
   } else await fsp.copyFile(from, to);
-  const handle = await fsp.open(to, 'r');
-  await handle.sync().finally(() => handle.close());
+  await syncPath(to);
 }

@@ -1,7 +1,8 @@
 import { createPublicKey, generateKeyPair, X509Certificate } from 'node:crypto';
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
+import { replaceFileSync } from '../../../storage/files.js';
 import { clusterDigest } from '../../client/fetch-ca.js';
 import { createHttpTransport, type HttpTransportOptions } from '../../client/http-call.js';
 import { CLUSTER_NAME, isManager, type TlsOptions, createTrust } from '../../client/trust.js';
@@ -259,6 +260,5 @@ function read(file: string, { nodeId, token }: WorkerCredentials): ParsedKeys | 
 }
 
 function write(file: string, current: StoredKeys): void {
-  writeFileSync(`${file}.new`, `${JSON.stringify(current)}\n`, { mode: 0o600 });
-  renameSync(`${file}.new`, file);
+  replaceFileSync(file, `${JSON.stringify(current)}\n`, 0o600);
 }

@@ -3,6 +3,7 @@ import * as fs from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
+import { syncDirectorySync } from '../../../storage/files.js';
 import type { Logger } from '../../shared/logger.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { VOLUME_ID_PATTERN, type VolumeRef } from '../../model/volume.js';
@@ -56,19 +57,19 @@ export class VolumeDirectory implements VolumeStore {
       fs.mkdirSync(join(temporary, 'data'));
       fs.chmodSync(join(temporary, 'data'), 0o755);
       fs.writeFileSync(join(temporary, 'id'), `${id}\n`, { flush: true });
-      syncDirectory(temporary);
+      syncDirectorySync(temporary);
       // This fails if a directory with content has the name.
       fs.renameSync(temporary, join(this.#path, name));
     } finally {
       this.#remove(temporary);
     }
-    syncDirectory(this.#path);
+    syncDirectorySync(this.#path);
   }
 
   delete({ name, id }: VolumeRef): void {
     const temporary = join(this.#path, `${TEMPORARY}${name}-${id}`);
     fs.renameSync(join(this.#path, name), temporary);
-    syncDirectory(this.#path);
+    syncDirectorySync(this.#path);
     this.#remove(temporary);
   }
 
@@ -102,15 +103,6 @@ async function removeTree(path: string): Promise<void> {
 export function checkOwner(path: string): void {
   requireRootOwner(dirname(path));
   if (fs.lstatSync(path).isSymbolicLink()) requireRootOwner(path);
-}
-
-function syncDirectory(path: string): void {
-  const descriptor = fs.openSync(path, 'r');
-  try {
-    fs.fsyncSync(descriptor);
-  } finally {
-    fs.closeSync(descriptor);
-  }
 }
 
 /** Until a program needs a volume, no other user of the machine can enter it. Needs root. */

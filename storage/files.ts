@@ -1,0 +1,113 @@
+/**
+ * Atomic and durable writes of files. A file is replaced by writing a temporary file beside it,
+ * syncing that, renaming it, and syncing the directory. After a crash or a power cut it then has
+ * either its old or its new content. A path must have one writer at a time.
+ *
+ * All functions throw the errors of the file system. Workers and short commands load this module,
+ * so it imports nothing else of the project.
+ */
+import * as fs from 'node:fs';
+import * as fsp from 'node:fs/promises';
+import { dirname } from 'node:path';
+
+/** The temporary file that replaces `path`. A crash may leave it behind. */
+export const getNextPath = (path: string): string => `${path}.next`;
+
+/** Creates or replaces a small file. If the write fails, the old file is unchanged. */
+export function replaceFileSync(path: string, content: string, mode = 0o666): void {
+  const temporary = getNextPath(path);
+  try {
+    fs.writeFileSync(temporary, content, { flush: true, mode });
+    fs.renameSync(temporary, path);
+  } catch (error) {
+    discard(temporary);
+    throw error;
+  }
+  syncDirectorySync(dirname(path));
+}
+
+/** Creates or replaces a file of any size. If `chunks` throws, the old file is unchanged. */
+export async function replaceFile(
+  path: string,
+  chunks: AsyncIterable<Uint8Array>,
+  { temporary, mode }: { readonly temporary: string; readonly mode: number },
+): Promise<void> {
+  try {
+    await writeAndSync(temporary, chunks, mode);
+    await fsp.rename(temporary, path);
+  } catch (error) {
+    discard(temporary);
+    throw error;
+  }
+  await syncPath(dirname(path));
+}
+
+/**
+ * Writes only the temporary file, for a caller that cannot wait for a sync. Its readers must try
+ * `getNextPath(path)` first, and recognize a torn content. The returned function completes the
+ * replacement, unless `isNewest` reports that a later write has taken over the temporary file.
+ */
+export function beginReplacement(
+  path: string,
+  content: string,
+  isNewest: () => boolean,
+): () => Promise<void> {
+  const temporary = getNextPath(path);
+  fs.writeFileSync(temporary, content);
+  return async () => {
+    if (isNewest()) await syncPath(temporary);
+    if (!isNewest()) return;
+    fs.renameSync(temporary, path);
+    await syncPath(dirname(path));
+  };
+}
+
+/** Writes in place, which is not atomic. Use it where a torn content is harmless, as in a marker. */
+export async function writeFileDurably(path: string, content: string | Uint8Array): Promise<void> {
+  await writeAndSync(path, content);
+  await syncPath(dirname(path));
+}
+
+/** Syncs a file or a directory. */
+export async function syncPath(path: string): Promise<void> {
+  const handle = await fsp.open(path, 'r');
+  await handle.sync().finally(() => handle.close());
+}
+
+/**
+ * Does nothing where directories cannot be synced: on Windows, and on some network file systems,
+ * which may hold a user's home. A manager's data directory fails there in `syncPath`.
+ */
+export function syncDirectorySync(path: string): void {
+  if (process.platform === 'win32') return;
+  const descriptor = fs.openSync(path, 'r');
+  try {
+    fs.fsyncSync(descriptor);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error;
+  } finally {
+    fs.closeSync(descriptor);
+  }
+}
+
+async function writeAndSync(
+  path: string,
+  content: string | Uint8Array | AsyncIterable<Uint8Array>,
+  mode = 0o666,
+): Promise<void> {
+  const file = await fsp.open(path, 'w', mode);
+  try {
+    await fsp.writeFile(file, content);
+    await file.sync();
+  } finally {
+    await file.close();
+  }
+}
+
+function discard(temporary: string): void {
+  try {
+    fs.unlinkSync(temporary);
+  } catch {
+    // The caller reports the error of the write, and the next write overwrites this file.
+  }
+}

@@ -10,6 +10,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/agent-faults',
   'e2e/attempts',
   'e2e/backlog',
+  'e2e/bulk',
   'e2e/cli',
   'e2e/completion',
   'e2e/connections',

@@ -1,3 +1,4 @@
+export type { BulkFilter, BulkResult } from './bulk.js';
 export type { Clock, Timer } from '../shared/clock.js';
 export type { Transport, RequestResult } from '../protocol/transport.js';
 export type { EventKind, EventType, EventAction } from '../model/event-types.js';
@@ -26,9 +27,7 @@ export type { Verification } from '../protocol/schemas/managers.js';
 export type { VerifyOptions } from './verify.js';
 export type { Random } from '../shared/random.js';
 export type {
-  CancelledTasks,
   ErrorGroupList,
-  ErrorGroupRetry,
   FailureFilter,
   GetTaskOptions,
   TaskFilter,

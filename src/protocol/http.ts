@@ -16,6 +16,7 @@ import * as overview from './schemas/overview.js';
 import * as schedules from './schemas/schedules.js';
 import * as services from './schemas/services.js';
 import { type RouteName, routes } from './routes.js';
+import { MAX_BULK_IDS } from './routes/tasks.js';
 import * as workflows from './schemas/workflows.js';
 import * as volumes from './schemas/volumes.js';
 
@@ -46,7 +47,7 @@ const PageFields = { limit: Limit, cursor: Cursor, consistency: Consistency };
 const read = Query({ consistency: Consistency });
 
 const When = Type.Union([Type.Integer({ minimum: 0 }), Type.String({ maxLength: 64 })]);
-const TaskQuerySchema = Query({
+const TaskFilterFields = {
   kind: tasks.KindFilterSchema,
   serviceId: Type.String({
     maxLength: 63,
@@ -74,9 +75,33 @@ const TaskQuerySchema = Query({
     description: 'A text in the id, command, input, output, value or error',
   }),
   fingerprint: Fingerprint,
+};
+const TaskQuerySchema = Query({
+  ...TaskFilterFields,
   order: Type.Enum(['newest', 'oldest']),
   ...PageFields,
 });
+const BulkFields = {
+  filter: Query({
+    ...TaskFilterFields,
+    schedule: Type.String({ maxLength: 128, description: 'The value of the label schedule' }),
+    ids: Type.Array(Id, {
+      maxItems: MAX_BULK_IDS,
+      description: 'These tasks, of any kind. The filter can then have no other field',
+    }),
+  }),
+  dryRun: Type.Optional(
+    Type.Boolean({
+      description:
+        'This call only searches. Begin with it if calls may be repeated: its cursor fixes the selection',
+    }),
+  ),
+  cursor: Cursor,
+};
+const CancelFields = {
+  force: Type.Optional(Type.Boolean()),
+  reason: Type.Optional(Type.String({ maxLength: 1024 })),
+};
 
 /** The schemas of each route. By default it has no query and no body. `params` follow from its path. */
 const ROWS = {
@@ -113,12 +138,22 @@ const ROWS = {
     }),
     response: tasks.TaskViewSchema,
   },
-  cancelTask: {
+  cancelTask: { body: Closed(CancelFields), response: tasks.TaskViewSchema },
+  cancelTasks: {
+    body: Closed({ ...BulkFields, ...CancelFields }),
+    response: tasks.BulkProgressSchema,
+  },
+  retryTasks: {
     body: Closed({
-      force: Type.Optional(Type.Boolean()),
-      reason: Type.Optional(Type.String({ maxLength: 1024 })),
+      ...BulkFields,
+      dependents: Type.Optional(
+        Type.Boolean({ description: 'Also retry the tasks that ended because of them' }),
+      ),
+      fresh: Type.Optional(
+        Type.Boolean({ description: 'Handlers start afresh, and their effects repeat' }),
+      ),
     }),
-    response: tasks.TaskViewSchema,
+    response: tasks.BulkProgressSchema,
   },
   retryTask: {
     query: Query({

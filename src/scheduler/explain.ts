@@ -401,7 +401,7 @@ function advice(
   if (paused.has(ALL_TASKS)) help.push('Let tasks start again: quorate resume.');
   const queue = schedulingQueueOf(task);
   if (paused.has(queue))
-    help.push(`Let tasks of ${queue} start again: quorate resume --queue ${queue}.`);
+    help.push(`Let tasks of ${queue} start again: quorate queues resume ${queue}.`);
   const hold = findHold(state, position, nowMs);
   if (hold?.ahead) help.push(`Wait for task ${hold.ahead}, or cancel it.`);
   else if (hold?.limit === 'postponed' || hold?.limit === 'groupPostponed')

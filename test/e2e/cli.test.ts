@@ -530,9 +530,9 @@ t.test('the CLI commands', async (t) => {
   });
 
   await t.test('pause and resume', async (t) => {
-    t.match(await cluster.cli('pause', '--queue', 'digest'), {
+    t.match(await cluster.cli('queues', 'pause', 'digest'), {
       code: 0,
-      stdout: /^queue digest is paused since /,
+      stdout: /state +paused/,
     });
     await cluster.cli(
       'submit',
@@ -545,13 +545,13 @@ t.test('the CLI commands', async (t) => {
     );
     t.match(
       (await cluster.cli('explain', 'patient')).stdout,
-      /is paused since[\s\S]*quorate resume --queue digest/,
+      /is paused since[\s\S]*quorate queues resume digest/,
     );
     t.match(await cluster.cli('run', '--quiet', '--', 'true'), { code: 0 }, 'others run');
     t.match((await cluster.cli('tasks', 'patient')).stdout, /state +pending/);
-    t.match(await cluster.cli('resume', '--queue', 'digest'), {
+    t.match(await cluster.cli('queues', 'resume', 'digest'), {
       code: 0,
-      stdout: 'nothing is paused\n',
+      stdout: /state +active/,
     });
     t.match(await cluster.client.waitFor('patient'), { state: 'succeeded' });
   });

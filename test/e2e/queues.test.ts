@@ -105,20 +105,6 @@ t.test('lists have pages, and metrics have bounded labels', async (t) => {
   t.match(text, containing('quorate_queue_oldest_due_age_seconds{queue="(others)"} 0\n'));
 });
 
-t.test('a bulk retry keeps the order of a group', async (t) => {
-  await client.queues.upsert('replay', { ordered: true });
-  const ids = Array.from({ length: 80 }, (_, n) => `r${n}`);
-  const run = { type: 'handler', name: 'replay' } as const;
-  await client.submitMany(ids.map((id) => ({ id, group: 'g', run })));
-  for (const id of ids) await client.cancel(id);
-  await cluster.cli('retry', '--state', 'cancelled', '--queue', 'replay');
-  const tasks = await client.listTasks({ queue: 'replay', state: 'pending' });
-  t.same(
-    tasks.map(({ id }) => id),
-    ids,
-  );
-});
-
 t.test('limits and order hold across two workers and a failover', async (t) => {
   const started: number[] = [];
   let open = (): void => {};

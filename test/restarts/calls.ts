@@ -379,6 +379,18 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       },
     }),
   },
+  cancelTasks: {
+    weight: 1,
+    request: (_, { queue, one, flag }) => ({
+      body: { filter: { queue: queue(), kind: one(...KIND_FILTERS) }, force: flag() },
+    }),
+  },
+  retryTasks: {
+    weight: 1,
+    request: (_, { queue, one, flag }) => ({
+      body: { filter: { queue: queue(), kind: one(...KIND_FILTERS) }, dependents: flag() },
+    }),
+  },
   signalTask: {
     weight: 4,
     request: (_, { taskId, one }) => ({

@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { MAX_BULK_IDS } from '../../protocol/routes/tasks.js';
 import { colorizeState } from '../lib/output.js';
 import { type SelectionFlags, createBulkCommand } from '../lib/task-selection.js';
 
@@ -10,6 +11,13 @@ export const command = (): Command =>
     states: ['pending', 'assigned', 'running'],
     done: 'cancelled',
     example: '--state pending --handler resize',
+    actOnAll: (client, filter, { reason = '', force = false }, onProgress) =>
+      client.cancelTasks(filter, { reason, force, onProgress }),
+    // One by one, each cancel could start the next task. The repeat in `act` reports each outcome.
+    async prepare(client, taskIds, { reason = '', force = false }) {
+      for (const rest = [...taskIds]; rest.length > 1; )
+        await client.cancelTasks({ ids: rest.splice(-MAX_BULK_IDS) }, { reason, force });
+    },
     act: (client, taskId, { reason = '', force = false }) =>
       client.cancel(taskId, { reason, force }),
     line: (task) =>

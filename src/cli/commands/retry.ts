@@ -1,6 +1,4 @@
 import type { Command } from 'commander';
-import { QuorateError } from '../../protocol/errors.js';
-import type { RetriedTask } from '../../protocol/schemas/tasks.js';
 import { colorizeState, printStderr } from '../lib/output.js';
 import { createBulkCommand, type SelectionFlags, type TaskAction } from '../lib/task-selection.js';
 
@@ -13,23 +11,12 @@ export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean; fresh?: 
   states: ['failed', 'cancelled'],
   done: 'tried again',
   example: '--state failed --handler resize --since 2h',
-  keepsOrder: true,
-  act: async (client, taskId, { dependents = false, fresh = false, state }) => {
-    const task = await client
-      .retry(taskId, { dependents, fresh })
-      .catch((error: unknown): Promise<RetriedTask> => {
-        // A selected task may have run again already, with an earlier one of its workflow.
-        if (
-          state === undefined ||
-          !(error instanceof QuorateError) ||
-          error.code !== 'taskFinished'
-        )
-          throw error;
-        return client.getTask(taskId);
-      });
+  actOnAll: (client, filter, { dependents = false, fresh = false }, onProgress) =>
+    client.retryTasks(filter, { dependents, fresh, onProgress }),
+  act: async (client, taskId, { dependents = false, fresh = false }) => {
+    const task = await client.retry(taskId, { dependents, fresh });
     const ids = task.dependents ?? [];
-    // A selection by state has its own dependents, as they end in the state of their cause.
-    if (ids.length > 0 && (dependents || state === undefined))
+    if (ids.length > 0)
       printStderr(
         `${dependents ? 'also tried again' : 'ended because of it, and need a retry of their own or --dependents'}: ${ids.slice(0, MAX_SHOWN).join(', ')}${ids.length > MAX_SHOWN ? ', ...' : ''}`,
       );

@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import type { BulkFilter, BulkResult } from '../../client/bulk.js';
 import type { Client } from '../../client/client.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import {
@@ -39,8 +40,15 @@ export interface TaskAction<Flags extends SelectionFlags> {
   readonly done: string;
   /** Example flags, for the help. */
   readonly example: string;
-  /** Whether the tasks of a group in an `ordered` queue must be changed one by one. */
-  readonly keepsOrder?: boolean;
+  /** Lets the leader change all tasks that match. Without it, `act` is called for each. */
+  readonly actOnAll?: (
+    client: Client,
+    filter: BulkFilter,
+    flags: Flags,
+    onProgress: (progress: BulkResult) => void,
+  ) => Promise<BulkResult>;
+  /** Called with all given ids, before `act` is called for each. */
+  readonly prepare?: (client: Client, taskIds: string[], flags: Flags) => Promise<void>;
   readonly act: (client: Client, taskId: string, flags: Flags) => Promise<TaskView>;
   /** The output line for a task. */
   readonly line: (task: TaskView) => string;
@@ -79,6 +87,7 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
             flags,
           );
         continueOnOutputError(CHANGES_STAY);
+        await action.prepare?.(client, requested, flags);
         return forEachId(requested, async (taskId) => {
           const task = await action.act(client, taskId, flags);
           printResult(flags, task, action.line);
@@ -93,7 +102,9 @@ export async function applyToMatches<Flags extends SelectionFlags>(
   action: TaskAction<Flags>,
   flags: Flags,
 ): Promise<number> {
-  // Finish the search before acting, or a retried task that fails again could be found forever.
+  const { actOnAll, done } = action;
+  if (actOnAll !== undefined && flags.dryRun !== true)
+    return followBulk(done, flags, (onProgress) => actOnAll(client, filter, flags, onProgress));
   const tasks = await find(client, filter, flags.dryRun === true);
   if (flags.dryRun === true) show(tasks, action.done, flags);
   else {
@@ -121,17 +132,41 @@ function show(tasks: readonly TaskView[], done: string, flags: SelectionFlags): 
   printStderr(`${pluralize(tasks.length, 'task')} would be ${done}`);
 }
 
-/** Splits tasks into lists that are independent of each other. */
-async function splitByOrder(client: Client, tasks: readonly TaskView[]): Promise<TaskView[][]> {
-  const ordered = new Set<string>();
-  for (const queue of new Set(tasks.flatMap(({ queue, group }) => (group ? queue : []))))
-    if ((await client.queues.get(queue)).settings.ordered) ordered.add(queue);
-  const lists = new Map<string, TaskView[]>();
-  for (const task of tasks) {
-    const key = task.group && ordered.has(task.queue) ? `${task.queue}/${task.group}` : task.id;
-    if (lists.get(key)?.push(task) === undefined) lists.set(key, [task]);
-  }
-  return [...lists.values()];
+/** Shows the progress and the result of a change in the leader, and returns its number of tasks. */
+async function followBulk(
+  done: string,
+  flags: SelectionFlags,
+  change: (onProgress: (progress: BulkResult) => void) => Promise<BulkResult>,
+): Promise<number> {
+  continueOnOutputError(CHANGES_STAY);
+  let latest: BulkResult;
+  // It is created with the first response. Until then the client reports what it waits for.
+  let bar: ProgressBar | undefined;
+  const result = await change((progress) => {
+    latest = progress;
+    bar ??= new ProgressBar(done, () => toBar(latest.changed, latest.total, latest.rejectedCount));
+  }).finally(() => bar?.stop());
+  for (const { error } of result.rejected.slice(0, MAX_ERRORS_SHOWN))
+    printStderr(formatError(error));
+  const rejected = result.rejected.map(({ id, error }) => ({
+    id,
+    code: error.code,
+    detail: error.message,
+  }));
+  if (flags.json === true) printJson({ ...result, rejected });
+  summarize(done, result.changed, result.rejectedCount);
+  return result.total;
+}
+
+const toBar = (done: number, total: number, rejected: number) => ({
+  done,
+  total,
+  note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
+});
+
+function summarize(done: string, changed: number, rejected: number): void {
+  printStderr(`${pluralize(changed, 'task')} ${done}, ${formatCount(rejected)} rejected`);
+  if (rejected > 0) throw new ExitError(EXIT.failed);
 }
 
 async function applyToAll<Flags extends SelectionFlags>(
@@ -140,26 +175,18 @@ async function applyToAll<Flags extends SelectionFlags>(
   action: TaskAction<Flags>,
   flags: Flags,
 ): Promise<void> {
-  const lists = action.keepsOrder ? await splitByOrder(client, tasks) : tasks.map((task) => [task]);
   let done = 0;
   let rejected = 0;
-  const bar = new ProgressBar(action.done, () => ({
-    done,
-    total: tasks.length,
-    note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
-  }));
-  await forEachConcurrently(lists, async (list) => {
-    for (const task of list) {
-      try {
-        const changed = await action.act(client, task.id, flags);
-        done += 1;
-        if (flags.json === true) printJson(changed);
-      } catch (error) {
-        rejected += 1;
-        if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
-      }
+  const bar = new ProgressBar(action.done, () => toBar(done, tasks.length, rejected));
+  await forEachConcurrently(tasks, async (task) => {
+    try {
+      const changed = await action.act(client, task.id, flags);
+      done += 1;
+      if (flags.json === true) printJson(changed);
+    } catch (error) {
+      rejected += 1;
+      if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
     }
   }).finally(() => bar.stop());
-  printStderr(`${pluralize(done, 'task')} ${action.done}, ${formatCount(rejected)} rejected`);
-  if (rejected > 0) throw new ExitError(EXIT.failed);
+  summarize(action.done, done, rejected);
 }

@@ -1,5 +1,5 @@
 import { type ErrorGroup, ErrorGroupTotals } from '../../model/error-groups.js';
-import { API_ERRORS, type ErrorCode, QuorateError, fromProblem } from '../../protocol/errors.js';
+import { QuorateError, fromProblem } from '../../protocol/errors.js';
 import type { QueryOf, ResponseOf } from '../../protocol/http.js';
 import type {
   CheckpointView,
@@ -11,6 +11,7 @@ import type {
   TaskUpdate,
   TaskView,
 } from '../../protocol/schemas/tasks.js';
+import { type BulkFilter, type BulkResult, changeAll } from '../bulk.js';
 import { checkOptions } from '../check-options.js';
 import { TasksRejectedError, toErrorCode, toRejectedResult } from '../errors.js';
 import type { AnyRun, ByHandler, TaskWithId, WithDates } from '../handler-types.js';
@@ -53,26 +54,6 @@ export interface ErrorGroupList {
   /** False if the search ended at `maxTasks`: older failures are not counted. */
   readonly isComplete: boolean;
 }
-/** The progress or result of `retryErrorGroup`. */
-export interface ErrorGroupRetry {
-  /** The number of tasks that were found. */
-  readonly total: number;
-  /** How many of them were retried so far. */
-  readonly retried: number;
-  /** The tasks that the cluster refused to retry, such as those of a full queue. */
-  readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
-}
-
-/** The result of `cancelTasks`. */
-export interface CancelledTasks {
-  /** How many tasks were cancelled, or are being stopped. Others had finished meanwhile. */
-  readonly cancelled: number;
-  /** The tasks that the token may see, but not cancel. */
-  readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
-}
-
-const MAX_CONCURRENT_CANCELS = 64;
-const LIST_OPTIONS = ['order', 'limit', 'cursor', 'consistency'];
 
 /** The methods of `Client` for tasks. */
 export abstract class TaskClient<Name extends string, Run extends AnyRun> {
@@ -279,43 +260,25 @@ export abstract class TaskClient<Name extends string, Run extends AnyRun> {
   }
 
   /**
-   * Cancels the unfinished tasks that match, with the options of `cancel`. It is not atomic: it
-   * searches first, and then cancels the pending tasks before the running ones.
+   * Cancels the unfinished tasks that match, with the options of `cancel`. The leader does that in
+   * slices, each task before those for which it waits, and leaves later submits alone. The call
+   * continues after a failover.
    *
    * @throws QuorateError invalidRequest if the filter is empty or has an undefined field; for all
-   * tasks, use `{ state: 'unfinished' }`. After any other error, repeat the call to continue.
+   * tasks, use `{ state: 'unfinished' }`. After any other error, repeat the call for the rest.
    */
   async cancelTasks(
-    filter: Omit<TaskFilter<Name>, 'order' | 'limit' | 'cursor' | 'consistency'>,
-    options: { readonly reason?: string; readonly force?: boolean } = {},
-  ): Promise<CancelledTasks> {
-    checkOptions('cancelTasks', options, { reason: true, force: true });
-    const query = { state: 'unfinished', ...requireValues('cancelTasks', filter) } as const;
-    const option = LIST_OPTIONS.find((name) => name in filter);
-    if (option !== undefined)
-      throw new QuorateError(
-        'invalidRequest',
-        `cancelTasks: ${option} is not a filter, and every task that matches would be cancelled: remove it`,
-      );
-    const [pending, active] = [new Set<string>(), new Set<string>()];
-    // Newest first, so that a cancel does not let the next task of an ordered group start.
-    for await (const task of this.listTasks({ ...query, order: 'newest' }))
-      if (task.finishedAt === null) (task.state === 'pending' ? pending : active).add(task.id);
-    const result = { cancelled: 0, rejected: [] as CancelledTasks['rejected'][number][] };
-    const cancelOne = async (id: string): Promise<void> => {
-      try {
-        await this.cancel(id, options);
-        result.cancelled++;
-      } catch (error) {
-        if (!(error instanceof QuorateError)) throw error;
-        if (error.code === 'permissionDenied') result.rejected.push({ id, error });
-        else if (error.code !== 'taskFinished' && error.code !== 'taskNotFound') throw error;
-      }
-    };
-    for (const ids of [[...pending], [...active]])
-      for (let at = 0; at < ids.length; at += MAX_CONCURRENT_CANCELS)
-        await Promise.all(ids.slice(at, at + MAX_CONCURRENT_CANCELS).map(cancelOne));
-    return result;
+    filter: BulkFilter<Name>,
+    options: {
+      readonly reason?: string;
+      readonly force?: boolean;
+      readonly onProgress?: (progress: BulkResult) => void;
+    } = {},
+  ): Promise<BulkResult> {
+    checkOptions('cancelTasks', options, { reason: true, force: true, onProgress: true });
+    const { onProgress, ...rest } = options;
+    const request = { ...rest, filter: toQuery(requireValues('cancelTasks', filter)) };
+    return changeAll(this.caller, 'cancelTasks', request, onProgress);
   }
 
   /**
@@ -412,41 +375,26 @@ export abstract class TaskClient<Name extends string, Run extends AnyRun> {
   }
 
   /**
-   * Retries the failed tasks of an error group that match `filter`, one by one in the order of their
-   * submits, each with the tasks that ended because of it. A task that the cluster refuses is listed
-   * in `rejected`, and the others continue.
+   * Retries the failed and cancelled tasks that match, with the options of `retry`. The leader
+   * retries each once, in the order of their submits. A task that it refuses does not stop the
+   * others. The call continues after a failover. For an error group, give its `fingerprint` and
+   * `dependents: true`.
    *
-   * @throws QuorateError if the search fails, the token is refused, or no leader responds. A
-   * repeated call continues with the tasks that are still failed.
+   * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
+   * more than 500,000 tasks. After any other error, repeat the call for the rest.
    */
-  async retryErrorGroup(
-    fingerprint: string,
-    filter: Omit<FailureFilter<Name>, 'fingerprint'> = {},
-    onProgress: (progress: ErrorGroupRetry) => void = () => {},
-  ): Promise<ErrorGroupRetry> {
-    // Without one, the search would find every failed task.
-    if (typeof fingerprint !== 'string')
-      throw new QuorateError(
-        'invalidRequest',
-        `fingerprint: expected a string, got ${describeType(fingerprint)}`,
-      );
-    // Search first, or a task that fails again could be found again and again.
-    const found = new Map<string, number>();
-    for await (const task of this.listTasks({ ...filter, fingerprint, state: 'failed' }))
-      found.set(task.id, task.submittedRevision);
-    const rejected: { id: string; error: QuorateError }[] = [];
-    let progress = { total: found.size, retried: 0, rejected };
-    for (const [id] of [...found].reverse().sort((a, b) => a[1] - b[1])) {
-      try {
-        await this.retry(id, { dependents: true });
-        progress = { ...progress, retried: progress.retried + 1 };
-      } catch (error) {
-        if (!(error instanceof QuorateError) || !concernsOneTask(error.code)) throw error;
-        rejected.push({ id, error });
-      }
-      onProgress(progress);
-    }
-    return progress;
+  async retryTasks(
+    filter: BulkFilter<Name>,
+    options: {
+      readonly dependents?: boolean;
+      readonly fresh?: boolean;
+      readonly onProgress?: (progress: BulkResult) => void;
+    } = {},
+  ): Promise<BulkResult> {
+    checkOptions('retryTasks', options, { dependents: true, fresh: true, onProgress: true });
+    const { onProgress, ...rest } = options;
+    const request = { ...rest, filter: toQuery(requireValues('retryTasks', filter)) };
+    return changeAll(this.caller, 'retryTasks', request, onProgress);
   }
 
   /**
@@ -539,10 +487,6 @@ function requireValues<Filter extends object>(owner: string, filter: Filter): Fi
 /** Callers without TypeScript can pass anything. */
 const describeType = (value: unknown): string =>
   value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value;
-
-/** Whether a retry of another task may succeed after this error. */
-const concernsOneTask = (code: ErrorCode): boolean =>
-  code === 'queueFull' || [404, 409].includes(API_ERRORS[code].status);
 
 async function* reversed<Page>(pages: AsyncIterable<Page>): AsyncIterable<Page> {
   const all: Page[] = [];

@@ -8,6 +8,7 @@ import type { NodeId, Session } from '../../model/ids.js';
 import type { ClusterEvent } from '../../cluster/state/state.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { MonotonicTime } from '../../model/time.js';
+import { BulkChanges } from './bulk-changes.js';
 import { BusyNodes } from './busy-nodes.js';
 import { ClusterClock } from './cluster-clock.js';
 import type { DiskLevel } from '../shared/disk-space.js';
@@ -86,6 +87,7 @@ export class Leadership implements ControllerContext {
   readonly liveness: Liveness;
   readonly watches: Watches;
   readonly handoffCache: HandoffCache;
+  readonly bulkChanges = new BulkChanges();
   readonly busy = new BusyNodes();
   readonly handlerHistory = new HandlerHistory();
   readonly time: ClusterClock;
@@ -242,6 +244,7 @@ export class Leadership implements ControllerContext {
   /** Called once for each tick of the replica. */
   tick(nowMs: MonotonicTime): void {
     this.watches.tick(nowMs);
+    this.bulkChanges.evict(nowMs);
     this.#runner.tick(nowMs);
   }
 

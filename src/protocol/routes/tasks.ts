@@ -1,5 +1,8 @@
 import { READ, type Route, SUBMIT, LEADER_READ, OPERATE } from './route.js';
 
+/** The most ids in the filter of `cancelTasks` and `retryTasks`. */
+export const MAX_BULK_IDS = 10_000;
+
 export const taskRoutes = {
   submitTasks: {
     ...SUBMIT,
@@ -38,6 +41,20 @@ export const taskRoutes = {
     path: '/v1/tasks/:id/retry',
     summary:
       'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once. A workflow or array reruns only what did not succeed',
+  },
+  cancelTasks: {
+    ...SUBMIT,
+    method: 'POST',
+    path: '/v1/tasks/cancel',
+    summary:
+      'Cancel the unfinished tasks that match, each before those for which it waits. Later submits are left alone. Repeat the request with `cursor` until that is null, also after a failover',
+  },
+  retryTasks: {
+    ...SUBMIT,
+    method: 'POST',
+    path: '/v1/tasks/retry',
+    summary:
+      'Retry the failed and cancelled tasks that match, each once, in the order of their submits. Repeat the request with `cursor` until that is null, also after a failover',
   },
   signalTask: {
     ...SUBMIT,

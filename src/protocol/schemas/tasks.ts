@@ -355,6 +355,25 @@ export const SignalBodySchema = Closed({
   ...PAYLOAD_FIELDS,
 });
 
+export const BulkProgressSchema = Type.Object({
+  isSearching: Type.Boolean({ description: 'The search has not ended, so `total` may still grow' }),
+  found: Type.Record(Type.String(), Type.Integer(), {
+    description: 'What the latest search has found: jobs by state, and other tasks by kind',
+  }),
+  total: Type.Integer({ description: 'How many tasks are selected' }),
+  changed: Type.Integer({ description: 'How many were cancelled or retried, in all calls so far' }),
+  rejectedCount: Type.Integer(),
+  rejected: Type.Array(
+    Type.Object({ id: Type.String(), code: Type.String(), detail: Type.String() }),
+    { description: 'The first 100 tasks that could not be changed' },
+  ),
+  cursor: Nullable(
+    Type.String({ description: 'Repeat the request with it. null when nothing is left' }),
+  ),
+});
+/** How far a cancel or retry by filter has come. */
+export type BulkProgress = Static<typeof BulkProgressSchema>;
+
 export const PurgeBodySchema = Closed({
   olderThan: Duration('olderThan', 'The minimum time since the tasks finished'),
   kind: KindFilterSchema,

@@ -1,5 +1,6 @@
 /** The list of tasks: filters, rows, paging, selection and bulk actions. */
 import type { Locator, Page } from 'playwright-core';
+import { MAX_SLICE_TASKS } from '../../../src/manager/api/handlers/bulk/change.js';
 import { containing } from '../../pattern.js';
 import type { Test } from '../../exact-tap.js';
 import { waitFor } from '../../e2e/cluster.js';
@@ -265,27 +266,37 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
     await button(page, `${action}…`).click();
     await button(page, `${action} ${tasks} tasks`).waitFor();
   };
-  // The first call finds no leader, and the sixth task waits until the user has stopped.
-  const gate = createGate();
-  const json = { code: 'noLeader', detail: 'there is no leader' };
-  await page.route(/many-0\/cancel/, (route) => route.fulfill({ status: 503, json }), { times: 1 });
-  await page.route(/many-5\/cancel/, (route) => gate.opened.then(() => route.continue()));
-  await begin('Cancel', MANY);
+  // With these there are two slices. The first finds no leader, and its repeat waits for the stop.
+  const more = Array.from({ length: MAX_SLICE_TASKS }, (_, at) => `more-${at}`);
+  await client.submitMany(more.map((id) => ({ ...task, id })));
+  const total = MANY + more.length;
+  const cancels = /v1\/tasks\/cancel/;
+  await begin('Cancel', total);
   await demo.inspect(t, page, 'tasks-bulk-confirm');
-  await button(page, `Cancel ${MANY} tasks`).click();
-  await page.getByText(`5 of ${MANY} cancelled…`).waitFor();
+  const gate = createGate();
+  const repeat = createGate();
+  const json = { code: 'noLeader', detail: 'there is no leader' };
+  await page.route(cancels, (route) => {
+    repeat.open();
+    return gate.opened.then(() => route.continue());
+  });
+  await page.route(cancels, (route) => route.fulfill({ status: 503, json }), { times: 1 });
+  await button(page, `Cancel ${total} tasks`).click();
+  await repeat.opened;
   await button(page, 'Stop').click();
   gate.open();
-  await page.getByText(`6 of ${MANY} cancelled. Stopped: 54 tasks not changed.`).waitFor();
-  t.same(await list('pending'), ids.slice(6), 'stopping leaves the rest');
+  await page
+    .getByText(`${more.length} of ${total} cancelled. Stopped: ${MANY} tasks not changed.`)
+    .waitFor();
+  t.same(await list('pending'), ids, 'stopping leaves the rest');
   await button(page, 'Close').click();
 
   await page.getByRole('link', { name: 'First page' }).click();
   await row(page, 'many-59').waitFor();
-  await begin('Retry', 6);
-  await button(page, 'Retry 6 tasks').click();
-  await page.getByText('6 of 6 retried.').waitFor();
-  t.same((await list('pending')).slice(-6), ids.slice(0, 6), 'a group keeps its order');
+  await begin('Retry', more.length);
+  await button(page, `Retry ${more.length} tasks`).click();
+  await page.getByText(`${more.length} of ${more.length} retried.`).waitFor();
+  t.same(await list('pending'), [...ids, ...more], 'a group keeps its order');
   t.equal((await client.getTask('due')).state, 'pending', 'other tasks were left alone');
 
   await client.updateTask('many-9', { runAt: new Date(Date.now() + 3_600_000) });
@@ -298,23 +309,22 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   t.equal((await client.getTask('many-9')).pendingReason, 'noSuchNode', 'run now in bulk');
 
   const second = createGate();
-  // The third one, because the retried tasks now come last.
-  await page.route(/many-8\/cancel/, (route) => second.opened.then(() => route.continue()));
   await page.goto(`${demo.address}/queues`);
   await page.getByRole('heading', { name: 'Queues', level: 1 }).waitFor();
   await page.evaluate(
     `history.pushState(null, '', '${LIST}&handler=absent'); dispatchEvent(new Event('popstate'))`,
   );
-  await begin('Cancel', MANY);
-  await button(page, `Cancel ${MANY} tasks`).click();
-  await page.getByText(`2 of ${MANY} cancelled…`).waitFor();
+  await begin('Cancel', total);
+  await page.route(cancels, (route) => second.opened.then(() => route.continue()));
+  await button(page, `Cancel ${total} tasks`).click();
+  await page.getByText(`0 of ${total} cancelled…`).waitFor();
   const warning = page.waitForEvent('dialog');
   await page.goBack();
   await page.getByRole('heading', { name: 'Queues', level: 1 }).waitFor();
   second.open();
   t.match(
     (await warning).message(),
-    containing(`stopped: 3 of ${MANY} tasks cancelled`),
+    containing(`stopped: ${more.length} of ${total} tasks cancelled`),
     'Back says so',
   );
   await (await warning).dismiss();

@@ -30,7 +30,7 @@ t.test('pausing a queue holds its tasks, and others still run', async (t) => {
   );
   t.match(explain(c.state, c.task('a')), {
     summary: /Its queue is paused since 1000000/,
-    unblock: [/quorate resume --queue resize/],
+    unblock: [/quorate queues resume resize/],
   });
   t.equal(
     longestWaitSinceMs(c.state.queues, c.state.paused),

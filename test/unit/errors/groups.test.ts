@@ -63,20 +63,23 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
   t.same(await counts({ fingerprint }), [[fingerprint, 3]]);
   t.same(await counts({ handler: 'other' }), []);
   await t.rejects(client.getErrorGroups({ fingerprint: 'x' }), { code: 'invalidRequest' });
-  await t.rejects(client.retryErrorGroup(undefined as never), { code: 'invalidRequest' });
+  await t.rejects(client.retryTasks({ fingerprint: undefined as never }), {
+    code: 'invalidRequest',
+  });
 
   await client.cluster.pause();
   await client.submit({ ...task('holder', 401, 'n1'), unique: 'a' });
-  const steps: number[] = [];
-  const outcome = await client.retryErrorGroup(fingerprint, { queue: 'mail' }, ({ retried }) =>
-    steps.push(retried),
+  const progress: number[] = [];
+  const outcome = await client.retryTasks(
+    { fingerprint, queue: 'mail' },
+    { onProgress: ({ changed }) => progress.push(changed) },
   );
   t.match(outcome, {
     total: 2,
-    retried: 1,
+    changed: 1,
     rejected: [{ id: 'a', error: { code: 'uniqueConflict' } }],
   });
-  t.same(steps, [0, 1]);
+  t.same(progress, [0, 1]);
   const left = await client.listTasks({ fingerprint });
   t.same(left.map(({ id }) => id).sort(), ['a', 'c']);
 });

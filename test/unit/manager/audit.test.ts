@@ -55,6 +55,8 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
   },
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
+  cancelTasks: { input: { body: { filter: { key: 'k' } } }, told: 'cancel task.cancelled a' },
+  retryTasks: { input: { body: { filter: { ids: ['a'] } } }, told: 'retry task.pending a' },
   signalTask: { input: { ...named('a'), body: { name: 'go' } }, told: 'signal task.changed a' },
   wakeTask: { input: { ...named('z'), body: { name: 'nap' } }, told: 'wake task.changed z' },
   updateTask: {

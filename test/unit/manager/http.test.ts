@@ -42,6 +42,8 @@ t.test(
           every: '1h',
           task: { run: { type: 'handler', name: 'report' } },
         },
+        cancelTasks: { filter: { queue: 'q' } },
+        retryTasks: { filter: { queue: 'q' } },
         purgeTasks: { olderThan: 60_000 },
         updateSettings: { maxStateBytes: 2 ** 28 },
         pause: { queue: 'resize' },

@@ -177,6 +177,8 @@ t.test("no route shows or changes another team's work", async (t) => {
     scaleService: { replicas: 1 },
     createVolume: { nodeId: 'n' },
     moveVolume: { nodeId: 'n' },
+    cancelTasks: { filter: { ids: [id] } },
+    retryTasks: { filter: { ids: [id] } },
     purgeTasks: { olderThan: 0 },
     pause: { queue: id },
     resume: { queue: `${id}-paused` },
@@ -589,7 +591,8 @@ t.test(
       }),
     );
     t.match(await submitter.cancelTasks({ label: 'sweep=yes' }), {
-      cancelled: 1,
+      total: 2,
+      changed: 1,
       rejected: [{ id: program.id, error: DENIED }],
     });
     t.equal((await admin.getTask(foreign.id)).state, 'pending');

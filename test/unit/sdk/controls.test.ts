@@ -235,11 +235,16 @@ t.test('a cancel by filter ends what matches, and lets no task of it start', asy
     await t.rejects(client.cancelTasks(filter), { code: 'invalidRequest' });
   await client.submit('note', 'c', { group: 'c', delay: '1s' });
   const result = await client.cancelTasks({ queue: 'note', group: 'a' }, { reason: 'gone' });
-  t.same(result, { cancelled: 69, rejected: [] });
+  t.same(result, { total: 69, changed: 69, rejectedCount: 0, rejected: [] });
   await cluster.advance('1m');
   t.same(log, ['a0@0', 'b@0', 'a1@10', 'c@16']);
   t.match(await client.queues.get('note'), { counts: { succeeded: 3, cancelled: 69 } });
-  t.same(await client.cancelTasks({ state: 'succeeded' }), { cancelled: 0, rejected: [] });
+  t.same(await client.cancelTasks({ state: 'succeeded' }), {
+    total: 0,
+    changed: 0,
+    rejectedCount: 0,
+    rejected: [],
+  });
 });
 
 t.test('a postponed task that misses its deadline throws the code failed', async (t) => {

@@ -241,7 +241,7 @@ t.test('the retry of an error group also runs what ended because of it', async (
   const { groups } = await client.getErrorGroups();
   t.match(groups, [{ ids: ['flow:a'] }]);
   failing.clear();
-  await client.retryErrorGroup(groups[0]?.fingerprint as string);
+  await client.retryTasks({ fingerprint: groups[0]?.fingerprint as string }, { dependents: true });
   t.equal((await client.waitFor('flow')).state, 'succeeded');
 });
 

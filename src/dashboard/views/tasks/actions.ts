@@ -1,4 +1,5 @@
-import type { RetriedTask, TaskView } from '../../../protocol/schemas/tasks.js';
+import type { BodyOf } from '../../../protocol/http.js';
+import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { isDelayed, runOf, isWorkflow } from './facts.js';
 import type { Filter } from './filter.js';
@@ -7,6 +8,8 @@ import { clusterNow } from '../../text.js';
 import { isJob } from '../../../model/kind.js';
 import { findDenial } from '../../../model/permissions.js';
 import { toRights, type Caller } from '../../rights.js';
+
+export type BulkRequest = Pick<BodyOf<'cancelTasks'>, 'filter' | 'dryRun' | 'cursor'>;
 
 /** Something that the user can do with one task or with many. */
 export interface TaskAction {
@@ -18,7 +21,8 @@ export interface TaskAction {
   /** The filters that find the tasks to which this action can apply. */
   readonly lists: readonly Pick<Filter, 'state' | 'pendingReason'>[];
   appliesTo(task: TaskView): boolean;
-  call(id: string): Promise<RetriedTask>;
+  /** Its route for many tasks. Only `RUN_NOW` has none, because its order does not matter. */
+  readonly callBulk: ((request: BulkRequest) => Promise<BulkProgress>) | null;
 }
 
 /** Whether a deadline has passed that would still apply to the task after a retry. */
@@ -37,14 +41,14 @@ export const RETRY: TaskAction = {
     (task.state === 'failed' || task.state === 'cancelled') &&
     task.serviceId === undefined &&
     !isOverdue(task),
-  call: (id) => callApi('retryTask', { params: { id } }),
+  callBulk: (body) => callApi('retryTasks', { body }),
 };
 
 /** No error group shows the tasks that ended because of a failure, so they are retried with it. */
 export const RETRY_GROUP: TaskAction = {
   ...RETRY,
   effect: 'They run again, with all their attempts. So do tasks that ended because of them.',
-  call: (id) => callApi('retryTask', { params: { id }, query: { dependents: 'retry' } }),
+  callBulk: (body) => callApi('retryTasks', { body: { ...body, dependents: true } }),
 };
 
 export const RUN_NOW: TaskAction = {
@@ -56,20 +60,24 @@ export const RUN_NOW: TaskAction = {
     { state: 'pending', pendingReason: 'backoff' },
   ],
   appliesTo: (task) => isDelayed(task) && isJob(task),
-  call: (id) => callApi('updateTask', { params: { id }, body: { runAt: 'now' } }),
+  callBulk: null,
 };
 
+export const runNow = (id: string): Promise<TaskView> =>
+  callApi('updateTask', { params: { id }, body: { runAt: 'now' } });
+
+const reason = 'cancelled in the dashboard';
+
 export const cancelTask = (id: string, force: boolean): Promise<TaskView> =>
-  callApi('cancelTask', { params: { id }, body: { reason: 'cancelled in the dashboard', force } });
+  callApi('cancelTask', { params: { id }, body: { reason, force } });
 
 export const CANCEL: TaskAction = {
   name: 'Cancel',
   done: 'cancelled',
   effect: 'Pending tasks end at once. Running ones are stopped by their workers.',
-  // In lifecycle order, so that a task that advances during the search is still found.
   lists: [{ state: 'pending' }, { state: 'assigned' }, { state: 'running' }],
   appliesTo: (task) => task.finishedAt === null && !task.cancelRequested,
-  call: (id) => cancelTask(id, false),
+  callBulk: (body) => callApi('cancelTasks', { body: { ...body, reason } }),
 };
 
 /** Why the manager would not let the token change the task, or null. */

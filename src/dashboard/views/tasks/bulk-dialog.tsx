@@ -1,40 +1,25 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { ErrorMessage, TaskLink } from '../../components/common.js';
 import { Dialog } from '../../components/form.js';
 import { count, pluralize } from '../../text.js';
-import { CANCEL, canApply, RUN_NOW, type TaskAction } from './actions.js';
-import {
-  applyToAll,
-  findTargets,
-  MAX_TARGETS,
-  type Plan,
-  type Progress,
-  type Target,
-  toTarget,
-} from './bulk.js';
+import { CANCEL, RUN_NOW, type TaskAction } from './actions.js';
+import { type BulkOptions, type Plan, planAction, type Progress } from './bulk.js';
 import { FILTER_TITLES, type Filter, type FilterName } from './filter.js';
-import type { Caller } from '../../rights.js';
 
-type Step =
+type Phase =
   | { readonly name: 'search'; readonly found: number; readonly error: string | null }
   | { readonly name: 'confirm'; readonly plan: Plan }
-  | { readonly name: 'run' | 'report'; readonly plan: Plan; readonly progress: Progress };
+  | {
+      readonly name: 'run' | 'report';
+      readonly plan: Plan;
+      readonly progress: Progress;
+      readonly isStopped?: boolean;
+      /** The error that ended the whole action. */
+      readonly fatal?: string;
+    };
 
-interface BulkProps {
-  readonly action: TaskAction;
-  /** The selected rows in the order of the list, or null for all tasks that match the filter. */
-  readonly rows: readonly TaskView[] | null;
-  readonly filter: Filter;
-  readonly caller: Caller;
+interface BulkProps extends BulkOptions {
   readonly onClose: (hasRun: boolean) => void;
-}
-
-function getFirstStep({ action, rows, caller }: BulkProps): Step {
-  if (rows === null) return { name: 'search', found: 0, error: null };
-  const targets = rows.filter((task) => canApply(action, caller, task)).map(toTarget);
-  const skipped = rows.length - targets.length;
-  return { name: 'confirm', plan: { targets: targets.reverse(), skipped } };
 }
 
 const formatTitle = (action: TaskAction, tasks: string): string =>
@@ -43,36 +28,42 @@ const formatTitle = (action: TaskAction, tasks: string): string =>
 /** Finds the tasks, asks for confirmation, shows the progress, and reports what has happened. */
 export function BulkDialog(props: BulkProps) {
   const { action, rows, filter, onClose } = props;
-  const [step, setStep] = useState(() => getFirstStep(props));
+  const [phase, setPhase] = useState<Phase>({ name: 'search', found: 0, error: null });
   const [controller] = useState(() => new AbortController());
   const dialog = useRef<HTMLDialogElement>(null);
   const { signal } = controller;
   useLayoutEffect(() => () => controller.abort(), []);
   useEffect(() => {
-    if (rows === null)
-      findTargets(props, (found) => setStep({ name: 'search', found, error: null }), signal).then(
-        (plan) => setStep({ name: 'confirm', plan }),
-        ({ message }: Error) => setStep({ name: 'search', found: 0, error: message }),
-      );
+    planAction(props, (found) => setPhase({ name: 'search', found, error: null }), signal).then(
+      (plan) => setPhase({ name: 'confirm', plan }),
+      ({ message }: Error) => setPhase({ name: 'search', found: 0, error: message }),
+    );
   }, []);
   const exit = useRef<HTMLButtonElement>(null);
   const run = async (plan: Plan): Promise<void> => {
-    const onProgress = (progress: Progress): void => setStep({ name: 'run', plan, progress });
-    onProgress({ done: 0, failed: 0, errors: [], fatal: null });
+    let progress: Progress = { changed: 0, rejectedCount: 0, rejected: [] };
+    const onProgress = (latest: Progress): void => {
+      progress = latest;
+      setPhase({ name: 'run', plan, progress });
+    };
+    onProgress(progress);
     exit.current?.focus();
     const warn = (event: Event): void => event.preventDefault();
     addEventListener('beforeunload', warn);
-    const progress = await applyToAll(action, plan.targets, onProgress, signal);
+    const end = await plan.run(onProgress).then(
+      (isComplete) => ({ isStopped: !isComplete }),
+      ({ message }: Error) => ({ isStopped: true, fatal: message }),
+    );
     removeEventListener('beforeunload', warn);
     if (dialog.current === null)
       alert(
-        `You have left the page, so the action has stopped: ${count(progress.done)} of ${pluralize(plan.targets.length, 'task')} ${action.done}.`,
+        `You have left the page, so the action has stopped: ${count(progress.changed)} of ${pluralize(plan.total, 'task')} ${action.done}.`,
       );
-    setStep({ name: 'report', plan, progress });
+    setPhase({ name: 'report', plan, progress, ...end });
   };
-  const total = step.name === 'search' ? null : step.plan.targets.length;
+  const total = phase.name === 'search' ? null : phase.plan.total;
   const title = formatTitle(action, total === null ? 'tasks' : pluralize(total, 'task'));
-  const leave = (): void => (step.name === 'run' ? controller.abort() : dialog.current?.close());
+  const leave = (): void => (phase.name === 'run' ? controller.abort() : dialog.current?.close());
   return (
     <Dialog
       element={dialog}
@@ -81,26 +72,26 @@ export function BulkDialog(props: BulkProps) {
         event.preventDefault();
         leave();
       }}
-      onClose={() => onClose('progress' in step)}
+      onClose={() => onClose('progress' in phase)}
     >
-      {step.name === 'search' && <Search {...step} />}
-      {step.name === 'confirm' && (
-        <Confirmation action={action} plan={step.plan} filter={rows === null ? filter : null} />
+      {phase.name === 'search' && <Search {...phase} />}
+      {phase.name === 'confirm' && (
+        <Confirmation action={action} plan={phase.plan} filter={rows === null ? filter : null} />
       )}
-      {'progress' in step && <Report action={action} {...step} />}
+      {'progress' in phase && <Report action={action} {...phase} />}
       <div class="buttons">
-        {step.name === 'confirm' && total !== 0 && (
+        {phase.name === 'confirm' && total !== 0 && (
           <button
             key="run"
             type="button"
             class={action === CANCEL ? 'sure' : 'first'}
-            onClick={() => void run(step.plan)}
+            onClick={() => void run(phase.plan)}
           >
             {title}
           </button>
         )}
         <button key="exit" ref={exit} type="button" autofocus onClick={leave}>
-          {step.name === 'run' ? 'Stop' : step.name === 'report' ? 'Close' : 'Back'}
+          {phase.name === 'run' ? 'Stop' : phase.name === 'report' ? 'Close' : 'Back'}
         </button>
       </div>
     </Dialog>
@@ -114,14 +105,12 @@ const Search = ({ found, error }: { readonly found: number; readonly error: stri
     <ErrorMessage error={`The search failed, and nothing was changed: ${error}`} />
   );
 
-function describeKinds(targets: readonly Target[]): string {
-  const counts = new Map<Target['kind'], number>();
-  for (const { kind } of targets) counts.set(kind, (counts.get(kind) ?? 0) + 1);
-  const describe = ([kind, number]: [Target['kind'], number]): string => {
+function describeKinds(found: Plan['found']): string {
+  const describe = ([kind, number]: [string, number]): string => {
     if (kind === 'workflow') return pluralize(number, 'whole workflow');
     return kind === 'instance' ? pluralize(number, 'service instance') : `${count(number)} ${kind}`;
   };
-  return [...counts].map(describe).join(', ');
+  return Object.entries(found).map(describe).join(', ');
 }
 
 function describeFilter(filter: Filter): string {
@@ -135,7 +124,7 @@ function describeFilter(filter: Filter): string {
 
 const Confirmation = ({
   action,
-  plan: { targets, skipped },
+  plan: { total, found, skipped, isPartial },
   filter,
 }: {
   readonly action: TaskAction;
@@ -144,19 +133,19 @@ const Confirmation = ({
 }) => (
   <div role="status">
     {filter !== null && <p>{describeFilter(filter)}</p>}
-    {targets.length === 0 ? (
+    {total === 0 ? (
       <p>None of them can be {action.done}.</p>
     ) : (
       <p>
-        <b>{describeKinds(targets)}.</b> {action.effect}
+        <b>{describeKinds(found)}.</b> {action.effect}
       </p>
     )}
-    {skipped > 0 && targets.length > 0 && (
+    {skipped > 0 && total > 0 && (
       <p class="quiet">
         {pluralize(skipped, 'other task')} cannot be {action.done}, and will not change.
       </p>
     )}
-    {targets.length === MAX_TARGETS && (
+    {isPartial && (
       <p>This is the most for one action. Repeat it for the rest, or use the command line.</p>
     )}
   </div>
@@ -165,26 +154,32 @@ const Confirmation = ({
 function Report({
   action,
   name,
-  plan: { targets },
-  progress: { done, failed, errors, fatal },
-}: { readonly action: TaskAction } & Extract<Step, { progress: Progress }>) {
-  const remaining = targets.length - done - failed;
+  plan: { total },
+  progress: { changed: done, rejectedCount: failed, rejected: errors },
+  isStopped = false,
+  fatal,
+}: { readonly action: TaskAction } & Extract<Phase, { progress: Progress }>) {
+  const remaining = total - done - failed;
   const isOver = name === 'report';
   return (
     <>
-      <progress value={done + failed} max={targets.length} aria-label="Progress" />
+      <progress value={done + failed} max={total} aria-label="Progress" />
       <p role="status" aria-busy={!isOver}>
-        {count(done)} of {count(targets.length)} {action.done}
+        {count(done)} of {count(total)} {action.done}
         {failed > 0 && `, ${count(failed)} failed`}
         {isOver ? '.' : '…'}
-        {isOver && remaining > 0 && ` Stopped: ${pluralize(remaining, 'task')} not changed.`}
+        {isOver &&
+          remaining > 0 &&
+          (isStopped
+            ? ` Stopped: ${pluralize(remaining, 'task')} not changed.`
+            : ` ${pluralize(remaining, 'task')} had started or ended meanwhile.`)}
       </p>
-      {isOver && <ErrorMessage error={fatal} />}
+      {isOver && <ErrorMessage error={fatal ?? null} />}
       {isOver && failed > 0 && (
         <ul aria-label="Failures">
-          {errors.map(({ id, message }) => (
+          {errors.map(({ id, detail }) => (
             <li key={id}>
-              <TaskLink id={id} /> {message}
+              <TaskLink id={id} /> {detail}
             </li>
           ))}
           {failed > errors.length && <li>And {count(failed - errors.length)} more.</li>}

@@ -7,7 +7,7 @@ import { TaskName } from '../../components/task-name.js';
 import { useAction } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, duration, formatDateTime } from '../../text.js';
-import { canApply, RUN_NOW } from './actions.js';
+import { canApply, RUN_NOW, runNow } from './actions.js';
 import { describeWait, dueAt, errorOf, isDelayed, isWorkflow } from './facts.js';
 import type { SelectionProps } from './selection.js';
 import { can, type Caller } from '../../rights.js';
@@ -114,7 +114,7 @@ function Status({
             class="plain"
             aria-label={`Run now: ${task.id}`}
             disabled={act.busy}
-            onClick={() => act.run(() => RUN_NOW.call(task.id).then(onChanged))}
+            onClick={() => act.run(() => runNow(task.id).then(onChanged))}
           >
             Run now
           </button>

@@ -7,6 +7,7 @@ import type { CallContext, ApiHandlers } from '../api.js';
 import { createBackup } from '../../backup/create.js';
 import { certificateHandlers } from './certificates.js';
 import { auditHandlers } from './audit.js';
+import { bulkHandlers } from './bulk/bulk.js';
 import { clusterHandlers } from './cluster.js';
 import { eventHandlers } from './events.js';
 import { forward } from './forward.js';
@@ -31,6 +32,7 @@ import { volumeHandlers } from './volumes.js';
 export function createHandlers(options: HandlersOptions): ApiHandlers {
   const local: ApiHandlers = {
     ...taskHandlers(options),
+    ...bulkHandlers(options),
     ...workflowHandlers(options),
     ...logHandlers(options),
     ...scheduleHandlers(options),

@@ -65,6 +65,8 @@ export interface TaskPageOptions {
   readonly filter: TaskQuery;
   /** A further condition, for facts that are not stored with the task. */
   readonly accepts?: (task: Task) => boolean;
+  /** Receives the matches in place of the page, which then stays empty. */
+  readonly visit?: (task: Task) => void;
   readonly onlyUnfinished?: boolean;
   /** Only the failed tasks of this error group. */
   readonly fingerprint?: string | undefined;
@@ -168,7 +170,7 @@ class Page {
   add(task: Task): void {
     this.checked += 1;
     this.lastScannedAt = getTaskTime(task);
-    const { filter, accepts, fingerprint } = this.options;
+    const { filter, accepts, fingerprint, visit } = this.options;
     const { readPayload } = this.#source;
     if (!matches(filter, task) || accepts?.(task) === false) return;
     if (fingerprint !== undefined && !isRootFailure(task)) return;
@@ -178,11 +180,17 @@ class Page {
       if (!containsText(task, text, (payload) => payloadContains(readPayload(payload), text)))
         return;
     }
-    const view = taskView(task, readPayload);
+    let view: TaskSnapshot | undefined;
     if (fingerprint !== undefined) {
       this.#searchedBytes += expandedBytes(task) + (task.status.result?.output.length ?? 0);
+      view = taskView(task, readPayload);
       if (getFingerprint(view) !== fingerprint) return;
     }
+    if (visit !== undefined) {
+      visit(task);
+      return;
+    }
+    view ??= taskView(task, readPayload);
     this.tasks.push(view);
     this.#shown?.add(view.id);
     this.#bytes += measureView(view);

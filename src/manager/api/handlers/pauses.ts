@@ -22,7 +22,7 @@ export const listPauses = (
 export const describePause = ({ queue }: { readonly queue: string | null }): string =>
   queue === null
     ? 'Everything is paused: no task is started before quorate resume.'
-    : `Tasks of ${queue} are paused: quorate resume --queue ${queue}.`;
+    : `Tasks of ${queue} are paused: quorate queues resume ${queue}.`;
 
 export function pauseHandlers({ replica }: HandlersOptions) {
   const change =

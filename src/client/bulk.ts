@@ -1,0 +1,45 @@
+import { fromProblem, type QuorateError } from '../protocol/errors.js';
+import type { BodyOf } from '../protocol/http.js';
+import type { Caller } from './caller.js';
+import { toErrorCode } from './errors.js';
+import type { ByHandler } from './handler-types.js';
+
+/** Selects the tasks of `cancelTasks` or `retryTasks`: by the fields of a list, or by `ids`. */
+export type BulkFilter<Name extends string = string> = ByHandler<
+  BodyOf<'cancelTasks'>['filter'],
+  Name
+>;
+
+/** The progress or result of `cancelTasks` or `retryTasks`. */
+export interface BulkResult {
+  /** How many tasks were selected. This includes those that no longer matched at their turn. */
+  readonly total: number;
+  /** How many were retried, or cancelled. A cancelled task may still be stopping. */
+  readonly changed: number;
+  /** How many could not be changed, such as those of a full queue. */
+  readonly rejectedCount: number;
+  /** The first 100 of those. */
+  readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
+}
+
+/** Follows the cursor of a bulk change to its end. */
+export async function changeAll(
+  caller: Caller,
+  route: 'cancelTasks' | 'retryTasks',
+  request: BodyOf<typeof route>,
+  onProgress?: (progress: BulkResult) => void,
+): Promise<BulkResult> {
+  // The first call changes nothing, because its repeat would select tasks anew.
+  for (let body: typeof request = { ...request, dryRun: true }; ; ) {
+    const response = await caller.request(route, { body });
+    const { total, changed, rejectedCount, cursor } = response;
+    const rejected = response.rejected.map(({ id, ...problem }) => ({
+      id,
+      error: fromProblem({ ...problem, code: toErrorCode(problem) }),
+    }));
+    const result = { total, changed, rejectedCount, rejected };
+    onProgress?.(result);
+    if (cursor === null) return result;
+    body = { ...request, cursor };
+  }
+}

@@ -1,0 +1,104 @@
+import type { TaskId } from '../../model/ids.js';
+import type { WorkflowEntry } from '../state/graph.js';
+import { isInOrderedGroup } from '../state/queues/queue-table.js';
+import type { ClusterState, TaskEntry } from '../state/state.js';
+import { scopedKey } from '../state/unique-keys.js';
+import { listOpenChildren } from './history.js';
+
+/** Ranks beyond those of all priorities. */
+const FIRST = Number.MIN_SAFE_INTEGER;
+const LAST = Number.MAX_SAFE_INTEGER;
+
+/**
+ * Orders unfinished tasks so that the cancel of one lets no later one start. Each task comes after
+ * those that wait for it, and tasks that hold slots come last.
+ */
+export class CancelOrder {
+  readonly #state: ClusterState;
+  readonly #selected = new Set<TaskEntry>();
+  readonly #byRank = new Map<number, TaskEntry[]>();
+  /** The workflows whose waiters were listed, so that their other members need not repeat that. */
+  readonly #listed = new Set<WorkflowEntry>();
+
+  constructor(state: ClusterState) {
+    this.#state = state;
+  }
+
+  /** Adds a task, and returns false if it was added before. Add the newest first. */
+  add(task: TaskEntry): boolean {
+    if (this.#selected.has(task)) return false;
+    this.#selected.add(task);
+    const rank = this.#getRank(task);
+    if (this.#byRank.get(rank)?.push(task) === undefined) this.#byRank.set(rank, [task]);
+    return true;
+  }
+
+  /**
+   * Yields each task once, even if it has finished meanwhile. The state may change at every yield.
+   * It yields null for other work, so that the caller can bound its time.
+   */
+  *walk(): Generator<TaskEntry | null, void> {
+    const visited = new Set<TaskEntry>();
+    const active: TaskEntry[] = [];
+    for (const [, roots] of [...this.#byRank].sort(([a], [b]) => a - b)) {
+      // The search is depth-first, without recursion because a chain can be very long. It passes
+      // through tasks that are not selected, since those may end because of a selected one.
+      const path = [{ task: null as TaskEntry | null, waiters: roots.values() }];
+      for (let top = path.at(-1); top !== undefined; top = path.at(-1)) {
+        const next = top.waiters.next().value;
+        if (next !== undefined) {
+          if (!visited.has(next))
+            path.push({ task: next, waiters: this.#listWaiters(next).values() });
+          visited.add(next);
+          yield null;
+          continue;
+        }
+        path.pop();
+        if (top.task === null || !this.#selected.has(top.task)) yield null;
+        else if (top.task.status.state === 'pending') yield top.task;
+        else active.push(top.task);
+      }
+    }
+    yield* active;
+  }
+
+  /** Low priorities come first, because a task of a higher one may have reserved their node. */
+  #getRank(task: TaskEntry): number {
+    const state = this.#state;
+    const node = state.graph.nodes.get(task.id);
+    const workflow = node?.parent && state.tasks.get(node.parent.record.id);
+    // The cancel of a workflow or a parent stops running tasks, and a child brings its parent along.
+    const stopped = [task, ...listOpenChildren(state, task)];
+    if (workflow?.own.links?.owner !== undefined) stopped.push(workflow);
+    const entries = stopped.flatMap(({ id }) => state.graph.workflows.get(id) ?? []);
+    if (entries.length > 0) return entries.some(({ active }) => active > 0) ? LAST : LAST - 1;
+    const waitsForPlace = node !== undefined && node.waitingIndex >= 0;
+    return waitsForPlace ? FIRST : task.options.priority;
+  }
+
+  /** The tasks that the cancel of this one may release or end, the newest first. */
+  #listWaiters(task: TaskEntry): TaskEntry[] {
+    const { tasks, graph } = this.#state;
+    if (tasks.get(task.id) !== task) return [];
+    const node = graph.nodes.get(task.id);
+    const ids = [...this.#awaitEndOf(task)];
+    for (const { id } of node?.workflow?.members ?? []) ids.push(id);
+    // A workflow ends with its last member.
+    for (let entry = node?.parent; entry && !this.#listed.has(entry); entry = entry.node?.parent) {
+      this.#listed.add(entry);
+      for (const id of this.#awaitEndOf(tasks.get(entry.record.id) as TaskEntry)) ids.push(id);
+    }
+    return ids.flatMap((id) => tasks.get(id) ?? []).sort((a, b) => b.queuedSeq - a.queuedSeq);
+  }
+
+  /** The tasks that wait for its end: in its group, for its key, as dependents or as its parent. */
+  *#awaitEndOf(task: TaskEntry): Generator<TaskId> {
+    const { queues, uniqueKeys, graph } = this.#state;
+    const { unique, links } = task.own;
+    if (task.next !== null && isInOrderedGroup(queues, task)) yield task.next.id;
+    const waiter = unique && !links?.lacksKey && uniqueKeys.getWaiter(scopedKey(task, unique.key));
+    if (waiter) yield waiter;
+    for (const { node } of graph.targets.get(task.id)?.edges ?? []) yield node.id;
+    if (links?.owner !== undefined) yield links.owner;
+  }
+}

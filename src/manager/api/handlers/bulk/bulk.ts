@@ -1,0 +1,64 @@
+import type { BodyOf } from '../../../../protocol/http.js';
+import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
+import type { Caller } from '../../access/roles.js';
+import { implement } from '../../api.js';
+import { parseCursor } from '../cursors.js';
+import { createListSource } from '../list-tasks.js';
+import type { HandlersOptions } from '../options.js';
+import { requireLeadership } from '../reads.js';
+import { planCancel } from './cancel.js';
+import { BulkChange, parseBulkPosition, type Planner, type Position } from './change.js';
+import { planRetry } from './retry.js';
+import { Selection } from './selection.js';
+
+type BulkRoute = 'cancelTasks' | 'retryTasks';
+
+/** Cancel and retry by filter (docs/decisions/sdk.md#bulk-changes). */
+export function bulkHandlers({ replica, clock }: HandlersOptions) {
+  const source = createListSource(replica, clock);
+
+  function getPosition(cursor: string | undefined): Position {
+    const text = parseCursor(replica, cursor);
+    if (text !== null) return parseBulkPosition(text);
+    const { revision, queuedSeq, finishedSeq, nowMs } = replica.state;
+    const start = { revision, queuedSeq, finishedSeq, at: Math.floor(nowMs) };
+    return { start, total: 0, changed: 0 };
+  }
+
+  async function advance(
+    route: BulkRoute,
+    { cursor, dryRun = false, ...request }: BodyOf<BulkRoute>,
+    caller: Caller | null,
+    planner: Planner,
+  ): Promise<BulkProgress> {
+    await replica.read();
+    const { bulkChanges } = requireLeadership(replica);
+    const from = getPosition(cursor);
+    // The key has the caller's rights, so a cursor gives no access to the change of another.
+    const rights = caller && { ...caller, authorization: null };
+    const key = JSON.stringify([route, request, from.start, rights]);
+    const change = bulkChanges.getOrCreate(key, clock.nowMs(), () => {
+      const selection = new Selection(replica, source, request.filter, caller, from.start);
+      return new BulkChange(selection, planner, { from, caller, clock });
+    });
+    try {
+      const progress = await change.advance(dryRun);
+      if (progress.cursor === null) bulkChanges.delete(key);
+      return progress;
+    } catch (error) {
+      if (!change.hasSlice) bulkChanges.delete(key);
+      throw error;
+    }
+  }
+
+  return implement({
+    cancelTasks: ({ body }, { caller = null }) =>
+      advance('cancelTasks', body, caller, planCancel(body.reason ?? '', body.force === true)),
+
+    retryTasks: ({ body }, { caller = null }) => {
+      const { dependents, fresh } = body;
+      const planner = planRetry({ ...(dependents && { dependents }), ...(fresh && { fresh }) });
+      return advance('retryTasks', body, caller, planner);
+    },
+  });
+}

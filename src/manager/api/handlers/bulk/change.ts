@@ -1,0 +1,210 @@
+import type { Command, Outcome } from '../../../../model/command.js';
+import type { TaskId } from '../../../../model/ids.js';
+import type { Task } from '../../../../model/model.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
+import type { Clock } from '../../../../shared/clock.js';
+import type { OpenChange } from '../../../leadership/bulk-changes.js';
+import type { Caller } from '../../access/roles.js';
+import { formatCursor, invalidCursor } from '../cursors.js';
+import { taskNotFound } from '../errors.js';
+import { requireSuccess, withCaller } from '../outcomes.js';
+import { requireLeadership } from '../reads.js';
+import type { Search, Selection, Start } from './selection.js';
+
+/** skipped: the change no longer applies to the task. An error: the change was rejected. */
+type Verdict = 'changed' | 'skipped' | QuorateError;
+
+/** One selected task. */
+export interface Target {
+  readonly id: TaskId;
+  /** The size of the task, which its command writes again. */
+  readonly bytes: number;
+  /** Looks at the task just before its proposal. Returns a verdict if it needs no command. */
+  decide(): Command | Verdict;
+  onRejected?(error: QuorateError): void;
+}
+
+/** What differs between a cancel and a retry. */
+export interface Plan {
+  /** The tasks in the order in which they must be changed. Null stands for other work. */
+  readonly targets: Iterator<Target | null, void>;
+  /** At most this many tasks were changed before the search was repeated. */
+  readonly maxChangedBefore: number;
+}
+
+/** Searches, and calls `onFound` once for each target. `isResumed` means that it was done before. */
+export type Planner = (
+  selection: Selection,
+  onFound: (task: Task) => void,
+  isResumed: boolean,
+) => Search<Plan>;
+
+/** What a cursor holds. `total` is 0 until the search has ended. */
+export interface Position {
+  readonly start: Start;
+  readonly total: number;
+  readonly changed: number;
+}
+
+export function parseBulkPosition(text: string): Position {
+  if (!/^\d{1,15}(:\d{1,15}){5}$/.test(text)) throw invalidCursor(text);
+  const [revision = 0, queuedSeq = 0, finishedSeq = 0, at = 0, total = 0, changed = 0] = text
+    .split(':')
+    .map(Number);
+  return { start: { revision, queuedSeq, finishedSeq, at }, total, changed };
+}
+
+const formatPosition = ({ start, total, changed }: Position): string =>
+  [start.revision, start.queuedSeq, start.finishedSeq, start.at, total, changed].join(':');
+
+/** The limits of one call. A slice is one proposal, so no task starts in the middle of it. */
+const MAX_SEARCH_MS = 500;
+export const MAX_SLICE_TASKS = 500;
+const MAX_SLICE_BYTES = 512 << 10;
+const MAX_SLICE_VISITS = 20_000;
+/** Further rejections are only counted. */
+const MAX_LISTED_REJECTIONS = 100;
+
+/** A cancel or retry by filter. It searches first, and then changes one slice in each call. */
+export class BulkChange implements OpenChange {
+  size = 0;
+  readonly #selection: Selection;
+  readonly #caller: Caller | null;
+  readonly #clock: Clock;
+  readonly #from: Position;
+  readonly #search: Search<Plan>;
+  readonly #found: Record<string, number> = {};
+  readonly #rejected: BulkProgress['rejected'] = [];
+  #plan: Plan | null = null;
+  /** It stays if its proposal fails, so that the next call proposes it again. */
+  #slice: Target[] = [];
+  #total = 0;
+  #changed: number;
+  #rejectedCount = 0;
+  #settled = 0;
+  #call: Promise<BulkProgress> | null = null;
+
+  constructor(
+    selection: Selection,
+    planner: Planner,
+    { from, caller, clock }: { from: Position; caller: Caller | null; clock: Clock },
+  ) {
+    this.#selection = selection;
+    this.#caller = caller;
+    this.#clock = clock;
+    this.#from = from;
+    this.#changed = from.changed;
+    this.#total = from.total;
+    const onFound = ({ options: { kind }, status }: Task): void => {
+      const name = kind === 'job' ? status.state : kind;
+      this.#found[name] = (this.#found[name] ?? 0) + 1;
+      this.size++;
+    };
+    this.#search = planner(selection, onFound, from.total > 0);
+  }
+
+  get hasSlice(): boolean {
+    return this.#slice.length > 0;
+  }
+
+  /** A call that is repeated while it still runs shares its result. */
+  advance(isDryRun: boolean): Promise<BulkProgress> {
+    this.#call ??= this.#advance(isDryRun).finally(() => {
+      this.#call = null;
+    });
+    return this.#call;
+  }
+
+  async #advance(isDryRun: boolean): Promise<BulkProgress> {
+    const { replica, start } = this.#selection;
+    const leadership = requireLeadership(replica);
+    const deadline = this.#clock.nowMs() + MAX_SEARCH_MS;
+    while (this.#plan === null && this.#clock.nowMs() < deadline) {
+      const { done, value } = await this.#search.next();
+      if (done === true) this.#begin(value);
+      await replica.work.resume('request');
+      if (requireLeadership(replica) !== leadership) throw replica.noLeader();
+    }
+    if (this.#plan !== null && !isDryRun) await this.#changeSlice(this.#plan);
+    const isSearching = this.#plan === null;
+    const position = formatPosition({ start, total: this.#total, changed: this.#changed });
+    return {
+      isSearching,
+      found: { ...this.#found },
+      total: Math.max(this.#total, this.size),
+      changed: this.#changed,
+      rejectedCount: this.#rejectedCount,
+      rejected: [...this.#rejected],
+      cursor: formatCursor(replica, isSearching || this.#settled < this.size ? position : null),
+    };
+  }
+
+  #begin(plan: Plan): void {
+    const { missing } = this.#selection;
+    const { total, changed } = this.#from;
+    const remaining = this.size + missing.size;
+    this.#plan = plan;
+    this.#total = Math.max(total, remaining);
+    // The count of the cursor lacks a slice whose response was lost.
+    this.#changed = Math.min(this.#total - remaining, Math.max(changed, plan.maxChangedBefore));
+    for (const id of missing) this.#reject(id, taskNotFound(id));
+  }
+
+  async #changeSlice({ targets }: Plan): Promise<void> {
+    if (this.#slice.length === 0) this.#slice = takeSlice(targets);
+    const decided = this.#slice.map((target) => ({ target, decision: target.decide() }));
+    const commands = decided.map(({ decision }) => decision).filter(isCommand);
+    const outcomes =
+      commands.length === 0
+        ? []
+        : await this.#selection.replica.propose(
+            commands.map((command) => withCaller(command, this.#caller)),
+            this.#slice.reduce((sum, { bytes }) => sum + bytes, 0),
+          );
+    this.#slice = [];
+    this.#settled += decided.length;
+    let next = 0;
+    for (const { target, decision } of decided) {
+      const verdict = isCommand(decision) ? this.#judge(decision, outcomes[next++]) : decision;
+      if (verdict === 'changed') this.#changed++;
+      else if (verdict !== 'skipped') {
+        this.#reject(target.id, verdict);
+        target.onRejected?.(verdict);
+      }
+    }
+  }
+
+  #judge(command: Command, outcome: Outcome | undefined): Verdict {
+    if (outcome?.code === 'taskFinished')
+      return outcome.state === 'cancelled' ? 'changed' : 'skipped';
+    try {
+      requireSuccess(outcome, { replica: this.#selection.replica, command, caller: this.#caller });
+      return 'changed';
+    } catch (error) {
+      if (error instanceof QuorateError) return error;
+      throw error;
+    }
+  }
+
+  #reject(id: string, { code, message }: QuorateError): void {
+    if (this.#rejectedCount++ < MAX_LISTED_REJECTIONS)
+      this.#rejected.push({ id, code, detail: message });
+  }
+}
+
+const isCommand = (decision: Command | Verdict): decision is Command =>
+  typeof decision === 'object' && !(decision instanceof QuorateError);
+
+function takeSlice(targets: Plan['targets']): Target[] {
+  const slice: Target[] = [];
+  let bytes = 0;
+  for (let visits = 0; visits < MAX_SLICE_VISITS; visits++) {
+    const { done, value } = targets.next();
+    if (done === true) break;
+    if (value === null) continue;
+    bytes += value.bytes;
+    if (slice.push(value) === MAX_SLICE_TASKS || bytes >= MAX_SLICE_BYTES) break;
+  }
+  return slice;
+}

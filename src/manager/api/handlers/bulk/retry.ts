@@ -1,0 +1,111 @@
+import { ANY_TASK, matches } from '../../../../cluster/queries/pages.js';
+import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
+import { taskBytes } from '../../../../cluster/state/sizes.js';
+import type { CommandOf } from '../../../../model/command.js';
+import type { TaskId } from '../../../../model/ids.js';
+import type { Task } from '../../../../model/model.js';
+import { queueOf } from '../../../../model/queue.js';
+import { getCause } from '../../../../model/workflow.js';
+import { fieldError, type QuorateError } from '../../../../protocol/errors.js';
+import type { Planner, Target } from './change.js';
+import type { Search, Selection } from './selection.js';
+
+const STATES = ['failed', 'cancelled'] as const;
+/** Finished tasks are on disk, so nothing else bounds the memory of their selection. */
+const MAX_TASKS = 500_000;
+
+type Options = Pick<CommandOf<'retry'>, 'dependents' | 'fresh'>;
+
+/** What is kept of a selected task. */
+interface Found {
+  readonly id: TaskId;
+  readonly revision: number;
+  readonly queuedSeq: number;
+  readonly bytes: number;
+  /** Its queue and group, if that runs in order. */
+  readonly orderedGroup: string | null;
+  readonly options: Options;
+}
+
+/** Retries in the order of the submits, which is the order of each group and of dependencies. */
+export const planRetry = (requested: Options): Planner =>
+  async function* (selection, onFound, isResumed) {
+    const { replica, start } = selection;
+    const found = new Map<TaskId, Found>();
+    const causes = new Set<TaskId>();
+    const add = (task: Task, options: Options): void => {
+      const { id, queuedSeq, submitted } = task;
+      if (task.status.finishedSeq > start.finishedSeq || found.has(id)) return;
+      if (found.size === MAX_TASKS)
+        throw fieldError(
+          ['filter'],
+          `it matches more than ${MAX_TASKS} tasks: retry one queue at a time, or the oldest with until`,
+        );
+      const isOrdered = isInOrderedGroup(replica.state.queues, task);
+      const orderedGroup = isOrdered ? `${queueOf(task)}/${task.own.group}` : null;
+      const { revision } = submitted;
+      found.set(id, { id, revision, queuedSeq, bytes: taskBytes(task), orderedGroup, options });
+      if (options.dependents) causes.add(getCause(task) ?? id);
+      onFound(task);
+    };
+    yield* selection.visitMatches(STATES, (task) => add(task, requested));
+    if (requested.dependents)
+      yield* visitDependents(selection, causes, isResumed, (task) => add(task, {}));
+    const sorted = [...found.values()].sort(
+      (a, b) => a.revision - b.revision || a.queuedSeq - b.queuedSeq,
+    );
+    return { targets: listTargets(selection, sorted), maxChangedBefore: Number.POSITIVE_INFINITY };
+  };
+
+function* listTargets(selection: Selection, sorted: readonly Found[]): Generator<Target, void> {
+  // Once a task of an ordered group has found no room, later ones must not overtake it.
+  const blocked = new Map<string | null, QuorateError>();
+  for (const { id, queuedSeq, bytes, orderedGroup, options } of sorted)
+    yield {
+      id,
+      bytes,
+      decide() {
+        // It may have been retried meanwhile, such as with an earlier task of its workflow.
+        if ((selection.find(id)?.queuedSeq ?? queuedSeq) !== queuedSeq) return 'changed';
+        return blocked.get(orderedGroup) ?? { type: 'retry', taskId: id, ...options };
+      },
+      onRejected(error) {
+        if (orderedGroup !== null && (error.code === 'queueFull' || error.code === 'stateFull'))
+          blocked.set(orderedGroup, error);
+      },
+    };
+}
+
+/** Visits the jobs that ended because of `causes`, except those that their workflow will reopen. */
+async function* visitDependents(
+  selection: Selection,
+  causes: ReadonlySet<TaskId>,
+  isResumed: boolean,
+  visit: (task: Task) => void,
+): Search {
+  const { query, start } = selection;
+  const { state, nodeId, sinceMs, untilMs } = ANY_TASK;
+  const lasting = { ...query, state, nodeId, sinceMs, untilMs };
+  // A repeated search no longer finds the causes that have been retried already.
+  const wasRetried = (cause: Task): boolean =>
+    cause.queuedSeq > start.queuedSeq &&
+    cause.submitted.revision <= start.revision &&
+    matches(lasting, cause);
+  /** Whether the cause is selected, and the outermost workflow that its retry reopens. */
+  const inspect = (id: TaskId) => {
+    const cause = causes.has(id) || isResumed ? selection.find(id) : null;
+    const parent = cause?.own.links?.parent;
+    const workflowId = parent && (selection.find(parent)?.own.links?.parent ?? parent);
+    return { id, workflowId, isSelected: causes.has(id) || (cause !== null && wasRetried(cause)) };
+  };
+  // PERF: tasks with the same cause have ended one after another.
+  let last: ReturnType<typeof inspect> | null = null;
+  for (const each of STATES)
+    yield* selection.visitJobs(each, (task) => {
+      const id = getCause(task);
+      if (id == null) return;
+      if (last?.id !== id) last = inspect(id);
+      const isReopened = last.workflowId && task.id.startsWith(`${last.workflowId}:`);
+      if (last.isSelected && !isReopened) visit(task);
+    });
+}

@@ -1,0 +1,129 @@
+import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
+import { findTask } from '../../../../cluster/queries/views.js';
+import { type TaskId, taskId } from '../../../../model/ids.js';
+import type { Task, TaskState } from '../../../../model/model.js';
+import { matchesPendingFilter } from '../../../../model/queue.js';
+import { canSee } from '../../../../model/scope.js';
+import type { ClusterTime } from '../../../../model/time.js';
+import { fieldError } from '../../../../protocol/errors.js';
+import type { BodyOf } from '../../../../protocol/http.js';
+import { findPendingReason } from '../../../../scheduler/pending-reason.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { Caller } from '../../access/roles.js';
+import { type ListSource, readTaskPage, type TaskPageOptions } from '../list-tasks.js';
+import { taskFilter } from '../task-filter.js';
+
+/** The counters of the state at the first call. Tasks that came later are not selected. */
+export interface Start {
+  readonly revision: number;
+  readonly queuedSeq: number;
+  readonly finishedSeq: number;
+  readonly at: ClusterTime;
+}
+
+/** A search, which yields after every few milliseconds of work. */
+export type Search<Result = void> = AsyncGenerator<void, Result>;
+
+type Filter = BodyOf<'cancelTasks'>['filter'];
+type Visit = (task: Task) => void;
+
+const PAGE_SIZE = 1000;
+/** Finding a finished task by its id reads a record. */
+const IDS_PER_PAGE = 100;
+
+/** Finds the tasks that match the filter of a bulk change, within the caller's scope. */
+export class Selection {
+  readonly replica: Replica;
+  readonly start: Start;
+  readonly query: TaskQuery;
+  /** The ids of the filter that name no task which the caller can see. */
+  readonly missing = new Set<string>();
+  readonly #source: ListSource;
+  readonly #filter: Filter;
+
+  /** Throws QuorateError invalidRequest. */
+  constructor(
+    replica: Replica,
+    source: ListSource,
+    filter: Filter,
+    caller: Caller | null,
+    start: Start,
+  ) {
+    const fields = Object.keys(filter).length;
+    if (fields === 0) throw fieldError(['filter'], 'it is empty: for all tasks, give a state');
+    if (filter.ids !== undefined && fields > 1)
+      throw fieldError(['filter'], 'give either ids or other fields, not both');
+    this.replica = replica;
+    this.start = start;
+    this.query = taskFilter(filter, replica.state.clockSegments, caller?.queues);
+    this.#source = source;
+    this.#filter = filter;
+  }
+
+  find(id: TaskId): Task | null {
+    return findTask(this.replica.state, id, this.replica.finished);
+  }
+
+  /** Visits the matches that are in one of these states. A task may be visited twice. */
+  async *visitMatches(states: readonly TaskState[], visit: Visit): Search {
+    const { ids, state, pendingReason, fingerprint } = this.#filter;
+    if (ids !== undefined) return yield* this.#visitIds(ids, states, visit);
+    const { query, replica } = this;
+    if (query.state !== null && !states.includes(query.state)) return;
+    const accepts = (task: Task): boolean => {
+      if (!this.#hasSchedule(task)) return false;
+      if (pendingReason === undefined) return true;
+      const scheduler = replica.leadership?.placement.scheduler ?? null;
+      const reason = findPendingReason(replica.state, task.id, replica.clusterMs(), scheduler);
+      return reason !== null && matchesPendingFilter(pendingReason, reason);
+    };
+    const options = { accepts, fingerprint, visit };
+    // One scan finds all unfinished tasks, so that none is missed while it changes its state.
+    if (states.includes('pending'))
+      yield* this.#scan({ ...options, filter: query, onlyUnfinished: true });
+    else if (state !== 'unfinished')
+      for (const each of query.state === null ? states : [query.state])
+        yield* this.#scan({ ...options, filter: { ...query, state: each } });
+  }
+
+  /** Visits the tasks that were cancelled since the start, and may have matched before. */
+  visitCancelled(visit: Visit): Search {
+    const { ids } = this.#filter;
+    if (ids !== undefined) return this.#visitIds(ids, ['cancelled'], visit);
+    const times = { sinceMs: this.start.at, untilMs: ANY_TASK.untilMs };
+    const filter = { ...this.query, ...times, state: 'cancelled' } as const;
+    return this.#scan({ filter, accepts: (task) => this.#hasSchedule(task), visit });
+  }
+
+  /** Visits every job in this state that the caller can see. */
+  visitJobs(state: TaskState, visit: Visit): Search {
+    const filter = { ...ANY_TASK, scope: this.query.scope, kind: 'job', state } as const;
+    return this.#scan({ filter, visit });
+  }
+
+  #hasSchedule(task: Task): boolean {
+    const { schedule } = this.#filter;
+    return schedule === undefined || task.own.labels['schedule'] === schedule;
+  }
+
+  async *#visitIds(ids: readonly string[], states: readonly TaskState[], visit: Visit): Search {
+    for (const [index, id] of ids.entries()) {
+      const task = this.find(taskId(id));
+      if (task === null || !canSee(this.query.scope, task)) this.missing.add(id);
+      else if (states.includes(task.status.state)) visit(task);
+      if (index % IDS_PER_PAGE === IDS_PER_PAGE - 1) yield;
+    }
+  }
+
+  async *#scan(options: Omit<TaskPageOptions, 'limit' | 'order'>): Search {
+    const paged = { ...options, limit: PAGE_SIZE, order: 'newest' } as const;
+    const { queuedSeq } = this.replica.state;
+    // The order of a list comes from the disk.
+    await this.replica.flush();
+    let cursor: string | null = null;
+    do {
+      yield;
+      ({ next: cursor } = await readTaskPage(this.#source, paged, cursor, queuedSeq));
+    } while (cursor !== null);
+  }
+}

@@ -1,0 +1,229 @@
+/** Cancel and retry by filter, over several slices and through a failover. Uses virtual time. */
+import t from '../../exact-tap.js';
+import { findTask } from '../../../src/cluster/queries/views.js';
+import { MAX_SLICE_TASKS } from '../../../src/manager/api/handlers/bulk/change.js';
+import { BulkChanges, type OpenChange } from '../../../src/manager/leadership/bulk-changes.js';
+import { taskId } from '../../../src/model/ids.js';
+import type { BulkProgress, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import { succeeded, VirtualCluster } from './helpers.js';
+
+const run = { type: 'handler', name: 'work' } as const;
+const range = (prefix: string, length: number): string[] =>
+  Array.from({ length }, (_, n) => `${prefix}${n}`);
+
+async function open(managers = 1) {
+  const sim = await VirtualCluster.open({ managers });
+  const call = <Name extends Parameters<typeof sim.call>[1]>(name: Name, body: unknown, id = '') =>
+    sim.wait<unknown>(sim.call(sim.leader, name, { params: { id }, body }));
+  const once = (route: 'cancelTasks' | 'retryTasks', body: object) =>
+    call(route, body) as Promise<BulkProgress>;
+  return {
+    sim,
+    call,
+    once,
+    submit: (ids: string[], options: Partial<TaskRequest> = {}) =>
+      call(
+        'submitTasks',
+        ids.map((id) => ({ id, run, ...options })),
+      ),
+    /** Follows the cursor, and lets the scheduler run between the slices. */
+    async toEnd(route: 'cancelTasks' | 'retryTasks', body: object): Promise<BulkProgress> {
+      let progress = await once(route, body);
+      while (progress.cursor !== null) {
+        await sim.elapse(50);
+        progress = await once(route, { ...body, cursor: progress.cursor });
+      }
+      return progress;
+    },
+    status: (id: string) =>
+      findTask(sim.leader.replica.state, taskId(id), sim.leader.replica.finished)?.status,
+    unfinished: (): string[] =>
+      [...sim.leader.replica.state.tasks.values()]
+        .sort((a, b) => a.queuedSeq - b.queuedSeq)
+        .map(({ id }) => id),
+    async failOver(): Promise<void> {
+      sim.crash(sim.leader);
+      await sim.until(() => sim.leading?.replica.leadership != null, 'a new leader');
+    },
+  };
+}
+type Cluster = Awaited<ReturnType<typeof open>>;
+
+/** The priorities put a whole slice between a task and its waiter, unless the wait is noticed. */
+const FIRST = { priority: -1, delay: '1h' };
+const WAITER = { priority: 1 };
+const after = (id: string) => ({ dependsOn: [{ id, on: 'finished' as const }] });
+
+const WAITS: Record<string, (c: Cluster) => Promise<unknown>> = {
+  async 'an ordered group'({ call, submit }) {
+    await call('upsertQueue', { ordered: true }, 'work');
+    await submit(['a'], { ...FIRST, group: 'g' });
+    await submit(['b', 'c'], { ...WAITER, group: 'g' });
+  },
+  async 'a dependency'({ submit }) {
+    await submit(['a'], FIRST);
+    await submit(['b'], { ...WAITER, ...after('a') });
+  },
+  async 'a dependency that is not selected'({ submit }) {
+    await submit(['a'], FIRST);
+    await submit(['b'], { queue: 'other', dependsOn: ['a'] });
+    await submit(['c'], { ...WAITER, ...after('b') });
+  },
+  async 'a workflow that waits for another'({ call }) {
+    await call('submitWorkflow', { id: 'v', tasks: [{ id: 'a', run, ...FIRST }] });
+    await call('submitWorkflow', { id: 'w', ...after('v'), tasks: [{ id: 'b', run, ...WAITER }] });
+  },
+  async 'the unique key that a member has joined'({ call, submit }) {
+    const unique = { key: 'k', onConflict: 'ignore' } as const;
+    await submit(['a'], { ...FIRST, unique });
+    await call('submitWorkflow', { id: 'w', tasks: [{ id: 'b', run, ...WAITER, unique }] });
+  },
+  async 'the unique key of a workflow'({ call }) {
+    const unique = { key: 'k', onConflict: 'coalesce' };
+    await call('submitWorkflow', { id: 'v', unique, tasks: [{ id: 'a', run, ...FIRST }] });
+    await call('submitWorkflow', { id: 'w', unique, tasks: [{ id: 'b', run, ...WAITER }] });
+  },
+  async 'the slot of a running task'({ submit, sim }) {
+    await submit(['a'], { priority: -1 });
+    await sim.elapse(50);
+    await submit(['b'], WAITER);
+  },
+};
+
+for (const [name, arrange] of Object.entries(WAITS))
+  t.test(`a cancel starts no selected task behind ${name}`, async (t) => {
+    const c = await open();
+    await c.sim.wait(c.sim.register(c.sim.leader, 'n', { slots: 1 }));
+    await arrange(c);
+    await c.submit(range('filler', MAX_SLICE_TASKS), { delay: '1h' });
+    const { state } = c.sim.leader.replica;
+    const { epoch } = state;
+    const end = await c.toEnd('cancelTasks', { filter: { queue: 'work' }, force: true });
+    t.equal(state.epoch, epoch, 'nothing was assigned');
+    t.equal(end.changed, end.total);
+    t.same(c.unfinished(), []);
+  });
+
+t.test('a cancel and a retry continue after a failover that lost a response', async (t) => {
+  const c = await open(3);
+  const ids = range('t', MAX_SLICE_TASKS + 20);
+  const filter = { queue: 'work' };
+  const all = { total: ids.length, changed: ids.length, rejectedCount: 0 };
+  await c.call('upsertQueue', { ordered: true }, 'work');
+  await c.submit(ids, { group: 'g' });
+  const { cursor, found } = await c.once('cancelTasks', { filter, dryRun: true });
+  t.same([found, c.unfinished()], [{ pending: ids.length }, ids], 'a dry run only counts');
+  await c.submit(['later']);
+  await c.once('cancelTasks', { filter, cursor });
+  const former = c.sim.leader;
+  await c.failOver();
+  t.match(await c.toEnd('cancelTasks', { filter, cursor }), all);
+  t.same(c.unfinished(), ['later']);
+  t.match(await c.once('cancelTasks', { filter, cursor }), { ...all, cursor: null }, 'a repeat');
+
+  await c.sim.wait(c.sim.boot(former));
+  const retry = await c.once('retryTasks', { filter, dryRun: true });
+  await c.once('retryTasks', { filter, cursor: retry.cursor });
+  await c.toEnd('cancelTasks', { filter: { ids: ['t0', 'later'] } });
+  await c.failOver();
+  t.match(await c.toEnd('retryTasks', { filter, cursor: retry.cursor }), all);
+  t.same(c.unfinished(), ids.slice(1), 'in order, and without those that ended after the start');
+});
+
+t.test('a cancel leaves what has started, been replaced or been retried since', async (t) => {
+  for (const idleMs of [0, 61_000]) {
+    const c = await open();
+    const unique = { key: 'k', onConflict: 'coalesce' } as const;
+    const filter = { state: 'pending' };
+    await c.submit(['starts']);
+    await c.submit(['retried', 'plain'], { delay: '1h' });
+    await c.submit(['old'], { delay: '1h', unique });
+    const { cursor } = await c.once('cancelTasks', { filter, dryRun: true });
+    await c.sim.elapse(idleMs);
+    await c.submit(['new'], { delay: '1h', unique });
+    await c.call('cancelTask', {}, 'retried');
+    await c.call('retryTask', null, 'retried');
+    await c.sim.wait(c.sim.register(c.sim.leader, 'n'));
+    await c.sim.until(() => c.status('starts')?.state === 'assigned', 'its start');
+    await c.toEnd('cancelTasks', { filter, cursor });
+    t.same(c.unfinished(), ['starts', 'new', 'retried']);
+    t.equal(c.status('starts')?.cancelRequested, false);
+  }
+});
+
+t.test('a cancel finds the elements of an array that is still being created', async (t) => {
+  const c = await open(3);
+  const { leader } = c.sim;
+  const filter = { queue: 'work' };
+  const { cursor } = await c.sim.wait(
+    c.sim.submit(leader, { array: { from: 1, to: 3000 } }).then(() => {
+      t.ok(c.unfinished().length < 3000);
+      return c.sim.call(leader, 'cancelTasks', { body: { filter } });
+    }),
+  );
+  t.match(await c.toEnd('cancelTasks', { filter, cursor }), { changed: 3000 });
+});
+
+t.test('dependents are retried in their place in the group, also after a failover', async (t) => {
+  const c = await open(3);
+  const chosen = { group: 'g', labels: { chosen: 'yes' } };
+  const ids = range('t', MAX_SLICE_TASKS);
+  await c.call('upsertQueue', { ordered: true }, 'work');
+  await c.submit(ids, chosen);
+  await c.submit(['dependent'], { group: 'g', dependsOn: ['t0'] });
+  await c.submit(['last'], chosen);
+  await c.submit(['other']);
+  await c.submit(['behind-other'], { dependsOn: ['other'] });
+  await c.call('cancelTask', {}, 'other');
+  const filter = { label: 'chosen=yes' };
+  await c.toEnd('cancelTasks', { filter });
+  const { cursor } = await c.once('retryTasks', { filter, dependents: true });
+  await c.failOver();
+  await c.toEnd('retryTasks', { filter, dependents: true, cursor });
+  t.same(c.unfinished(), [...ids, 'dependent', 'last']);
+});
+
+t.test('no retried task overtakes one of its group for which the queue was full', async (t) => {
+  const c = await open();
+  const ids = range('t', MAX_SLICE_TASKS + 1);
+  const filter = { queue: 'work' };
+  await c.submit(ids, { group: 'g' });
+  await c.toEnd('cancelTasks', { filter });
+  await c.call('upsertQueue', { ordered: true, maxPending: 1 }, 'work');
+  const { cursor } = await c.once('retryTasks', { filter });
+  const { session } = await c.sim.wait(c.sim.register(c.sim.leader, 'n'));
+  await c.sim.until(() => c.status('t0')?.state === 'assigned', 'its start');
+  await c.sim.wait(c.sim.report(c.sim.leader, 'n', session, [succeeded('t0', 1)]));
+  const end = await c.toEnd('retryTasks', { filter, cursor });
+  t.match(end, { changed: 1, rejectedCount: MAX_SLICE_TASKS });
+  t.match([end.rejected.length, end.rejected[0]], [100, { id: 't1', code: 'queueFull' }]);
+  t.same(c.unfinished(), []);
+});
+
+t.test('a request that could select more than was meant is refused', async (t) => {
+  const c = await open();
+  await c.submit(['a']);
+  const { cursor } = await c.once('cancelTasks', { filter: { ids: ['a'] }, dryRun: true });
+  for (const body of [
+    { filter: {} },
+    { filter: { ids: ['a'], queue: 'other' } },
+    { filter: { ids: ['a'] }, cursor: `${cursor}:1` },
+  ])
+    await t.rejects(c.once('cancelTasks', body), { code: 'invalidRequest' });
+  for (const filter of [{ ids: [] }, { state: 'failed' }, { schedule: 'nightly' }])
+    t.match(await c.once('cancelTasks', { filter }), { total: 0, cursor: null });
+  t.same(c.unfinished(), ['a']);
+});
+
+t.test('the leader drops changes that are idle, or too large together', async (t) => {
+  const changes = new BulkChanges();
+  const use = (key: string, nowMs = 0) =>
+    changes.getOrCreate(key, nowMs, () => ({ size: 400_000 }) as OpenChange);
+  const [a, b] = [use('a'), use('b')];
+  t.equal(use('a'), a);
+  use('c');
+  t.equal(use('a'), a);
+  t.not(use('b'), b);
+  changes.evict(60_000);
+  t.not(use('a', 60_000), a);
+});

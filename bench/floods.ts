@@ -43,11 +43,11 @@ const FLOODS: { readonly [name: string]: Flood } = {
   followers: { callers: 450, path: '/v1/events' },
   audits: { callers: 200, path: '/v1/audit?limit=1000' },
   scrapes: { callers: 200, path: '/metrics' },
-  forwarded: { callers: 2000, path: '/v1/tasks', body: array(20), atFollower: true },
-  arrays: { callers: 16, path: '/v1/tasks', body: array(10_000) },
+  forwarded: { callers: 2000, path: '/v1/tasks/batch', body: array(20), atFollower: true },
+  arrays: { callers: 16, path: '/v1/tasks/batch', body: array(10_000) },
   bodies: {
     callers: 4,
-    path: '/v1/tasks',
+    path: '/v1/tasks/batch',
     body: array(
       10_000,
       Array.from({ length: 100 }, (_, id) => ({ id, name: 'item' })),

@@ -15,6 +15,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Agent } from 'undici';
 import { packageRoot } from '../test/package-root.js';
+import { getCluster } from './support/baseline-client.js';
 import { limitCpu } from './support/cpu-limit.js';
 import { plotLines } from './support/plot.js';
 import { number, printTable, progress, writeResult } from './support/report.js';
@@ -62,6 +63,9 @@ async function startCluster(root: string) {
   const { QuorateClient }: typeof import('../src/client/index.js') = await import(
     join(root, 'dist/src/client/index.js')
   );
+  const { routes }: typeof import('../src/protocol/routes.js') = await import(
+    join(root, 'dist/src/protocol/routes.js')
+  );
   const cluster = await QuorateProcesses.start({ managers: 3 });
   const fleet = new Fleet(cluster);
   await fleet.start('worker', workers, slots);
@@ -76,7 +80,7 @@ async function startCluster(root: string) {
       const headers = { 'content-type': 'application/json' };
       const response = await agent.request({
         origin,
-        path: '/v1/tasks',
+        path: routes.submitTasks.path,
         method: 'POST',
         headers,
         body: BODY,
@@ -92,7 +96,7 @@ async function startCluster(root: string) {
     const endsAt = performance.now() + ms;
     do {
       await sleep(POLL_MS);
-      const { tasks, leader, managers } = await client.cluster.get();
+      const { tasks, leader, managers } = await getCluster(client);
       completed = tasks.succeeded;
       origin = managers.find(({ serverId }) => serverId === leader)?.address ?? origin;
     } while (performance.now() < endsAt);

@@ -55,7 +55,7 @@ async function submit(numbers: readonly number[]): Promise<void> {
     async () => {
       leader ??= (await quorate.leader()).address;
       const headers = { 'content-type': 'application/json' };
-      const response = await request(`${leader}/v1/tasks`, { method: 'POST', headers, body });
+      const response = await request(`${leader}/v1/tasks/batch`, { method: 'POST', headers, body });
       last = await response.body.text();
       if (response.statusCode === 200 && !last.includes('"code"')) return true;
       leader = null;

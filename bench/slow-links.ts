@@ -8,7 +8,7 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { LocalCluster } from '../test/local-cluster.js';
 import { printTable } from './support/report.js';
@@ -41,6 +41,14 @@ async function measure(build: string, mbits: string) {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-links-'));
   const mainOf = () => join(build, 'dist/bin/quorate.js');
   const cluster = await LocalCluster.start({ managers: 3, workers: [], directory, mainOf });
+  const sdk: typeof import('../src/client/index.js') = await import(
+    resolve(build, 'dist/src/client/index.js')
+  );
+  const client = new sdk.QuorateClient({
+    managers: [...cluster.addresses],
+    ...cluster.credentials,
+    requestTimeout: cluster.client.timeoutMs,
+  });
   const getTerm = async () =>
     (await cluster.client.cluster.getAt(cluster.addressOf(await cluster.leader()))).term;
   try {
@@ -53,7 +61,7 @@ async function measure(build: string, mbits: string) {
     const submits = await Promise.allSettled(
       Array.from({ length: 3 }, () => {
         const input = randomBytes(675_000).toString('base64');
-        return cluster.client.submit({ run: { type: 'handler', name: 'nobody', input } });
+        return client.submit({ run: { type: 'handler', name: 'nobody', input } });
       }),
     );
     const seconds = (performance.now() - startedAt) / 1000;
@@ -61,6 +69,7 @@ async function measure(build: string, mbits: string) {
     const failed = submits.filter(({ status }) => status === 'rejected').length;
     return { seconds, failed, terms: (await getTerm()) - term };
   } finally {
+    await client.close();
     await cluster.close();
     rmSync(directory, { recursive: true, force: true });
   }

@@ -1,5 +1,6 @@
 /** The latency of an unrelated submit at a real manager, without and with a parked backlog. */
 import { join } from 'node:path';
+import { getCluster, pauseCluster } from '../support/baseline-client.js';
 import { waitFor } from '../support/processes.js';
 import { series } from '../support/report.js';
 
@@ -56,7 +57,7 @@ export async function measureSubmits(root: string): Promise<[empty: number, full
     await submitTraining(NODES);
     await waitFor(
       'all GPUs to be busy',
-      async () => (await client.cluster.get()).tasks.running === NODES || null,
+      async () => (await getCluster(client)).tasks.running === NODES || null,
       120_000,
     );
     await measure();
@@ -64,7 +65,7 @@ export async function measureSubmits(root: string): Promise<[empty: number, full
     await submitTraining(PENDING);
     return [empty, await measure()];
   } finally {
-    await client.cluster.pause();
+    await pauseCluster(client);
     release();
     await Promise.all(workers.map((worker) => worker.close()));
     await client.close();

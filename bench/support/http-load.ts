@@ -38,7 +38,7 @@ const put = (id: string): string => `{"key":"${base64(id)}","value":"${base64(ta
 
 const PATH = {
   quorate: '/v1/tasks',
-  quorateArray: '/v1/tasks',
+  quorateArray: '/v1/tasks/batch',
   etcdPut: '/v3/kv/put',
   etcdTxn: '/v3/kv/txn',
 } as const;

@@ -141,7 +141,7 @@ groups:
   - name: quorate-api
     rules:
       - alert: QuorateHighSubmitLatency
-        expr: cluster_route:quorate_http_request_duration_seconds:p99_5m{route="submitTasks"} > 0.5
+        expr: cluster_route:quorate_http_request_duration_seconds:p99_5m{route=~"submitTasks?"} > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:

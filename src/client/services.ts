@@ -3,7 +3,7 @@ import { QuorateError } from '../protocol/errors.js';
 import type { ServiceView } from '../protocol/schemas/services.js';
 import { parseDurationOption } from './duration.js';
 
-/** The options of `waitForService`. */
+/** The options of `services.waitFor`. */
 export interface RolloutOptions {
   /** The version to wait for, as `apply` returned it. Default: that of the latest rollout. */
   readonly version?: number | undefined;

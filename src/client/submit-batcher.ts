@@ -154,7 +154,7 @@ export class SubmitBatcher {
         { timeoutMs: timeoutMs + waitMs, attemptMs: attemptMs + waitMs + transferMs },
       );
       if (result.kind === 'ok') {
-        const results = 'results' in result.response ? result.response.results : [result.response];
+        const { results } = result.response;
         if (results.length !== batch.length)
           throw new QuorateError(
             'internal',

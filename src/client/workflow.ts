@@ -163,14 +163,14 @@ export class Workflow<
     return this.add({ ...options, run: { type: 'handler', name } as AnyRun as Run, array });
   }
 
-  /** The workflow without its id, as a schedule takes it: `upsertSchedule({ workflow })`. */
+  /** The workflow without its id, as a schedule takes it: `schedules.upsert(id, { workflow })`. */
   get definition(): WorkflowOf<Run> {
     const { dependsOn, ...options } = this.#options;
     const tasks = [...this.#tasks];
     return { ...options, ...this.#toDependsOn(dependsOn), tasks } as WorkflowOf<Run>;
   }
 
-  /** Stores all tasks, or none. It is safe to repeat. Throws as `submitWorkflow` does. */
+  /** Stores all tasks, or none. It is safe to repeat. Throws as `workflows.submit` does. */
   async submit(): Promise<SubmittedWorkflow> {
     this.#isSubmitted = true;
     const view = await this.#client.workflows.submit({ ...this.definition, id: this.id } as never);

@@ -105,15 +105,20 @@ const CancelFields = {
 
 /** The schemas of each route. By default it has no query and no body. `params` follow from its path. */
 const ROWS = {
+  submitTask: {
+    query: Query({ wait: Duration('wait', 'How long to wait for the result') }),
+    body: tasks.TaskRequestSchema,
+    response: tasks.SubmitResultSchema,
+  },
   submitTasks: {
     query: Query({
       wait: Duration(
         'wait',
-        'How long to wait for the results. Once one task of an array has its outcome, the others get 20 ms more',
+        'How long to wait for the results. Once one task has its outcome, the others get 20 ms more',
       ),
     }),
-    body: tasks.SubmitBodySchema,
-    response: tasks.SubmitResponseSchema,
+    body: Type.Array(tasks.TaskRequestSchema, { minItems: 1, maxItems: 10_000 }),
+    response: Type.Object({ results: Type.Array(tasks.SubmitResultSchema) }),
   },
   listTasks: {
     query: TaskQuerySchema,

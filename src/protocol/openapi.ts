@@ -40,9 +40,15 @@ const EXPORTS = {
 
 const run = { type: 'handler', name: 'resize', input: { path: 'a.jpg' } } as const;
 const EXAMPLES: { [Name in RouteName]?: { body: BodyOf<Name>; response?: ResponseOf<Name> } } = {
-  submitTasks: {
+  submitTask: {
     body: { id: 'resize-a', run, maxAttempts: 5, timeout: '30s' },
     response: { id: 'resize-a', state: 'pending', existing: false, revision: 42, error: null },
+  },
+  submitTasks: {
+    body: [
+      { id: 'resize-a', run },
+      { id: 'resize-later', run, delay: '1h' },
+    ],
   },
   submitWorkflow: {
     body: {

@@ -125,7 +125,7 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
   await call.call(
     key.address,
-    'submitTasks',
+    'submitTask',
     { ...EMPTY_INPUT, body: { id: 'a', run: { type: 'handler', name: 'x' } } },
     { timeoutMs: 60_000 },
   );

@@ -27,7 +27,7 @@ export async function ask(
       const body = { id, run: { type: 'handler', name: 'history', input: payload } } as const;
       const result = await call.call(
         address,
-        'submitTasks',
+        'submitTask',
         { params: {}, query: {}, body },
         limits,
       );
@@ -35,9 +35,8 @@ export async function ask(
       if (result.kind === 'rejected' && result.problem.code === 'taskFinished')
         return { ok: true, output: { result: 'existing', cancelled: true } };
       if (result.kind !== 'ok') return rejected(result, 'taskConflict', { result: 'conflict' });
-      const [one] = 'results' in result.response ? result.response.results : [result.response];
-      if (one?.error?.code === 'taskConflict') return { ok: true, output: { result: 'conflict' } };
-      if (one === undefined || one.error !== null)
+      const one = result.response;
+      if (one.error !== null)
         throw new Error(`a submit was answered with ${JSON.stringify(result.response)}`);
       return {
         ok: true,
@@ -122,7 +121,7 @@ function seen(task: unknown): Observed {
  * Otherwise the outcome is unknown.
  */
 function rejected(
-  result: Exclude<RequestResult<'submitTasks'>, { readonly kind: 'ok' }>,
+  result: Exclude<RequestResult<'submitTask'>, { readonly kind: 'ok' }>,
   expected: string,
   output: NonNullable<Operation['output']>,
 ): Observed {

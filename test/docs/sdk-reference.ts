@@ -97,7 +97,7 @@ function renderExport(
   const { members: own } = declaration as Node & { readonly members: readonly Node[] };
   const nodes = new Set([...own, ...members.flatMap(declarationsOf).filter(isOurs)]);
   const items = [...nodes]
-    .filter((node) => !/^(#private|private |protected )/.test(node.getText()))
+    .filter((node) => !/^(#private|private |protected |constructor\(caller)/.test(node.getText()))
     .map((node) => `- ${[toCode(node.getText()), describe(node)].filter(Boolean).join('<br>')}`);
   return [...head, toCode(text.slice(0, text.search(/ \{\n/))), items.join('\n')];
 }

@@ -345,7 +345,7 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
     ['succeeded'],
     'tasks are still drained',
   );
-  // Not `waitForService`: the drain may have added an instance, which then takes an hour to stop.
+  // Not `services.waitFor`: the drain may have added an instance, which then takes an hour to stop.
   await waitFor('a healthy instance', async () =>
     (await client.services.get('web')).instances.some(({ state }) => state === 'healthy'),
   );

@@ -145,7 +145,7 @@ t.test('invalid requests', async (t) => {
     [
       'an unknown nested field',
       'POST',
-      '/v1/tasks',
+      '/v1/tasks/batch',
       [{ ...TASK, resources: { gpu: 1 } }],
       400,
       'invalidRequest',
@@ -168,7 +168,7 @@ t.test('invalid requests', async (t) => {
       '"x"',
       400,
       'invalidRequest',
-      /expected an object or an array/,
+      /expected an object, got/,
     ],
     [
       'an id with strange characters',

@@ -313,7 +313,7 @@ t.test('the CLI commands', async (t) => {
         cluster.local.credentials,
       );
       proxy.hold(/^POST \/v1\/tasks$/);
-      const submitting = (): boolean => proxy.came.includes('POST /v1/tasks');
+      const submitting = (): boolean => proxy.came.includes('POST /v1/tasks/batch');
       const first = startCli(t, ['run', '--', 'sleep', '600'], { managers: [proxy.address] });
       await waitFor('the submit', submitting);
       first.process.kill('SIGINT');

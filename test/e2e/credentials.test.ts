@@ -445,7 +445,7 @@ t.test(
     await events.next();
     const requests: ClientRequest[] = [];
     for (const manager of managers) {
-      const sent = begin(caller, manager, 'POST', routes.submitTasks.path, {
+      const sent = begin(caller, manager, 'POST', routes.submitTask.path, {
         'content-type': 'application/json',
         expect: '100-continue',
       });

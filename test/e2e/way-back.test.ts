@@ -65,7 +65,7 @@ async function start(t: Test, managers: number) {
     /** Sends one request, which is not repeated, and waits until no quorum is left. */
     async breakWith(...ids: string[]): Promise<void> {
       await cluster
-        .fetch(`${local.addressOf(await local.leader())}/v1/tasks`, {
+        .fetch(`${local.addressOf(await local.leader())}/v1/tasks/batch`, {
           method: 'POST',
           headers: { 'content-type': 'application/json' },
           body: JSON.stringify(ids.map(task)),

@@ -43,7 +43,7 @@ const SERVICES = ['web', 'db'];
 /** Large enough to be stored in a record of its own, even when compressed. */
 const LARGE_TEXT = Array.from({ length: 3000 }, (_, at) => (at ** 3 % 99_991).toString(36)).join();
 
-type TaskRequest = Extract<BodyOf<'submitTasks'>, { run: unknown }>;
+type TaskRequest = BodyOf<'submitTask'>;
 type Makers<Value> = { [Name in keyof Value]?: () => Exclude<Value[Name], undefined> };
 
 /** Random parts of requests. They name few ids, so that the calls meet. */
@@ -339,12 +339,13 @@ const held = (scene: Scene, id: string) =>
 
 /** The calls, by route. To cover a new route add a row; for a new option, a line in `Draw`. */
 export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
+  submitTask: { weight: 17, request: (_, { task }) => ({ body: task() }) },
   submitTasks: {
-    weight: 20,
+    weight: 3,
     request(_, { one, many, task, newId }) {
       const first = task();
       const backlog = () => many(40, () => ({ id: newId(), run: first.run }));
-      return { body: one(...Array(12).fill(() => first), () => many(4, task), backlog)() };
+      return { body: one(() => many(4, task), backlog)() };
     },
   },
   submitWorkflow: {

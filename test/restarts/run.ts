@@ -184,7 +184,8 @@ function ignoreRejection(error: unknown): void {
  * and their children run, end in any order, and are purged together.
  */
 const LIFECYCLE_WEIGHTS = {
-  submitTasks: 10,
+  submitTask: 8,
+  submitTasks: 2,
   submitWorkflow: 1,
   registerNode: 2,
   reportNode: 40,

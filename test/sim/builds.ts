@@ -22,13 +22,20 @@ export const NEXT_BUILD: Versions = {
 /** The API of the older build, which refuses unknown fields. */
 export const withoutNewFields = (handlers: ApiHandlers): ApiHandlers => ({
   ...handlers,
+  submitTask: async (input, context) => {
+    rejectNewFields(input.body);
+    return handlers.submitTask(input, context);
+  },
   submitTasks: async (input, context) => {
-    for (const task of Array.isArray(input.body) ? input.body : [input.body])
-      if (task.logRetention !== undefined)
-        throw new QuorateError('invalidRequest', 'task.logRetention: unknown field');
+    input.body.forEach(rejectNewFields);
     return handlers.submitTasks(input, context);
   },
 });
+
+function rejectNewFields(task: { readonly logRetention?: unknown }): void {
+  if (task.logRetention !== undefined)
+    throw new QuorateError('invalidRequest', 'task.logRetention: unknown field');
+}
 
 /**
  * Checks that every build allowed in the cluster can read this block. `number` is the cluster

@@ -38,7 +38,7 @@ class Story extends Scenario {
   }
 
   submit(options: object = {}): Promise<void> {
-    return this.call('submitTasks', { body: { id: 'a', ...PROGRAM, ...options } });
+    return this.call('submitTask', { body: { id: 'a', ...PROGRAM, ...options } });
   }
 
   cutOff({ nodeId }: SimWorker): void {

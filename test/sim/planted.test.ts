@@ -206,7 +206,7 @@ const BUGS: readonly Bug[] = [
         ...inner,
         submitTasks: async (input, context) => {
           const { body } = input;
-          if (!Array.isArray(body) || body.length !== 1) return inner.submitTasks(input, context);
+          if (body.length !== 1) return inner.submitTasks(input, context);
           return {
             results: [
               {

@@ -56,7 +56,7 @@ export class Scenario {
     const { workers } = this.world.plan;
     await this.until('the nodes', () => this.leader?.replica?.state.nodes.size === workers);
     const body = { id, run: { type: 'handler', name: 'work', input } };
-    const submitted = this.leader?.server.handlers?.submitTasks(
+    const submitted = this.leader?.server.handlers?.submitTask(
       { params: {}, query: {}, body } as never,
       CONTEXT,
     );

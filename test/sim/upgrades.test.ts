@@ -47,7 +47,7 @@ t.test(
         logRetention: 1000,
       };
       const leader = await scenario.until('a leader', () => scenario.leader);
-      const response = leader.server.handlers?.submitTasks(
+      const response = leader.server.handlers?.submitTask(
         { params: {}, query: {}, body } as never,
         {
           forwarded: false,

@@ -226,14 +226,14 @@ export class Workload {
         };
         const output = await this.#port.call(
           this.#newFeatureRandom.pick(addresses),
-          'submitTasks',
+          'submitTask',
           { params: {}, query: {}, body: request },
           { timeoutMs: plan.clientTimeoutMs },
         );
         if (output.kind === 'ok') {
           this.#acknowledged(
             { request, acknowledged: false, disputed: false },
-            output.response as SubmitResult,
+            output.response,
             who,
           );
           stats.news++;
@@ -703,11 +703,11 @@ export class Workload {
         this.#known.push(entry);
         const result = await this.#port.call(
           random.pick(this.#world.addresses),
-          'submitTasks',
+          'submitTask',
           { params: {}, query: this.#sizes.chance(0.5) ? { wait: 100 } : {}, body: entry.request },
           { timeoutMs: 5000 },
         );
-        if (result.kind === 'ok') this.#acknowledged(entry, result.response as SubmitResult, who);
+        if (result.kind === 'ok') this.#acknowledged(entry, result.response, who);
         else if (
           result.kind === 'rejected' &&
           !OUTAGE.has(result.problem.code) &&

@@ -49,7 +49,7 @@ export function command(): Command {
   addFlags(set, listFlags(QUEUE_ROWS), true);
   const toggle = (action: 'pause' | 'resume', description: string): Command =>
     subcommand(action, description, (client, name) =>
-      client[action](name).then(() => client.queues.get(name)),
+      client.queues[action](name).then(() => client.queues.get(name)),
     );
   return createListCommand('queues', 'List queues with their counts, show one, or change it.')
     .argument('[name]', 'show this one, with its settings and the reasons of its pending tasks')

@@ -44,7 +44,7 @@ const place = (verb: 'create' | 'move', description: string): Command =>
     .action((name: string, node: string, flags: ClusterFlags) => {
       const names = [parseId(name, 'volume'), parseId(node, 'node')] as const;
       return withClient(flags, async (client) =>
-        printResult(flags, await client[`${verb}Volume`](...names), formatVolume),
+        printResult(flags, await client.volumes[verb](...names), formatVolume),
       );
     });
 

@@ -26,7 +26,7 @@ import { encodeValue } from '../../shared/payload.js';
 import { checkJsonInput } from '../check-input.js';
 import { randomString } from '../../shared/random.js';
 
-/** The options of `getTask` and `getWorkflow`. */
+/** The options of `getTask` and `workflows.get`. */
 export interface GetTaskOptions {
   /** How long to wait for the task to finish: `'10s'`, or milliseconds. At most a minute. */
   readonly wait?: number | string;

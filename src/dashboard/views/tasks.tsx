@@ -25,7 +25,7 @@ export function Tasks({ query, role, scope, overview }: ViewProps) {
       <div class="title">
         <h1>Tasks</h1>
         <StateTabs filter={filter} />
-        {can(caller, 'submitTasks') && (
+        {can(caller, 'submitTask') && (
           <div class="buttons">
             <SubmitButton
               caller={caller}

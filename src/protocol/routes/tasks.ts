@@ -4,12 +4,19 @@ import { READ, type Route, SUBMIT, LEADER_READ, OPERATE } from './route.js';
 export const MAX_BULK_IDS = 10_000;
 
 export const taskRoutes = {
-  submitTasks: {
+  submitTask: {
     ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks',
     admission: 'submit',
-    summary: 'Submit one task or an array; responds after the commit, or with `wait` after the end',
+    summary: 'Submit one task; responds after the commit, or with `wait` after the end',
+  },
+  submitTasks: {
+    ...SUBMIT,
+    method: 'POST',
+    path: '/v1/tasks/batch',
+    admission: 'submit',
+    summary: 'Submit up to 10,000 tasks in order; each has its own result, which may be an error',
   },
   listTasks: {
     ...READ,

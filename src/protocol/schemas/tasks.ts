@@ -112,11 +112,6 @@ export const TaskUpdateSchema = Closed({
 /** The changes of a pending task: its `priority`, its `runAt`, or both. */
 export type TaskUpdate = Static<typeof TaskUpdateSchema>;
 
-export const SubmitBodySchema = Type.Union([
-  TaskRequestSchema,
-  Type.Array(TaskRequestSchema, { minItems: 1, maxItems: 10_000 }),
-]);
-
 export const TaskStateSchema = Type.Enum(TASK_STATES);
 
 export const AttemptOutcomeSchema = Type.Enum(ATTEMPT_OUTCOMES);
@@ -201,10 +196,6 @@ export const SubmitResultSchema = Type.Object({
  * the task with its unique key. `error` is null unless it was rejected.
  */
 export type SubmitResult = Static<typeof SubmitResultSchema>;
-export const SubmitResponseSchema = Type.Union([
-  SubmitResultSchema,
-  Type.Object({ results: Type.Array(SubmitResultSchema) }),
-]);
 
 export const ProgressSchema = Type.Object({
   fraction: Nullable(Type.Number({ minimum: 0, maximum: 1 })),

@@ -10,9 +10,13 @@ const body: components['schemas']['TaskRequest'] = {
   id: 'generated',
   run: { type: 'exec', argv: ['printenv', 'WORD'], env: { WORD: 'ok' } },
 };
-await api.POST('/v1/tasks', { body });
+const one = await api.POST('/v1/tasks', { body });
+if (one.data === undefined) throw new Error(one.error.detail);
+const id: string = one.data.id;
+const batch = await api.POST('/v1/tasks/batch', { body: [body] });
+if (batch.data?.results[0]?.existing !== true) throw new Error(JSON.stringify(batch));
 const { data, error } = await api.GET('/v1/tasks/{id}', {
-  params: { path: { id: 'generated' }, query: { wait: '60s' } },
+  params: { path: { id }, query: { wait: '60s' } },
 });
 console.log(data?.result?.output ?? error?.detail);
 

@@ -297,7 +297,7 @@ export class FakeCluster {
       return refuse('noLeader', `manager at ${address} knows no leader`);
     switch (name) {
       case 'submitTasks': {
-        const requests = (Array.isArray(body) ? body : [body]) as TaskRequest[];
+        const requests = body as TaskRequest[];
         if (requests.some((request) => request.priority === 9999))
           return {
             kind: 'rejected',

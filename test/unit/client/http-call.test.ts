@@ -91,7 +91,7 @@ t.test('the URL of a call is built from the route table, and encoded', async (t)
     encodeTarget('listTasks', { params: {}, query: { cursor: 'a&b=c', limit: 2 } }),
     '/v1/tasks?cursor=a%26b%3Dc&limit=2',
   );
-  t.equal(encodeTarget('submitTasks', { params: {}, query: {} }), '/v1/tasks');
+  t.equal(encodeTarget('submitTasks', { params: {}, query: {} }), '/v1/tasks/batch');
 });
 
 t.test(
@@ -133,7 +133,7 @@ t.test('method, headers and body reach the server, and its answer is returned', 
     ),
     {
       kind: 'ok',
-      response: { ok: '/v1/tasks' },
+      response: { ok: '/v1/tasks/batch' },
     },
   );
   t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
@@ -160,7 +160,7 @@ t.test('method, headers and body reach the server, and its answer is returned', 
     },
   );
   t.same(seen, [
-    ['POST', '/v1/tasks', 'application/json', '1', JSON.stringify([task])],
+    ['POST', '/v1/tasks/batch', 'application/json', '1', JSON.stringify([task])],
     ['GET', '/v1/leader', undefined, undefined, ''],
     ['POST', '/v1/nodes/n/drain', undefined, undefined, ''],
     ['DELETE', '/v1/nodes/n', undefined, '1', ''],
@@ -201,7 +201,7 @@ t.test('a refusal is returned as a problem, and any other answer is described', 
   circle['self'] = circle;
   const bad = await call.call(
     address,
-    'submitTasks',
+    'submitTask',
     { params: {}, query: {}, body: { run: { type: 'handler', name: 'h', input: circle } } },
     { timeoutMs: PATIENCE_MS },
   );

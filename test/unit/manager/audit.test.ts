@@ -38,6 +38,10 @@ const named = (id: string) => ({ params: { id } });
 
 /** The routes are called in this order. Omitting one is a compile error. */
 const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (tokenId) => ({
+  submitTask: {
+    input: { body: { id: 'single', run: work, delay: '1h' } },
+    told: 'submit task.pending single',
+  },
   submitTasks: {
     input: {
       body: ['old', 'older', 'a'].map((id) => ({
@@ -205,7 +209,7 @@ t.test('each route that changes something is recorded with its caller', async (t
     );
   t.equal(
     events.filter(({ kind, action }) => kind !== 'node' || !action.endsWith('Volume')).length,
-    Object.keys(operations).length - 2,
+    Object.keys(operations).length - 3,
     'everything except submits is in the event log by people',
   );
   const { events: seen } = await sim.wait(

@@ -149,14 +149,15 @@ t.test('an array that would fill the disks is not started, in any way', async (t
   const input = randomBytes(100_000).toString('base64');
   const run = { type: 'handler', name: 'work', input } as const;
   const task = { run, array: { from: 1, to: 20 } };
-  const call = (...args: [route: 'submitTasks' | 'submitWorkflow' | 'triggerSchedule', object]) =>
-    sim.codeOf(sim.call(sim.leader, ...args));
+  const call = (
+    ...args: [route: 'submitTask' | 'submitTasks' | 'submitWorkflow' | 'triggerSchedule', object]
+  ) => sim.codeOf(sim.call(sim.leader, ...args));
   const schedule = { id: 'often', every: 1000, overlap: 'allow', catchUp: 'all', task };
   await leave(3e6);
   await sim.wait(sim.call(sim.leader, 'upsertSchedule', { body: schedule }));
   t.same(
     [
-      await call('submitTasks', { body: task }),
+      await call('submitTask', { body: task }),
       await call('submitTasks', { body: [task] }),
       await call('submitWorkflow', { body: { id: 'flow', tasks: [{ id: 'a', ...task }] } }),
       await call('triggerSchedule', { params: { id: 'often' }, body: {} }),
@@ -166,7 +167,7 @@ t.test('an array that would fill the disks is not started, in any way', async (t
   await sim.elapse(3000);
   const { state } = sim.leader.replica;
   t.equal(state.tasks.size, 0, 'the schedule waits');
-  t.equal(await call('submitTasks', { body: { run } }), 'ok', 'one task fits');
+  t.equal(await call('submitTask', { body: { run } }), 'ok', 'one task fits');
   const due = new DueSchedules(systemClock, silentLogger);
   const dueAt = state.schedules.get('often' as never)?.dueAt as number;
   t.match(due.take(state, dueAt + 9000, 5e6).commands, [
@@ -174,7 +175,7 @@ t.test('an array that would fill the disks is not started, in any way', async (t
   ]);
 
   await leave(1 * GB);
-  t.equal(await call('submitTasks', { body: task }), 'ok');
+  t.equal(await call('submitTask', { body: task }), 'ok');
   t.ok((state.schedules.get('often' as never)?.submitted ?? 0) >= 3, 'no run is dropped');
 });
 

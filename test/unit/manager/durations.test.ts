@@ -19,7 +19,7 @@ t.test('both notations give the same task, and an invalid one names its field', 
   const sim = await VirtualCluster.open();
   const get = (id: string) => sim.wait(sim.call(sim.leader, 'getTask', { params: { id } }));
   const submit = (id: string, option: object) =>
-    sim.wait(sim.call(sim.leader, 'submitTasks', { body: { id, run, ...option } }));
+    sim.wait(sim.call(sim.leader, 'submitTask', { body: { id, run, ...option } }));
   for (const text of ['soon', '30', '-1s'])
     for (const [id, option] of Object.entries(options(text)))
       await t.rejects(submit('a', option), {

@@ -305,9 +305,9 @@ export class VirtualCluster {
   }
 
   submit(manager: VirtualManager, request: Partial<TaskRequest> = {}): Promise<SubmitResult> {
-    return this.call(manager, 'submitTasks', {
+    return this.call(manager, 'submitTask', {
       body: { run: { type: 'handler', name: 'work' }, ...request },
-    }) as Promise<SubmitResult>;
+    });
   }
 
   /**

@@ -58,10 +58,9 @@ export async function serve(
           | ((input: unknown, context: CallContext) => Promise<unknown>)
           | undefined;
         if (provided !== undefined) return provided(input, context);
+        if (name === 'submitTask') return taken((input.body as TaskRequest).id);
         if (name === 'submitTasks')
-          return Array.isArray(input.body)
-            ? { results: (input.body as TaskRequest[]).map((task) => taken(task.id)) }
-            : taken((input.body as TaskRequest).id);
+          return { results: (input.body as TaskRequest[]).map((task) => taken(task.id)) };
         return { answerOf: name };
       },
     ]),

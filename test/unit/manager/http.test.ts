@@ -35,7 +35,8 @@ t.test(
       params: { id: 't1' },
       session: 3,
       body: {
-        submitTasks: TASK,
+        submitTask: TASK,
+        submitTasks: [TASK],
         cancelTask: { reason: 'why' },
         upsertSchedule: {
           id: 's',
@@ -104,23 +105,31 @@ t.test(
       };
       const result = await call.call(base, name, provided as never, {
         timeoutMs: 60_000,
-        forwarded: name === 'submitTasks',
+        forwarded: name === 'submitTask',
       });
       const actual = calls.at(-1);
       t.equal(actual?.name, name);
       // The clone gives objects without a prototype the usual one.
       t.same(structuredClone(actual?.input), provided, `${name}: input`);
-      t.equal(actual?.context.forwarded, name === 'submitTasks', `${name}: forwarded`);
+      t.equal(actual?.context.forwarded, name === 'submitTask', `${name}: forwarded`);
       if (name === 'getTask')
         t.match(result, { kind: 'rejected', problem: { code: 'taskNotFound', status: 404 } });
       else
         t.match(
           result,
-          { kind: 'ok', response: name === 'submitTasks' ? taken(undefined) : { answerOf: name } },
+          {
+            kind: 'ok',
+            response:
+              name === 'submitTask'
+                ? taken(undefined)
+                : name === 'submitTasks'
+                  ? { results: [taken(undefined)] }
+                  : { answerOf: name },
+          },
           `${name}: answer`,
         );
     }
-    t.same(server.stats.responses['submitTasks'], { ok: 1, rejected: 0, failed: 0 });
+    t.same(server.stats.responses['submitTask'], { ok: 1, rejected: 0, failed: 0 });
     t.same(server.stats.responses['getTask'], { ok: 0, rejected: 1, failed: 0 });
     await call.close();
     await server.close();
@@ -158,9 +167,26 @@ t.test('a request rejected before its handler gets a problem with a precise deta
       '',
       { 'content-type': 'application/json' },
       'invalidRequest',
-      /^body: is missing; expected an object or an array$/,
+      /^body: expected an object, got nothing$/,
     ],
-    ['no body', 'POST', '/v1/tasks', undefined, {}, 'invalidRequest', /^body: is missing/],
+    [
+      'an array for one task',
+      'POST',
+      '/v1/tasks',
+      json([TASK]),
+      {},
+      'invalidRequest',
+      /send an array to \/v1\/tasks\/batch/,
+    ],
+    [
+      'no body',
+      'POST',
+      '/v1/tasks',
+      undefined,
+      {},
+      'invalidRequest',
+      /^body: expected an object, got nothing$/,
+    ],
     [
       'unknown field',
       'POST',
@@ -567,7 +593,7 @@ t.test(
   async (t) => {
     let release: () => void = () => {};
     const { server, base, port, calls } = await serve({
-      submitTasks: async () => {
+      submitTask: async () => {
         await new Promise<void>((resolve) => {
           release = resolve;
         });
@@ -600,7 +626,7 @@ t.test(
       .resume();
     const names = (): string => calls.map(({ name }) => name).join(' ');
     await until(
-      () => /submitTasks/.test(names()) && /getTask/.test(names()) && server.stats.watchers === 1,
+      () => /submitTask/.test(names()) && /getTask/.test(names()) && server.stats.watchers === 1,
       'all calls have come in',
     );
     await until(() => server.stats.connections() >= 4, 'all are connected');

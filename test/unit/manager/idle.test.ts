@@ -226,7 +226,7 @@ t.test('a task that a caller waits for takes two entries and two syncs', async (
     return reconcile.apply(placement, args);
   };
   const body = { id: 'a', run: { type: 'handler', name: 'work' } };
-  const result = sim.call(leader, 'submitTasks', { query: { wait: 500 }, body });
+  const result = sim.call(leader, 'submitTask', { query: { wait: 500 }, body });
   const getEpoch = () => leader.replica.state.tasks.get(taskId('a'))?.status.epoch ?? 0;
   await sim.until(() => getEpoch() > 0, 'the task is assigned');
   await sim.wait(sim.report(leader, 'n1', session, [succeeded('a', getEpoch())]));

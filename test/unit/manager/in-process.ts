@@ -180,14 +180,10 @@ export class InProcessCluster {
 
   /** Submits as a client does: retries across leader changes, without creating duplicates. */
   async submit(at: number, list: TaskRequest[]): Promise<readonly SubmitResult[]> {
-    const getResults = (response: ResponseOf<'submitTasks'>): readonly SubmitResult[] =>
-      (response as { results: SubmitResult[] }).results;
     const settled = ({ error }: SubmitResult): boolean => !UNSETTLED.includes(error?.code ?? '');
-    return getResults(
-      await this.ask(at, 'submitTasks', { params: {}, query: {}, body: list }, (response) =>
-        getResults(response).every(settled),
-      ),
-    );
+    const input = { params: {}, query: {}, body: list };
+    return (await this.ask(at, 'submitTasks', input, ({ results }) => results.every(settled)))
+      .results;
   }
 
   /** Asks this manager until it gives a response that `counts` accepts. */

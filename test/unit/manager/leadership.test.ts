@@ -27,7 +27,7 @@ t.test(
       await sim.codeOf(
         sim.call(
           one,
-          'submitTasks',
+          'submitTask',
           { body: { run: { type: 'handler', name: 'x' } } },
           { forwarded: true },
         ),

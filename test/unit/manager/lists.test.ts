@@ -283,9 +283,7 @@ t.test('pendingReason tells the backlog from tasks that are not due, across page
   ];
   await sim.wait(sim.call(leader, 'pause', { body: { queue: 'reports' } }));
   await sim.wait(sim.call(leader, 'submitTasks', { body }));
-  await sim.wait(
-    sim.call(leader, 'submitTasks', { body: { id: 'next', run, dependsOn: ['due'] } }),
-  );
+  await sim.wait(sim.call(leader, 'submitTask', { body: { id: 'next', run, dependsOn: ['due'] } }));
   await sim.wait(sim.call(leader, 'cancelTask', { params: { id: 'gone' }, body: {} }));
   const list = async (query: object, cursor?: string): Promise<string[]> => {
     const page: ResponseOf<'listTasks'> = await sim.wait(

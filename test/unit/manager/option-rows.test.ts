@@ -118,7 +118,7 @@ async function submit(t: Test, request: object, title: string) {
   // A queue of its own, so that unique keys do not collide.
   const id = `t${ids++}`;
   const body = checkRequest(t, { queue: id, ...request, id }, title);
-  await call(sim.leader, 'submitTasks', { body });
+  await call(sim.leader, 'submitTask', { body });
   const view = checkView(t, await call(sim.leader, 'getTask', { params: { id } }), title);
   const task = findTask(replica.state, taskId(id), replica.finished) as Task;
   const assignment = toAssignment(task, replica.readPayload);
@@ -177,7 +177,7 @@ for (const { rows, base, flags, parents } of KINDS)
       t.not(lines(view), lines(usual.view), 'quorate tasks ID shows it');
 
       if (flag.row.syntax === 'duration' || flag.row.syntax === 'time')
-        await t.rejects(call(sim.leader, 'submitTasks', { body: toRequest('soon') }), {
+        await t.rejects(call(sim.leader, 'submitTask', { body: toRequest('soon') }), {
           code: 'invalidRequest',
           message: new RegExp(`${path.join('\\.')}: "soon" is not a valid`),
         });

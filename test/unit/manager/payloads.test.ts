@@ -214,9 +214,10 @@ t.test('a submit with wait returns results, and a slow task does not hold them b
   const sim = await VirtualCluster.open({ managers: 3 });
   const { leader } = sim;
   const { session } = await sim.wait(sim.register(leader, 'n'));
-  const submit = (body: unknown) =>
-    sim.call(sim.followers[0] as VirtualManager, 'submitTasks', { query: { wait: '2s' }, body });
-  const both = submit(TASKS.slice(0, 2));
+  const follower = sim.followers[0] as VirtualManager;
+  const query = { wait: '2s' };
+  const submit = (body: unknown) => sim.call(follower, 'submitTask', { query, body });
+  const both = sim.call(follower, 'submitTasks', { query, body: TASKS.slice(0, 2) });
   await sim.until(() => leader.replica.state.counts.assigned === 2, 'both are assigned');
   await sim.elapse(200);
   void sim.report(leader, 'n', session, [succeeded('t0', 1, 42)]);

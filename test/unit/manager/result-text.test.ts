@@ -25,7 +25,7 @@ const results: SubmitResult[] = [
 
 t.test('submit answers match JSON.stringify for one, many, no and rejected tasks', async (t) => {
   for (const one of results)
-    t.equal(serializeResponse('submitTasks', one), JSON.stringify(one), one.id);
+    t.equal(serializeResponse('submitTask', one), JSON.stringify(one), one.id);
   t.equal(serializeResponse('submitTasks', { results }), JSON.stringify({ results }));
   t.equal(
     serializeResponse('submitTasks', { results: results.slice(0, 1) }),

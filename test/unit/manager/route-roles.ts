@@ -10,6 +10,7 @@ const OPERATE = ['operate', 'admin'] as const;
 export const WORK = ['worker', 'manager', 'admin'] as const;
 
 export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
+  submitTask: SUBMIT,
   submitTasks: SUBMIT,
   listTasks: SEE,
   getTask: SEE,
@@ -113,6 +114,7 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
 
 /** The routes that admit a token that is limited to queues. */
 export const SCOPED_ROUTES: readonly RouteName[] = [
+  'submitTask',
   'submitTasks',
   'listTasks',
   'getTask',

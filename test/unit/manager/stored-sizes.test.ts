@@ -49,7 +49,7 @@ t.test('a request that is too large as stored does not reach the log', async (t)
   const requests: [JsonRoute, object, string?][] = [
     ['signalTask', { name: 's', payload: withData(escaped(1e6)) }, 'invalidRequest'],
     ['signalTask', { name: 's', value: escaped(200_000) }],
-    ['submitTasks', { run: program(1), headers: texts(32, 8000) }],
+    ['submitTask', { run: program(1), headers: texts(32, 8000) }],
     ['submitWorkflow', { tasks: tasks(15) }],
     ['upsertSchedule', { id: 's', every: 1000, workflow: { tasks: tasks(2) } }],
     ['createToken', { name: 'w', role: 'worker', labels: texts(64, 256) }],

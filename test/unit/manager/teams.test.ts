@@ -167,7 +167,8 @@ t.test("no route shows or changes another team's work", async (t) => {
   );
   const before = dump();
   const bodies = (id: string): Partial<Record<RouteName, object>> => ({
-    submitTasks: { id: 'new', run: handler(id) },
+    submitTask: { id: 'new', run: handler(id) },
+    submitTasks: [{ id: 'new', run: handler(id) }],
     submitWorkflow: { id: 'new', tasks: [{ id: 'a', run: handler(id) }] },
     signalTask: { name: 'go' },
     wakeTask: { name: 'go' },
@@ -437,6 +438,7 @@ t.test('no request sets the origin of a task', async (t) => {
     const task = { run, ...field };
     const tasks = [{ id: 'a', ...task }];
     for (const [route, body] of [
+      ['submitTask', task],
       ['submitTasks', [task]],
       ['submitWorkflow', { tasks }],
       ['submitWorkflow', { tasks: [{ id: 'a', run }], ...field }],

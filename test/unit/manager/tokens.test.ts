@@ -225,7 +225,7 @@ t.test(
     const tasks =
       '[{"id":"h","run":{"type":"handler","name":"x"}},{"id":"p","run":{"type":"exec","argv":["true"]}}]';
     const errors = async (role: Role): Promise<unknown[]> => {
-      const response = await sendRequest(leader, 'POST', '/v1/tasks', tasks, {
+      const response = await sendRequest(leader, 'POST', '/v1/tasks/batch', tasks, {
         authorization: `Bearer ${(await make(role)).token}`,
       });
       return (

@@ -3,7 +3,6 @@ import t from '../../exact-tap.js';
 import { scanJson } from '../../../src/manager/api/http/parse-budget.js';
 import { compileValidator, queryCoercion } from '../../../src/manager/api/http/validate.js';
 import { contracts } from '../../../src/protocol/http.js';
-import { SubmitBodySchema } from '../../../src/protocol/schemas/tasks.js';
 import { ReportsBodySchema } from '../../../src/protocol/schemas/workers.js';
 import { TASK } from './http-helpers.js';
 import { formatFieldProblem } from '../../../src/protocol/errors.js';
@@ -37,13 +36,15 @@ function explain(schema: Parameters<typeof compileValidator>[0]) {
 
 t.test('an unknown field is reported before the wrong values beside it', async (t) => {
   t.equal(
-    explain(SubmitBodySchema)({ priority: 'high', rnu: {} }),
+    explain(contracts.submitTask.body)({ priority: 'high', rnu: {} }),
     'body.rnu: unknown field; did you mean run?',
   );
 });
 
 t.test('a validation error names the field, the expected value and the actual one', async (t) => {
-  const submit = explain(SubmitBodySchema);
+  const one = explain(contracts.submitTask.body);
+  const batch = explain(contracts.submitTasks.body);
+  const submit = (value: unknown) => (Array.isArray(value) ? batch : one)(value);
   const exec = (run: object): unknown => ({ run: { type: 'exec', argv: ['a'], ...run } });
   for (const [value, text] of [
     [TASK, null],
@@ -76,8 +77,8 @@ t.test('a validation error names the field, the expected value and the actual on
       null,
     ],
     [exec({ stopSignal: 'SIGNOTHING' }), /^body\.run\.stopSignal: "SIGNOTHING" does not match/],
-    ['text', 'body: expected an object or an array, got "text"'],
-    [null, 'body: expected an object or an array, got null'],
+    ['text', 'body: expected an object, got "text"'],
+    [null, 'body: expected an object, got null'],
     [[], 'body: expected at least 1 items, got 0'],
     [{}, 'body.run: is missing; expected an object whose type is one of exec, container, handler'],
     [{ run: {} }, 'body.run.type: is missing; expected one of exec, container, handler'],

@@ -172,7 +172,7 @@ t.test('a large array is parsed in several slices', async (t) => {
   const { server, base, calls } = await serve({}, { work });
   t.teardown(() => server.close());
   const tasks = Array(4).fill({ run: { ...TASK.run, input: 'x'.repeat(PART_BYTES) } });
-  t.equal((await sendRequest(base, 'POST', '/v1/tasks', JSON.stringify(tasks))).status, 200);
+  t.equal((await sendRequest(base, 'POST', '/v1/tasks/batch', JSON.stringify(tasks))).status, 200);
   t.ok(JSON.stringify(calls[0]?.input.body) === JSON.stringify(tasks));
   t.ok(resumed().length >= tasks.length);
 });

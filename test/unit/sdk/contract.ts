@@ -292,6 +292,30 @@ export async function sdkContract(
     const ids: string[] = [];
     for await (const { id } of client.listTasks({ text: 'needle' })) ids.push(id);
     t.same([ids.length, new Set(ids).size], [5, 5]);
+    t.equal((await client.listTasks({ limit: 1001 })).length, 1001, 'a limit can exceed a page');
+  });
+
+  await t.test('every list is an array when awaited, and can be iterated', async (t) => {
+    for (const list of [
+      client.listTasks({ limit: 3 }),
+      client.listAuditEvents({ limit: 3 }),
+      client.listCheckpoints('s'),
+      client.queues.list(),
+      client.schedules.list(),
+      client.workflows.list(),
+      client.services.list(),
+      client.volumes.list(),
+      client.nodes.list(),
+      client.managers.list(),
+    ]) {
+      let count = 0;
+      for await (const _ of list) count++;
+      t.equal((await list).length, count);
+    }
+  });
+
+  await t.test('a missing queue name does not pause all queues', async (t) => {
+    await t.rejects(client.queues.pause(undefined as never), { code: 'invalidRequest' });
   });
 
   await t.test(

@@ -102,7 +102,7 @@ t.test('a constraint names a node, for services and tasks', async (t) => {
     const constraints = [{ label: 'node.id', operator, values }];
     t.same(nodesOf(await c.deploy(operator, { constraints, replicas: 2 })), ['w2', 'w2']);
     const run = { type: 'handler', name: 'work' };
-    await c.call('submitTasks', { body: { id: operator, run, constraints } });
+    await c.call('submitTask', { body: { id: operator, run, constraints } });
     await c.elapse(500);
     t.equal(c.state.tasks.get(operator as never)?.status.nodeId, 'w2');
   }

@@ -24,7 +24,7 @@ async function open(slots = 10) {
     c,
     settle,
     async submit(id: string, options: object = {}, context = {}) {
-      await c.call('submitTasks', { body: { id, run, ...options } }, context);
+      await c.call('submitTask', { body: { id, run, ...options } }, context);
       await settle();
     },
     /** Ends the running attempt of a task. */

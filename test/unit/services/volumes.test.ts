@@ -9,7 +9,7 @@ const named = (id: string) => ({ params: { id } });
 const list = async (c: ServiceCluster): Promise<string[]> =>
   (await c.call('listVolumes')).volumes.map((each) => `${each.name} ${each.nodeId} ${each.state}`);
 const submit = (c: ServiceCluster, id: string, ...volumes: object[]) =>
-  c.call('submitTasks', { body: { id, run: { type: 'handler', name: 'work' }, volumes } });
+  c.call('submitTask', { body: { id, run: { type: 'handler', name: 'work' }, volumes } });
 const placesOf = async (c: ServiceCluster, ...ids: string[]) => {
   await c.elapse(1000);
   return ids.map((id) => c.state.tasks.get(id as never)?.status.nodeId);
@@ -209,7 +209,7 @@ t.test('a team has only the volumes whose names its token covers', async (t) => 
   const denied = { code: 'permissionDenied', message: /volume db/ };
   const task = { queue: 'shop-a', run: { type: 'exec', argv: ['x'] }, ...DB };
   await t.rejects(c.apply('shop-db', DB, team), denied);
-  await t.rejects(c.call('submitTasks', { body: task }, team), denied);
+  await t.rejects(c.call('submitTask', { body: task }, team), denied);
   await t.rejects(c.call('upsertSchedule', { body: { id: 's', every: '1h', task } }, team), denied);
   const workflow = { id: 'w', tasks: [{ id: 'a', ...task }] };
   await t.rejects(c.call('submitWorkflow', { body: workflow }, team), denied);

@@ -4,7 +4,7 @@ import { describePayload } from '../../../model/payload.js';
 import { defaultQueue } from '../../../model/queue.js';
 import { inScope } from '../../../model/scope.js';
 import { formatFieldProblem } from '../../../protocol/errors.js';
-import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ApiError, callApi, callWithRetries, isTransient } from '../../api.js';
 import { TaskLink } from '../../components/common.js';
 import { Choice, Dialog, Field } from '../../components/form.js';
@@ -76,7 +76,7 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
     if (run.type === 'handler' && !inScope(caller.scope, run.name))
       throw invalid(['run', 'name'], limit);
     if (!inScope(caller.scope, queue)) throw invalid(['queue'], limit);
-    const call = () => callApi('submitTasks', { body }) as Promise<SubmitResult>;
+    const call = () => callApi('submitTask', { body });
     const showTask = (id: string): void => {
       if (!controller.signal.aborted) navigate(linkTo(['tasks', id]));
     };

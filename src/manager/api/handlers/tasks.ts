@@ -64,14 +64,18 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
   const getView = (caller: Caller | null | undefined, id: string): TaskView =>
     toView(caller, taskView(requireTask(replica, id, caller), replica.readPayload));
   return implement({
-    submitTasks: async ({ query, body }, context) => {
-      const { caller = null } = context;
+    submitTask: async ({ query, body }, context) => {
       const waitMs = requireDuration('wait', query.wait);
-      const results = Array.isArray(body)
-        ? await submitMany(submitDeps, body, caller)
-        : [await submitOne(submitDeps, body, caller)];
+      const results: [SubmitResult] = [await submitOne(submitDeps, body, context.caller ?? null)];
       if (waitMs > 0) await awaitResults(replica, results, waitMs, context);
-      return Array.isArray(body) ? { results } : (results[0] as SubmitResult);
+      return results[0];
+    },
+
+    submitTasks: async ({ query, body }, context) => {
+      const waitMs = requireDuration('wait', query.wait);
+      const results = await submitMany(submitDeps, body, context.caller ?? null);
+      if (waitMs > 0) await awaitResults(replica, results, waitMs, context);
+      return { results };
     },
 
     listTasks: async ({ query }, { caller }) => {

@@ -47,6 +47,12 @@ function compileInputParser(name: RouteName): InputParser<RouteName> {
   const parseBody = compilePart(contract.body ?? EMPTY, 'body');
   const parseQuery = compilePart(contract.query, 'query');
   return (raw) => {
+    if (name === 'submitTask' && Array.isArray(raw.body))
+      throw fieldError(
+        [],
+        `expected one task: send an array to ${routes.submitTasks.path}`,
+        'body',
+      );
     const params = parseParams(raw.params);
     const body = parseBody(raw.body);
     const query = parseQuery(raw.query);

@@ -3,8 +3,8 @@ import { stringifyJson } from '../../../model/json-numbers.js';
 
 /** PERF: submit results skip JSON.stringify, as ids (ID_PATTERN) and states need no escaping. */
 export function serializeResponse(route: string, response: unknown): string {
+  if (route === 'submitTask') return serializeResult(response as SubmitResult);
   if (route !== 'submitTasks') return stringifyJson(response);
-  if (!('results' in (response as object))) return serializeResult(response as SubmitResult);
   const { results } = response as { readonly results: readonly SubmitResult[] };
   let text = '{"results":[';
   for (let index = 0; index < results.length; index++)

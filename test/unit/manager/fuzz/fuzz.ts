@@ -25,8 +25,8 @@ const service = (input: unknown) => ({ command: ['a', input], replicas: 1 });
 
 /** Valid bodies with `input` in each place where a client gives a JSON value. */
 const withInput = (input: unknown): [RouteName, object][] => [
-  ['submitTasks', { run: handler(input) }],
-  ['submitTasks', { run: handler(input), array: { from: 0, to: 1 } }],
+  ['submitTask', { run: handler(input) }],
+  ['submitTask', { run: handler(input), array: { from: 0, to: 1 } }],
   ['submitWorkflow', workflow(input)],
   ['upsertSchedule', { id: 'a', every: '1h', task: { run: handler(input) } }],
   ['upsertSchedule', { id: 'b', every: '1h', workflow: workflow(input) }],
@@ -154,7 +154,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
     ];
     const codes = new Set<string>();
     for (const socket of sockets) {
-      for (const name of [...HOSTILE, 'submitTasks']) codes.add((await socket.call(name, {})).code);
+      for (const name of [...HOSTILE, 'submitTask']) codes.add((await socket.call(name, {})).code);
       t.strictSame([...codes], ['invalidRequest']);
       for (let round = 0; round < rounds; round++)
         for (const frame of [...frames(), [values.pick(HOSTILE)]]) {

@@ -1,0 +1,13 @@
+/** Calls that work with the client of this build and with that of 0.3.0, which has other names. */
+import type { ClusterView, QuorateClient } from '../../src/client/index.js';
+
+interface BaselineClient {
+  cluster(): Promise<ClusterView>;
+  pause(): Promise<unknown>;
+}
+
+export const getCluster = (client: QuorateClient | BaselineClient): Promise<ClusterView> =>
+  'queues' in client ? client.cluster.get() : client.cluster();
+
+export const pauseCluster = (client: QuorateClient | BaselineClient): Promise<unknown> =>
+  'queues' in client ? client.cluster.pause() : client.pause();

@@ -1,5 +1,6 @@
 /** The tables of bench/README.md, one for each recorded result. */
 import { number, type Series, spread } from '../../bench/support/report.js';
+import { LOADS } from '../../bench/support/step-bytes.js';
 import { formatTable } from './generated.js';
 import {
   type Result,
@@ -60,6 +61,15 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ...rows.map(({ shape, tasks, quorate, bullmq, ratio }) =>
       row(`${shape === 'fanIn' ? 'fan-in' : shape} of ${count(tasks)}`, quorate, bullmq, ratio),
     ),
+  ],
+  'step-bytes': ({ rows }) => [
+    ['KiB written', 'to the disk', '`baseline`', 'to files and sockets', '`baseline`'],
+    ...rows.map(({ name, quorate, base }) => [
+      LOADS[name],
+      ...[quorate.disk, base.disk, quorate.calls, base.calls].map((bytes) =>
+        count(Math.round(bytes / 1024)),
+      ),
+    ]),
   ],
   steps: ({ rows }) => [
     ['steps a second', 'Quorate', 'DBOS', 'ratio'],

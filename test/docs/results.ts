@@ -3,6 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import type { Series } from '../../bench/support/report.js';
 import { packageRoot } from '../package-root.js';
+import type { Load } from '../../bench/support/step-bytes.js';
 
 export const RESULTS_FOLDER = join(packageRoot(), 'bench/results');
 
@@ -28,6 +29,9 @@ interface Results {
   payloads: { results: PayloadRows; oneManager: PayloadRows };
   queues: { rows: ({ name: string } & Record<'measured' | 'reference' | 'ratio', Series>)[] };
   workflows: { rows: ({ shape: string; tasks: number } & Beside<'bullmq'>)[] };
+  'step-bytes': {
+    rows: ({ name: Load } & Record<'quorate' | 'base', { disk: number; calls: number }>)[];
+  };
   steps: { rows: ({ managers: number } & Beside<'dbos'>)[] };
   nomad: { rows: ({ shape: string } & Beside<'nomad'>)[] };
   failover: { kills: number } & Beside<'etcd'>;

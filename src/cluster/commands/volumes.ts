@@ -27,7 +27,11 @@ export function createVolume(
   const { state, index } = context;
   const { volumes, nowMs } = state;
   const existing = volumes.byName.get(name);
-  if (existing?.nodeId === nodeId) return { code: 'ok', revision: index };
+  if (existing?.nodeId === nodeId) {
+    // The leader may have chosen this node too, and would choose another if its worker is slow.
+    if (isPinned && existing.state === 'creating') volumes.put({ ...existing, isPinned });
+    return { code: 'ok', revision: index };
+  }
   if (existing?.state === 'created')
     return conflict(name, `it exists on node ${existing.nodeId}: delete it, or move it`);
   if (!isPinned && (existing?.isPinned || !state.settings.autoCreateVolumes))

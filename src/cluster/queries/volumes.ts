@@ -1,4 +1,5 @@
 import type { NodeId } from '../../model/ids.js';
+import { queueOf } from '../../model/queue.js';
 import { canSee, inScope, partsOf, type Scope } from '../../model/scope.js';
 import { getVersion } from '../../model/service.js';
 import {
@@ -9,6 +10,7 @@ import {
   type VolumeUse,
   volumesOf,
 } from '../../model/volume.js';
+import { fromTemplate } from '../../model/workflow.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boolean =>
@@ -49,6 +51,13 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
         inScope(scope, queue),
         `the unfinished ${options.kind === 'job' ? 'tasks' : 'instances'} of queue ${queue}`,
       );
+  // Elements that are yet to be created are in no queue. PERF: mostly there are none.
+  const workflows = state.graph.reservedBytes > 0 ? state.graph.workflows.values() : [];
+  for (const { spec, record } of workflows) {
+    if (record.unexpanded === 0 || !spec?.template || !mounts(spec.template, name)) continue;
+    const queue = queueOf(fromTemplate(spec.template));
+    add(inScope(scope, queue), `the unfinished tasks of queue ${queue}`);
+  }
   return [...users].sort();
 }
 

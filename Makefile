@@ -80,6 +80,9 @@ test-times: build ## rank the quick tests by CPU time (FILES='dist/test/unit/raf
 		times=$$({ time TAP_TIMEOUT=400 node $$file >/dev/null 2>&1; } 2>&1); echo "$$times $$file" | tee -a /dev/stderr; \
 	done | awk '{ printf "%7.1f  %s\n", $$1 + $$2, $$3; sum += $$1 + $$2 } END { printf "%7.1f  in all\n", sum }' | sort -n
 
+test-refusals: build ## check that a test reaches every refusal of a command, by each operand of its condition
+	@$(RUN_TESTS) dist/test/refusals/main.js
+
 test-e2e: build ## run the tests that start many processes, which `make test` leaves out
 	node dist/test/long/main.js e2e
 

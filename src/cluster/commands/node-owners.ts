@@ -57,8 +57,9 @@ function claimNode(
   nodeId: NodeId,
   claimant: WorkerCredential,
 ): ClaimRejection | null {
+  if (ownsNode(state, nodeId, claimant)) return null;
   const rejection = checkClaim(state, nodeId, claimant, state.nowMs);
-  if (rejection !== null || ownsNode(state, nodeId, claimant)) return rejection;
+  if (rejection !== null) return rejection;
   const { tokens, nodeOwners } = state.access;
   if (!nodeOwners.has(nodeId) && nodeOwners.size >= MAX_NODE_OWNERS)
     evictOwner(state, claimant.tokenId);

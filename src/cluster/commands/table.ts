@@ -24,7 +24,7 @@ import {
   runSchedule,
 } from './schedules.js';
 import { retryTask } from './retry.js';
-import { pause } from './pause.js';
+import { pause, resume } from './pause.js';
 import type { ApplyContext } from '../state/state.js';
 import { submit } from './submit.js';
 import { assign, cancel, expireLease, timeoutAttempt } from './tasks.js';
@@ -124,12 +124,12 @@ const COMMANDS: {
   expireOldLeases: { apply: expireOldLeases, subject: cluster, silent: true },
 
   pause: {
-    apply: (context, command) => pause(context, command.queue, true),
+    apply: (context, command) => pause(context, command.queue),
     subject: (command) => queue(command.queue),
     permit: checkQueue,
   },
   resume: {
-    apply: (context, command) => pause(context, command.queue, false),
+    apply: (context, command) => resume(context, command.queue),
     subject: (command) => queue(command.queue),
     permit: checkQueue,
   },

@@ -92,15 +92,20 @@ export class Replica {
   restart(): void {
     this.take();
     while (this.#writes.length > 0) this.durable();
+    this.state = this.restore();
+    checkInvariants(this.state);
+    checkPayloads(this.records);
+  }
+
+  /** A new state from the records that have been written. */
+  restore(): ClusterState {
     const restore = new StateRestorer();
     const keys = [...this.records.keys()].sort();
     for (const { gte, lt } of RESTORE_RANGES) {
       for (const key of keys)
         if (key >= gte && key < lt) restore.add(key, this.records.get(key) as Uint8Array);
     }
-    this.state = restore.finish();
-    checkInvariants(this.state);
-    checkPayloads(this.records);
+    return restore.finish();
   }
 
   /** The whole state as text, including finished tasks. Has no side effects. */

@@ -48,8 +48,15 @@ function findErrors(context: ApplyContext, header: HistoryHeader) {
   return { withdrawn, lastError, isCancelled };
 }
 
+/** The reason as a clause about the task, followed by advice. */
+type RetryRefusal = string;
+
 /** Why a plain retry of this finished task could only replay its end, or null if it can do more. */
-export function findRetryObstacle(context: ApplyContext, task: Task, depth = 0): string | null {
+export function findRetryObstacle(
+  context: ApplyContext,
+  task: Task,
+  depth = 0,
+): RetryRefusal | null {
   const { history: header, state, result } = task.status;
   if (header === null || depth > MAX_CHECKED_DEPTH) return null;
   const isStored = result?.nonRetryable === true && !REPAIRABLE_CODES.has(result.errors[0]?.code);

@@ -1,0 +1,11 @@
+/** The cases of operands that no commands can bring about, as the check names them without a line. */
+export const IMPOSSIBLE: readonly string[] = [
+  // The tombstone of children stays while their parent can be retried. Only disk damage removes it.
+  'history/reopen.ts: no test is refused because this is true: workflow === null',
+  // The outcome that is then passed on is `existing`, which is a success.
+  'schedules.ts: no test is refused because this is false: outcome.taskId === runId',
+  // A submit is compared only with the task that has its id.
+  'spec.ts: no test is refused because this is false: a.id === b.id',
+  // A task without deadlines has returned before, so this only narrows the type.
+  'submit.ts: no test makes this false: next !== null',
+];

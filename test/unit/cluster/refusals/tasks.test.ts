@@ -1,0 +1,94 @@
+import t from '../../../exact-tap.js';
+import type { Command, ReportItem } from '../../../../src/model/command.js';
+import { epoch, taskId } from '../../../../src/model/ids.js';
+import { slow } from '../../../slow.js';
+import { item, submit } from '../helpers.js';
+import { A, assign, cancel, deleteTask, stale, STATE_FULL, Story, times } from './story.js';
+
+const UNASSIGNED = { code: 'assigned', epochs: [0] } as const;
+const update = { type: 'updateTask', taskId: A, priority: 5 } as const;
+const timeout = (of: number): Command => ({ type: 'timeoutAttempt', taskId: A, epoch: epoch(of) });
+const expire = (of: number): Command => ({ type: 'expireLease', taskId: A, epoch: epoch(of) });
+
+t.test('cancel, update and delete each need a task in the right state', async () => {
+  const c = new Story();
+  const missing = { code: 'taskNotFound', taskId: 'a' } as const;
+  for (const command of [cancel('a'), update, deleteTask('a')]) c.refuses(command, missing);
+  c.start('a').refuses(update, { code: 'taskNotPending', state: 'running' });
+  c.refuses(deleteTask('a'), { code: 'taskNotFinished', state: 'running' });
+  c.end('a', 'failed').refuses(cancel('a'), { code: 'taskFinished', state: 'failed' });
+  c.refuses(update, { code: 'taskNotPending', state: 'failed' });
+  c.accepts(deleteTask('a', 1000));
+  for (const command of [cancel('a'), update, deleteTask('a')]) c.refuses(command, missing);
+});
+
+t.test('an update neither passes a deadline nor grows a full state', async () => {
+  const c = new Story();
+  c.accepts(submit('a', { startDeadline: c.at + 100 }), submit('b'));
+  c.refuses(
+    { ...update, runAt: c.at + 100 },
+    { code: 'deadlineExceeded', deadline: 'startDeadline' },
+  );
+  c.fill().refuses(update, STATE_FULL);
+  c.fill(9).accepts(
+    { ...update, runAt: 0 },
+    { ...update, runAt: c.at + 99 },
+    { ...update, taskId: taskId('b'), runAt: c.at + 100 },
+  );
+});
+
+t.test('an assignment that has become impossible gets no epoch', async () => {
+  const c = new Story();
+  c.start('running').accepts(
+    submit('a'),
+    submit('delayed', { delay: 10 }),
+    submit('large', { resources: { slots: 16 } }),
+  );
+  for (const id of ['unknown', 'running', 'delayed', 'large']) c.refuses(assign(id), UNASSIGNED);
+  c.refuses(assign('a', 'unknown'), UNASSIGNED);
+});
+
+t.test('a task is not assigned again to a node that has rejected it', async (t) => {
+  const c = new Story();
+  c.start('a').register('m', { labels: { other: 'kind' } });
+  c.accepts(c.reportOf({ ...item('a', 1, 'failed'), rejected: true } as ReportItem));
+  c.refuses(assign('a'), UNASSIGNED);
+  t.same(c.place(), { a: 'm' });
+});
+
+t.test('a task in quarantine shares its node with no other', async () => {
+  const c = new Story();
+  c.start('a').register('n', { incarnation: 'second' });
+  c.start('b').refuses(assign('a'), UNASSIGNED);
+  c.end('b', 'succeeded').run('a').accepts(submit('c')).refuses(assign('c'), UNASSIGNED);
+});
+
+slow.test('an overdue task is not assigned while one batch cannot fail all of them', async () => {
+  const c = new Story();
+  c.accepts(
+    ...times(2000, (i) => submit(`t${i}`, { deadline: c.at + 1 })),
+    submit('a', { deadline: c.at + 2 }),
+  );
+  c.wait(2).refusesAfter([], assign('a'), UNASSIGNED);
+});
+
+t.test('only the current attempt times out, and only if it should have stopped', async () => {
+  const c = new Story();
+  c.refuses(timeout(1), stale(/not under epoch 1/));
+  c.start('a').refuses(timeout(1), stale(/has no timeout/));
+  c.report('a', 'released');
+  c.refuses(timeout(1), stale(/not under epoch 1/));
+  c.run('a')
+    .accepts(cancel('a'))
+    .refuses(timeout(1), stale(/not under epoch 1/));
+  c.accepts(timeout(2));
+});
+
+t.test('only the lease of a revoked attempt expires', async () => {
+  const c = new Story();
+  c.refuses(expire(1), stale(/no revoked attempt/));
+  c.start('a', { exclusive: true, timeout: 1000 }).refuses(expire(1), stale(/no revoked attempt/));
+  c.accepts(timeout(1), c.lossOf()).refuses(timeout(1), stale(/has left its node/));
+  c.refuses(expire(2), stale(/no revoked attempt/));
+  c.accepts(expire(1));
+});

@@ -1,0 +1,139 @@
+import t from '../../../exact-tap.js';
+import type { Command } from '../../../../src/model/command.js';
+import { epoch, nodeId } from '../../../../src/model/ids.js';
+import { MAX_VOLUMES } from '../../../../src/model/volume.js';
+import { slow } from '../../../slow.js';
+import { register, submit } from '../helpers.js';
+import {
+  A,
+  add,
+  array,
+  cancel,
+  job,
+  MOUNTS_V,
+  N,
+  program,
+  putSchedule,
+  putService,
+  putToken,
+  S,
+  stale,
+  Story,
+  times,
+} from './story.js';
+
+const conflict = (reason: RegExp) => ({ code: 'volumeConflict', id: 'v', reason }) as const;
+const create = (node: string, isPinned = true): Command => ({
+  type: 'createVolume',
+  id: 'v',
+  nodeId: nodeId(node),
+  isPinned,
+});
+const move = (node: string): Command => ({ type: 'moveVolume', id: 'v', nodeId: nodeId(node) });
+const DELETE = { type: 'deleteVolume', id: 'v' } as const;
+const empty = (node: string) => register(node, { volumes: [] });
+const withCopy = (node: string) => register(node, { volumes: [{ name: 'v', id: '1' }] });
+/** The registration with a token that does not cover the volume. */
+const ofOtherTeam = (registration: Command) => [
+  putToken('team', { queues: ['other'] }),
+  { ...registration, credential: { tokenId: 'team', key: null } } as Command,
+];
+
+t.test('a volume with data is not replaced by an empty one, even if its node is gone', async () => {
+  const c = new Story();
+  c.accepts(withCopy('n'), empty('m'), create('n'));
+  for (const change of [{ type: 'tick' }, c.lossOf(), { type: 'removeNode', nodeId: N }] as const) {
+    c.accepts(change);
+    for (const isPinned of [true, false])
+      c.refuses(create('m', isPinned), conflict(/it exists on node n/));
+  }
+});
+
+t.test('the leader creates no volume against the settings or the choice of a user', async () => {
+  const c = new Story();
+  c.accepts(empty('n'), empty('m')).configure({ autoCreateVolumes: false });
+  c.refuses(create('n', false), stale(/not for the leader/));
+  c.configure({ autoCreateVolumes: true }).accepts(create('n', false)).accepts(create('m'));
+  c.refuses(create('n', false), stale(/not for the leader/));
+});
+
+t.test('the choice of a user holds if the leader has just chosen the same node', async () => {
+  const c = new Story();
+  c.accepts(empty('n'), empty('m'), create('n', false)).accepts(create('n'), create('n', false));
+  c.refuses(create('m', false), stale(/not for the leader/));
+});
+
+t.test('a volume is created only on a node that can keep it, and has no copy', async () => {
+  const c = new Story();
+  c.refuses(create('m'), { code: 'nodeNotFound', nodeId: 'm' });
+  c.refuses(create('n'), conflict(/cannot keep it/));
+  c.accepts(...ofOtherTeam(empty('m'))).refuses(create('m'), conflict(/cannot keep it/));
+  c.accepts(empty('n'), create('n'), withCopy('o')).refuses(
+    create('o'),
+    conflict(/node o has a copy/),
+  );
+});
+
+slow.test('the number of volumes is limited', async () => {
+  const c = new Story();
+  c.register('n', { volumes: times(MAX_VOLUMES, (i) => ({ name: `v${i}`, id: '1' })) });
+  c.refuses(create('n'), conflict(/which is the limit/));
+  c.accepts({ ...DELETE, id: 'v0' }, create('n'), empty('m')).accepts(create('m'));
+});
+
+t.test('a volume moves only to a node of its team that has a copy', async () => {
+  const c = new Story();
+  c.refuses(move('n'), { code: 'volumeNotFound', id: 'v' });
+  c.accepts(withCopy('n')).refuses(move('m'), { code: 'nodeNotFound', nodeId: 'm' });
+  c.accepts(empty('m')).refuses(move('m'), conflict(/node m has no copy/));
+  c.accepts(...ofOtherTeam(withCopy('o'))).refuses(move('o'), conflict(/node o has no copy/));
+  c.accepts(move('n'), withCopy('m'), move('m'));
+});
+
+t.test('a volume does not move while an attempt may still write to it', async () => {
+  const c = new Story();
+  c.accepts(withCopy('n'), withCopy('m')).start('a', { ...MOUNTS_V, exclusive: true });
+  c.refuses(move('m'), conflict(/^a still runs on it/));
+  c.refuses({ ...move('m'), scope: ['v'] }, conflict(/^the work of another team still runs/));
+  c.accepts({ type: 'removeNode', nodeId: N }).refuses(move('m'), conflict(/^a still runs on it/));
+  c.accepts({ type: 'expireLease', taskId: A, epoch: epoch(1) }, move('m'));
+});
+
+t.test('a volume is not deleted while it is in use', async () => {
+  const c = new Story();
+  c.refuses(DELETE, { code: 'volumeNotFound', id: 'v' });
+  c.accepts(withCopy('n'), submit('a', MOUNTS_V)).refuses(
+    DELETE,
+    conflict(/remove the unfinished tasks/),
+  );
+  c.accepts(cancel('a'), submit('first'), add(job('b', MOUNTS_V, 'first'))).refuses(
+    DELETE,
+    conflict(/remove the unfinished tasks/),
+  );
+  c.accepts(cancel('b'), putSchedule({ task: job('', MOUNTS_V) })).refuses(
+    DELETE,
+    conflict(/remove schedule s$/),
+  );
+  c.accepts({ type: 'removeSchedule', id: S }, putService('db', {}, { task: program(MOUNTS_V) }));
+  c.refuses(DELETE, conflict(/remove service db$/));
+  c.accepts({ type: 'removeService', id: 'db' }, DELETE);
+});
+
+t.test(
+  'a volume is not deleted while an array has yet to create the tasks that use it',
+  async () => {
+    const c = new Story();
+    c.accepts(withCopy('n')).refusesAfter(
+      [add(array('w', 2, MOUNTS_V))],
+      DELETE,
+      conflict(/it is in use/),
+    );
+  },
+);
+
+t.test('a volume is not deleted while another node of its team has a copy', async () => {
+  const c = new Story();
+  c.accepts(withCopy('n'), withCopy('m'), ...ofOtherTeam(withCopy('o')));
+  c.refuses(DELETE, conflict(/node m has a copy/));
+  c.accepts(empty('m'), DELETE);
+});

@@ -38,13 +38,13 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     'Run time': / [\d.]+ m?s mean run time/,
   })) {
     const chart = page.getByRole('slider', { name: `${name} over time` });
-    const read = async (key: string, step: number) => {
+    const read = async (key: string, interval: number) => {
       await chart.press(key);
-      await chart.and(page.locator(`[aria-valuenow="${step}"]`)).waitFor();
+      await chart.and(page.locator(`[aria-valuenow="${interval}"]`)).waitFor();
       return chart.getAttribute('aria-valuetext');
     };
     t.match(await read('Home', 0), /: no data$/, `${name}: a gap is not zero`);
-    // The newest step may have begun just now.
+    // The newest interval may have begun just now.
     t.match(`${await read('End', 95)} ${await read('ArrowLeft', 94)}`, value, name);
   }
 

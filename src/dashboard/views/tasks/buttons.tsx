@@ -4,7 +4,7 @@ import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
 import { useAction, useLoader } from '../../hooks.js';
 import { pluralize } from '../../text.js';
-import { CANCEL, cancelTask, RETRY, RUN_NOW, describeDenial } from './actions.js';
+import { CANCEL, cancelTask, RETRY, RUN_NOW, runNow, describeDenial } from './actions.js';
 import { SubmitButton } from './submit-dialog.js';
 import type { Caller } from '../../rights.js';
 
@@ -29,6 +29,8 @@ export function TaskButtons({
   /** How many tasks had ended because of this one, when it was retried. */
   const [dependents, setDependents] = useState(0);
   const force = task.finishedAt === null && task.stuckAt > 0;
+  const retry = async (): Promise<void> =>
+    setDependents((await callApi('retryTask', { params: { id } })).dependents?.length ?? 0);
   const retryDependents = async (): Promise<void> => {
     await callApi('retryTask', { params: { id }, query: { dependents: 'retry' } });
     setDependents(0);
@@ -43,17 +45,15 @@ export function TaskButtons({
       <div class="buttons">
         {(workflowId === undefined || isSettled === false ? [RUN_NOW, RETRY] : [])
           .filter((action) => action.appliesTo(task))
-          .map(({ name, call }) => (
+          .map((action) => (
             <button
-              key={name}
+              key={action.name}
               type="button"
               class="first"
               disabled={act.busy}
-              onClick={() =>
-                act.run(async () => setDependents((await call(id)).dependents?.length ?? 0))
-              }
+              onClick={() => act.run(action === RETRY ? retry : () => runNow(id))}
             >
-              {name}
+              {action.name}
             </button>
           ))}
         {task.kind === 'job' && task.serviceId === undefined && (

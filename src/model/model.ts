@@ -417,7 +417,7 @@ export const NEW_STATUS = {
   epoch: 0 as Epoch,
   nodeId: null as NodeId | null,
   cancelRequested: false,
-  /** The reason of a cancel after which its handler runs on, so that it can undo its work; or null. */
+  /** Why its handler runs on to undo its work, after a cancel or its deadline; or null. */
   undoReason: null as string | null,
   /** Its deadline passed during an attempt. It fails when that attempt has stopped. */
   deadlineMissed: false,

@@ -136,7 +136,7 @@ export interface HandlerContext {
   readonly nonCancellable: <Value>(body: () => Value) => Promise<Awaited<Value>>;
   /**
    * The value that `setCheckpoint` has stored last, in any attempt; or undefined. Between steps, a
-   * handler that continues gets the answer that it got the first time.
+   * handler that continues gets the answer that it got the first time, unless a loop has moved it on.
    */
   readonly getCheckpoint: <Value = unknown>(name: string) => Value | undefined;
   /** Stores a JSON value or a Uint8Array with the task. Never resolves once a later attempt has begun. */

@@ -20,7 +20,7 @@ export const describeUndo = ({ id, status }: Task): string[] =>
   status.undoReason === null || status.closing !== null
     ? []
     : [
-        `It was cancelled, and its handler runs on to undo its work. To end it without that: quorate cancel --force ${id}.`,
+        `It ${status.cancelRequested ? 'was cancelled' : 'has missed its deadline'}, and its handler runs on to undo its work. To end it without that: quorate cancel --force ${id}.`,
       ];
 
 /** What a suspended task waits for, and how to end that. */

@@ -4,7 +4,7 @@ import type { ApplyContext } from '../state/state.js';
 import type { Deadline } from '../../model/command.js';
 import { invariant } from '../../model/invariant.js';
 import { isMet, needsSuccess } from '../../model/workflow.js';
-import { finishTask, lastAttempt, requestStop, withReason } from './tasks.js';
+import { beginUndo, finishTask, lastAttempt, mayUndo, requestStop, withReason } from './tasks.js';
 
 /** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
 const MAX_OVERDUE_PER_BATCH = 2000;
@@ -28,7 +28,9 @@ export function failOverdueTasks(context: ApplyContext): void {
       due.id,
     );
     const reason = MISSED[missed.deadline];
-    if (task.status.state === 'pending') {
+    if (missed.deadline === 'deadline' && mayUndo(task) && !task.status.cancelRequested)
+      beginUndo(context, task, { cancelRequested: false, undoReason: reason });
+    else if (task.status.state === 'pending') {
       // An allowed failure would let the task's dependents run even if this dependency fails.
       const unmet = (task.options.allowFailure ? state.graph.nodes.get(task.id) : null)?.edges.find(
         ({ on, target: { end } }) => end === null || (needsSuccess(on) && !isMet(on, end)),

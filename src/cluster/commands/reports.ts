@@ -38,7 +38,7 @@ import {
   markStuck,
   withLastAttempt,
 } from './tasks.js';
-import { suspend, writeHistory } from './history/write.js';
+import { resume, suspend, writeHistory } from './history/write.js';
 import { retryChildren } from './retry.js';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
@@ -95,6 +95,8 @@ function reportItem(
     writes.push({ epoch: item.epoch, length, ...(refusal?.error && { error: refusal.error }) });
     return refusal?.verdict ?? 'accepted';
   }
+  if (item.state === 'running' && item.write && resume(context, node, item, item.write))
+    return 'accepted';
   const existing =
     context.state.tasks.get(item.taskId) ??
     findFinished(context.state.finished, item.taskId, context.lookup);

@@ -176,8 +176,13 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       reason: `workflow ${id} was cancelled${reason === '' ? '' : `: ${reason}`}`,
       level: force ? STOP_LEVELS.force : STOP_LEVELS.cancel,
     });
-  else if (!force && mayUndo(task)) beginUndo(context, task, reason);
-  else if (task.status.state === 'pending') {
+  else if (!force && mayUndo(task)) {
+    if (!task.status.cancelRequested)
+      beginUndo(context, task, {
+        cancelRequested: true,
+        undoReason: reason || 'cancellation was requested',
+      });
+  } else if (task.status.state === 'pending') {
     const when = task.status.suspension === null ? 'before it was started' : 'while suspended';
     if (task.status.inProgress) changeTask(context, task, { cancelRequested: true });
     finishTask(context, task, 'cancelled', null, reason === '' ? `cancelled ${when}` : reason);
@@ -194,25 +199,31 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
 }
 
 /** A retried task with links may have to wait for others first, so it is cancelled at once. */
-const mayUndo = (task: TaskEntry): boolean =>
+export const mayUndo = (task: TaskEntry): boolean =>
   hasHistory(task) &&
   (task.status.inProgress || task.own.links === null) &&
   !task.status.deadlineMissed &&
   !isBeforeRollout(task.options);
 
-/** Tells the handler of the cancel through its history. The task goes on until the handler ends. */
-function beginUndo(context: ApplyContext, task: TaskEntry, reason: string): void {
-  if (task.status.cancelRequested) return;
+/**
+ * Tells the handler of a cancel or a missed deadline through its history. The task goes on until the
+ * handler ends.
+ */
+export function beginUndo(
+  context: ApplyContext,
+  task: TaskEntry,
+  cause: Pick<TaskStatus, 'cancelRequested' | 'undoReason'>,
+): void {
   const { queues, recorder } = context.state;
   const isPending = task.status.state === 'pending';
   if (isPending) dequeue(queues, task);
   markInProgress(context, task);
-  const undoReason = reason === '' ? 'cancellation was requested' : reason;
-  changeTask(context, task, { cancelRequested: true, undoReason, backoffUntil: 0 });
+  changeTask(context, task, { ...cause, backoffUntil: 0 });
   if (isPending) requeue(context, task);
   recorder.recordTask(task);
+  const what = cause.cancelRequested ? 'was cancelled' : 'has missed its deadline';
   for (const id of cancelHistory(context, task))
-    cancel(context, id, `its parent ${task.id} was cancelled`);
+    cancel(context, id, `its parent ${task.id} ${what}`);
 }
 
 /** Only an instance can be. No worker would report its end. */
@@ -414,11 +425,15 @@ export function endAttempt(
   const { state } = context;
   const result = reported ?? task.status.result;
   const open = lastAttempt(task);
+  const { undoReason, cancelRequested, deadlineMissed } = task.status;
+  // A handler that undoes its work without a cancel has missed its deadline.
+  const endsLate =
+    undoReason !== null && !cancelRequested && (outcome === 'cancelled' || outcome === 'succeeded');
   const attempt: Attempt = {
     ...open,
     finishedAt: state.nowMs,
-    outcome: task.status.deadlineMissed && outcome === 'succeeded' ? 'timedOut' : outcome,
-    reason: open.reason ?? (outcome === 'cancelled' ? task.status.undoReason : null) ?? reason,
+    outcome: endsLate || (deadlineMissed && outcome === 'succeeded') ? 'timedOut' : outcome,
+    reason: open.reason ?? (endsLate || outcome === 'cancelled' ? undoReason : null) ?? reason,
     errors: open.reason === null && reported !== null ? reported.errors : open.errors,
   };
   // If the worker has survived the attempt, the task leaves quarantine.
@@ -448,9 +463,9 @@ export function endAttempt(
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
   else if (getStopCause(task) === 'cancelled' || outcome === 'skipped')
     finishTask(context, task, 'cancelled', result, why);
-  else if (outcome === 'cancelled' && task.status.history?.isCancelled)
+  else if (outcome === 'cancelled' && task.status.history?.isCancelled && !endsLate)
     finishTask(context, task, 'cancelled', result && { ...result, error: why }, why);
-  else if (task.status.deadlineMissed)
+  else if (deadlineMissed || endsLate)
     finishTask(context, task, 'failed', result && { ...result, error: null, errors: [] }, why);
   else if (isFree(outcome)) {
     changeTask(context, task, { attempt: task.status.attempt - 1 });

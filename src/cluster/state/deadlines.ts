@@ -54,7 +54,7 @@ export class Deadlines {
 export function nextDeadline(
   task: Task,
 ): { readonly at: ClusterTime; readonly deadline: Deadline } | null {
-  if (task.status.closing !== null) return null;
+  if (task.status.closing !== null || task.status.undoReason !== null) return null;
   const { startDeadline, deadline } = task.own;
   const mustBegin =
     startDeadline !== 0 && task.status.state === 'pending' && !task.status.attempts.some(hasBegun);

@@ -109,6 +109,8 @@ export interface ExecutorHooks {
   readonly readResults?: ResultReader | undefined;
   /** Returns the history of a handler's task. */
   openHistory?(): HistoryPort;
+  /** Appends a note for any attempt of this worker that has suspended, which makes its task due. */
+  readonly resume?: (taskId: string, epoch: number, write: HistoryWrite<never>) => void;
 }
 
 /** Runs attempts of one task type. `start` must not throw: it returns a failed attempt instead. */

@@ -93,6 +93,7 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
       reading === null
         ? undefined
         : (cursor) => fetchResults(resultSource(), assignment, cursor, reading.signal),
+    resume: (...values) => void outbox.write(...values),
     openHistory: () => openHistory(attempt, options),
   };
 }

@@ -316,3 +316,46 @@ t.test('a fresh start shows neither the results nor the log of the run before', 
   for await (const { bytes } of client.logs('parent')) text += bytes;
   t.equal(text, 'got 2\n');
 });
+
+t.test('a task that misses its deadline undoes its work, and then fails', async (t) => {
+  for (const during of ['wait', 'step', 'pair', 'undo']) {
+    const { cluster, client, effects, note, serve, stateOf } = await start(t);
+    await serve({
+      async transfer(_, { step, sleep, nonCancellable }) {
+        const credit = async () => {
+          await (during === 'step' ? step('s', () => cluster.sleep('20s')) : sleep('s', '20s'));
+          await step('credit', note('credit'));
+        };
+        await step('debit', note('debit'));
+        await (during === 'pair' ? nonCancellable(credit) : credit()).catch(() =>
+          nonCancellable(() => sleep('settle', '20s').then(() => step('refund', note('refund')))),
+        );
+      },
+    });
+    await client.submit('transfer', null, { id: 'a', deadline: 2e12 + 5000, maxAttempts: 1 });
+    await cluster.advance('1s');
+    if (during === 'undo') await client.cancel('a');
+    t.equal(await stateOf('a', '1m'), during === 'undo' ? 'cancelled' : 'failed', during);
+    t.same(effects, ['debit', during === 'pair' ? 'credit' : 'refund'], during);
+    if (during !== 'undo') t.match((await client.getTask('a')).result, { error: /^deadline: / });
+  }
+});
+
+t.test(
+  "a retry is refused after a compensation, however the step's error is wrapped",
+  async (t) => {
+    const { client, note, serve, stateOf } = await start(t);
+    await serve({
+      order: (_, { step }) =>
+        Promise.any([
+          step('ship', () => Promise.reject(new Error('down')), { maxAttempts: 1 }),
+        ]).catch(async (cause) => {
+          await step('refund', note('refund'));
+          throw new Error('not shipped', { cause });
+        }),
+    });
+    await client.submit('order', null, { id: 'a' });
+    t.equal(await stateOf('a', '1m'), 'failed');
+    await t.rejects(client.retry('a'), { code: 'retryRejected' });
+  },
+);

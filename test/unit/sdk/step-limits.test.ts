@@ -109,3 +109,18 @@ t.test('accepted tasks finish in a full cluster, and run each body once', async 
   for (const id of ids) t.equal(await outcomeOf(id, id === 'a' ? '2m' : '1s'), 'done');
   t.equal(bodies, 4 * ids.length);
 });
+
+t.test('far above the limit of the state a tree finishes, and an endless one fails', async (t) => {
+  const { client, outcomeOf } = await start(t, {
+    async tree(depth: number, { sleep, runChildren }) {
+      await Promise.all([...'xyz'].map((name) => sleep(name, 1)));
+      if (depth !== 0) await runChildren('c', [{ name: 'tree', input: depth - 1 }]);
+      return 'done';
+    },
+  });
+  await client.submit('tree', -1, { id: 'endless', delay: '1s' });
+  await client.submit('tree', 3, { id: 'finite', delay: '1s' });
+  await client.submit('nobody', null, { array: { from: 1, to: 5000 }, delay: '1d' });
+  await client.cluster.updateSettings({ maxStateBytes: 1 << 20 });
+  t.same([await outcomeOf('finite', '30s'), await outcomeOf('endless')], ['done', 'childFailed']);
+});

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { setTimeout } from 'node:timers/promises';
 import { defineHandlers } from '../../../src/worker/index.js';
 
 /** The module that steps.test.ts runs in a thread. */
@@ -17,6 +18,8 @@ export default defineHandlers({
       return stop;
     });
   },
+  races: (_input: unknown, { waitForSignal }) =>
+    Promise.race([waitForSignal('never'), setTimeout(300, 'timer')]),
   async large(_input: unknown, { step, sleep }) {
     const bytes = await step('bytes', () => randomBytes(4 << 20));
     await sleep('nap', 500);

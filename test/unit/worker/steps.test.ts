@@ -52,6 +52,7 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
     'heard',
     'a wait ends while a step runs',
   );
+  t.equal(await client.run('races', null), 'timer', 'a suspension that came too early is ended');
   t.equal(await client.run('large', null), 4 << 20, 'the largest value is stored and read back');
 });
 

@@ -9,7 +9,7 @@ import { isInOrderedGroup } from '../../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { submit } from '../submit.js';
 import { findRival } from '../unique-keys.js';
-import { mayOverdrawForChildren } from './limits.js';
+import { isOverdraftTooDeep, mayOverdrawForChildren } from './limits.js';
 
 const refused = (error: string): WriteRefusal => ({ verdict: 'childRefused', error });
 
@@ -27,6 +27,10 @@ export function submitChildren(
   const refusal = toRefusal(submit(context, spec));
   if (refusal?.verdict !== 'stateFull' || !mayOverdrawForChildren(context.state, task))
     return refusal;
+  if (isOverdraftTooDeep(context.state))
+    return refused(
+      'they are nested too deeply for a full cluster: end the recursion, or raise the limit of the state',
+    );
   const links = { ...(spec.own.links as TaskLinks), isOverdraft: true } as const;
   return toRefusal(submit(context, withOptions(spec, { links })));
 }

@@ -1,13 +1,18 @@
 import type { TaskId } from '../../../model/ids.js';
 import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/history.js';
+import { getStateLimit } from '../../../model/settings.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
 import { hasRoomForHistory, mayOverdraw } from '../../state/usage.js';
 
 /* What a history may add, also to a full cluster: docs/internals/history.md#a-full-cluster. */
 
-/** Beyond this share above its limit, the state takes no children and no parallel waits. */
+/** Beyond this share above the limit of the state, the next two limits apply. */
 const MAX_OVERDRAFT = 0.5;
+/** How many generations of children that do not fit may be unfinished. */
+const MAX_OVERDRAFT_DEPTH = 16;
+/** The share of the limit that the open waits of all tasks may take. */
+const WAITS_SHARE = 0.1;
 /** A task may always have this many open waits, just as it may always have its attempts. */
 const GUARANTEED_WAITS = 2;
 
@@ -53,6 +58,7 @@ export function mayWrite(
 export const hasRoomForWaits = (state: ClusterState, task: TaskEntry, count: number): boolean =>
   count === 0 ||
   state.histories.countWaits(task.id) + count <= GUARANTEED_WAITS ||
+  state.histories.bytes <= WAITS_SHARE * getStateLimit(state.settings) ||
   mayOverdraw(state, 0, MAX_OVERDRAFT);
 
 /**
@@ -66,8 +72,9 @@ export function mayOverdrawForChildren(state: ClusterState, task: TaskEntry): bo
     const above: TaskId | undefined = next.own.links?.parent ?? next.own.links?.owner;
     next = above && state.tasks.get(above);
   }
-  return (
-    mayOverdraw(state, 0, MAX_OVERDRAFT) &&
-    [...state.histories.overdrafts].every(({ id }) => lineage.has(id))
-  );
+  return [...state.histories.overdrafts].every(({ id }) => lineage.has(id));
 }
+
+/** Whether that line of descent must end. If it waited instead, all other parents would too. */
+export const isOverdraftTooDeep = (state: ClusterState): boolean =>
+  state.histories.overdrafts.size >= MAX_OVERDRAFT_DEPTH && !mayOverdraw(state, 0, MAX_OVERDRAFT);

@@ -1,4 +1,5 @@
-import type { WriteRefusal } from '../../../model/command.js';
+import type { ReportItem, WriteRefusal } from '../../../model/command.js';
+import type { TaskId } from '../../../model/ids.js';
 import type { AttemptResult, TaskTemplate } from '../../../model/model.js';
 import {
   type CheckpointValue,
@@ -15,11 +16,11 @@ import { type EntryRecord, HISTORY_RECORD_BYTES } from '../../../model/stored-hi
 import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { changeTask } from '../../state/change-task.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
-import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.js';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
 import { abandonAttempt, applyDelay, cancel, endAttempt, markInProgress } from '../tasks.js';
 import { submitChildren } from './children.js';
 import { fitsHistory, hasRoomForWaits, mayBegin, mayWrite } from './limits.js';
-import { append, isCancelled, openWait } from './waits.js';
+import { append, deliver, isCancelled, openWait } from './waits.js';
 
 type Write = HistoryWrite<TaskTemplate>;
 
@@ -158,4 +159,34 @@ export function suspend(
   });
   const reason = waits.length === 0 ? 'its wait has ended' : `it waits for ${describeWaits(waits)}`;
   endAttempt(context, task, 'suspended', reason, result);
+}
+
+/** The task, if this attempt has suspended it, and the write is the one note that may still follow. */
+export function findResumable(
+  { tasks }: ClusterState,
+  node: NodeEntry,
+  { taskId, epoch }: { readonly taskId: TaskId; readonly epoch: number },
+  { seq, entries, values }: HistoryWrite<unknown>,
+): TaskEntry | null {
+  const task = tasks.get(taskId);
+  if (task?.status.suspension == null || task.status.closing !== null) return null;
+  if (task.status.epoch !== epoch || task.status.attempts.at(-1)?.nodeId !== node.id) return null;
+  const header = headerOf(task);
+  if (header.epoch === epoch && header.seq >= seq) return null;
+  return entries[0]?.kind === 'note' && entries.length + values.length === 1 ? task : null;
+}
+
+/** Stores that note, which makes the task due. Returns false for any other late write. */
+export function resume(
+  context: ApplyContext,
+  node: NodeEntry,
+  item: ReportItem,
+  write: Write,
+): boolean {
+  const task = findResumable(context.state, node, item, write);
+  if (task === null || measureGrowth(context, task, write) === null) return false;
+  changeHeader(context, task, { epoch: item.epoch, seq: write.seq });
+  for (const { kind, name, payload = 'null' } of write.entries)
+    deliver(context, task, { kind, name, payload });
+  return true;
 }

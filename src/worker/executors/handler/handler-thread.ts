@@ -90,6 +90,7 @@ try {
       progress: (...values) => emit({ type: 'progress', values }),
       output: new ForwardedOutput(),
       readResults: assignment.hasResults ? forwardHook(assignment, 'readResults') : undefined,
+      resume: (...values) => emit({ type: 'resume', values }),
       openHistory: () => forwardHistory(command.assignment),
     };
     running = executor.start(assignment, hooks, command.resources);

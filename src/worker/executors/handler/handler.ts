@@ -327,7 +327,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       };
     // PERF: computed keys in the literal would be added by slow calls into V8's runtime.
     context[ATTEMPT] = this;
-    context[NEXT_SETTLED] = () => this.#steps?.abandonCalls();
+    context[NEXT_SETTLED] = (listener) => {
+      if (listener === this.#onSuspended) this.#steps?.onContinued();
+      this.#steps?.abandonCalls();
+    };
     context[ON_SUSPENDED] = (listener) => {
       this.#onSuspended = listener;
     };
@@ -355,6 +358,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
           this.getSignal();
           runAs(this, () => this.#controller?.abort(error));
         },
+        hasMiddleware: () => this.#onSuspended !== null,
+        resume: (write) => this.#hooks.resume?.(this.taskId, this.epoch, write),
         onEnd: (end) => this.#onRunEnd(end),
       },
       history,
@@ -456,6 +461,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #onHandlerEnd(end: HandlerEnd): void {
+    if (this.#onSuspended === null) this.#steps?.onContinued();
     if (this.#steps === null) this.#onRunEnd(end);
     else this.#steps.onHandlerEnd(end);
   }

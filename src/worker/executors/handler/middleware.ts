@@ -86,8 +86,8 @@ export const NEXT_SETTLED = Symbol.for('quorate.nextSettled');
 /** A suspended handler never settles, so its middleware gets a SuspendedError from `next` instead. */
 export interface Suspendable {
   [ON_SUSPENDED]: (listener: (error: unknown) => void) => void;
-  /** Tells the attempt that the code inside a middleware has ended, and waits for nothing more. */
-  [NEXT_SETTLED]: () => void;
+  /** Tells the attempt that the code inside the middleware with this listener has ended. */
+  [NEXT_SETTLED]: (listener: (error: unknown) => void) => void;
 }
 
 export const applyMiddleware = (chain: readonly Middleware[], handler: Handler): Handler =>
@@ -101,7 +101,7 @@ export const applyMiddleware = (chain: readonly Middleware[], handler: Handler):
             (context as Partial<Suspendable>)[ON_SUSPENDED]?.(reject);
             const result = inner(input, added === undefined ? context : { ...context, ...added });
             Promise.resolve(result as never)
-              .finally((context as Partial<Suspendable>)[NEXT_SETTLED])
+              .finally(() => (context as Partial<Suspendable>)[NEXT_SETTLED]?.(reject))
               .then(resolve, reject);
           }),
       ),

@@ -40,6 +40,7 @@ export type CalledHook = 'readResults' | 'write' | 'read' | 'readChildren';
 export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: HandlerInfo }
   | { readonly type: 'progress'; readonly values: Parameters<ExecutorHooks['progress']> }
+  | { readonly type: 'resume'; readonly values: Parameters<Required<ExecutorHooks>['resume']> }
   | { readonly type: 'output'; readonly stream: OutputStream; readonly chunk: Uint8Array }
   | {
       readonly type: 'log';
@@ -125,6 +126,8 @@ class HandlerThread {
   #attempt: ThreadAttempt | null = null;
   #broken: Extract<ThreadEvent, { readonly type: 'broken' }> | null = null;
   #terminating = false;
+  /** This hook is called after the end of an attempt. */
+  #resume: ExecutorHooks['resume'];
 
   constructor(module: URL, logger: Logger, pool: { free(): void; gone(): void }) {
     this.#pool = pool;
@@ -140,6 +143,9 @@ class HandlerThread {
             return;
           case 'progress':
             this.#attempt?.hooks.progress(...event.values);
+            return;
+          case 'resume':
+            this.#resume?.(...event.values);
             return;
           case 'output':
             this.#attempt?.hooks.output.write(event.stream, event.chunk);
@@ -185,6 +191,7 @@ class HandlerThread {
 
   run(attempt: ThreadAttempt): void {
     this.#attempt = attempt;
+    this.#resume = attempt.hooks.resume;
     attempt.thread = this;
     this.send({ type: 'start', assignment: attempt.assignment, resources: attempt.resources });
     attempt.hooks.openHistory?.().watch((length) => {

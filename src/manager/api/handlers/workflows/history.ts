@@ -1,3 +1,4 @@
+import { findResumable } from '../../../../cluster/commands/history/write.js';
 import type { NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
 import type { WriteReceipt, WriteRefusal } from '../../../../model/command.js';
 import { taskId } from '../../../../model/ids.js';
@@ -46,7 +47,11 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
       continue;
     }
     const { write: given, ...running } = item;
-    const write = given && (task ? await prepareWrite(deps, node, task, given) : SUPERSEDED);
+    const writer =
+      task ??
+      (given &&
+        findResumable(deps.replica.state, node, { taskId: taskId(item.taskId), epoch }, given));
+    const write = given && (writer ? await prepareWrite(deps, node, writer, given) : SUPERSEDED);
     if (write === undefined) prepared.push(running);
     else if ('seq' in write) prepared.push({ ...running, write });
     else refused.push({ ...write, position, epoch, length: task?.status.history?.length ?? 0 });

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { SerializedValue } from '../../../../model/payload.js';
 import type { CheckpointValue } from '../../../../model/history.js';
-import type { Replay } from './replay.js';
+import type { Note, Replay } from './replay.js';
 
 type Payload = SerializedValue | null;
 
@@ -9,24 +9,31 @@ type Payload = SerializedValue | null;
  * The checkpoints as one run sees them. Only the latest value of each is stored, so what the handler
  * reads outside its steps is recorded, and later runs get the same answers. `seen` is the handler's
  * place in the history.
+ *
+ * A cursor is the exception: a checkpoint that is read, and then set again and again at one place,
+ * with other awaits in between. No step records that work, so later runs read how far it has come.
  */
 export class Checkpoints {
   readonly #stored: Map<string, CheckpointValue>;
   readonly #reads: Replay['reads'];
-  readonly #record: (name: string, payload: Payload) => void;
+  readonly #record: (name: string, note: Note) => void;
   readonly #readCounts = new Map<string, number>();
   /** What the handler has last read or set outside its steps. */
   readonly #known = new Map<string, { readonly payload: Payload; readonly seen: number }>();
   /** The names that this run has written. */
   readonly #written = new Set<string>();
+  readonly #cursors: Replay['cursors'];
+  /** The place of each name's last read, and how often it was set there after another await. */
+  readonly #moves = new Map<string, { readonly seen: number; count: number }>();
 
   constructor(
     values: readonly CheckpointValue[],
-    reads: Replay['reads'],
-    record: (name: string, payload: Payload) => void,
+    { reads, cursors }: Replay,
+    record: (name: string, note: Note) => void,
   ) {
     this.#stored = new Map(values.map((value) => [value.name, value]));
     this.#reads = reads;
+    this.#cursors = new Map(cursors);
     this.#record = record;
   }
 
@@ -48,10 +55,12 @@ export class Checkpoints {
     if (known?.seen === seen) return known.payload;
     const count = this.#readCounts.get(name) ?? 0;
     this.#readCounts.set(name, count + 1);
-    let payload = this.#reads.get(name)?.[count];
+    this.#moves.set(name, { seen, count: 0 });
+    let payload =
+      this.#cursors.get(name) === count ? this.getInStep(name) : this.#reads.get(name)?.[count];
     if (payload === undefined) {
       payload = known && this.#isAhead(name, seen) ? known.payload : this.getInStep(name);
-      this.#record(name, payload);
+      this.#record(name, { type: 'read', payload });
     }
     this.#known.set(name, { payload, seen });
     return payload;
@@ -65,11 +74,29 @@ export class Checkpoints {
     return isRepeat || this.#isAhead(name, seen) ? null : this.#store(value);
   }
 
+  /** The handler has set this checkpoint after it has awaited something other than its context. */
+  onMoved(name: string, seen: number): void {
+    const moves = this.#moves.get(name);
+    if (moves?.seen !== seen || ++moves.count < 2 || this.#cursors.has(name)) return;
+    const read = (this.#readCounts.get(name) as number) - 1;
+    this.#cursors.set(name, read);
+    this.#record(name, { type: 'cursor', read });
+  }
+
+  /** Records where a cursor's loop has ended, before its value is replaced from another place. */
+  #endCursor({ name, seen }: CheckpointValue): void {
+    const read = this.#cursors.get(name);
+    if (read === undefined || this.#stored.get(name)?.seen === seen) return;
+    this.#cursors.delete(name);
+    this.#record(name, { type: 'cursor', read, payload: this.getInStep(name) });
+  }
+
   #isAhead(name: string, seen: number): boolean {
     return !this.#written.has(name) && (this.#stored.get(name)?.seen ?? 0) > seen;
   }
 
   #store(value: CheckpointValue): CheckpointValue {
+    this.#endCursor(value);
     this.#written.add(value.name);
     this.#stored.set(value.name, value);
     return value;

@@ -74,6 +74,10 @@ export class HistorySync {
     return this.#length;
   }
 
+  get nextSeq(): number {
+    return this.#seq + 1;
+  }
+
   get isBusy(): boolean {
     return this.#isRunning && !this.#isClosed;
   }

@@ -9,6 +9,10 @@ export type Note =
   | { readonly type: 'input'; readonly input: ParsedInput }
   /** What `getCheckpoint` returned. */
   | { readonly type: 'read'; readonly payload: SerializedValue | null }
+  /** The read with this number began a cursor's loop, which has ended at `payload` if there is one. */
+  | { readonly type: 'cursor'; readonly read: number; readonly payload?: SerializedValue | null }
+  /** The handler went on after its suspension, having awaited something else for this long. */
+  | { readonly type: 'awaited'; readonly ms: number }
   /** `runChildren` was called with an empty list. */
   | { readonly type: 'noChildren' }
   /** The handler failed outside its steps, so its next run reads the checkpoints anew. */
@@ -41,6 +45,10 @@ export class Replay {
   readonly calls = new Map<string, StoredCall>();
   /** The answers that earlier runs got from `getCheckpoint`, by name and in order. */
   readonly reads = new Map<string, (SerializedValue | null)[]>();
+  /** The cursors whose loop has not ended, with the number of the read that gets the latest value. */
+  readonly cursors = new Map<string, number>();
+  /** The longest known await outside the steps, in milliseconds, or 0. */
+  awaitedMs = 0;
   input: ParsedInput | null = null;
   cancelIndex: number | null = null;
   /** The greatest `seen` of all entries, or -1. */
@@ -51,6 +59,8 @@ export class Replay {
   /** By the index of the entry that began the wait. */
   readonly #waits = new Map<number, StoredCall>();
   readonly #waitCounts = new Map<string, number>();
+  /** The indexes of the outcomes that were stored before this run. */
+  readonly #outcomeIndexes = new Set<number>();
 
   constructor(entries: readonly HistoryEntry[]) {
     const withdrawn = new Set<number | undefined>();
@@ -59,6 +69,14 @@ export class Replay {
       if (!withdrawn.has(index)) this.add(entry, index);
       else if (entry.kind === 'failure') this.calls.delete(toKey(entry.name));
     });
+    for (const { outcome } of this.calls.values())
+      if (outcome !== null) this.#outcomeIndexes.add(outcome.index);
+  }
+
+  /** Whether an outcome from before this run has an index with `from <= index < to`. */
+  hasOutcomeBetween(from: number, to: number): boolean {
+    for (let index = from; index < to; index++) if (this.#outcomeIndexes.has(index)) return true;
+    return false;
   }
 
   /**
@@ -116,8 +134,17 @@ export class Replay {
     if (note.type === 'noChildren')
       return Object.assign(this.#getCall('children', entry), { outcome: { entry, index } });
     if (note.type === 'input') this.input = note.input;
-    else if (note.type === 'restart') this.reads.clear();
-    else if (note.type === 'idle') this.#setBegun(-1);
+    else if (note.type === 'awaited') this.awaitedMs = Math.max(this.awaitedMs, note.ms);
+    else if (note.type === 'restart') {
+      this.reads.clear();
+      this.cursors.clear();
+    } else if (note.type === 'cursor') {
+      if (note.payload === undefined) this.cursors.set(entry.name, note.read);
+      else {
+        this.cursors.delete(entry.name);
+        this.reads.get(entry.name)?.splice(note.read, 1, note.payload);
+      }
+    } else if (note.type === 'idle') this.#setBegun(-1);
     else if (note.type === 'read') {
       const reads = this.reads.get(entry.name) ?? [];
       reads.push(note.payload);

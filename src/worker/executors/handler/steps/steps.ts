@@ -2,7 +2,12 @@ import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { checkOptions } from '../../../../client/check-options.js';
 import type { Clock } from '../../../../shared/clock.js';
 import type { SerializedValue } from '../../../../model/payload.js';
-import { describeWaits, type HistoryEntry, MAX_STEPS } from '../../../../model/history.js';
+import {
+  describeWaits,
+  type HistoryEntry,
+  type HistoryWrite,
+  MAX_STEPS,
+} from '../../../../model/history.js';
 import { decodeValue, encodeValue } from '../../../../shared/payload.js';
 import type {
   ChildTask,
@@ -24,6 +29,7 @@ import { SecretMask } from '../../mask.js';
 import { collectResults } from '../../results.js';
 import { Checkpoints } from './checkpoints.js';
 import { HistorySync, type NewEntry, type StoredHistory } from './history.js';
+import { Linger } from './linger.js';
 import type { ParsedInput } from './parsed-input.js';
 import { type CallKind, type Note, Replay, toKey } from './replay.js';
 import {
@@ -34,7 +40,7 @@ import {
   toDelay,
 } from './requests.js';
 import { describeFailedTry, type RetryPolicy, toRetryPolicy } from './retries.js';
-import { restoreError, type StoredError } from './stored-errors.js';
+import { listWrappedErrors, restoreError, type StoredError } from './stored-errors.js';
 import { Turns } from './turns.js';
 
 /** What the steps need of their attempt. */
@@ -49,6 +55,9 @@ export interface StepsHost {
   hasNoticedStop(): boolean;
   /** The handler has reached the cancel in its history. */
   onCancel(error: StoppedError): void;
+  hasMiddleware(): boolean;
+  /** Ends the suspension with which this run has ended. */
+  resume(write: HistoryWrite<never>): void;
   /** Called once, when no body runs and everything is stored. */
   onEnd(end: RunEnd): void;
 }
@@ -110,6 +119,7 @@ export class Steps {
   readonly #replay: Replay;
   readonly #sync: HistorySync;
   readonly #checkpoints: Checkpoints;
+  readonly #linger: Linger;
   readonly #turns = new Turns();
   readonly #names = new Set<string>();
   readonly #waitCounts = new Map<string, number>();
@@ -139,6 +149,8 @@ export class Steps {
   #abortion: RunEnd | null = null;
   #hasLastNotes = false;
   #hasEnded = false;
+  /** new: the run has suspended in this turn of the event loop, in which middleware reacts to that. */
+  #suspension: 'none' | 'new' | 'settled' = 'none';
   #isScheduled = false;
 
   constructor(host: StepsHost, { entries, values }: StoredHistory) {
@@ -147,9 +159,10 @@ export class Steps {
     this.#replay = new Replay(entries);
     this.#replayedThrough = this.#replay.seen;
     this.#deferredNotes = entries.length === 0 ? [] : null;
-    this.#checkpoints = new Checkpoints(values, this.#replay.reads, (name, payload) =>
-      this.#note({ type: 'read', payload }, name),
+    this.#checkpoints = new Checkpoints(values, this.#replay, (name, note) =>
+      this.#note(note, name),
     );
+    this.#linger = new Linger(host.clock, this.#replay.awaitedMs, host.assignment.timeout);
     this.#sync = new HistorySync(entries.length, host.port, host.clock, {
       onEntry: (entry, index) => {
         const changed = this.#replay.add(entry, index);
@@ -219,6 +232,7 @@ export class Steps {
   }
 
   setCheckpoint(name: string, value: unknown): Promise<void> {
+    this.#onCall();
     try {
       checkName(name, this.#mask);
       const payload = encodeStored(name, value, this.#mask);
@@ -227,6 +241,9 @@ export class Steps {
         payload,
         this.#seen,
       );
+      // Code that reacts to an answer runs while the next turn is scheduled.
+      if (written !== null && !this.#isInBody && !this.#isScheduled && this.#turns.isEmpty)
+        this.#checkpoints.onMoved(name, this.#seen);
       // The first step appends its `begin` later, and what was read must be stored before it changes.
       if (this.#callCount > 0) this.#writeDeferredNotes();
       // Only code that is never replayed learns that its attempt is over.
@@ -295,13 +312,29 @@ export class Steps {
 
   /** The steps that the handler has called still run to their end, but nothing new begins. */
   onHandlerEnd(end: HandlerEnd): void {
-    const errors =
-      end.type === 'threw' ? [end.error, readProperty(end.error, 'cause') ?? end.error] : [];
+    const errors = end.type === 'threw' ? listWrappedErrors(end.error) : [];
     const isFinal = errors.some((error) => this.#storedErrors.has(error));
-    if (this.#cancel !== null && (end.type === 'returned' || errors.includes(this.#cancel)))
+    // An AggregateError of the cancel and of a failed undoing is a failure.
+    const isCancel = errors.includes(this.#cancel) && !isFinal;
+    if (this.#cancel !== null && (end.type === 'returned' || isCancel))
       this.#handlerEnd ??= { type: 'stopped', reason: 'cancelled' };
     else this.#handlerEnd ??= end.type === 'threw' ? { ...end, isFinal } : end;
     this.#schedule();
+  }
+
+  /** The handler's own code has gone on. If the run has suspended, that was too early. */
+  onContinued(): void {
+    if (this.#suspension === 'none') return;
+    this.#suspension = 'none';
+    const ms = this.#linger.measure(this.#host.hasNoticedStop() || this.#host.hasMiddleware());
+    if (ms === null) return;
+    const entries = [{ ...toEntry({ type: 'awaited', ms }), name: 'awaited' }];
+    this.#host.resume({ seq: this.#sync.nextSeq, entries, values: [] });
+  }
+
+  #onCall(): void {
+    if (!this.#hasEnded) this.#linger.onActivity();
+    else if (this.#suspension !== 'new' || !this.#host.hasMiddleware()) this.onContinued();
   }
 
   get #scope(): Scope | null {
@@ -319,6 +352,7 @@ export class Steps {
     name: string,
     begin: (call: Call, isNew: boolean) => void,
   ): Promise<unknown> {
+    this.#onCall();
     const isOver = this.#handlerEnd !== null || this.#abortion !== null || this.#hasEnded;
     if (isOver && !this.#isInBody) return forever();
     try {
@@ -499,7 +533,9 @@ export class Steps {
   #advance(): void {
     if (this.#hasEnded) return;
     if (this.#abortion === null) {
+      if (this.#wouldSkipOutcome() && this.#lingers()) return;
       if (this.#deliverCancel() || this.#turns.deliverNext()) {
+        this.#linger.onActivity();
         this.#schedule();
         return;
       }
@@ -507,12 +543,31 @@ export class Steps {
       if (this.#stopReason === null) this.#startBodies();
     }
     const end = this.#runningBodies > 0 || this.#sync.isBusy ? null : this.#findEnd();
-    if (end === null) return;
+    if (end === null || (end.type === 'suspended' && this.#lingers())) return;
     this.#writeLastNotes(end);
     if (this.#sync.isBusy) return;
     this.#hasEnded = true;
     this.#sync.close();
+    this.#linger.onRunEnd();
+    if (end.type === 'suspended' && this.#handlerEnd === null) {
+      this.#suspension = 'new';
+      this.#host.clock.soon(() => {
+        if (this.#suspension === 'new') this.#suspension = 'settled';
+      });
+    }
     this.#host.onEnd(end);
+  }
+
+  /** Whether the next answer would overtake that of a stored call which this run has not made yet. */
+  #wouldSkipOutcome(): boolean {
+    const cancelIndex = this.#cancel === null ? this.#replay.cancelIndex : null;
+    const next = Math.min(this.#turns.nextIndex, cancelIndex ?? Number.POSITIVE_INFINITY);
+    return Number.isFinite(next) && this.#replay.hasOutcomeBetween(this.#seen, next);
+  }
+
+  #lingers(): boolean {
+    const mayGoOn = this.#handlerEnd === null && this.#stopReason === null;
+    return mayGoOn && this.#linger.wait(() => this.#schedule());
   }
 
   /** A body waits for its `begin`, and for the notes of what may have decided its call. */

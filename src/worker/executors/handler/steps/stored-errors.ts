@@ -138,6 +138,18 @@ export function restoreError(stored: StoredError, declared: readonly ErrorClass[
   return error;
 }
 
+/** A thrown value, with its causes and the members of aggregates at any depth. */
+export function listWrappedErrors(thrown: unknown): unknown[] {
+  const found = [thrown];
+  for (let index = 0; index < Math.min(found.length, MAX_ERRORS); index++) {
+    const cause = readProperty(found[index], 'cause');
+    const members = readProperty(found[index], 'errors');
+    if (cause != null) found.push(cause);
+    if (Array.isArray(members)) found.push(...members.slice(0, MAX_ERRORS));
+  }
+  return found;
+}
+
 function listPrototypes(value: object): object[] {
   const prototype = Object.getPrototypeOf(value);
   return prototype === null ? [] : [prototype, ...listPrototypes(prototype)];

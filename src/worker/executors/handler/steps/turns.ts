@@ -18,9 +18,15 @@ export class Turns {
     return this.#reserved.length === 0 && this.#outcomes.first === undefined;
   }
 
+  /** The index of the next answer, -1 if it has no entry, or Infinity if there is none. */
+  get nextIndex(): number {
+    if (this.#reserved.length > 0) return -1;
+    return this.#outcomes.first?.index ?? Number.POSITIVE_INFINITY;
+  }
+
   /** Whether an answer comes before the entry with this index. */
   hasAnswerBefore(index: number): boolean {
-    return this.#reserved.length > 0 || (this.#outcomes.first?.index ?? index) < index;
+    return this.nextIndex < index;
   }
 
   /** Adds the answer that is stored at `index` of the history. */

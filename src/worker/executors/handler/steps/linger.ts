@@ -1,0 +1,66 @@
+import type { Clock, Timer } from '../../../../shared/clock.js';
+
+const MIN_LINGER_MS = 1000;
+/** A run lingers for this many times the longest await that is known. */
+const MARGIN = 4;
+/** Code that may only be reacting to its suspension is believed until an await this long is known. */
+const MAX_DOUBTFUL_MS = 15_000;
+/** Node.js cannot set a much longer timer. */
+const MAX_TIMER_MS = 86_400_000;
+
+/**
+ * Gives a handler time for what it awaits outside its steps, such as a timer or a query. The worker
+ * cannot see such an await. It learns of one when a handler goes on after its suspension, and the
+ * later runs of that task linger before they suspend (docs/decisions/steps.md).
+ */
+export class Linger {
+  readonly #clock: Clock;
+  readonly #knownMs: number;
+  readonly #timeoutAt: number;
+  #activeAt: number;
+  #endedAt = 0;
+  #timer: Timer | null = null;
+
+  /** `knownMs` is the longest await of earlier runs, and `timeoutMs` that of the task. Both may be 0. */
+  constructor(clock: Clock, knownMs: number, timeoutMs: number) {
+    this.#clock = clock;
+    this.#knownMs = knownMs;
+    this.#activeAt = clock.nowMs();
+    this.#timeoutAt = this.#activeAt + (timeoutMs || Number.POSITIVE_INFINITY);
+  }
+
+  /** The handler has made a call, or has got an answer. */
+  onActivity(): void {
+    this.#activeAt = this.#clock.nowMs();
+  }
+
+  /** Returns true, and calls `onOver` later, if the handler may still go on by itself. */
+  wait(onOver: () => void): boolean {
+    if (this.#knownMs === 0) return false;
+    const wantedMs = Math.max(MIN_LINGER_MS, MARGIN * this.#knownMs);
+    // The margin must not make the attempt time out.
+    const affordableMs = Math.max(this.#knownMs, (this.#timeoutAt - this.#activeAt) / 2);
+    const leftMs = this.#activeAt + Math.min(wantedMs, affordableMs) - this.#clock.nowMs();
+    if (leftMs <= 0) return false;
+    this.#timer?.cancel();
+    this.#timer = this.#clock.after(Math.min(Math.ceil(leftMs), MAX_TIMER_MS), onOver);
+    return true;
+  }
+
+  onRunEnd(): void {
+    this.#timer?.cancel();
+    this.#endedAt = this.#clock.nowMs();
+  }
+
+  /**
+   * For a handler that goes on after its suspension: the milliseconds for which it has awaited, or
+   * null if it only reacts to the suspension. It can do that only if it `wasTold`.
+   */
+  measure(wasTold: boolean): number | null {
+    const now = this.#clock.nowMs();
+    const awaitedMs = Math.max(1, Math.ceil(now - this.#activeAt));
+    if (!wasTold || now - this.#endedAt >= MIN_LINGER_MS) return awaitedMs;
+    const mayGrow = this.#knownMs < MAX_DOUBTFUL_MS && awaitedMs >= 2 * this.#knownMs;
+    return mayGrow ? awaitedMs : null;
+  }
+}

@@ -440,3 +440,27 @@ t.test('an undoing task, its log and its wait for children survive restarts', as
   c.apply(TICK);
   t.same([countLogs(), countRecords(), stateBytes(c.state)], [0, 0, 0]);
 });
+
+t.test('only the attempt that has suspended a task resumes it, and only by a note', async (t) => {
+  const { c, entries } = start();
+  c.write('a', [wait('go')]);
+  const { epoch } = c.task('a').status;
+  c.suspend('a');
+  c.register('other');
+  const note: Entry = { kind: 'note', name: 'awaited', payload: '1' };
+  const send = (from: string, written: Entry[], own = epoch) => {
+    const write = { seq: 1_000_000, entries: written, values: [] };
+    const items = [{ taskId: A, epoch: own, state: 'running', progress: null, write } as const];
+    for (const { id, session } of c.state.nodes.values())
+      if (id === from) c.one({ type: 'report', nodeId: id, session, items }, 'reported');
+  };
+  send('other', [note]);
+  send('n', [note], (epoch + 1) as typeof epoch);
+  send('n', [step('late')]);
+  send('n', [note, step('late')]);
+  t.same(entries(), ['wait go']);
+  for (const _ of [1, 2]) send('n', [note]);
+  t.same(entries(), ['wait go', 'note awaited']);
+  c.place();
+  t.equal(c.task('a').status.state, 'assigned');
+});

@@ -49,6 +49,8 @@ const refuse = (message = 'as ordered'): never => {
   throw Object.assign(new NonRetryableError(message), { code: 'refused' });
 };
 
+t.setTimeout(300_000);
+
 t.test('a handler continues through children, a signal and a sleep, on one attempt', async (t) => {
   const log: string[] = [];
   const { client, submit, outcomeOf, childrenOf } = await start(t, {

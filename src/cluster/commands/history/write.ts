@@ -38,7 +38,7 @@ export function writeHistory(
   const { seq, entries } = write;
   const { epoch } = task.status;
   const header = headerOf(task);
-  if (header.epoch === epoch && header.seq >= seq) return null;
+  if (isRepeat(task, seq)) return null;
   const bytes = measureGrowth(context, task, write);
   if (bytes === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
   if (header.length === 0 && entries.length > 0 && task.status.cancelRequested) {
@@ -61,6 +61,11 @@ export function writeHistory(
   store(context, task, refusal ? entries.filter(({ kind }) => !isWait(kind)) : entries);
   for (const value of write.values) storeValue(context, task, value);
   return refusal ? postpone(context, task) : null;
+}
+
+function isRepeat(task: TaskEntry, seq: number): boolean {
+  const header = headerOf(task);
+  return header.epoch === task.status.epoch && header.seq >= seq;
 }
 
 /** The bytes that a write adds on disk, or null if it exceeds the limits of its task. */
@@ -171,8 +176,7 @@ export function findResumable(
   const task = tasks.get(taskId);
   if (task?.status.suspension == null || task.status.closing !== null) return null;
   if (task.status.epoch !== epoch || task.status.attempts.at(-1)?.nodeId !== node.id) return null;
-  const header = headerOf(task);
-  if (header.epoch === epoch && header.seq >= seq) return null;
+  if (isRepeat(task, seq)) return null;
   return entries[0]?.kind === 'note' && entries.length + values.length === 1 ? task : null;
 }
 

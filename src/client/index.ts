@@ -21,6 +21,7 @@ export type { NodeView } from '../protocol/schemas/nodes.js';
 export { InvalidInputError } from '../protocol/handlers.js';
 export { InvalidPayloadError } from '../shared/payload.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
+export type { Alert, AlertCode } from '../model/alert.js';
 export type { QueueHistory, Throughput } from '../protocol/schemas/overview.js';
 export type { QueueOptions, QueueView } from '../protocol/schemas/queues.js';
 export type { Verification } from '../protocol/schemas/managers.js';

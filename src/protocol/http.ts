@@ -2,6 +2,7 @@ import { type Static, type TSchema, Type } from 'typebox';
 import { FINGERPRINT_PATTERN } from '../model/error-groups.js';
 import { PENDING_FILTERS } from '../model/queue.js';
 import { NODE_ORDERS } from '../model/node-order.js';
+import * as alerts from './schemas/alerts.js';
 import * as cluster from './schemas/cluster.js';
 import { Duration, Id, TargetsResponseSchema, Closed, Query } from './schemas/common.js';
 import * as tasks from './schemas/tasks.js';
@@ -358,6 +359,7 @@ const ROWS = {
   updateSettings: { body: cluster.SettingsBodySchema, response: cluster.SettingsViewSchema },
   finishUpgrade: { response: cluster.ClusterVersionSchema },
   getCluster: { response: cluster.ClusterViewSchema },
+  getAlerts: { response: alerts.AlertsResponseSchema },
   getOverview: { query: read, response: overview.OverviewSchema },
   getThroughput: {
     query: Query({

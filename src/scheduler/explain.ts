@@ -5,7 +5,6 @@ import { summarizeError } from '../model/error-text.js';
 import { findHold, type Hold } from '../cluster/state/queues/holds.js';
 import { findCompetition } from './competition.js';
 import { findPendingReason } from './pending-reason.js';
-import type { RecentWaits } from './recent-waits.js';
 import type { Scheduler } from './scheduler.js';
 import type { TaskEntry } from '../cluster/state/state.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
@@ -93,7 +92,7 @@ export function explain(
   if (scheduler !== null && usable.length > 0 && isDueJob)
     Object.assign(result, findCompetition(scheduler, task, schedulingClass, usable, context));
   result.reservation = reservations.find(({ taskId }) => taskId === id) ?? reservations[0] ?? null;
-  result.recentWaits = context.waits?.summarize(schedulingClass.queueEntry.name) ?? null;
+  result.recentWaits = context.getRecentWaits(schedulingClass.queueEntry.name);
   return {
     ...result,
     summary: pendingSummary(state, task, position, verdicts, context),
@@ -112,7 +111,7 @@ export function explain(
 export interface ExplainContext {
   /** The leader's. Without it, connections, reservations and competing work are unknown. */
   readonly scheduler: Scheduler | null;
-  readonly waits: RecentWaits | null;
+  getRecentWaits(queue: string): Explanation['recentWaits'];
   /** Whether the caller may learn about the tasks of this queue. */
   canSee(queue: string): boolean;
   /** Which workers had the handler last, as `3 had it until ...`; empty if none did. */
@@ -123,7 +122,7 @@ export interface ExplainContext {
 }
 const DEFAULT_CONTEXT: Omit<ExplainContext, 'nowMs'> = {
   scheduler: null,
-  waits: null,
+  getRecentWaits: () => null,
   canSee: () => true,
   describeFormerWorkers: () => '',
   time: String,
@@ -357,7 +356,7 @@ function formatFacts(
     );
   if (recentWaits !== null)
     facts.push(
-      `Waits of the last ${count(recentWaits.count, 'start')} in its queue: median ${formatDuration(recentWaits.medianMs)}, longest ${formatDuration(recentWaits.maxMs)}.`,
+      `Waits of the last ${count(recentWaits.count, 'start')} in its queue: mean ${formatDuration(recentWaits.meanMs)}, longest ${formatDuration(recentWaits.maxMs)}.`,
     );
   return facts;
 }

@@ -17,10 +17,6 @@ t.setTimeout(TIMEOUT_MS);
 async function save(page: Page, name: string, lastSection: string): Promise<void> {
   await page.getByText(/live, .* leads/).waitFor();
   await page.locator(lastSection).waitFor();
-  await page
-    .getByText(/Still counting|or more failed/)
-    .first()
-    .waitFor({ state: 'detached', timeout: 120_000 });
   const box = await page.locator(lastSection).boundingBox();
   if (box === null) throw new Error(`${name}: ${lastSection} is not visible`);
   await page.screenshot({

@@ -711,9 +711,13 @@ t.test('the CLI commands', async (t) => {
   });
 
   await t.test('status: human-readable output', async (t) => {
+    await cluster.client.submit({ run: { type: 'handler', name: 'nobodyHasIt' } });
     const status = await cluster.cli('status');
     t.equal(status.code, 0);
     t.match(status.stdout, /leader +m1\n/);
+    const alerts = await cluster.client.cluster.getAlerts();
+    t.ok(alerts.some(({ code }) => code === 'taskUnschedulable'));
+    t.match(status.stdout, /^problem \[taskUnschedulable\]: .* can run on no node/m);
     t.match(
       status.stdout,
       /MANAGER +ADDRESS +ROLE +TERM +COMMIT +REVISION +LAG +DISK FREE\nm1 +https:/,

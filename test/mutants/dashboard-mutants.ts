@@ -21,7 +21,7 @@ export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'throughput-of-all-teams',
     'a token that is limited to queues gets the chart of all queues',
-    'src/manager/api/handlers/overview/throughput.ts',
+    'src/manager/api/handlers/queues.ts',
     'queue === undefined ? caller?.queues : [queue]',
     'queue === undefined ? undefined : [queue]',
     unit('the chart of a team has only its queues'),
@@ -29,10 +29,10 @@ export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'gap-as-zero',
     'the history shows a queue that it has left out as idle',
-    'src/manager/shared/queue-history.ts',
-    'a.isComplete && b.isComplete',
-    'true',
-    unit('a step keeps the queues with the largest backlog'),
+    'src/manager/shared/queue-figures.ts',
+    'this.#others === null ? IDLE : null',
+    'IDLE',
+    unit('an old interval keeps the queues with the largest backlog'),
   ),
   mutant(
     'status-not-in-fingerprint',
@@ -52,10 +52,10 @@ export const DASHBOARD: readonly Mutant[] = [
   ),
   mutant(
     'ended-twice',
-    'finished tasks are counted again on every request',
-    'src/manager/api/handlers/overview/finished-counts.ts',
-    '      this.#last = head?.last ?? finishedSeq;',
-    '      this.#last = head?.last ?? finishedSeq;\n      this.#first = this.#last + 1;',
+    'finished tasks are counted again in every period',
+    'src/manager/shared/queue-recorder.ts',
+    '    this.#open = new Bucket();',
+    '',
     unit('finished tasks are counted per minute'),
   ),
 ];

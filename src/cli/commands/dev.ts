@@ -6,6 +6,8 @@ import { createDirectory, openFailed } from '../../../storage/directory.js';
 import { replaceFileSync } from '../../../storage/files.js';
 import type { QuorateClient } from '../../client/index.js';
 import { sleep, systemClock } from '../../shared/clock.js';
+import { type Alert, isSameAlert } from '../../model/alert.js';
+import { formatAlert } from '../lib/describe.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import {
   asChild,
@@ -342,6 +344,7 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
   /** Polls the cluster and prints changes. Ignores errors, which any failover causes. */
   async #watch(client: QuorateClient, first: ClusterView): Promise<void> {
     let before = first;
+    let alerts: readonly Alert[] = [];
     this.#printedTasks = JSON.stringify(first.tasks);
     while (!this.#ending) {
       await sleep(systemClock, POLL_MS);
@@ -353,6 +356,8 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
         this.#reportLeader(view, null);
       this.#reportChanges(before, view);
       before = view;
+      // The demo fails on purpose, and its dashboard shows that.
+      if (this.#flags.demo !== true) alerts = await this.#reportAlerts(client, alerts);
     }
   }
 
@@ -366,9 +371,15 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
     }
     // In the demo the task counts change constantly, and would push the address off the screen.
     if (this.#flags.demo !== true) this.#reportTasks(view.tasks);
-    for (const warning of view.warnings)
-      if (!before.warnings.includes(warning))
-        this.report('notice', `notice  ${warning}`, { notice: warning });
+  }
+
+  /** Prints the alerts that are not among those `before`, and returns all. */
+  async #reportAlerts(client: QuorateClient, before: readonly Alert[]): Promise<readonly Alert[]> {
+    const alerts = await client.cluster.getAlerts().catch(() => before);
+    for (const alert of alerts)
+      if (!this.#ending && !before.some((each) => isSameAlert(each, alert)))
+        this.report('alert', formatAlert(alert), { alert });
+    return alerts;
   }
 
   /** Prints the counts every few seconds while they change, and when all tasks are finished. */

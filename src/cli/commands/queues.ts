@@ -31,8 +31,6 @@ interface Flags extends ClusterFlags {
   readonly history?: ThroughputRange;
 }
 
-const MAX_HISTORY_CALLS = 1000;
-
 function parseSettings(flags: FlagValues): QueueOptions {
   const settings = parseFlags(QUEUE_ROWS, flags, true);
   if (Object.keys(settings).length === 0)
@@ -137,25 +135,25 @@ async function showHistory(
   { json }: ClusterFlags,
 ): Promise<void> {
   const query = { range, ...(name !== undefined && { queue: parseId(name, 'queue') }) };
-  let history = await client.cluster.getThroughput(query);
-  // Each call makes the manager count further into the past, so repeat until it is complete.
-  for (let calls = 1; history.completeSince > history.startAt && calls < MAX_HISTORY_CALLS; calls++)
-    history = await client.cluster.getThroughput(query);
+  const history = await client.cluster.getThroughput(query);
   if (json === true) return printJson(history);
-  const { startAt, stepMs, completeSince, succeeded, failed, cancelled } = history;
-  const rows = succeeded.flatMap((_, step) => {
-    const counts = [succeeded, failed, cancelled].map((column) => column[step] ?? 0);
+  const { startAt, intervalMs, completeSince, succeeded, failed, cancelled } = history;
+  const rows = succeeded.flatMap((_, interval) => {
+    const counts = [succeeded, failed, cancelled].map((column) => column[interval] ?? 0);
     return counts.some(Boolean)
-      ? [[formatTime(startAt + step * stepMs), ...counts.map(formatCount)]]
+      ? [[formatTime(startAt + interval * intervalMs), ...counts.map(formatCount)]]
       : [];
   });
   const columns = ['SUCCEEDED', 'FAILED', 'CANCELLED'].map(
     (title) => ({ title, align: 'right' }) as const,
   );
-  if (rows.length === 0) printStderr(`no task that is still kept finished in the last ${range}`);
+  if (rows.length === 0) printStderr(`no task finished in the last ${range}`);
   else
-    print(formatTable([{ title: `FROM (${formatExactDuration(stepMs)} EACH)` }, ...columns], rows));
-  if (completeSince > startAt) printStderr(`not counted before ${formatTime(completeSince)}`);
+    print(
+      formatTable([{ title: `FROM (${formatExactDuration(intervalMs)} EACH)` }, ...columns], rows),
+    );
+  if (completeSince > startAt)
+    printStderr(`the record is incomplete before ${formatTime(completeSince)}`);
 }
 
 function formatQueue(queue: QueueView): string {

@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
+import { type Alert, compareAlerts, isSameAlert } from '../../model/alert.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import { updateContextManagers } from '../lib/contexts.js';
 import {
@@ -9,7 +10,7 @@ import {
   START_HINT,
   withClient,
 } from '../lib/command.js';
-import { formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
+import { formatAlert, formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
 import { isPermanent } from '../../protocol/errors.js';
 import { toErrorCode, EXIT, ExitError, describeError, formatErrorMessage } from '../lib/exit.js';
 import {
@@ -30,21 +31,23 @@ interface ManagerStatus {
   readonly error: string | null;
 }
 
-type StatusResult = ManagerStatus & { readonly cause: unknown };
+type StatusResult = ManagerStatus & { readonly alerts: readonly Alert[]; readonly cause: unknown };
 
 export const command = (): Command =>
   createClusterCommand(
     'status',
-    'Ask every manager how it sees the cluster. Exits 3 when none leads.',
+    'Ask every manager how it sees the cluster, and list the alerts. Exits 3 when none leads.',
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
       const statuses = await queryManagers(client, resolveTarget(flags).managers);
       const best = bestView(statuses);
       if (best !== null) updateContextManagers(best.managers.map(({ address }) => address));
+      const alerts = collectAlerts(best, statuses);
       if (flags.json === true) {
-        printJson({ cluster: best, managers: statuses.map(({ cause: _, ...each }) => each) });
+        const managers = statuses.map(({ address, view, error }) => ({ address, view, error }));
+        printJson({ cluster: best, managers, alerts });
       } else if (best !== null) {
-        print(formatStatus(best, statuses));
+        print(formatStatus(best, statuses, alerts));
       }
       if (best === null) {
         const first = statuses[0];
@@ -74,11 +77,15 @@ export const command = (): Command =>
 async function queryManagers(client: Client, known: readonly string[]): Promise<StatusResult[]> {
   const requests = new Map<string, Promise<StatusResult>>();
   const query = (address: string): Promise<StatusResult> => {
-    const request = client.cluster.getAt(address).then(
-      (view): StatusResult => ({ address, view, error: null, cause: null }),
+    const request = Promise.all([
+      client.cluster.getAt(address),
+      client.cluster.getAlerts(address),
+    ]).then(
+      ([view, alerts]): StatusResult => ({ address, view, alerts, error: null, cause: null }),
       (error: unknown): StatusResult => ({
         address,
         view: null,
+        alerts: [],
         error: describeError(error),
         cause: error,
       }),
@@ -113,7 +120,23 @@ function bestView(statuses: readonly ManagerStatus[]): ClusterView | null {
   return views[0] ?? null;
 }
 
-function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): string {
+/** The alerts of the best view, and what other managers may know only about themselves. */
+function collectAlerts(best: ClusterView | null, statuses: readonly StatusResult[]): Alert[] {
+  const all = statuses.flatMap(({ view, alerts }) =>
+    view === best
+      ? alerts
+      : alerts.filter(({ code }) => code === 'managerRepairing' || view?.role === 'diverged'),
+  );
+  return all
+    .filter((alert, index) => all.findIndex((each) => isSameAlert(each, alert)) === index)
+    .sort(compareAlerts);
+}
+
+function formatStatus(
+  best: ClusterView,
+  statuses: readonly ManagerStatus[],
+  alerts: readonly Alert[],
+): string {
   const leader =
     best.managers.find(({ serverId }) => serverId === best.leader)?.name ??
     colorize(process.stdout, 'red', 'none');
@@ -143,19 +166,7 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
       ),
     ]),
   ];
-  // The leader may not know that a manager is repairing its disk, or has diverged.
-  const warnings = new Set([
-    ...best.warnings,
-    ...statuses.flatMap(({ view }) =>
-      view?.role === 'repairing' || view?.role === 'diverged' ? view.warnings : [],
-    ),
-  ]);
-  if (warnings.size > 0)
-    parts.push(
-      [...warnings]
-        .map((notice) => `${colorize(process.stdout, 'yellow', 'notice')}  ${notice}`)
-        .join('\n'),
-    );
+  if (alerts.length > 0) parts.push(alerts.map(formatAlert).join('\n'));
   return parts.join('\n\n');
 }
 

@@ -1,14 +1,16 @@
+import type { Alert } from '../../model/alert.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { attemptLimit } from '../../model/attempts.js';
 import {
+  colorize,
+  colorizeState,
   formatCount,
-  pluralize,
   formatDuration,
   formatMemory,
-  colorizeState,
   formatTime,
+  pluralize,
 } from './output.js';
 import type { WallTime } from '../../model/time.js';
 import { formatFields, column, formatItems, type ItemColumn, numberColumn } from './table.js';
@@ -225,4 +227,13 @@ export function formatNodeCounts(nodes: ClusterView['nodes']): string {
   return (['ready', 'draining', 'lost'] as const)
     .map((state) => `${formatCount(nodes[state])} ${colorizeState(state)}`)
     .join(', ');
+}
+
+/** Formats an alert for a terminal. Its text can quote the output of a service. */
+export function formatAlert({ level, code, text }: Alert): string {
+  const label =
+    level === 'bad'
+      ? colorize(process.stdout, 'red', 'problem')
+      : colorize(process.stdout, 'yellow', 'warning');
+  return `${label} [${code}]: ${sanitize(text)}`;
 }

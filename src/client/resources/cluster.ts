@@ -1,5 +1,6 @@
+import type { Alert } from '../../model/alert.js';
 import { QuorateError, fromProblem } from '../../protocol/errors.js';
-import type { QueryOf, ResponseOf } from '../../protocol/http.js';
+import type { QueryOf, RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { Verification } from '../../protocol/schemas/managers.js';
 import type { Overview, Throughput } from '../../protocol/schemas/overview.js';
 import type {
@@ -19,7 +20,7 @@ export class ClusterApi {
   }
 
   /**
-   * The managers, the counts of tasks and nodes, the pauses and the warnings, as the leader sees
+   * The managers, the counts of tasks and nodes, and the pauses, as the leader sees
    * them. Without a leader, as any manager sees them.
    */
   async get(): Promise<ClusterView> {
@@ -40,12 +41,32 @@ export class ClusterApi {
    *
    * @throws QuorateError noLeader if that manager cannot be reached.
    */
-  async getAt(address: string): Promise<ClusterView> {
+  getAt(address: string): Promise<ClusterView> {
+    return this.#askManager(address, 'getCluster');
+  }
+
+  /**
+   * The problems that need a person, worst first, as the leader sees them. Without a leader, as any
+   * manager sees them. With `address`, asks only the manager at that base URL, and does not retry.
+   *
+   * @throws QuorateError noLeader if no manager, or not that one, can be reached.
+   */
+  async getAlerts(address?: string): Promise<Alert[]> {
+    if (address !== undefined) return (await this.#askManager(address, 'getAlerts')).alerts;
+    // Any manager would answer, so first make the leader the target of requests, if there is one.
+    await this.get();
+    return (await this.#caller.request('getAlerts', {})).alerts;
+  }
+
+  async #askManager<Name extends 'getCluster' | 'getAlerts'>(
+    address: string,
+    name: Name,
+  ): Promise<ResponseOf<Name>> {
     this.#checkOpen();
     const result = await this.#caller.context.transport.call(
       address,
-      'getCluster',
-      { params: {}, query: {}, body: null },
+      name,
+      { params: {}, query: {}, body: null } as RequestInput<Name>,
       { timeoutMs: this.#caller.limitsFor().attemptMs },
     );
     if (result.kind === 'ok') return result.response;
@@ -90,16 +111,15 @@ export class ClusterApi {
 
   /**
    * The first page of the dashboard: managers, nodes, queues, alerts, and how many tasks ended in
-   * the last hours. Up to a second old.
+   * the last hour. Up to a second old.
    */
   getOverview(): Promise<Overview> {
     return this.#caller.request('getOverview', {});
   }
 
   /**
-   * How many tasks finished in each step of a range (default `1h`), in all queues or in one. It is
-   * counted from the finished tasks that are kept. A long history takes several calls: until then,
-   * `completeSince` is later than `startAt`.
+   * How many tasks finished in each interval of a range (default `1h`), in all queues or in one.
+   * Deleted tasks count too. Counts before `completeSince` may be too low, as after a restart.
    */
   getThroughput(query: QueryOf<'getThroughput'> = {}): Promise<Throughput> {
     return this.#caller.request('getThroughput', { query });

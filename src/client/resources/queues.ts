@@ -28,7 +28,7 @@ export class QueuesApi {
   }
 
   /**
-   * The backlog, wait and run time of a queue in each step of a range (default `1h`). Managers
+   * The backlog, wait and run time of a queue in each interval of a range (default `1h`). Managers
    * keep them in memory: they survive a failover, but not a restart of all managers.
    *
    * @throws QuorateError permissionDenied if the token is limited to other queues.

@@ -7,20 +7,20 @@ export interface BarSeries {
   readonly label: string;
   /** The name of one of the six colours of styles/states.css. */
   readonly kind: string;
-  /** One for each step, or null if it has none. */
+  /** One for each interval, or null if it has none. */
   readonly values: readonly (number | null)[];
 }
 
 interface Props {
   readonly label: string;
-  /** The beginning of the first step, in milliseconds since 1970. */
+  /** The beginning of the first interval, in milliseconds since 1970. */
   readonly startAt: number;
-  readonly stepMs: number;
+  readonly intervalMs: number;
   /** Stacked, with the first at the bottom. Their number and kinds must not change. */
   readonly series: readonly BarSeries[];
   readonly unit: keyof typeof UNITS;
-  /** Whether nothing is known about a step. It is then shaded. */
-  readonly isGap: (step: number) => boolean;
+  /** Whether nothing is known about an interval. It is then shaded. */
+  readonly isGap: (interval: number) => boolean;
 }
 
 const HEIGHT = 190;
@@ -42,29 +42,29 @@ const UNITS = {
   },
 };
 
-/** Values over time as stacked bars. The pointer and the arrow keys show those of a step. */
+/** Values over time as stacked bars. The pointer and the arrow keys show those of an interval. */
 export function BarChart(props: Props) {
-  const { label, startAt, stepMs, series, unit, isGap } = props;
+  const { label, startAt, intervalMs, series, unit, isGap } = props;
   const [chosen, setChosen] = useState<number | null>(null);
   const { container, plot } = usePlot(props, setChosen);
   const last = (series[0]?.values.length ?? 1) - 1;
-  const step = Math.min(last, chosen ?? last);
-  const time = (index: number) => formatTime(startAt + index * stepMs, stepMs < MINUTE_MS);
-  const period = `${time(step)} to ${time(step + 1)}`;
+  const interval = Math.min(last, chosen ?? last);
+  const time = (index: number) => formatTime(startAt + index * intervalMs, intervalMs < MINUTE_MS);
+  const period = `${time(interval)} to ${time(interval + 1)}`;
   const format = ({ values }: BarSeries): string => {
-    const value = values[step] ?? null;
+    const value = values[interval] ?? null;
     return value === null ? 'no' : UNITS[unit].format(value);
   };
   const values = series.map((each) => `${format(each)} ${each.label}`).join(', ');
-  const x = plot.current?.valToPos(startAt + (step + 0.5) * stepMs, 'x') ?? 0;
+  const x = plot.current?.valToPos(startAt + (interval + 0.5) * intervalMs, 'x') ?? 0;
   const choose = (index: number): void => {
-    const left = plot.current?.valToPos(startAt + (index + 0.5) * stepMs, 'x') ?? 0;
+    const left = plot.current?.valToPos(startAt + (index + 0.5) * intervalMs, 'x') ?? 0;
     plot.current?.setCursor({ left, top: 0 });
     setChosen(index);
   };
   const keys: { readonly [key: string]: number } = {
-    ArrowLeft: Math.max(0, step - 1),
-    ArrowRight: Math.min(last, step + 1),
+    ArrowLeft: Math.max(0, interval - 1),
+    ArrowRight: Math.min(last, interval + 1),
     Home: 0,
     End: last,
   };
@@ -78,9 +78,9 @@ export function BarChart(props: Props) {
       aria-label={label}
       aria-valuemin={0}
       aria-valuemax={last}
-      aria-valuenow={step}
-      aria-valuetext={`${period}: ${isGap(step) ? 'no data' : values}`}
-      onFocus={() => choose(step)}
+      aria-valuenow={interval}
+      aria-valuetext={`${period}: ${isGap(interval) ? 'no data' : values}`}
+      onFocus={() => choose(interval)}
       onBlur={() => {
         plot.current?.setCursor({ left: -10, top: -10 });
         setChosen(null);
@@ -99,7 +99,7 @@ export function BarChart(props: Props) {
           style={left < width / 2 ? { left: `${left + 8}px` } : { right: `${width - left + 8}px` }}
         >
           <small>{period}</small>
-          {isGap(step) ? <p>no data</p> : <Legend series={series} format={format} />}
+          {isGap(interval) ? <p>no data</p> : <Legend series={series} format={format} />}
         </div>
       )}
     </div>
@@ -124,8 +124,8 @@ export const Legend = ({
 );
 
 /** Keeps a plot in `container` up to date with the data, its width and the colour scheme. */
-function usePlot(props: Props, onCursor: (step: number | null) => void) {
-  const { startAt, stepMs, series, isGap } = props;
+function usePlot(props: Props, onCursor: (interval: number | null) => void) {
+  const { startAt, intervalMs, series, isGap } = props;
   const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
   useEffect(() => {
@@ -146,30 +146,33 @@ function usePlot(props: Props, onCursor: (step: number | null) => void) {
     };
   }, []);
   useEffect(() => {
-    const times = (series[0]?.values ?? []).map((_, step) => startAt + (step + 0.5) * stepMs);
+    const times = (series[0]?.values ?? []).map(
+      (_, interval) => startAt + (interval + 0.5) * intervalMs,
+    );
     // Each bar reaches from the axis to its sum, and the lower ones are drawn over it.
     let sums = times.map(() => 0);
     const tops = series.map(({ values }) => {
-      sums = sums.map((sum, step) => sum + (values[step] ?? 0));
-      return sums.map((sum, step) => (values[step] ? sum : null));
+      sums = sums.map((sum, interval) => sum + (values[interval] ?? 0));
+      return sums.map((sum, interval) => (values[interval] ? sum : null));
     });
-    const gaps = times.map((_, step) => (isGap(step) ? 1 : null));
+    const gaps = times.map((_, interval) => (isGap(interval) ? 1 : null));
     plot.current?.setData([times, gaps, ...tops.reverse()]);
-  }, [startAt, stepMs, series]);
+  }, [startAt, intervalMs, series]);
   return { container, plot };
 }
 
 function createOptions(
   element: HTMLElement,
   { series, unit }: Props,
-  onCursor: (step: number | null) => void,
+  onCursor: (interval: number | null) => void,
 ): uPlot.Options {
   const style = getComputedStyle(element);
   const colour = (name: string) => () => style.getPropertyValue(`--${name}`);
   const axis = { stroke: colour('quiet'), font: `12px ${style.fontFamily}` };
   const bars = uPlot.paths.bars as uPlot.Series.BarsPathBuilderFactory;
   const line = { stroke: colour('line'), width: 1 };
-  const halfStep = ({ data: [times] }: uPlot): number => ((times[1] ?? 0) - (times[0] ?? 0)) / 2;
+  const halfInterval = ({ data: [times] }: uPlot): number =>
+    ((times[1] ?? 0) - (times[0] ?? 0)) / 2;
   return {
     width: element.clientWidth,
     height: HEIGHT,
@@ -178,7 +181,7 @@ function createOptions(
     legend: { show: false },
     cursor: { y: false, points: { show: false }, drag: { x: false, y: false } },
     scales: {
-      x: { range: (plot, min, max) => [min - halfStep(plot), max + halfStep(plot)] },
+      x: { range: (plot, min, max) => [min - halfInterval(plot), max + halfInterval(plot)] },
       y: { range: (_plot, _min, max) => [0, Math.max(4, max * 1.05)] },
       gaps: { range: [0, 1] },
     },

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact';
-import { useEffect, useMemo, useState } from 'preact/hooks';
+import { useMemo } from 'preact/hooks';
 import type { Throughput, ThroughputRange } from '../../protocol/schemas/overview.js';
 import { useQuery } from '../hooks.js';
 import { linkTo, type Query } from '../router.js';
@@ -15,8 +15,6 @@ const RANGES: { readonly [Range in ThroughputRange]: string } = {
 };
 const DEFAULT_RANGE = '15m';
 export const POLL_MS = 5000;
-/** The manager counts a further part of the past with each request. */
-const CATCH_UP_MS = 300;
 
 export function readRange({ range = '' }: Query): ThroughputRange {
   return Object.hasOwn(RANGES, range) ? (range as ThroughputRange) : DEFAULT_RANGE;
@@ -56,15 +54,10 @@ export function FinishedTasks({
   readonly queue?: string;
   readonly range: ThroughputRange;
 }) {
-  const [isBehind, setBehind] = useState(false);
   const { response, error } = useQuery(
     'getThroughput',
-    { query: { range, consistency: 'stale', ...(queue !== undefined && { queue }) } },
-    isBehind ? CATCH_UP_MS : POLL_MS,
-  );
-  useEffect(
-    () => setBehind(response !== null && response.completeSince > response.startAt),
-    [response],
+    { query: { range, ...(queue !== undefined && { queue }) } },
+    POLL_MS,
   );
   return (
     <div class="finished">
@@ -77,7 +70,7 @@ const formatSum = ({ values }: BarSeries): string =>
   count(values.reduce((sum: number, each) => sum + (each ?? 0), 0));
 
 function Chart({ throughput }: { readonly throughput: Throughput }) {
-  const { startAt, stepMs, completeSince } = throughput;
+  const { startAt, intervalMs, completeSince } = throughput;
   const series = useMemo(
     () =>
       (['failed', 'succeeded', 'cancelled'] as const).map((kind) => ({
@@ -87,20 +80,22 @@ function Chart({ throughput }: { readonly throughput: Throughput }) {
       })),
     [throughput],
   );
-  const isGap = (step: number): boolean => startAt + (step + 1) * stepMs <= completeSince;
+  const isGap = (interval: number): boolean =>
+    startAt + (interval + 1) * intervalMs <= completeSince &&
+    series.every(({ values }) => values[interval] === 0);
   return (
     <>
       <BarChart
         label="Finished tasks over time"
         unit="count"
-        {...{ startAt, stepMs, series, isGap }}
+        {...{ startAt, intervalMs, series, isGap }}
       />
       <div class="caption">
         <Legend series={series} format={formatSum} />
         <small>
           {completeSince > startAt &&
-            `Still counting the time before ${formatTime(completeSince)}. `}
-          One bar is {stepMs === 60_000 ? '1 min' : duration(stepMs)}. Deleted tasks may be missing.
+            `The record is incomplete before ${formatTime(completeSince)}. `}
+          One bar is {intervalMs === 60_000 ? '1 min' : duration(intervalMs)}.
         </small>
       </div>
     </>

@@ -13,10 +13,7 @@ import { formatTime, count, pluralize, describeEvent, capitalize } from '../text
 import { type Column, Table } from '../components/table.js';
 
 const MAX_EVENTS = 6;
-const HOUR_MS = 3_600_000;
-const HOUR_STEPS = 60;
-const lastHour = (counts: readonly number[]): number =>
-  counts.slice(-HOUR_STEPS).reduce((sum, each) => sum + each, 0);
+const total = (counts: readonly number[]): number => counts.reduce((sum, each) => sum + each, 0);
 
 export function OverviewPage(props: ViewProps) {
   const { overview, events, query, scope } = props;
@@ -70,10 +67,8 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
     </p>
   ) : (
     <ul class="alerts">
-      {alerts.map(({ level, text, about }, index) => (
-        // Keyed by index: the text has changing numbers, and a new key would make the link lose
-        // focus.
-        <li key={index}>
+      {alerts.map(({ code, subject, level, text, about }) => (
+        <li key={`${code} ${subject}`}>
           <State of={level === 'bad' ? 'failed' : 'warn'}>
             {level === 'bad' ? 'Problem' : 'Warning'}
           </State>
@@ -85,7 +80,7 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
     </ul>
   );
 
-function Figures({ overview: { at, cluster, finished, queues } }: { readonly overview: Overview }) {
+function Figures({ overview: { cluster, finished, queues } }: { readonly overview: Overview }) {
   const { running, assigned } = cluster.tasks;
   const tasksIn = (state: string): string => linkTo(['tasks'], { state });
   const waitingFor = (pendingReason: string): string =>
@@ -96,16 +91,15 @@ function Figures({ overview: { at, cluster, finished, queues } }: { readonly ove
     ['Delayed', 'due later', queues.pending.delayed, waitingFor('scheduled')],
     ['Blocked', 'by other tasks', queues.pending.blocked, waitingFor('dependency')],
   ];
-  // After a start or a failover, the manager needs several requests to count the past.
   const hour =
-    finished.completeSince > at - HOUR_MS
+    finished.completeSince > finished.startAt
       ? `since ${formatTime(finished.completeSince)}`
       : 'in the last hour';
   const rows: Figure<number>[] = [
     ['Running', 'now', running + assigned, tasksIn('running')],
     ...waiting,
-    ['Succeeded', hour, lastHour(finished.succeeded), tasksIn('succeeded')],
-    ['Failed', hour, lastHour(finished.failed), linkTo(['failures'], { since: '1h' })],
+    ['Succeeded', hour, total(finished.succeeded), tasksIn('succeeded')],
+    ['Failed', hour, total(finished.failed), linkTo(['failures'], { since: '1h' })],
   ];
   return <FigureList rows={rows} format={count} />;
 }

@@ -39,13 +39,13 @@ import {
 } from './controllers/runner.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controllers/controller.js';
 import { unreachable } from '../../model/invariant.js';
-import { QueueActivity } from './queues/activity.js';
 import { findBottleneck } from './queues/bottleneck.js';
 import { PauseActors } from './queues/pause-actors.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { workflowController } from './controllers/workflows.js';
 import { isJob } from '../../model/kind.js';
 import { volumeController } from './controllers/volumes.js';
+import { type Alert, createAlert } from '../../model/alert.js';
 
 /** The most assignment updates per iteration, so that commits can proceed in between. */
 const MAX_UPDATES = 64;
@@ -95,7 +95,6 @@ export class Leadership implements ControllerContext {
   readonly stats = { planned: 0, ticks: 0 };
   readonly host: LeadershipHost;
   readonly placement: PlacementController;
-  readonly activity: QueueActivity;
   diskLevel: DiskLevel = 'ample';
   readonly #pauseActors = new PauseActors();
   readonly #controllers: readonly NamedController[];
@@ -113,7 +112,6 @@ export class Leadership implements ControllerContext {
     const nowMs = clock.nowMs();
     this.startedAt = nowMs;
     this.time = new ClusterClock(clock, state.nowMs, handoffCache.clusterMs(nowMs));
-    this.activity = new QueueActivity(this.time.nowMs());
     this.liveness = new Liveness(livenessOptions(config.timing.leaseMs));
     this.watches = new Watches(
       {
@@ -166,9 +164,7 @@ export class Leadership implements ControllerContext {
         return;
       case 'assigned':
         this.watches.assigned(event.nodeId, event.taskId, event.epoch);
-        if (!isJob(event)) return;
-        this.host.counts.assigned(event.waitedMs);
-        this.activity.started(event.queue, event.waitedMs, this.host.state.nowMs);
+        if (isJob(event)) this.host.counts.assigned(event.waitedMs);
         return;
       case 'appended':
         this.watches.appended(event.nodeId, event.taskId);
@@ -182,7 +178,6 @@ export class Leadership implements ControllerContext {
         return;
       case 'finished':
         this.host.counts.finished(event);
-        if (isJob(event)) this.activity.finished(event.queue, event.outcome, this.host.state.nowMs);
         return;
       case 'attemptFailed':
         this.nodeFailures.add(event, this.host.state);
@@ -354,18 +349,21 @@ export class Leadership implements ControllerContext {
     return {
       ...view,
       bottleneck: findBottleneck(state, view, nowMs, pausedBy),
-      recent: this.activity.summarize(name, nowMs),
+      recent: this.host.recorder.summarize(name, nowMs),
     };
   }
 
-  warnings(): string[] {
+  alerts(): Alert[] {
     const { name, disabledControllers = [] } = this.host.config;
     return [
-      ...disabledControllers.map(
-        (disabled) =>
+      ...disabledControllers.map((disabled) =>
+        createAlert(
+          'controllerDisabled',
+          disabled,
           `The controller ${disabled} is disabled on the leader, ${name}, so its work is not done. Restart the manager without --disable-controller.`,
+        ),
       ),
-      ...this.#controllers.flatMap(({ controller }) => controller.warnings?.() ?? []),
+      ...this.#controllers.flatMap(({ controller }) => controller.alerts?.() ?? []),
     ];
   }
 

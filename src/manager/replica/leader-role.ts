@@ -94,6 +94,9 @@ export class LeaderRole {
       get state() {
         return options.machine.state;
       },
+      get recorder() {
+        return options.machine.recorder;
+      },
       readPayload: options.readPayload,
       workerDelayMs: () => options.work.delayMs('worker'),
       tickLateMs: () => this.#tickLateMs,

@@ -15,7 +15,7 @@ import type { QuorateError } from '../../protocol/errors.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Leadership } from '../leadership/leadership.js';
 import type { ManagerEntry } from '../members/address-book.js';
-import type { QueueRecorder } from '../shared/queue-history.js';
+import type { QueueRecorder } from '../shared/queue-recorder.js';
 import type { Members } from '../members/members.js';
 import type { ManagerConfig } from '../shared/config.js';
 import { SLICE_MS, type WorkClass } from '../shared/work-queue.js';
@@ -139,8 +139,8 @@ export class Replica {
     return this.#machine.finished;
   }
 
-  get queueHistory(): QueueRecorder {
-    return this.#machine.queueHistory;
+  get recorder(): QueueRecorder {
+    return this.#machine.recorder;
   }
 
   /** Null unless this manager leads and has applied all entries of earlier terms. */

@@ -13,7 +13,7 @@ import {
   createState,
 } from '../../cluster/state/state.js';
 import type { Random } from '../../shared/random.js';
-import { QueueRecorder } from '../shared/queue-history.js';
+import { QueueRecorder } from '../shared/queue-recorder.js';
 import type { StateWrite } from './group-commit.js';
 import { applyEntry, readBatch } from './apply-entry.js';
 import { requireSupportedVersion, restoreState } from './snapshots.js';
@@ -34,7 +34,7 @@ export class StateMachine {
   readonly queued = new Denque<Entry>();
   readonly writer: StateWriter;
   /** Begins again after a snapshot, whose entries this manager has not seen. */
-  queueHistory = new QueueRecorder();
+  recorder = new QueueRecorder();
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
   readonly finished: RecordLookup;
   readonly #storage: Storage;
@@ -87,9 +87,9 @@ export class StateMachine {
     this.entriesApplied += 1;
     this.commandsApplied += commands.commands.length;
     const { version } = this.state;
-    this.queueHistory.advance(this.state, commands.at);
+    this.recorder.advance(this.state, commands.at);
     const applied = applyEntry(this.state, entry.index, commands, this.finished);
-    this.queueHistory.record(applied.events);
+    this.recorder.record(applied.events);
     if (this.state.version !== version) requireSupportedVersion(this.state, this.#versions);
     if (commands.commands.some(({ type }) => type === 'verify')) this.writer.requestCheckpoint();
     return applied;
@@ -107,7 +107,7 @@ export class StateMachine {
   /** Loads the installed snapshot into memory. */
   async replace(meta: SnapshotMeta): Promise<void> {
     this.state = await restoreState(this.#storage, this.#empty(), this.#versions);
-    this.queueHistory = new QueueRecorder();
+    this.recorder = new QueueRecorder();
     this.index = meta.index;
     this.term = meta.term;
     this.replacing = null;

@@ -12,6 +12,7 @@ import type { DigestReport, StateDigest } from '../peers/transport.js';
 import type { ManagerConfig } from '../shared/config.js';
 import { computeDigest } from './digest.js';
 import { judgeDigests, type Verdict } from './verdict.js';
+import { type Alert, createAlert } from '../../model/alert.js';
 
 /** The revisions whose digests are kept, for managers that reach them late. */
 const MAX_ROUNDS = 16;
@@ -162,19 +163,26 @@ export class Verifier {
     };
   }
 
-  /** Current problems, as sentences for operators. */
-  warnings(): string[] {
-    const warnings = this.#managers
+  /** The current problems that need a person. */
+  alerts(): Alert[] {
+    const alerts = this.#managers
       .filter(({ id }) => this.hasDiverged(id))
-      .map(
-        ({ name }) =>
+      .map(({ name }) =>
+        createAlert(
+          'stateDiverged',
+          name,
           `The state of manager ${name} differs from that of the majority, so it is out of service. Replace it: docs/operations/runbook.md#quoratestatediverged`,
+        ),
       );
     if (this.hasMismatch)
-      warnings.push(
-        `The managers' states differed at revision ${this.#compared.revision}, and no majority shows which is right: docs/operations/runbook.md#quoratestatemismatch`,
+      alerts.push(
+        createAlert(
+          'stateMismatch',
+          null,
+          `The managers' states differed at revision ${this.#compared.revision}, and no majority shows which is right: docs/operations/runbook.md#quoratestatemismatch`,
+        ),
       );
-    return warnings;
+    return alerts;
   }
 
   /** Stops hashing. Resolves when all snapshots are closed. */

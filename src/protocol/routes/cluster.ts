@@ -1,12 +1,4 @@
-import {
-  ADMIN,
-  READ,
-  type Route,
-  CLUSTER_OPERATE,
-  CLUSTER_READ,
-  LEADER_READ,
-  PUBLIC,
-} from './route.js';
+import { ADMIN, type Route, CLUSTER_OPERATE, CLUSTER_READ, LEADER_READ, PUBLIC } from './route.js';
 
 export const clusterRoutes = {
   getLeader: {
@@ -109,17 +101,26 @@ export const clusterRoutes = {
     scoped: 'filter',
     summary: 'The cluster as this manager sees it',
   },
+  getAlerts: {
+    method: 'GET',
+    path: '/v1/alerts',
+    where: 'local',
+    role: 'read',
+    scoped: 'filter',
+    summary:
+      'The problems that need a person, as this manager sees them. The leader knows the most',
+  },
   getOverview: {
     ...LEADER_READ,
     path: '/v1/overview',
     summary:
-      'The first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hours. Up to a second old',
+      'The first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hour. Up to a second old',
   },
   getThroughput: {
-    ...READ,
+    ...LEADER_READ,
     path: '/v1/throughput',
     summary:
-      'How many tasks finished in each step of a range (default 1h), in all queues or in one',
+      'How many tasks finished in each interval of a range (default 1h), in all queues or in one',
   },
   listTargets: {
     method: 'GET',

@@ -26,7 +26,7 @@ export const queueRoutes = {
   getQueueHistory: {
     ...LEADER_READ,
     path: '/v1/queues/:id/history',
-    summary: 'The backlog, wait and run time of a queue in each step of a range (default 1h)',
+    summary: 'The backlog, wait and run time of a queue in each interval of a range (default 1h)',
   },
   upsertQueue: {
     ...OPERATE,

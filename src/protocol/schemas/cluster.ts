@@ -86,14 +86,11 @@ export const ClusterViewSchema = Type.Object({
       ),
     }),
   ),
-  /** Problems for a person, such as tasks that fit on no node. */
-  warnings: Type.Array(Type.String()),
   version: Type.String(),
   clusterVersion: ClusterVersionSchema,
 });
 /**
- * The cluster as one manager sees it: the managers, the counts of tasks and nodes, pauses and
- * warnings.
+ * The cluster as one manager sees it: the managers, the counts of tasks and nodes, and the pauses.
  */
 export type ClusterView = Static<typeof ClusterViewSchema>;
 

@@ -4,6 +4,7 @@ import { QueueViewSchema } from './queues.js';
 import { ClusterViewSchema } from './cluster.js';
 import { Nullable } from './common.js';
 import { ErrorChainSchema } from './tasks.js';
+import { AlertsSchema } from './alerts.js';
 
 const Counts = Type.Array(Type.Integer());
 
@@ -12,39 +13,40 @@ export type ThroughputRange = (typeof THROUGHPUT_RANGES)[number];
 
 export const ThroughputSchema = Type.Object(
   {
-    stepMs: Type.Integer(),
-    startAt: Type.Number({ description: 'The beginning of the first step' }),
+    intervalMs: Type.Integer(),
+    startAt: Type.Number({ description: 'The beginning of the first interval' }),
     completeSince: Type.Number({
-      description: 'Tasks that finished earlier are not counted yet: ask again',
+      description:
+        'Earlier counts may be too low: the manager had not started, or over 250 queues were active and some were left out',
     }),
     succeeded: Counts,
     failed: Counts,
     cancelled: Counts,
   },
-  { description: 'How many tasks finished in each step. Deleted tasks may be missing' },
+  { description: 'How many tasks finished in each interval, whatever the retention' },
 );
 /**
- * How many tasks finished in each step of `stepMs`, from `startAt` (milliseconds since 1970) on.
+ * How many tasks finished in each interval of `intervalMs`, from `startAt` (milliseconds since 1970) on.
  */
 export type Throughput = Static<typeof ThroughputSchema>;
 
 const Samples = (description: string) => Type.Array(Nullable(Type.Integer()), { description });
 
 export const QueueHistorySchema = Type.Object({
-  stepMs: Type.Integer(),
-  startAt: Type.Number({ description: 'The beginning of the first step' }),
+  intervalMs: Type.Integer(),
+  startAt: Type.Number({ description: 'The beginning of the first interval' }),
   recordedSince: Type.Number({
     description: 'When the leader began to record: at its last start or snapshot, not its election',
   }),
   backlog: Samples(
-    'The highest of the samples, which are 10 s apart. Null if the step was not recorded: it ended before `recordedSince`, or over 250 queues were active and this one was left out',
+    'The highest of the samples, which are 10 s apart. Null if the interval was not recorded: it ended before `recordedSince`, or over 250 queues were active and this one was left out',
   ),
   meanWaitMs: Samples('Of the attempts that were assigned. Null if none was, or not recorded'),
   meanRunMs: Samples('Of the attempts that finished their task. Null if none did, or not recorded'),
 });
 /**
- * The backlog, wait and run time of a queue in each step of `stepMs`, from `startAt` (milliseconds
- * since 1970) on. `backlog` is null for a step that was not recorded.
+ * The backlog, wait and run time of a queue in each interval of `intervalMs`, from `startAt` (milliseconds
+ * since 1970) on. `backlog` is null for an interval that was not recorded.
  */
 export type QueueHistory = Static<typeof QueueHistorySchema>;
 
@@ -74,16 +76,7 @@ export type QueueSummary = Static<typeof QueueSummarySchema>;
  */
 export const OverviewSchema = Type.Object({
   at: Type.Number(),
-  alerts: Type.Array(
-    Type.Object({
-      level: Type.Enum(['bad', 'warn']),
-      text: Type.String(),
-      about: Type.Union([Type.String(), Type.Null()], {
-        description: 'The page of the dashboard with details: its address without the first slash',
-      }),
-    }),
-    { description: 'Problems that need a person, worst first' },
-  ),
+  alerts: AlertsSchema,
   cluster: ClusterViewSchema,
   managers: Type.Union([Type.Array(ManagerViewSchema), Type.Null()], {
     description: 'As the leader knows them, or null if another manager responds',

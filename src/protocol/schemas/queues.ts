@@ -35,7 +35,7 @@ export type Bottleneck = Static<typeof BottleneckSchema>;
 const QueueActivitySchema = Type.Object(
   {
     windowMs: Type.Integer({
-      description: 'How far back it counts: about five minutes, but not before this leader began',
+      description: 'How far back it counts: four to five minutes, or less if the record is shorter',
     }),
     started: Type.Integer({ description: 'Attempts that were assigned' }),
     ...byName(FINISHED_STATES, () => Type.Integer()),

@@ -419,8 +419,8 @@ export const ExplanationSchema = Type.Object({
   ),
   recentWaits: Nullable(
     Type.Object(
-      { count: Type.Integer(), medianMs: Type.Number(), maxMs: Type.Number() },
-      { description: 'How long the last tasks of its queue waited. A new leader counts from zero' },
+      { count: Type.Integer(), meanMs: Type.Number(), maxMs: Type.Number() },
+      { description: 'How long the attempts of its queue waited in the last five minutes' },
     ),
   ),
   nodes: Type.Array(

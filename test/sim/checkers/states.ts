@@ -74,6 +74,6 @@ export class DigestChecker {
         );
     }
     if (verifier.divergence !== null || verifier.hasMismatch)
-      fail('replicas agree', `${endpoint} reports: ${verifier.warnings().join(' ')}`);
+      fail('replicas agree', `${endpoint} reports: ${JSON.stringify(verifier.alerts())}`);
   }
 }

@@ -1,6 +1,6 @@
 /** What each end of an attempt costs its task. */
 import t from '../../exact-tap.js';
-import { describeTrouble } from '../../../src/cluster/queries/trouble.js';
+import { listTrouble } from '../../../src/cluster/queries/trouble.js';
 import { toAssignment } from '../../../src/cluster/queries/views.js';
 import type { ReportItem } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -91,7 +91,7 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
     });
     c.one(submit('copy', { unique }), 'uniqueConflict');
     t.same(c.place(), {});
-    t.match(describeTrouble(c.state), [/^Task a is stuck on node n/]);
+    t.match(listTrouble(c.state), [{ text: /^Task a is stuck on node n/ }]);
 
     if (end === 'force') c.one({ type: 'cancel', taskId: task.id, reason: '', force: true }, 'ok');
     else if (end === 'restart') c.register('n', { incarnation: 'second' });
@@ -101,7 +101,7 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
       result: { output: 'so far', error: end === 'force' ? /by force/ : /^deadline: / },
     });
     t.equal(c.node('n').used.slots, 0);
-    t.same(describeTrouble(c.state), []);
+    t.same(listTrouble(c.state), []);
     c.submit('copy', { unique });
   }
 });

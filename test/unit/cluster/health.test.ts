@@ -6,7 +6,7 @@ import { drawSituation, playSituation } from '../../../bench/scheduler/situation
 import { packageRoot } from '../../package-root.js';
 import { isQuick } from '../../slow.js';
 import { specFromRequest, type SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { describeTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
+import { listTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
 import { FAILURE_RATE_BYTES } from '../../../src/cluster/state/sizes.js';
 import { checkNodeSpace, getNodeLimit } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
@@ -243,7 +243,7 @@ t.test('a degraded node gets little of that work, and recovers by itself', async
   const fleet = new Fleet(4);
   fleet.fate = (node, task) => failIf(node === 'n0' && task.options.priority === 0);
   fleet.submit(200).run().restart();
-  t.match(describeTrouble(fleet.state), [/^Node n0 is degraded for handler work:/]);
+  t.match(listTrouble(fleet.state), [{ text: /^Node n0 is degraded for handler work:/ }]);
   fleet.starts['n0'] = 0;
   fleet.submit(40, { run: { type: 'handler', name: 'other' }, priority: 1 }).run();
   t.equal(fleet.starts['n0'], 10);
@@ -252,7 +252,7 @@ t.test('a degraded node gets little of that work, and recovers by itself', async
   t.ok(trials >= 3 && trials <= 6, `${trials} trials in ten minutes`);
   fleet.fate = () => 'ok';
   t.same(fleet.run(270_000).loads(), [10, 10, 10, 10]);
-  t.same(describeTrouble(fleet.state), []);
+  t.same(listTrouble(fleet.state), []);
   t.equal(fleet.run().state.counts.succeeded, 1740);
 });
 
@@ -289,7 +289,7 @@ t.test('a repaired node recovers although the other nodes have room', async (t) 
     t.equal(findDegradedNodes(fleet.state).length, 1);
     fleet.fate = () => 'ok';
     for (let i = 0; i < 15; i++) fleet.submit(1, { resources }).run();
-    t.same(describeTrouble(fleet.state), []);
+    t.same(listTrouble(fleet.state), []);
   }
 });
 
@@ -430,7 +430,7 @@ t.test('two broken nodes of four fail no task for good', async (t) => {
   t.equal(fleet.run(1e9).state.counts.succeeded, 60);
   fleet.at += 864_000_000;
   fleet.apply();
-  t.strictSame(describeTrouble(fleet.state), [], 'the verdicts end once no task waits');
+  t.strictSame(listTrouble(fleet.state), [], 'the verdicts end once no task waits');
 });
 
 t.test('a broken node fails no task for good, however many handlers there are', async (t) => {

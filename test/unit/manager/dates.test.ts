@@ -112,9 +112,10 @@ t.test(
         Math.abs(submittedAt - (sim.leader.process.clock.wallMs() as number)) < 2000,
         'new dates are right',
       );
-      t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings, [
-        /clock of manager .* 691200 s ahead/,
-        /no node is ready/,
+      t.match((await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts, [
+        { code: 'nodeLost' },
+        { code: 'clockSkewed', text: /clock of manager .* 691200 s ahead/ },
+        { code: 'noNodeReady', text: /no node is ready/ },
       ]);
     }
   },

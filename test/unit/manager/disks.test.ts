@@ -55,7 +55,9 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const warnings = async (): Promise<string> =>
-      (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings.join(' ');
+      (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts
+        .map(({ text }) => text)
+        .join(' ');
     const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 1 }));
     const heartbeats = async (ms: number): Promise<void> => {
       for (let at = 0; at < ms; at += 1000) {
@@ -280,7 +282,7 @@ t.test('a snapshot that does not fit is abandoned, and a new one is sent later',
   other.freeBytes = 0.4 * GB;
   await sim.elapse(3000);
   t.match(
-    (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings.join(),
+    (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts.map(({ text }) => text).join(),
     /cannot catch up/,
   );
   t.equal(await sim.codeOf(sim.submit(sim.leader)), 'storageNearlyFull', 'it is in no quorum');

@@ -6,6 +6,7 @@ import t from '../../exact-tap.js';
 import type { Command } from '../../../src/model/command.js';
 import { VERSIONS } from '../../../src/model/versions.js';
 import { HandoffCache } from '../../../src/manager/leadership/handoff-cache.js';
+import { QueueRecorder } from '../../../src/manager/shared/queue-recorder.js';
 import { LeaderCounts } from '../../../src/manager/leadership/leader-counts.js';
 import { Machines } from '../../../src/manager/leadership/machines.js';
 import { Leadership } from '../../../src/manager/leadership/leadership.js';
@@ -90,6 +91,7 @@ t.test(
         versions: VERSIONS,
         versionsKnown: () => [],
         counts: new LeaderCounts(),
+        recorder: new QueueRecorder(),
       },
       9 as never,
       new HandoffCache(),

@@ -103,6 +103,7 @@ const getRequests = (
   }),
   getLeader: [() => sim.call(manager, 'getLeader', {})],
   getCluster: [() => sim.call(manager, 'getCluster', {})],
+  getAlerts: [() => sim.call(manager, 'getAlerts', {})],
   getManager: [() => sim.call(manager, 'getManager', {})],
   listManagers: [() => sim.call(manager, 'listManagers', {})],
   listTargets: [() => sim.call(manager, 'listTargets', {})],

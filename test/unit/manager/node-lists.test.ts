@@ -1,7 +1,7 @@
 /** What operators learn about nodes and schedules: failures, lists, and alerts that link to them. */
 import t from '../../exact-tap.js';
 import { listTrouble } from '../../../src/cluster/queries/trouble.js';
-import { computeStateAlerts } from '../../../src/manager/api/handlers/overview/state-alerts.js';
+import { computeScheduleAlerts } from '../../../src/manager/api/handlers/overview/schedule-alerts.js';
 import { NodeFailures } from '../../../src/manager/leadership/node-failures.js';
 import { formatNodePosition, selectNodes } from '../../../src/manager/api/handlers/list-nodes.js';
 import { nodeId, type TaskId } from '../../../src/model/ids.js';
@@ -131,6 +131,8 @@ t.test('failing schedules are listed and named until they succeed', async (t) =>
   await cluster.advance('25s');
   t.same(await alerts(), [
     {
+      code: 'scheduleFailing',
+      subject: 'crm:eu',
       level: 'bad',
       text: 'Schedule crm:eu is failing: its last 2 runs failed.',
       about: 'schedules/crm%3Aeu',
@@ -158,7 +160,10 @@ t.test('a token that is limited to queues gets no alert about others', async (t)
   if (node !== undefined) node.failureRates = [{ work: 'handler x', isDegraded: true } as never];
   const task = { options: { queue: 'images' }, run: { type: 'handler', name: 'x' } };
   c.state.schedules.failing.add({ id: 's', task, recentOutcomes: ['overlap'] } as never);
-  const pages = (scope?: string[]) => computeStateAlerts(c.state, scope).map(({ about }) => about);
+  const pages = (scope?: string[]) =>
+    [...listTrouble(c.state, scope), ...computeScheduleAlerts(c.state, scope)].map(
+      ({ about }) => about,
+    );
   t.same(pages(), ['nodes/n', 'tasks/a', 'schedules/s']);
   t.same(pages(['mail']), ['tasks/a']);
   t.same(pages(['images']), ['schedules/s']);

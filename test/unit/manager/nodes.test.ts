@@ -153,13 +153,13 @@ t.test(
       await heartbeat(all.slice(0, 4));
     }
     t.same(lost(), [], '6 of 10 are silent for 8 s');
-    t.match((await sim.wait(sim.call(leader, 'getCluster', {}))).warnings, [
-      /6 of 10 nodes fell silent at once/,
+    t.match((await sim.wait(sim.call(leader, 'getAlerts', {}))).alerts, [
+      { code: 'nodesSilent', text: /6 of 10 nodes fell silent at once/ },
     ]);
     await heartbeat(all.slice(0, 8));
     await sim.elapse(1000);
     t.same(lost(), ['n9', 'n10'], 'four returned, so the other two are lost as usual');
-    t.same((await sim.wait(sim.call(leader, 'getCluster', {}))).warnings, []);
+    t.match((await sim.wait(sim.call(leader, 'getAlerts', {}))).alerts, [{ code: 'nodeLost' }]);
 
     for (let at = 0; at < 13; at += 1) {
       await sim.elapse(1000);
@@ -328,7 +328,7 @@ t.test('while the brake holds, no node is forgotten', async (t) => {
     await heartbeat();
   }
   t.equal(leader.replica.state.nodes.get('old' as never)?.state, 'lost');
-  const braking = (): boolean => (leader.replica.leadership?.warnings().length ?? 0) > 0;
+  const braking = (): boolean => (leader.replica.leadership?.alerts().length ?? 0) > 0;
   await sim.until(braking, 'the others fall silent', 7000);
   t.ok(has());
   // Meanwhile its retention expires, and the leader sweeps the nodes.

@@ -1,9 +1,7 @@
 /** What the leader says about queues: what holds them back, their activity, and their alerts. */
 import t from '../../exact-tap.js';
 import { computeWorkflowAlerts } from '../../../src/manager/api/handlers/overview/workflow-alerts.js';
-import { QueueActivity } from '../../../src/manager/leadership/queues/activity.js';
 import { taskId } from '../../../src/model/ids.js';
-import { MAX_QUEUES } from '../../../src/model/queue.js';
 import type { QueueOptions } from '../../../src/protocol/schemas/queues.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { succeeded, VirtualCluster } from './helpers.js';
@@ -123,7 +121,7 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
   t.ok(texts.includes('10 more queues are paused.'));
 });
 
-t.test('figures ignore retention, and say how far they reach after a failover', async (t) => {
+t.test('figures ignore retention, agree with each other, and survive a failover', async (t) => {
   const { sim, call, session, set, submit, view } = await open(4, 3);
   await set('gone', { retention: { succeeded: 0 } });
   await submit('gone', 1);
@@ -141,8 +139,16 @@ t.test('figures ignore retention, and say how far they reach after a failover', 
   sim.crash(sim.leader);
   await sim.until(() => sim.leading !== null, 'a new leader');
   const { recent, bottleneck } = await view('kept');
-  t.match(recent, { succeeded: 0, failureRate: null, meanWaitMs: null });
-  t.ok((recent?.windowMs ?? Number.NaN) < 1000);
+  t.match(recent, { started: 3, succeeded: 2, failureRate: 1 / 3 });
+  const gone = await call(sim.leader, 'getThroughput', { query: { queue: 'gone' } });
+  t.equal(sum(gone.succeeded), 1, 'the chart has the purged task');
+  t.equal(sum((await call(sim.leader, 'getOverview', {})).finished.succeeded), 3);
+  await submit('kept', 1, { id: 'waiting' });
+  t.same((await call(sim.leader, 'explainTask', { params: { id: 'waiting' } })).recentWaits, {
+    count: 3,
+    meanMs: recent?.meanWaitMs,
+    maxMs: recent?.maxWaitMs,
+  });
   t.equal(bottleneck?.detail, 'paused by ann');
   for (const range of ['15m', '1h', '6h', '24h']) {
     const history = await call(sim.leader, 'getThroughput', { query: { queue: 'kept', range } });
@@ -155,6 +161,38 @@ t.test('figures ignore retention, and say how far they reach after a failover', 
   await sim.elapse(10);
   await call(sim.leader, 'pause', { body: { queue: 'kept' } });
   t.equal((await view('kept')).bottleneck?.detail, 'paused', 'not by the actor of an older pause');
+});
+
+t.test('all alerts are in one list, worst first, also without a leader', async (t) => {
+  const { sim, call, submit, end, overview } = await open(1, 3);
+  const list = async (manager = sim.leader, context = {}) =>
+    (await call(manager, 'getAlerts', {}, context)).alerts.map(
+      ({ level, code, subject }) => `${level} ${code} ${subject}`,
+    );
+  t.same(await list(), []);
+  await submit('mail', 2, { maxAttempts: 1 });
+  await end('mail-0', 'failed');
+  const { leader } = sim;
+  const [silent, last] = sim.managers.filter((manager) => manager !== leader);
+  if (silent === undefined || last === undefined) throw new Error('a follower is missing');
+  sim.crash(silent);
+  await submit('late', 1, { resources: { slots: 9 } });
+  t.ok((await list()).includes('bad taskUnschedulable late-0'));
+  await end('mail-1', 'succeeded');
+  await sim.elapse(31_000);
+  const ofManager = `bad managerSilent ${silent.config.name}`;
+  const ofState = [
+    'bad nodeLost n',
+    'warn noNodeReady null',
+    'warn queueLate late',
+    'warn tasksFailed null',
+  ];
+  t.same(await list(), [ofManager, ...ofState]);
+  t.same((await overview()).alerts, (await call(leader, 'getAlerts', {})).alerts);
+  t.same(await list(leader, team('other')), [ofManager]);
+  sim.crash(leader);
+  await sim.until(() => last.replica.status().leader === 0, 'no leader');
+  t.same(await list(last), ['bad noLeader null', ...ofState]);
 });
 
 t.test('the overview and the list order queues by urgency', async (t) => {
@@ -251,7 +289,7 @@ t.test(
     sim.crash(old);
     await sim.until(() => sim.leading !== null, 'a new leader');
     const after = await read();
-    const shift = (after.startAt - before.startAt) / before.stepMs;
+    const shift = (after.startAt - before.startAt) / before.intervalMs;
     t.equal(after.recordedSince, before.recordedSince);
     for (const name of ['backlog', 'meanWaitMs', 'meanRunMs'] as const)
       t.same(after[name].slice(0, 90 - shift), before[name].slice(shift), name);
@@ -266,24 +304,3 @@ t.test(
     t.same([...new Set(restarted.backlog.slice(0, -2))], [null], 'the downtime is a gap');
   },
 );
-
-t.test('activity covers five minutes, and a bounded number of queues', async (t) => {
-  const activity = new QueueActivity(0);
-  activity.started('a', 100, 1000);
-  for (let at = 0; at < 6; at++) activity.finished('a', at < 3 ? 'succeeded' : 'failed', at * 1000);
-  activity.started('a', 300, 40_000);
-  t.match(activity.summarize('a', 120_000), {
-    windowMs: 120_000,
-    perMinute: 3,
-    failureRate: 0.5,
-    meanWaitMs: 200,
-    maxWaitMs: 300,
-  });
-  t.match(activity.summarize('a', 310_000), { windowMs: 280_000, succeeded: 0, meanWaitMs: 300 });
-  for (let at = 0; at <= MAX_QUEUES; at++) activity.finished(`q${at}`, 'failed', 310_000);
-  t.same(
-    ['q0', `q${MAX_QUEUES}`].map((name) => activity.summarize(name, 311_000).failed),
-    [0, 1],
-  );
-  t.match(activity.summarize('a', 311_000), { windowMs: 1000, failed: 0 });
-});

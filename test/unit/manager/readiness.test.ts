@@ -133,7 +133,7 @@ t.test('a follower under repair does not count, even without lag', async (t) => 
   t.equal(faulty.replica.status().commit, sim.leader.replica.status().commit);
   t.match(await problemOf(faulty), /damaged/);
   t.match(
-    (await sim.wait(sim.call(faulty, 'getCluster', {}))).warnings.join(),
+    (await sim.wait(sim.call(faulty, 'getAlerts', {}))).alerts.map(({ text }) => text).join(),
     containing(`Manager ${faulty.config.name} does not vote`),
   );
 });
@@ -143,7 +143,7 @@ t.test('the warning about a silent manager gives its name', async (t) => {
   sim.crash(faulty);
   await sim.elapse(3000);
   t.match(
-    (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings.join(),
+    (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts.map(({ text }) => text).join(),
     containing(`Manager ${faulty.config.name} does not respond`),
   );
 });

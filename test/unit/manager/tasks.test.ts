@@ -459,8 +459,8 @@ t.test(
     t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'notBootstrapped');
     t.equal(await sim.codeOf(sim.register(sim.leader, 'n1')), 'notBootstrapped');
     t.equal(sim.leader.replica.state.tasks.size, 0);
-    t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings, [
-      /bootstrapping.*before 3 managers vote/,
+    t.match((await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts, [
+      { code: 'bootstrapping', text: /bootstrapping.*before 3 managers vote/ },
     ]);
     reported(2, 0);
     t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'ok');

@@ -92,7 +92,7 @@ t.test('the chart of a team has only its queues', async (t) => {
   t.equal(Math.max(...(await team.cluster.getThroughput()).failed), 0);
   await t.rejects(team.cluster.getThroughput({ queue: 'other' }), DENIED);
   await t.rejects(team.queues.getHistory('other'), DENIED);
-  t.equal((await team.queues.getHistory('billing-echo', { range: '15m' })).stepMs, 10_000);
+  t.equal((await team.queues.getHistory('billing-echo', { range: '15m' })).intervalMs, 10_000);
 });
 
 t.test('a team works within its queues, and counts only them', async (t) => {

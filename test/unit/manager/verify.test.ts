@@ -146,8 +146,13 @@ for (const role of ['leader', 'follower'])
           role: 'diverged',
           leader: null,
         });
-        const { warnings } = await sim.wait(sim.call(sim.leader, 'getCluster', {}));
-        t.match(warnings.join(), containing(`manager m${odd.id} differs`));
+        const { alerts } = await sim.wait(sim.call(sim.leader, 'getAlerts', {}));
+        t.match(alerts[0], {
+          code: 'stateDiverged',
+          subject: `m${odd.id}`,
+          text: containing(`manager m${odd.id} differs`),
+        });
+        t.same(await sim.wait(sim.call(odd, 'getAlerts', {})), { alerts: alerts.slice(0, 1) });
         t.notOk(await sim.wait(sim.leader.replica.transferTo(odd.config.serverId)));
         const other = sim.followers.find((each) => each !== odd) as VirtualManager;
         t.match(

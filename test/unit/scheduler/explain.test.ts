@@ -4,7 +4,6 @@ import t from '../../exact-tap.js';
 import { PENDING_REASONS } from '../../../src/model/queue.js';
 import { explain, type ExplainContext } from '../../../src/scheduler/explain.js';
 import { findPendingReason } from '../../../src/scheduler/pending-reason.js';
-import { RecentWaits } from '../../../src/scheduler/recent-waits.js';
 import { Cluster, submit } from '../cluster/helpers.js';
 
 const why = (c: Cluster, id: string, context: Partial<ExplainContext> = {}) =>
@@ -85,13 +84,13 @@ t.test('explain lists all work that competes for the same nodes, and no other', 
   c.place();
   c.apply(...many('mail', 3));
   c.place();
-  const waits = new RecentWaits();
-  for (let seconds = 200; seconds > 0; seconds--) waits.record('mail', seconds * 1000);
-  t.same(why(c, 'mail1', { waits }).facts, [
+  const getRecentWaits = (queue: string) =>
+    queue === 'mail' ? { count: 100, meanMs: 50_000, maxMs: 100_000 } : null;
+  t.same(why(c, 'mail1', { getRecentWaits }).facts, [
     'It is number 2 in queue mail.',
     'On the same nodes, queue transcode has 4 running and 246 pending, up to priority 0.',
     'On the same nodes, queue mail has 0 running and 2 more pending, up to priority 0.',
-    'Waits of the last 100 starts in its queue: median 50 s, longest 100 s.',
+    'Waits of the last 100 starts in its queue: mean 50 s, longest 100 s.',
   ]);
   t.notMatch(
     JSON.stringify(why(c, 'mail1', { canSee: (name) => name === 'mail' })),

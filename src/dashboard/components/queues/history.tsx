@@ -41,19 +41,21 @@ export function History({ queue, query }: { readonly queue: string; readonly que
 }
 
 function Chart({ history, name }: { readonly history: QueueHistory; readonly name: Name }) {
-  const { startAt, stepMs, backlog } = history;
+  const { startAt, intervalMs, backlog } = history;
   const { title, label, kind } = CHARTS[name];
   const unit = name === 'backlog' ? 'count' : 'ms';
   const series = useMemo(() => [{ label, kind, values: history[name] }], [history]);
-  const isGap = (step: number): boolean => backlog[step] === null;
-  return <BarChart label={`${title} over time`} {...{ startAt, stepMs, series, unit, isGap }} />;
+  const isGap = (interval: number): boolean => backlog[interval] === null;
+  return (
+    <BarChart label={`${title} over time`} {...{ startAt, intervalMs, series, unit, isGap }} />
+  );
 }
 
 function Gaps({ history }: { readonly history: QueueHistory }) {
-  const { startAt, stepMs, recordedSince, backlog } = history;
+  const { startAt, intervalMs, recordedSince, backlog } = history;
   if (!backlog.includes(null)) return null;
   const wasLeftOut = backlog.some(
-    (value, step) => value === null && startAt + (step + 1) * stepMs > recordedSince,
+    (value, interval) => value === null && startAt + (interval + 1) * intervalMs > recordedSince,
   );
   return (
     <p>

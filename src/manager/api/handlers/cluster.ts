@@ -1,4 +1,3 @@
-import { describeTrouble } from '../../../cluster/queries/trouble.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { raiseVersion } from '../../../cluster/commands/versions.js';
 import type { ClusterState, TaskCounts } from '../../../cluster/state/state.js';
@@ -16,13 +15,12 @@ import type { Replica } from '../../replica/replica.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
-import { describePause, listPauses } from './pauses.js';
+import { listPauses } from './pauses.js';
 import { getClusterRef, requireLeadership } from './reads.js';
 import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
 import { getStateLimit } from '../../../model/settings.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 import { inScope, type Scope } from '../../../model/scope.js';
-import { describeUnresponsive } from './overview/alerts.js';
 
 export function clusterHandlers(options: HandlersOptions) {
   const { replica } = options;
@@ -157,32 +155,6 @@ export function clusterView(
       active: progress?.recentlyActive ?? (self ? true : null),
     };
   });
-  // The leader's warnings name tasks, handlers and schedules of all queues.
-  const warnings =
-    replica.leadership === null || scope !== undefined ? [] : replica.leadership.warnings();
-  warnings.push(...replica.verifier.warnings());
-  if (status.leader === 0)
-    warnings.push(
-      'This manager knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.',
-    );
-  warnings.push(...describeTrouble(state, scope));
-  const { minVoters } = replica.members.book;
-  if (minVoters > 0)
-    warnings.push(
-      `The cluster is bootstrapping: it accepts no tasks before ${minVoters} managers vote.`,
-    );
-  const { repair } = replica;
-  if (repair !== null)
-    warnings.push(
-      `Manager ${config.name} does not vote until the others have restored its log up to entry ${repair.until}. It has ${status.commit} now. ${repair.damage}`,
-    );
-  for (const { server, recentlyActive } of status.progress)
-    if (!recentlyActive) warnings.push(describeUnresponsive(replica.members.getName(server)));
-  const paused = listPauses(state, scope);
-  const tasks = countTasks(state, scope);
-  warnings.push(...paused.map(describePause));
-  if (tasks.pending > 0 && nodes.ready === 0)
-    warnings.push(`${tasks.pending} tasks are pending, and no node is ready: start a worker.`);
   return {
     clusterId: config.clusterId,
     ...(replica.state.settings.name === '' ? null : { clusterName: replica.state.settings.name }),
@@ -193,12 +165,10 @@ export function clusterView(
     commit: status.commit,
     revision: state.revision,
     managers,
-    tasks,
+    tasks: countTasks(state, scope),
     nodes,
-    paused,
+    paused: listPauses(state, scope),
     disk: replica.monitor.disk(),
-    // The other warnings of a diverged manager would come from a wrong state.
-    warnings: replica.verifier.divergence === null ? warnings : replica.verifier.warnings(),
     version,
     clusterVersion: versionView(state),
   };

@@ -18,7 +18,6 @@ import { nodeHandlers } from './nodes.js';
 import type { HandlersOptions } from './options.js';
 import { failureHandlers } from './failures/failures.js';
 import { purgeHandlers } from './purge.js';
-import { throughputHandlers } from './overview/throughput.js';
 import { overviewHandlers } from './overview/overview.js';
 import { pauseHandlers } from './pauses.js';
 import { prometheusHandlers } from './prometheus.js';
@@ -43,7 +42,6 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...managerHandlers(options),
     ...clusterHandlers(options),
     ...overviewHandlers(options),
-    ...throughputHandlers(options),
     ...failureHandlers(options),
     ...pauseHandlers(options),
     ...queueHandlers(options),

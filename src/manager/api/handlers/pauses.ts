@@ -18,12 +18,6 @@ export const listPauses = (
       pausedAt: toWallTime(clockSegments, sinceMs),
     }));
 
-/** The warning about a pause. */
-export const describePause = ({ queue }: { readonly queue: string | null }): string =>
-  queue === null
-    ? 'Everything is paused: no task is started before quorate resume.'
-    : `Tasks of ${queue} are paused: quorate queues resume ${queue}.`;
-
 export function pauseHandlers({ replica }: HandlersOptions) {
   const change =
     (type: 'pause' | 'resume') =>

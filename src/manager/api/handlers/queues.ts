@@ -8,7 +8,7 @@ import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { rankQueues } from './overview/queue-summary.js';
 import { proposeOrThrow } from './outcomes.js';
-import { DEFAULT_PAGE_SIZE, requireLeadership } from './reads.js';
+import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from './reads.js';
 import { parseOptions } from './task-options.js';
 import { inScope } from '../../../model/scope.js';
 import { requireQueueInScope } from '../access/roles.js';
@@ -36,7 +36,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
       const { state } = replica;
       if (order === 'urgency') {
         if (cursor !== undefined) throw invalidCursor(cursor);
-        const { first } = rankQueues(state, requireLeadership(replica), caller?.queues, limit);
+        const { first } = rankQueues(replica, caller?.queues, limit);
         return { queues: first.map(getView), cursor: null, revision: state.revision };
       }
       const position = parseCursor(replica, cursor) ?? CURSOR_PREFIX;
@@ -62,7 +62,13 @@ export function queueHandlers({ replica }: HandlersOptions) {
       requireQueueInScope(caller, params.id);
       await replica.read();
       const nowMs = requireLeadership(replica).time.nowMs();
-      return replica.queueHistory.read(replica.state, params.id, range, nowMs);
+      return replica.recorder.readHistory(replica.state, params.id, range, nowMs);
+    },
+    getThroughput: async ({ query: { queue, range = '1h', consistency } }, { caller }) => {
+      if (queue !== undefined) requireQueueInScope(caller, queue);
+      await untilConsistent(replica, consistency);
+      const scope = queue === undefined ? caller?.queues : [queue];
+      return replica.recorder.readThroughput(replica.state, scope, range, replica.clusterMs());
     },
     upsertQueue: upsert(false),
     updateQueue: upsert(true),

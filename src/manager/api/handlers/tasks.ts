@@ -250,7 +250,15 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       return explain(replica.state, task, {
         nowMs: replica.clusterMs(),
         scheduler: leadership?.placement.scheduler ?? null,
-        waits: leadership?.placement.waits ?? null,
+        getRecentWaits: (queue) => {
+          const { started, meanWaitMs, maxWaitMs } = replica.recorder.summarize(
+            queue,
+            replica.clusterMs(),
+          );
+          return meanWaitMs === null || maxWaitMs === null
+            ? null
+            : { count: started, meanMs: meanWaitMs, maxMs: maxWaitMs };
+        },
         canSee: (queue) => inScope(caller?.queues, queue),
         describeFormerWorkers: (name) => {
           const last = leadership?.handlerHistory.last(name, leadership.time.nowMs()) ?? null;

@@ -2,6 +2,7 @@ import { lastClockSegment } from '../../../model/dates.js';
 import { nextDueMs } from '../../../scheduler/timers.js';
 import type { SkewedClock } from '../wall-clocks.js';
 import type { Controller, ControllerContext } from './controller.js';
+import { createAlert } from '../../../model/alert.js';
 
 /** Keeps the date at the median of the managers' clocks, and reports skewed clocks. */
 export function dateController({ host, time }: ControllerContext): Controller {
@@ -10,7 +11,10 @@ export function dateController({ host, time }: ControllerContext): Controller {
     `The clock of manager ${host.nameOf(server)} is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'} those of the others: set it (NTP).`;
   return {
     intervalMs: 1000,
-    warnings: () => skewedClocks.map(describe),
+    alerts: () =>
+      skewedClocks.map((clock) =>
+        createAlert('clockSkewed', host.nameOf(clock.server), describe(clock)),
+      ),
     *reconcile({ clockSegments }, now) {
       const voters = host.voters();
       const date = host.machines.clocks.date(voters, now.monotonic);

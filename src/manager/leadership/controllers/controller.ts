@@ -18,6 +18,8 @@ import type { LeaderCounts } from '../leader-counts.js';
 import type { Liveness } from '../liveness.js';
 import type { Machines } from '../machines.js';
 import type { Watches } from '../watches.js';
+import type { QueueRecorder } from '../../shared/queue-recorder.js';
+import type { Alert } from '../../../model/alert.js';
 
 /** One duty of the leader: a function from state and time to commands that the runner proposes. */
 export interface Controller {
@@ -42,8 +44,8 @@ export interface Controller {
   onEvent?(event: ClusterEvent, nowMs: MonotonicTime): void;
   /** Called after the event loop was blocked for `ms`. */
   onStall?(ms: number, nowMs: MonotonicTime): void;
-  /** Current problems, as sentences for operators. */
-  warnings?(): readonly string[];
+  /** The current problems that need a person. */
+  alerts?(): readonly Alert[];
 }
 
 export interface Now {
@@ -91,6 +93,7 @@ export interface LeadershipHost {
   readonly logger: Logger;
   readonly storage: Storage;
   readonly state: ClusterState;
+  readonly recorder: QueueRecorder;
   readonly readPayload: PayloadReader;
   /** How long the oldest unhandled call of a worker has waited. */
   workerDelayMs(): number;

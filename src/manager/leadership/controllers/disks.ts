@@ -1,5 +1,12 @@
-import { isAtLeast, getDiskLevel } from '../../shared/disk-space.js';
+import { type DiskSpace, isAtLeast, getDiskLevel } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
+import { type Alert, createAlert } from '../../../model/alert.js';
+
+/** A large disk is reported below this share of free space, long before its level changes. */
+const MIN_FREE_SHARE = 0.1;
+
+const isLow = (space: DiskSpace): boolean =>
+  getDiskLevel(space) !== 'ample' || space.freeBytes < space.sizeBytes * MIN_FREE_SHARE;
 
 /**
  * Checks the free space of the managers' disks. If it is out in every quorum, running tasks may
@@ -7,25 +14,34 @@ import type { Controller, ControllerContext } from './controller.js';
  */
 export function diskController(context: ControllerContext): Controller {
   const { host } = context;
-  let warnings: string[] = [];
+  let alerts: Alert[] = [];
   return {
     intervalMs: 1000,
-    warnings: () => warnings,
+    alerts: () => alerts,
     reconcile(_, { monotonic: nowMs }) {
       const { machines, config } = host;
       const voters = host.voters();
       context.diskLevel = machines.getQuorumDisks(voters, nowMs).level;
-      warnings = [];
+      alerts = [];
       for (const server of voters) {
+        const name = host.nameOf(server);
         const status = machines.getStatus(server, nowMs);
         if (status?.snapshotTooLarge)
-          warnings.push(
-            `Manager ${host.nameOf(server)} cannot catch up, because its disk has no space for a snapshot: use quorate purge, or a larger disk.`,
+          alerts.push(
+            createAlert(
+              'snapshotTooLarge',
+              name,
+              `Manager ${name} cannot catch up, because its disk has no space for a snapshot: use quorate purge, or a larger disk.`,
+            ),
           );
         const space = status?.disk ?? null;
-        if (space === null || getDiskLevel(space) === 'ample') continue;
-        warnings.push(
-          `The disk of manager ${host.nameOf(server)} has only ${Math.floor(space.freeBytes / 2 ** 20)} MiB of free space.`,
+        if (space === null || !isLow(space)) continue;
+        alerts.push(
+          createAlert(
+            'diskLow',
+            name,
+            `The disk of manager ${name} has only ${Math.floor(space.freeBytes / 2 ** 20)} MiB of free space.`,
+          ),
         );
         if (
           server === config.serverId &&
@@ -35,8 +51,12 @@ export function diskController(context: ControllerContext): Controller {
           host.stepDown('diskFull');
       }
       if (isAtLeast(context.diskLevel, 'short'))
-        warnings.push(
-          `${isAtLeast(context.diskLevel, 'out') ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d, or larger disks.`,
+        alerts.push(
+          createAlert(
+            'disksFull',
+            null,
+            `${isAtLeast(context.diskLevel, 'out') ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d, or larger disks.`,
+          ),
         );
       return [];
     },

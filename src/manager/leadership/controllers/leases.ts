@@ -1,4 +1,5 @@
 import type { Controller, ControllerContext } from './controller.js';
+import { createAlert } from '../../../model/alert.js';
 
 /** Expires leases, after pending heartbeats were read: a busy leader must not blame its nodes. */
 export function leaseController(context: ControllerContext): Controller {
@@ -9,7 +10,10 @@ export function leaseController(context: ControllerContext): Controller {
     maxInFlight: Number.POSITIVE_INFINITY,
     idleMs: (_, now) => liveness.untilSilentMs(now.monotonic),
     onStall: (ms, nowMs) => liveness.onStall(ms, nowMs),
-    warnings: () => [liveness.warning()].filter((warning) => warning !== null),
+    alerts() {
+      const text = liveness.warning();
+      return text === null ? [] : [createAlert('nodesSilent', null, text)];
+    },
     *reconcile(_, now) {
       // The heartbeats of workers that use HTTP may still be in the work queue.
       for (const { nodeId, session } of liveness.due(now.monotonic - host.workerDelayMs())) {

@@ -3,10 +3,8 @@ import { isAtLeast } from '../../shared/disk-space.js';
 import type { Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
-import { RecentWaits } from '../../../scheduler/recent-waits.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
-import { isJob } from '../../../model/kind.js';
 import { anyPlaceable } from '../../../cluster/state/queue.js';
 
 const MAX_PAIRS = 2048;
@@ -20,7 +18,6 @@ const SWEPT_NODES = 256;
 export class PlacementController implements Controller {
   readonly trigger = 'iteration';
   readonly scheduler: Scheduler;
-  readonly waits = new RecentWaits();
   readonly #context: ControllerContext;
   readonly #iterateSoon: () => void;
   #isWoken = true;
@@ -44,8 +41,6 @@ export class PlacementController implements Controller {
   onEvent(event: ClusterEvent): void {
     if (event.type === 'placeable') this.wake();
     else if (event.type === 'nodeChanged' || event.type === 'nodeRemoved') this.wake(event.nodeId);
-    else if (event.type === 'assigned' && isJob(event))
-      this.waits.record(event.queue, event.waitedMs);
   }
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {

@@ -2,6 +2,7 @@ import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js
 import { DEFAULT_SETTINGS, getStateLimit } from '../../../model/settings.js';
 import { formatMiB, formatHeapWarning } from '../../shared/heap-capacity.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
+import { type Alert, type AlertCode, createAlert } from '../../../model/alert.js';
 
 const WARNING_SHARE = 0.8;
 
@@ -25,24 +26,26 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
     else if (expired && stateBytes(state) > getStateLimit(settings) / 2)
       yield { commands: [{ type: 'tick' }] };
   },
-  warnings() {
+  alerts() {
     const { state } = host;
     const { maxStateBytes } = state.settings;
-    const warnings = host
+    const ofHeaps = host
       .heaps()
       .flatMap(({ name, capacityBytes }) =>
         capacityBytes !== null && capacityBytes < maxStateBytes
-          ? formatHeapWarning(name, capacityBytes, maxStateBytes)
+          ? createAlert('heapTooSmall', name, formatHeapWarning(name, capacityBytes, maxStateBytes))
           : [],
       );
     const ofState = warnIfNearlyFull(
+      'stateNearlyFull',
       'The state takes',
       stateBytes(state),
       getStateLimit(state.settings),
     );
     return [
-      ...(ofState.length === 0 ? [] : [...ofState, ...warnings]),
+      ...(ofState.length === 0 ? [] : [...ofState, ...ofHeaps]),
       ...warnIfNearlyFull(
+        'payloadStorageNearlyFull',
         'Large inputs take',
         payloadStorageBytes(state),
         state.settings.maxPayloadStorageBytes,
@@ -51,9 +54,18 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
   },
 });
 
-const warnIfNearlyFull = (subject: string, usedBytes: number, limitBytes: number): string[] =>
+const warnIfNearlyFull = (
+  code: AlertCode,
+  prefix: string,
+  usedBytes: number,
+  limitBytes: number,
+): Alert[] =>
   usedBytes < WARNING_SHARE * limitBytes
     ? []
     : [
-        `${subject} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. At the limit, submits are rejected and schedules wait: add workers, cancel tasks, or see quorate settings.`,
+        createAlert(
+          code,
+          null,
+          `${prefix} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. At the limit, submits are rejected and schedules wait: add workers, cancel tasks, or see quorate settings.`,
+        ),
       ];

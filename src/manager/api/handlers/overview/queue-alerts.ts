@@ -2,16 +2,12 @@ import { isFull } from '../../../../model/queue.js';
 import { formatDuration } from '../../../../model/durations.js';
 import type { Overview, QueueSummary } from '../../../../protocol/schemas/overview.js';
 import type { QueueView } from '../../../../protocol/schemas/queues.js';
+import { type Alert, type AlertCode, createAlert } from '../../../../model/alert.js';
 
 const MAX_NAMED_QUEUES = 3;
 
-type Alert = Overview['alerts'][number];
-
-const warn = (text: string, queue?: string): Alert => ({
-  level: 'warn',
-  text,
-  about: queue === undefined ? 'queues' : `queues/${encodeURIComponent(queue)}`,
-});
+const warn = (code: AlertCode, text: string, queue: string | null = null): Alert =>
+  createAlert(code, queue, text, queue === null ? 'queues' : `queues/${encodeURIComponent(queue)}`);
 const count = (value: number, one: string, many: string): string =>
   `${value.toLocaleString('en')} ${value === 1 ? one : many}`;
 
@@ -23,23 +19,31 @@ export function computeQueueAlerts(
   const alerts = listed.slice(0, Math.min(late, MAX_NAMED_QUEUES)).map(describeLate);
   if (late > MAX_NAMED_QUEUES)
     alerts.push(
-      warn(`${count(late - MAX_NAMED_QUEUES, 'more queue is', 'more queues are')} late.`),
+      warn(
+        'queueLate',
+        `${count(late - MAX_NAMED_QUEUES, 'more queue is', 'more queues are')} late.`,
+      ),
     );
   for (const { name, counts } of listed.filter(isFull).slice(0, MAX_NAMED_QUEUES)) {
     const tasks = count(counts.pending, 'pending task', 'pending tasks');
-    alerts.push(warn(`Queue ${name} is full with ${tasks}, and rejects submits.`, name));
+    alerts.push(
+      warn('queueFull', `Queue ${name} is full with ${tasks}, and rejects submits.`, name),
+    );
   }
   const paused = pauses.flatMap(({ queue }) => queue ?? []);
   if (paused.length < pauses.length)
-    alerts.unshift(warn('The whole cluster is paused: no task starts before quorate resume.'));
+    alerts.unshift(
+      warn('clusterPaused', 'The whole cluster is paused: no task starts before quorate resume.'),
+    );
   for (const name of paused.slice(0, MAX_NAMED_QUEUES)) {
     const { bottleneck, backlog = 0 } = listed.find((queue) => queue.name === name) ?? {};
     const state = bottleneck?.code === 'paused' ? bottleneck.detail : 'paused';
     const waiting = backlog === 0 ? '' : `, and ${count(backlog, 'task waits', 'tasks wait')}`;
-    alerts.push(warn(`Queue ${name} is ${state}${waiting}.`, name));
+    alerts.push(warn('queuePaused', `Queue ${name} is ${state}${waiting}.`, name));
   }
   const more = paused.length - MAX_NAMED_QUEUES;
-  if (more > 0) alerts.push(warn(`${count(more, 'more queue is', 'more queues are')} paused.`));
+  if (more > 0)
+    alerts.push(warn('queuePaused', `${count(more, 'more queue is', 'more queues are')} paused.`));
   return alerts;
 }
 
@@ -47,6 +51,7 @@ function describeLate({ name, backlog, oldestDueAgeMs, bottleneck }: QueueView):
   const cause = bottleneck == null ? '' : ` (${bottleneck.detail})`;
   const tasks = count(backlog, 'task waits,', 'tasks wait, the oldest');
   return warn(
+    'queueLate',
     `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.`,
     name,
   );

@@ -9,7 +9,7 @@ import type { ClusterTime } from '../../../../model/time.js';
 import type { QueueSummary } from '../../../../protocol/schemas/overview.js';
 import type { QueueActivityView, QueueView } from '../../../../protocol/schemas/queues.js';
 import { scanNodes } from '../../../../scheduler/pending-reason.js';
-import type { Leadership } from '../../../leadership/leadership.js';
+import type { Replica } from '../../../replica/replica.js';
 import { findBottleneck } from '../../../leadership/queues/bottleneck.js';
 
 const MAX_LISTED_QUEUES = 10;
@@ -17,11 +17,8 @@ const MAX_LISTED_QUEUES = 10;
 const LATE_MS = 30_000;
 
 /** The queues of a scope, for the overview. PERF: O(queues), with views only of those listed. */
-export function summarizeQueues(
-  state: ClusterState,
-  leadership: Leadership | null,
-  scope: Scope,
-): QueueSummary {
+export function summarizeQueues(replica: Replica, scope: Scope): QueueSummary {
+  const { state, leadership } = replica;
   const { queues, paused } = state;
   const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
   for (const [name, queue] of queues.byName) {
@@ -31,26 +28,22 @@ export function summarizeQueues(
     pending.delayed += delayed;
     pending.blocked += queue.counts.pending - delayed - queue.due.size;
   }
-  const { first, total, late } = rankQueues(state, leadership, scope, MAX_LISTED_QUEUES);
+  const { first, total, late } = rankQueues(replica, scope, MAX_LISTED_QUEUES);
   const listed = first.map(
-    (name) => leadership?.describeQueue(name) ?? describeOnFollower(state, name),
+    (name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name),
   );
   return { total, late, pending, listed };
 }
 
 /** The names of the `limit` most urgent queues of a scope, in order. PERF: O(queues). */
-export function rankQueues(
-  state: ClusterState,
-  leadership: Leadership | null,
-  scope: Scope,
-  limit: number,
-) {
-  const nowMs = leadership?.time.nowMs() ?? state.nowMs;
+export function rankQueues(replica: Replica, scope: Scope, limit: number) {
+  const { state, recorder } = replica;
+  const nowMs = replica.clusterMs();
   const heap = new Heap(isMoreUrgent);
   let late = 0;
   for (const name of collectQueueNames(state)) {
     if (!inScope(scope, name)) continue;
-    const rank = rankQueue(state, name, leadership?.activity.summarize(name, nowMs), nowMs);
+    const rank = rankQueue(state, name, recorder.summarize(name, nowMs), nowMs);
     heap.push({ name, rank });
     if (rank[0] === Tier.late) late++;
   }
@@ -74,11 +67,11 @@ interface Ranked {
 const isMoreUrgent = (a: Ranked, b: Ranked): boolean =>
   (a.rank[0] - b.rank[0] || a.rank[1] - b.rank[1] || (a.name < b.name ? 1 : -1)) > 0;
 
-/** The rule of urgency (docs/operations/dashboard.md). Only a leader has `recent`. */
+/** The rule of urgency (docs/operations/dashboard.md). */
 function rankQueue(
   state: ClusterState,
   name: string,
-  recent: QueueActivityView | undefined,
+  recent: QueueActivityView,
   nowMs: ClusterTime,
 ): Rank {
   const queue = state.queues.byName.get(name);
@@ -87,10 +80,10 @@ function rankQueue(
   if (waitMs >= LATE_MS) return [Tier.late, waitMs];
   const pending = queue?.counts.pending ?? 0;
   if (queue !== undefined && isFull(queue)) return [Tier.full, pending];
-  if (isFailing(recent)) return [Tier.failing, recent?.failed ?? 0];
+  if (isFailing(recent)) return [Tier.failing, recent.failed];
   const due = queue?.due.size ?? 0;
   if (state.paused.has(name) && due > 0) return [Tier.paused, due];
-  const work = due + (queue?.active ?? 0) + (recent?.started ?? 0);
+  const work = due + (queue?.active ?? 0) + recent.started;
   if (work > 0 || state.paused.has(name)) return [Tier.busy, work];
   if (pending > 0) return [Tier.waiting, pending];
   return [Tier.idle, state.finished.byQueue.get(name)?.failed ?? 0];
@@ -103,8 +96,11 @@ function longestWait({ due, settings: { rateLimit } }: QueueEntry, nowMs: Cluste
   return Math.max(nowMs - (due.oldestAt ?? nowMs), drainMs);
 }
 
-/** Without the recent activity, which only a leader counts. */
-function describeOnFollower(state: ClusterState, name: string): QueueView {
-  const view = queueView(state, name, state.nowMs, (each) => scanNodes(state, each));
-  return { ...view, bottleneck: findBottleneck(state, view, state.nowMs, null) };
+/** A follower has no scheduler, and does not look up who paused the queue. */
+function describeOnFollower(replica: Replica, name: string): QueueView {
+  const { state, recorder } = replica;
+  const nowMs = replica.clusterMs();
+  const view = queueView(state, name, nowMs, (each) => scanNodes(state, each));
+  const bottleneck = findBottleneck(state, view, nowMs, null);
+  return { ...view, bottleneck, recent: recorder.summarize(name, nowMs) };
 }

@@ -8,7 +8,7 @@ import type { ClusterState } from '../../../../cluster/state/state.js';
 import { formatDuration } from '../../../../model/durations.js';
 import { canSee, inScope, type Scope } from '../../../../model/scope.js';
 import type { ClusterTime } from '../../../../model/time.js';
-import type { Overview } from '../../../../protocol/schemas/overview.js';
+import { type Alert, createAlert } from '../../../../model/alert.js';
 
 const MAX_NAMED_WORKFLOWS = 3;
 const HOUR_MS = 3_600_000;
@@ -24,15 +24,15 @@ export function computeWorkflowAlerts(
   lookup: RecordLookup,
   scope: Scope,
   nowMs: ClusterTime,
-): Overview['alerts'] {
-  const alerts: Overview['alerts'] = [];
+): Alert[] {
+  const alerts: Alert[] = [];
   for (const { id, failedAt } of findFailed(state, lookup, scope, nowMs - HOUR_MS)) {
     if (alerts.length === MAX_NAMED_WORKFLOWS) {
       const text = 'More workflows failed in the last hour.';
-      return [...alerts, { level: 'bad', text, about: 'workflows?state=failed' }];
+      return [...alerts, createAlert('workflowFailed', null, text, 'workflows?state=failed')];
     }
     const text = `Workflow ${id} failed ${formatDuration(nowMs - failedAt)} ago.`;
-    alerts.push({ level: 'bad', text, about: `workflows/${encodeURIComponent(id)}` });
+    alerts.push(createAlert('workflowFailed', id, text, `workflows/${encodeURIComponent(id)}`));
   }
   return alerts;
 }

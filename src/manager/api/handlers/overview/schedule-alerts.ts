@@ -1,0 +1,31 @@
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import type { Schedule } from '../../../../model/schedule.js';
+import { canSee, type Scope } from '../../../../model/scope.js';
+import { type Alert, createAlert } from '../../../../model/alert.js';
+
+const MAX_NAMED_SCHEDULES = 3;
+
+/** The failing schedules: by name if they are few, and otherwise their number. */
+export function computeScheduleAlerts({ schedules }: ClusterState, scope: Scope): Alert[] {
+  const failing = [...schedules.failing].filter(({ task }) => canSee(scope, task));
+  if (failing.length > MAX_NAMED_SCHEDULES) {
+    const text = `${failing.length.toLocaleString('en')} schedules are failing.`;
+    return [createAlert('scheduleFailing', null, text, 'schedules?failing=true')];
+  }
+  return failing
+    .sort((a, b) => (a.id < b.id ? -1 : 1))
+    .map((schedule) =>
+      createAlert(
+        'scheduleFailing',
+        schedule.id,
+        `Schedule ${schedule.id} is failing: ${describeRuns(schedule)}.`,
+        `schedules/${encodeURIComponent(schedule.id)}`,
+      ),
+    );
+}
+
+function describeRuns({ recentOutcomes: outcomes }: Schedule): string {
+  const failed = outcomes.length - 1 - outcomes.findLastIndex((outcome) => outcome !== 'failed');
+  if (failed === 0) return 'its latest due times had no successful run';
+  return failed === 1 ? 'its last run failed' : `its last ${failed} runs failed`;
+}

@@ -1,0 +1,46 @@
+import { canEverFit } from '../../../../cluster/state/fit.js';
+import { isPaused } from '../../../../cluster/state/queues/paused.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import { firstWaiting } from '../../../../cluster/state/walk.js';
+import { type Alert, createAlert } from '../../../../model/alert.js';
+import { isJob } from '../../../../model/kind.js';
+import { inScope, type Scope } from '../../../../model/scope.js';
+import { explain } from '../../../../scheduler/explain.js';
+
+/** PERF: each kind of task is compared with every node. */
+const MAX_CLASSES = 100;
+const MAX_NAMED_CLASSES = 3;
+const KINDS = { exec: 'programs', container: 'containers', workflow: 'workflows' } as const;
+
+/** The jobs that no node could run even if it were empty, the most numerous kinds first. */
+export function computeUnschedulableAlerts(state: ClusterState, scope?: Scope): Alert[] {
+  const { queues, nodes, paused } = state;
+  const all = [...nodes.values()];
+  const largest = [...queues.active]
+    .filter(({ options }) => isJob(options))
+    .filter(({ queue }) => inScope(scope, queue) && !isPaused(paused, queue))
+    .sort((a, b) => b.placeable - a.placeable);
+  const stuck = largest
+    .slice(0, MAX_CLASSES)
+    .filter((schedulingClass) => !all.some((node) => canEverFit(node, schedulingClass)));
+  const alerts = stuck.slice(0, MAX_NAMED_CLASSES).flatMap((schedulingClass) => {
+    const first = firstWaiting(schedulingClass);
+    if (first === null) return [];
+    const { placeable, run } = schedulingClass;
+    const kind = run.type === 'handler' ? run.name : KINDS[run.type];
+    const tasks =
+      placeable === 1 ? `Task ${first.id}` : `${placeable.toLocaleString('en')} tasks of ${kind}`;
+    const text = `${tasks} can run on no node. ${explain(state, first).unblock[0] ?? ''}`;
+    return createAlert(
+      'taskUnschedulable',
+      first.id,
+      text,
+      `tasks/${encodeURIComponent(first.id)}`,
+    );
+  });
+  const more = stuck.length - alerts.length;
+  if (more === 0) return alerts;
+  const text = `Tasks of ${more.toLocaleString('en')} more ${more === 1 ? 'kind' : 'kinds'} can run on no node.`;
+  const about = 'tasks?state=pending&pendingReason=noSuchNode';
+  return [...alerts, createAlert('taskUnschedulable', null, text, about)];
+}

@@ -1,0 +1,229 @@
+import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
+import { lastClockSegment } from '../../model/dates.js';
+import { isJob } from '../../model/kind.js';
+import { MAX_QUEUES } from '../../model/queue.js';
+import type { Scope } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { QueueHistory, Throughput, ThroughputRange } from '../../protocol/schemas/overview.js';
+import type { QueueActivityView } from '../../protocol/schemas/queues.js';
+import { addFigures, Bucket, createFigures, type Figures } from './queue-figures.js';
+
+/** How often the backlog is sampled. The interval of each range is a multiple of it. */
+const SAMPLE_MS = 10_000;
+
+interface Range {
+  readonly intervalMs: number;
+  readonly intervals: number;
+}
+/** The ranges of the charts. The last interval of each is still in progress. */
+export const RANGES = {
+  '15m': { intervalMs: SAMPLE_MS, intervals: 90 },
+  '1h': { intervalMs: 60_000, intervals: 60 },
+  '6h': { intervalMs: 300_000, intervals: 72 },
+  '24h': { intervalMs: 900_000, intervals: 96 },
+} as const satisfies Record<ThroughputRange, Range>;
+const RECENT: Range = { ...RANGES['1h'], intervals: 5 };
+/** A rate over a shorter time would be mostly chance. */
+const MIN_RATE_WINDOW_MS = 5000;
+
+/** Every interval has room for this many queues. */
+export const QUEUES_PER_INTERVAL = 250;
+/** The intervals of a range share room for this many more, and the newest get it first. */
+const SPARE_QUEUES_PER_RANGE = 2 * MAX_QUEUES;
+
+/**
+ * Records what the queues do, in memory. All figures of the API that cover a period are views of
+ * this record, so they agree and do not depend on retention. Every manager records what it applies,
+ * so they survive a failover (docs/decisions/scheduling.md#queue-figures).
+ */
+export class QueueRecorder {
+  #beganAt: ClusterTime | null = null;
+  /** Whether no task had finished before the record began. */
+  #hasAllOutcomes = false;
+  /** The start of the current sample period, and what has happened in it. */
+  #openedAt = Number.NEGATIVE_INFINITY;
+  #open = new Bucket();
+  /**
+   * For each length of interval, the earlier periods by the number of their interval, oldest first.
+   * These buckets never change, so intervals can share one.
+   */
+  readonly #closed = new Map<number, Map<number, Bucket>>(
+    Object.values(RANGES).map(({ intervalMs }) => [intervalMs, new Map()]),
+  );
+
+  /**
+   * Closes the periods before `nowMs`. The state must have been as it is now since the last call
+   * and its batch, so call this before each batch is applied. PERF: O(queues) once per period.
+   */
+  advance(state: ClusterState, nowMs: ClusterTime): void {
+    const closedAt = this.#openedAt + SAMPLE_MS;
+    if (nowMs < closedAt) return;
+    this.#openedAt = Math.floor(nowMs / SAMPLE_MS) * SAMPLE_MS;
+    if (this.#beganAt === null) {
+      this.#beganAt = nowMs;
+      this.#hasAllOutcomes = state.finishedSeq === 0;
+      return;
+    }
+    this.#store(sampleBacklogs(state, this.#open), closedAt - SAMPLE_MS, closedAt);
+    this.#open = new Bucket();
+    if (closedAt < this.#openedAt)
+      this.#store(sampleBacklogs(state, new Bucket()), closedAt, this.#openedAt);
+  }
+
+  /** Counts the events of a batch. */
+  record(events: readonly ClusterEvent[]): void {
+    for (const event of events) {
+      if (event.type === 'assigned' && isJob(event)) {
+        const figures = this.#open.getOrCreate(event.queue);
+        figures.started++;
+        figures.waitedMs += event.waitedMs;
+        figures.maxWaitMs = Math.max(figures.maxWaitMs, event.waitedMs);
+      } else if (event.type === 'finished' && isJob(event)) {
+        const figures = this.#open.getOrCreate(event.queue);
+        figures[event.outcome]++;
+        if (event.ranMs === null) continue;
+        figures.ran++;
+        figures.ranMs += event.ranMs;
+      }
+    }
+  }
+
+  /** What a queue did in the last five minutes, or since the last gap in its record. */
+  summarize(name: string, nowMs: ClusterTime): QueueActivityView {
+    let sum = createFigures();
+    const { startAt, intervals } = this.#select(RECENT, nowMs);
+    let since = Math.max(startAt, this.#beganAt ?? nowMs);
+    for (const { endAt, buckets } of intervals) {
+      if (addQueue(sum, buckets, name)) continue;
+      sum = createFigures();
+      since = endAt;
+    }
+    const { started, succeeded, failed, cancelled } = sum;
+    const windowMs = Math.max(0, nowMs - since);
+    const ended = succeeded + failed;
+    return {
+      windowMs: Math.round(windowMs),
+      started,
+      succeeded,
+      failed,
+      cancelled,
+      perMinute: Math.round((ended * 600_000) / Math.max(MIN_RATE_WINDOW_MS, windowMs)) / 10,
+      failureRate: ended === 0 ? null : failed / ended,
+      meanWaitMs: mean(sum.waitedMs, started),
+      maxWaitMs: started === 0 ? null : Math.round(sum.maxWaitMs),
+    };
+  }
+
+  /** How many jobs of a scope finished in each interval. */
+  readThroughput(
+    { clockSegments }: ClusterState,
+    scope: Scope,
+    range: ThroughputRange,
+    nowMs: ClusterTime,
+  ): Throughput {
+    const { startAt, intervals } = this.#select(RANGES[range], nowMs);
+    let since = this.#hasAllOutcomes ? startAt : Math.max(startAt, this.#beganAt ?? nowMs);
+    const sums = intervals.map(({ endAt, buckets }) => {
+      const sum = createFigures();
+      for (const bucket of buckets) if (!bucket.addScopeTo(sum, scope)) since = endAt;
+      return sum;
+    });
+    const { aheadMs } = lastClockSegment(clockSegments);
+    return {
+      intervalMs: RANGES[range].intervalMs,
+      startAt: startAt + aheadMs,
+      completeSince: since + aheadMs,
+      succeeded: sums.map(({ succeeded }) => succeeded),
+      failed: sums.map(({ failed }) => failed),
+      cancelled: sums.map(({ cancelled }) => cancelled),
+    };
+  }
+
+  /** The state must have all that was committed before `nowMs`, because its backlog is sampled. */
+  readHistory(
+    state: ClusterState,
+    name: string,
+    range: ThroughputRange,
+    nowMs: ClusterTime,
+  ): QueueHistory {
+    this.advance(state, nowMs);
+    // A restart replays entries from before it. The time in which all managers were off is a gap.
+    const { startAt: clusterStartedAt, aheadMs } = lastClockSegment(state.clockSegments);
+    const since = Math.max(this.#beganAt ?? nowMs, clusterStartedAt);
+    const { startAt, intervals } = this.#select(RANGES[range], nowMs);
+    const sums = intervals.map(({ endAt, buckets }) => {
+      const sum = createFigures();
+      if (endAt > nowMs) sum.backlog = state.queues.byName.get(name)?.due.size ?? 0;
+      return endAt > since && addQueue(sum, buckets, name) ? sum : null;
+    });
+    return {
+      intervalMs: RANGES[range].intervalMs,
+      startAt: startAt + aheadMs,
+      recordedSince: since + aheadMs,
+      backlog: sums.map((sum) => sum?.backlog ?? null),
+      meanWaitMs: sums.map((sum) => sum && mean(sum.waitedMs, sum.started)),
+      meanRunMs: sums.map((sum) => sum && mean(sum.ranMs, sum.ran)),
+    };
+  }
+
+  /** The intervals of a range that ends now, oldest first, each with the buckets that fall in it. */
+  #select({ intervalMs, intervals: count }: Range, nowMs: ClusterTime) {
+    const open = Math.floor(this.#openedAt / intervalMs);
+    const first = Math.max(open, Math.floor(nowMs / intervalMs)) - count + 1;
+    const intervals: { endAt: number; buckets: Bucket[] }[] = [];
+    for (let number = first; number < first + count; number++) {
+      const closed = this.#closed.get(intervalMs)?.get(number);
+      const buckets = closed === undefined ? [] : [closed];
+      if (number === open) buckets.push(this.#open);
+      intervals.push({ endAt: (number + 1) * intervalMs, buckets });
+    }
+    return { startAt: first * intervalMs, intervals };
+  }
+
+  /** Adds `added` to each interval that overlaps the time, and drops those that leave their range. */
+  #store(added: Bucket, fromMs: number, untilMs: number): void {
+    for (const { intervalMs, intervals } of Object.values(RANGES)) {
+      const closed = this.#closed.get(intervalMs) as Map<number, Bucket>;
+      const end = Math.ceil(untilMs / intervalMs);
+      const first = end - intervals;
+      for (let number = Math.max(Math.floor(fromMs / intervalMs), first); number < end; number++)
+        closed.set(number, closed.get(number)?.merge(added) ?? added);
+      for (const number of closed.keys()) if (number < first) closed.delete(number);
+      limitMemory(closed);
+    }
+  }
+}
+
+function sampleBacklogs({ queues }: ClusterState, bucket: Bucket): Bucket {
+  for (const { name, due } of queues.byName.values())
+    if (due.size > 0) bucket.getOrCreate(name).backlog = due.size;
+  return bucket;
+}
+
+/** Trims the buckets of a range for which the spare room does not suffice. */
+function limitMemory(closed: Map<number, Bucket>): void {
+  let spare = SPARE_QUEUES_PER_RANGE;
+  // The intervals of an idle time share one bucket, which is counted and trimmed only once.
+  const kept = new Map<Bucket, Bucket>();
+  for (const [number, bucket] of [...closed].reverse()) {
+    if (bucket.size <= QUEUES_PER_INTERVAL) continue;
+    if (!kept.has(bucket)) {
+      spare -= bucket.size - QUEUES_PER_INTERVAL;
+      kept.set(bucket, spare < 0 ? bucket.trim(QUEUES_PER_INTERVAL) : bucket);
+    }
+    closed.set(number, kept.get(bucket) as Bucket);
+  }
+}
+
+/** Adds the figures of a queue to `sum`. Returns false if one of the buckets has lost them. */
+function addQueue(sum: Figures, buckets: readonly Bucket[], name: string): boolean {
+  for (const bucket of buckets) {
+    const figures = bucket.find(name);
+    if (figures === null) return false;
+    addFigures(sum, figures);
+  }
+  return true;
+}
+
+const mean = (sum: number, count: number): number | null =>
+  count === 0 ? null : Math.round(sum / count);

@@ -38,6 +38,8 @@ async function load(groupUrl: string, files: readonly GroupFile[]): Promise<void
     t.off('subtestAdd', add);
     tests.at(-1)?.once('end', () => announce(url, tests));
   }
+  // The runner kills a hung process. The shortest timeout of any file would apply to all of them.
+  t.setTimeout(0);
 }
 
 /**
@@ -48,6 +50,4 @@ export async function runGroup(groupUrl: string, files: readonly GroupFile[]): P
   const loaded = load(groupUrl, files);
   void t.waitOn(loaded);
   await loaded;
-  // The runner kills a hung process. The shortest timeout of any file would apply to all of them.
-  t.setTimeout(0);
 }

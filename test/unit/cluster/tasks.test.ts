@@ -3,7 +3,6 @@
  * every batch; see helpers.ts.
  */
 import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
 import { type Token, MAX_TOKENS } from '../../../src/model/access.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
@@ -791,7 +790,7 @@ t.test('time never runs backwards', async (t) => {
   t.same(Object.keys(c.place()), ['a', 'b'], 'an expired backoff stays expired');
 });
 
-slow.test(
+t.test(
   'tokens: names are unique, their number is limited, and expired ones make room',
   async (t) => {
     const c = new Cluster();

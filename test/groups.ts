@@ -22,7 +22,7 @@ const ISOLATED = [
   'test/unit/shell/clock.test.js',
 ];
 /** The slow cases of these are so long that one process would leave the other cores idle. */
-const ISOLATED_IF_SLOW = ['test/sim/', 'test/unit/worker/'];
+const ISOLATED_IF_SLOW = ['test/sim/'];
 /** Folders that join the process of another, because they run the same code or very little. */
 const JOINED: Readonly<Record<string, string>> = {
   scheduler: 'cluster',

@@ -3,7 +3,6 @@
  * Whole managers and workers, virtual time.
  */
 import t from '../exact-tap.js';
-import { isQuick } from '../slow.js';
 import { Scenario } from './story.js';
 
 t.setTimeout(0);
@@ -44,7 +43,7 @@ function msUntilItRunsElsewhere(
 }
 
 /** When the leader dies, after the worker. */
-const DELAYS_MS = isQuick ? [0, 3000, 5500] : Array.from({ length: 14 }, (_, at) => at * 500);
+const DELAYS_MS = Array.from({ length: 14 }, (_, at) => at * 500);
 
 t.test("a dead worker's task runs elsewhere within 10 s, whenever the leader dies", async (t) => {
   for (const [at, atMs] of DELAYS_MS.entries()) {

@@ -4,7 +4,6 @@ import t from '../../exact-tap.js';
 import { loadBuild } from '../../../bench/scheduler/cluster.js';
 import { drawSituation, playSituation } from '../../../bench/scheduler/situations.js';
 import { packageRoot } from '../../package-root.js';
-import { isQuick } from '../../slow.js';
 import { specFromRequest, type SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { listTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
 import { FAILURE_RATE_BYTES } from '../../../src/cluster/state/sizes.js';
@@ -434,7 +433,7 @@ t.test('two broken nodes of four fail no task for good', async (t) => {
 });
 
 t.test('a broken node fails no task for good, however many handlers there are', async (t) => {
-  for (const runMs of isQuick ? [20_000] : [100, 20_000, 600_000])
+  for (const runMs of [100, 20_000, 600_000])
     for (const count of [60, 300]) {
       const fleet = Object.assign(new Fleet(4), { runMs });
       fleet.fate = (node) => failIf(node === 'n0');
@@ -624,7 +623,7 @@ t.test('failure rates count towards the limit of the nodes, and end with the wor
 });
 
 t.test('the cluster is at full speed within seconds after an outage', async (t) => {
-  for (const handlers of [1, isQuick ? 5 : 100])
+  for (const handlers of [1, 100])
     for (const runMs of [1000, 600_000])
       for (const isOneBusy of [false, true]) {
         const name = `${handlers} handlers, ${runMs} ms, one node busy: ${isOneBusy}`;

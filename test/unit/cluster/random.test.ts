@@ -6,7 +6,6 @@ import { fromTemplate } from '../../../src/model/workflow.js';
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from '../../exact-tap.js';
-import { isQuick } from '../../slow.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { type Event, isBefore } from '../../../src/model/event.js';
 import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
@@ -442,7 +441,7 @@ function run(turns: readonly Turn[]): void {
 }
 
 t.test('random histories keep every guarantee, with and without restarts', async (t) => {
-  const [numRuns, minTimes] = isQuick ? [50, 1] : [200, 20];
+  const [numRuns, minTimes] = [200, 20];
   fc.assert(fc.property(fc.array(turn, { minLength: 1, maxLength: 60, size: 'max' }), run), {
     seed: 20_240_611,
     numRuns,

@@ -12,7 +12,6 @@ import type { TaskSpec } from '../../../src/model/model.js';
 import { type OptionChanges, withOptions } from '../../../src/model/spec.js';
 import { getEnding } from '../../../src/model/workflow.js';
 import { SimRandom } from '../../sim/random.js';
-import { isQuick } from '../../slow.js';
 import { type Action, type Definition, Model, type On, play } from '../../workflow-model.js';
 import { handler, item, register, Replica } from './helpers.js';
 
@@ -538,7 +537,7 @@ t.test('rare situations end as the model says', async () => {
 });
 
 t.test('random workflows run and end as the model says', async (t) => {
-  const range = process.env['MODEL_SEEDS'] ?? (isQuick ? '1..25' : '1..300');
+  const range = process.env['MODEL_SEEDS'] ?? '1..300';
   const [from = 1, to = from] = range.split('..').map(Number);
   for (let seed = from; seed <= to; seed++) compare(seed);
   t.pass(`seeds ${range}`);

@@ -1,13 +1,34 @@
+import { type ErrorGroup, ErrorGroupTotals } from '../model/error-groups.js';
+import { QuorateError, fromProblem } from '../protocol/errors.js';
+import type { QueryOf, ResponseOf } from '../protocol/http.js';
+import type {
+  CheckpointView,
+  Explanation,
+  PurgeFilter,
+  RetriedTask,
+  SubmitResult,
+  TaskRequest,
+  TaskUpdate,
+  TaskView,
+} from '../protocol/schemas/tasks.js';
+import { type BulkFilter, type BulkResult, changeAll } from './bulk.js';
+import { checkOptions } from './check-options.js';
+import { TasksRejectedError, toErrorCode, toRejectedResult } from './errors.js';
+import type { AnyRun, ByHandler, TaskWithId, WithDates } from './handler-types.js';
+import { getSuccessor } from './join.js';
+import { type LogChunk, type LogOptions, readLog } from './logs.js';
+import { toQuery } from './request.js';
+import { estimateBytes, SubmitBatcher, withPayload } from './submit-batcher.js';
+import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './wait.js';
+import { Caller, type ClientOptions, checkFinite } from './caller.js';
+import { type List, createList } from './list.js';
+import { encodeValue } from '../shared/payload.js';
+import { checkJsonInput } from './check-input.js';
+import { randomString } from '../shared/random.js';
 import type { AuditEvent } from '../protocol/schemas/events.js';
 import type { EventView } from '../protocol/events.js';
-import type { QueryOf } from '../protocol/http.js';
 import { type EventOptions, follow } from './events.js';
-import type { AnyRun, ByHandler } from './handler-types.js';
-import { toQuery } from './request.js';
 import type { ApplyResult, Manifest } from '../protocol/schemas/services.js';
-import { checkFinite } from './caller.js';
-import type { List } from './list.js';
-import { TaskClient } from './resources/tasks.js';
 import { CaApi } from './resources/ca.js';
 import { ClusterApi } from './resources/cluster.js';
 import { ManagersApi } from './resources/managers.js';
@@ -19,6 +40,25 @@ import { TokensApi } from './resources/tokens.js';
 import { VolumesApi } from './resources/volumes.js';
 import { WorkflowsApi } from './resources/workflows.js';
 
+/** Selects tasks, which must match all given fields. */
+export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
+/** One page of tasks. Pass `cursor` in the filter for the next; it is null on the last one. */
+export type TaskPage = ResponseOf<'listTasks'>;
+/** Selects failed tasks, which must match all given fields. */
+export type FailureFilter<Name extends string = string> = ByHandler<
+  Omit<QueryOf<'listFailures'>, 'cursor'>,
+  Name
+>;
+/** The result of `getErrorGroups`. */
+export interface ErrorGroupList {
+  /** The largest first. */
+  readonly groups: ErrorGroup[];
+  /** The number of failed tasks in all groups. */
+  readonly count: number;
+  /** False if the search ended at `maxTasks`: older failures are not counted. */
+  readonly isComplete: boolean;
+}
+
 /**
  * A client of the cluster over a given transport. It finds the leader, repeats calls that failed,
  * and sends concurrent submits in one request. If the cluster rejects a call, the error is a
@@ -26,30 +66,422 @@ import { WorkflowsApi } from './resources/workflows.js';
  *
  * Calls on tasks are its own methods. Every other resource is a field, such as `client.queues`.
  */
-export class Client<Name extends string = string, Run extends AnyRun = AnyRun> extends TaskClient<
-  Name,
-  Run
-> {
+export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /** The settings, counts and pauses of queues. */
-  readonly queues: QueuesApi = new QueuesApi(this.caller);
+  readonly queues: QueuesApi;
   /** Tasks and workflows that are submitted at certain times. */
-  readonly schedules: SchedulesApi<Run> = new SchedulesApi(this.caller);
+  readonly schedules: SchedulesApi<Run>;
   /** Graphs and arrays of tasks. */
-  readonly workflows: WorkflowsApi<Run> = new WorkflowsApi(this.caller);
+  readonly workflows: WorkflowsApi<Run>;
   /** Programs and containers that are kept running. */
-  readonly services: ServicesApi = new ServicesApi(this.caller);
+  readonly services: ServicesApi;
   /** Named directories whose data outlives a task. */
-  readonly volumes: VolumesApi = new VolumesApi(this.caller);
+  readonly volumes: VolumesApi;
   /** The workers that have joined the cluster. */
-  readonly nodes: NodesApi = new NodesApi(this.caller, this);
+  readonly nodes: NodesApi;
   /** The members of the Raft cluster. */
-  readonly managers: ManagersApi = new ManagersApi(this.caller);
+  readonly managers: ManagersApi;
   /** The credentials of people, programs and nodes. */
-  readonly tokens: TokensApi = new TokensApi(this.caller);
+  readonly tokens: TokensApi;
   /** The cluster's certificate authority. */
-  readonly ca: CaApi = new CaApi(this.caller);
+  readonly ca: CaApi;
   /** The status and settings of the cluster as a whole. */
-  readonly cluster: ClusterApi = new ClusterApi(this.caller);
+  readonly cluster: ClusterApi;
+  /** The limit for one operation with all its retries, in milliseconds. */
+  readonly timeoutMs: number;
+  protected readonly caller: Caller;
+  readonly #batcher: SubmitBatcher;
+  readonly #waiter: TaskWaiter;
+
+  constructor(options: ClientOptions) {
+    const caller = new Caller(options);
+    this.caller = caller;
+    this.queues = new QueuesApi(caller);
+    this.schedules = new SchedulesApi(caller);
+    this.workflows = new WorkflowsApi(caller);
+    this.services = new ServicesApi(caller);
+    this.volumes = new VolumesApi(caller);
+    this.nodes = new NodesApi(caller, this);
+    this.managers = new ManagersApi(caller);
+    this.tokens = new TokensApi(caller);
+    this.ca = new CaApi(caller);
+    this.cluster = new ClusterApi(caller);
+    this.timeoutMs = caller.timeoutMs;
+    this.#batcher = new SubmitBatcher({ context: caller.context, ...caller.limitsFor() });
+    this.#waiter = new TaskWaiter({
+      clock: caller.context.clock,
+      ...caller.limitsFor(),
+      poll: (id, query, limits) => caller.request('getTask', { params: { id }, query }, limits),
+    });
+  }
+
+  /**
+   * Submits one task. Resolves when it is committed. Concurrent calls share a request, but each has
+   * its own outcome.
+   */
+  submit(task: TaskWithId<Run>): Promise<SubmitResult> {
+    return this.submitOne(task, false);
+  }
+
+  /** With `awaitsResult`, the response may be held briefly, and then have the task's `result`. */
+  protected submitOne(task: TaskWithId<Run>, awaitsResult: boolean): Promise<SubmitResult> {
+    return new Promise((resolve, reject) => {
+      this.#enqueue(
+        task,
+        (result) => {
+          if (result.error === null) resolve(result);
+          else reject(fromProblem({ ...result.error, code: toErrorCode(result.error) }));
+        },
+        reject,
+        awaitsResult,
+      );
+    });
+  }
+
+  /**
+   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRejectedError
+   * if some were rejected, or if the outcome of some is unknown.
+   */
+  submitMany(tasks: readonly TaskWithId<Run>[]): Promise<SubmitResult[]> {
+    if (!Array.isArray(tasks))
+      return Promise.reject(
+        new QuorateError('invalidRequest', `tasks: expected an array, got ${describeType(tasks)}`),
+      );
+    return new Promise((resolve, reject) => {
+      const results = new Array<SubmitResult>(tasks.length);
+      let left = tasks.length;
+      const done = (): void => {
+        if (results.some(({ error }) => error !== null)) reject(new TasksRejectedError(results));
+        else resolve(results);
+      };
+      if (left === 0) done();
+      for (let index = 0; index < tasks.length; index++) {
+        this.#enqueue(
+          tasks[index] as TaskWithId<Run>,
+          (result) => {
+            results[index] = result;
+            if (--left === 0) done();
+          },
+          reject,
+        );
+      }
+    });
+  }
+
+  /**
+   * A task with its options, attempts and result. With `wait` it resolves when the task has
+   * finished or the time is over, so check `state`.
+   *
+   * @throws QuorateError taskNotFound, also after its retention, or in a queue that the token
+   * cannot see.
+   */
+  async getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
+    return this.caller.request(
+      'getTask',
+      { params: { id }, query: { ...options } },
+      this.caller.limitsFor(options.wait),
+    );
+  }
+
+  /**
+   * The newest unfinished task with this unique key, or else the last finished one that is kept, or
+   * null. Keys belong to a queue, which by default has the name of the handler.
+   */
+  async getTaskByKey(queue: string, key: string): Promise<TaskView | null> {
+    const filter = requireValues('getTaskByKey', { queue, key });
+    const tasks = await this.listTasks({ ...filter, kind: 'all', order: 'newest', limit: 1 });
+    return tasks[0] ?? null;
+  }
+
+  /**
+   * Waits until the task is finished, and resolves with it. Continues after a failover.
+   *
+   * @throws WaitTimeoutError after `timeout`; the signal's reason; QuorateError when no manager
+   * responds for the client's `requestTimeout`.
+   */
+  waitFor(id: string, options: WaitOptions = {}): Promise<TaskView> {
+    return this.#waiter.waitFor(id, options);
+  }
+
+  /** Like waitFor, but follows a `coalesce` task to the tasks that replace it. */
+  async waitForLatest(id: string, options: Omit<WaitOptions, 'timeout'> = {}): Promise<TaskView> {
+    let task = await this.waitFor(id, options);
+    for (let next = getSuccessor(task); next !== null; next = getSuccessor(task))
+      task = await this.waitFor(next, options);
+    return task;
+  }
+
+  /**
+   * All matching tasks, or the first `limit` of them. With `for await`, a task that finishes
+   * meanwhile can come twice. `onProgress` gets the time of the last task scanned.
+   */
+  listTasks(
+    filter: TaskFilter<Name> = {},
+    onProgress: (scannedAt: number) => void = () => {},
+  ): List<TaskView> {
+    const tasksOf = (page: TaskPage): TaskView[] => {
+      if (page.lastScannedAt !== null) onProgress(page.lastScannedAt);
+      return page.tasks;
+    };
+    return this.caller.list('listTasks', { query: toQuery(filter) }, tasksOf, ({ id }) => id);
+  }
+
+  /**
+   * One page of matching tasks, for a caller that keeps the cursor itself. A page has `limit` tasks
+   * (1 to 1000, default 100) unless it is the last.
+   */
+  async getTaskPage(filter: TaskFilter<Name> = {}): Promise<TaskPage> {
+    const { limit = 100 } = filter;
+    // By id, because a task that finishes between two requests is found twice.
+    const found = new Map<string, TaskView>();
+    let page = await this.scanTasks({ ...filter, limit });
+    for (;;) {
+      for (const task of page.tasks) found.set(task.id, task);
+      if (page.cursor === null || found.size >= limit)
+        return { ...page, tasks: [...found.values()] };
+      page = await this.scanTasks({ ...filter, limit: limit - found.size, cursor: page.cursor });
+    }
+  }
+
+  /** One request of a search: the matches that a manager finds in a few milliseconds, maybe none. */
+  scanTasks(filter: TaskFilter<Name> = {}): Promise<TaskPage> {
+    return this.caller.request('listTasks', { query: toQuery(filter) });
+  }
+
+  /**
+   * The output of a task: `for await (const { stream, bytes } of client.logs(id, { follow: true }))
+   * process[stream].write(bytes)`. With `follow` it continues over failovers and attempts until the
+   * task is finished. A reader that is too slow learns how many bytes it has missed.
+   */
+  logs(id: string, options: LogOptions = {}): AsyncGenerator<LogChunk, void, undefined> {
+    checkOptions('logs', options, { follow: true, after: true, last: true, signal: true });
+    const fetchPage = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) =>
+      this.caller.request(
+        'getLog',
+        { params: { id }, query },
+        { ...this.caller.limitsFor(query.wait), ...(signal && { signal }) },
+      );
+    return readLog(fetchPage, options, this.caller.context.clock);
+  }
+
+  /**
+   * Why a task does not run: a `summary`, what would `unblock` it, its `position` in its queue, and
+   * for each node whether it fits or why not. Also works for a workflow, and for a task that runs
+   * or has finished.
+   *
+   * @throws QuorateError taskNotFound.
+   */
+  explain(id: string): Promise<Explanation> {
+    return this.caller.request('explainTask', { params: { id } });
+  }
+
+  /**
+   * Cancels a task; a string is the reason. A running task ends when its code has stopped. With
+   * `force` it ends at once, and releases its slots, key and limits even if the code still runs.
+   * Without it, a handler that has begun its steps runs on until it has undone its work.
+   *
+   * @throws QuorateError taskNotFound; taskFinished if it has succeeded or failed. To cancel a task
+   * twice is no error.
+   */
+  async cancel(
+    id: string,
+    options: string | { readonly reason?: string; readonly force?: boolean } = {},
+  ): Promise<TaskView> {
+    const body = typeof options === 'string' ? { reason: options } : options;
+    const input = { params: { id }, body };
+    const result = await this.caller.execute('cancelTask', input);
+    if (result.kind === 'ok') return result.response;
+    if (result.ambiguous && result.problem.code === 'taskFinished') {
+      // An earlier attempt of this call may have cancelled the task.
+      const task = await this.getTask(id);
+      if (task.state === 'cancelled') return task;
+    }
+    throw fromProblem(result.problem);
+  }
+
+  /**
+   * Cancels the unfinished tasks that match, with the options of `cancel`. The leader does that in
+   * slices, each task before those for which it waits, and leaves later submits alone. The call
+   * continues after a failover.
+   *
+   * @throws QuorateError invalidRequest if the filter is empty or has an undefined field; for all
+   * tasks, use `{ state: 'unfinished' }`. After any other error, repeat the call for the rest.
+   */
+  async cancelTasks(
+    filter: BulkFilter<Name>,
+    options: {
+      readonly reason?: string;
+      readonly force?: boolean;
+      readonly onProgress?: (progress: BulkResult) => void;
+    } = {},
+  ): Promise<BulkResult> {
+    checkOptions('cancelTasks', options, { reason: true, force: true, onProgress: true });
+    const { onProgress, ...rest } = options;
+    const request = { ...rest, filter: toQuery(requireValues('cancelTasks', filter)) };
+    return changeAll(this.caller, 'cancelTasks', request, onProgress);
+  }
+
+  /**
+   * Reruns a failed or cancelled task with all its attempts, or ends a pending task's backoff. Of a
+   * workflow or array it reruns what did not succeed. The response names the tasks that ended
+   * because of it, and `dependents: true` reruns those too. A handler continues after its finished
+   * steps; with `fresh: true` it loses its steps, checkpoints and signals, and gets new
+   * idempotency keys, so its effects repeat.
+   *
+   * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
+   * is being cancelled; retryRejected, and what `submit` throws.
+   */
+  async retry(
+    id: string,
+    options: { readonly dependents?: boolean; readonly fresh?: boolean } = {},
+  ): Promise<RetriedTask> {
+    checkOptions('retry', options, { dependents: true, fresh: true });
+    const query: QueryOf<'retryTask'> = {
+      ...(options.dependents === true && { dependents: 'retry' }),
+      ...(options.fresh === true && { checkpoints: 'drop' }),
+    };
+    const result = await this.caller.execute('retryTask', { params: { id }, query });
+    if (result.kind === 'ok') return result.response;
+    // The task may have succeeded after an earlier attempt of this call.
+    if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
+    throw fromProblem(result.problem);
+  }
+
+  /**
+   * Sends a JSON value or a Uint8Array to a handler's `waitForSignal`. A signal that comes early is
+   * kept, and each wait takes the oldest unused one of its name. Each call sends one signal, unless
+   * an earlier call for this task and name had the same `requestId`.
+   *
+   * @throws QuorateError taskNotFound; taskFinished if it has ended without this signal;
+   * invalidRequest if it runs no handler, or has no room for the value; stateFull.
+   */
+  async signal(
+    id: string,
+    name: string,
+    value: unknown = null,
+    options: { readonly requestId?: string } = {},
+  ): Promise<void> {
+    checkOptions('signal', options, { requestId: true });
+    const { requestId = randomString(this.caller.context.random, 16) } = options;
+    checkJsonInput(name, value);
+    const body = { name, requestId, payload: encodeValue(value) ?? 'null' };
+    await this.caller.request('signalTask', { params: { id }, body });
+  }
+
+  /**
+   * Ends the `sleep` with this name now.
+   *
+   * @throws QuorateError taskNotFound; notSleeping if that sleep has not begun, or has ended.
+   */
+  async wake(id: string, name: string): Promise<void> {
+    const result = await this.caller.execute('wakeTask', { params: { id }, body: { name } });
+    // An earlier attempt of this call may have ended the sleep.
+    if (result.kind !== 'ok' && !(result.ambiguous && result.problem.code === 'notSleeping'))
+      throw fromProblem(result.problem);
+  }
+
+  /**
+   * The steps and waits of a handler's task, oldest first, then its values and unused signals.
+   *
+   * @throws QuorateError taskNotFound.
+   */
+  listCheckpoints(id: string): List<CheckpointView> {
+    return createList(
+      () => reversed(this.caller.pages('listCheckpoints', { params: { id } })),
+      (page) => page.checkpoints,
+    );
+  }
+
+  /**
+   * Groups the failed tasks by their error. Reads the newest first, and stops at the end of the
+   * page that reaches `maxTasks` (default 20,000). `listTasks({ fingerprint })` lists those of a group.
+   */
+  async getErrorGroups(
+    filter: FailureFilter<Name> = {},
+    options: { readonly maxTasks?: number } = {},
+  ): Promise<ErrorGroupList> {
+    checkOptions('getErrorGroups', options, { maxTasks: true });
+    const { maxTasks = 20_000 } = options;
+    if (!(maxTasks >= 1))
+      throw new QuorateError('invalidRequest', `maxTasks: expected at least 1, got ${maxTasks}`);
+    const totals = new ErrorGroupTotals();
+    for (let query = toQuery<QueryOf<'listFailures'>>(filter); ; ) {
+      const { groups, cursor } = await this.caller.request('listFailures', { query });
+      for (const group of groups) totals.add(group);
+      if (cursor === null || totals.count >= maxTasks)
+        return { groups: totals.list(), count: totals.count, isComplete: cursor === null };
+      query = { ...query, cursor };
+    }
+  }
+
+  /**
+   * Retries the failed and cancelled tasks that match, with the options of `retry`. The leader
+   * retries each once, in the order of their submits. A task that it refuses does not stop the
+   * others. The call continues after a failover. For an error group, give its `fingerprint` and
+   * `dependents: true`.
+   *
+   * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
+   * more than 500,000 tasks. After any other error, repeat the call for the rest.
+   */
+  async retryTasks(
+    filter: BulkFilter<Name>,
+    options: {
+      readonly dependents?: boolean;
+      readonly fresh?: boolean;
+      readonly onProgress?: (progress: BulkResult) => void;
+    } = {},
+  ): Promise<BulkResult> {
+    checkOptions('retryTasks', options, { dependents: true, fresh: true, onProgress: true });
+    const { onProgress, ...rest } = options;
+    const request = { ...rest, filter: toQuery(requireValues('retryTasks', filter)) };
+    return changeAll(this.caller, 'retryTasks', request, onProgress);
+  }
+
+  /**
+   * Changes a pending task. `runAt` is `'now'`, a Date, milliseconds or an ISO 8601 time, and
+   * also ends a delay or backoff. Pauses, limits and unique keys still apply.
+   *
+   * @throws QuorateError taskNotFound, taskNotPending, deadlineExceeded, stateFull.
+   */
+  async updateTask(id: string, update: WithDates<TaskUpdate>): Promise<TaskView> {
+    const result = await this.caller.execute('updateTask', {
+      params: { id },
+      body: update as TaskUpdate,
+    });
+    if (result.kind === 'ok') return result.response;
+    if (result.ambiguous && result.problem.code === 'taskNotPending') {
+      // The task may have started because of an earlier attempt of this call.
+      const task = await this.getTask(id);
+      const { priority = task.priority, runAt = 'now' } = update;
+      if (
+        priority === task.priority &&
+        (runAt === 'now' || new Date(runAt).getTime() <= task.runAt)
+      )
+        return task;
+    }
+    throw fromProblem(result.problem);
+  }
+
+  /**
+   * Deletes a finished task, with its input and result.
+   *
+   * @throws QuorateError taskNotFound, taskNotFinished.
+   */
+  deleteTask(id: string): Promise<void> {
+    return this.caller.remove('deleteTask', id, 'taskNotFound');
+  }
+
+  /**
+   * Deletes tasks that finished more than `olderThan` ago (`'7d'`, or milliseconds), with their
+   * results. `purged` is their number; repeat the call while `more` is true. Needs the role
+   * operate.
+   */
+  purgeTasks(
+    olderThan: number | string,
+    filter: PurgeFilter = {},
+  ): Promise<ResponseOf<'purgeTasks'>> {
+    return this.caller.request('purgeTasks', { body: { ...filter, olderThan } });
+  }
 
   /**
    * Creates or changes services, queues and schedules, and returns what differed. Nothing is applied
@@ -89,4 +521,54 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> e
   ): List<AuditEvent> {
     return this.caller.list('listAuditEvents', { query: toQuery(filter) }, (page) => page.events);
   }
+
+  /** How many requests submit() has sent, and how many tasks they had. */
+  get submitStats(): { readonly requests: number; readonly tasks: number } {
+    return this.#batcher.stats;
+  }
+
+  /** The last status of each manager while the client searches for a leader, otherwise null. */
+  get withoutLeader(): string | null {
+    return this.caller.context.managers.searching ? this.caller.context.managers.summary() : null;
+  }
+
+  /** Stops looking for managers. Later calls reject with `shuttingDown`. */
+  async close(): Promise<void> {
+    this.#batcher.close();
+    this.caller.context.managers.close();
+  }
+
+  #enqueue(
+    task: TaskWithId,
+    settle: (result: SubmitResult) => void,
+    fail: (error: unknown) => void,
+    awaitsResult = false,
+  ): void {
+    if (typeof task !== 'object' || task === null || Array.isArray(task)) {
+      const detail = `task: expected an object, got ${describeType(task)}`;
+      settle(toRejectedResult('', { code: 'invalidRequest', detail }));
+      return;
+    }
+    const prepared = withPayload(task as TaskRequest);
+    const bytes = estimateBytes(prepared);
+    this.#batcher.add({ task: prepared, bytes, awaitsResult, settle, fail });
+  }
+}
+
+/** A query leaves out a field without a value, and would then select more tasks than were meant. */
+function requireValues<Filter extends object>(owner: string, filter: Filter): Filter {
+  const entries = Object.entries(filter ?? {});
+  const missing = entries.length === 0 ? 'the filter' : entries.find(([, is]) => is == null)?.[0];
+  if (missing === undefined) return filter;
+  throw new QuorateError('invalidRequest', `${owner}: ${missing} is empty: give it a value`);
+}
+
+/** Callers without TypeScript can pass anything. */
+const describeType = (value: unknown): string =>
+  value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value;
+
+async function* reversed<Page>(pages: AsyncIterable<Page>): AsyncIterable<Page> {
+  const all: Page[] = [];
+  for await (const page of pages) all.push(page);
+  yield* all.reverse();
 }

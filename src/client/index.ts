@@ -30,10 +30,9 @@ export type { Random } from '../shared/random.js';
 export type {
   ErrorGroupList,
   FailureFilter,
-  GetTaskOptions,
   TaskFilter,
   TaskPage,
-} from './resources/tasks.js';
+} from './client.js';
 export type { List } from './list.js';
 export type { CaApi } from './resources/ca.js';
 export type { ClusterApi } from './resources/cluster.js';
@@ -45,7 +44,7 @@ export type { ServicesApi } from './resources/services.js';
 export type { TokensApi } from './resources/tokens.js';
 export type { VolumesApi } from './resources/volumes.js';
 export type { WorkflowsApi } from './resources/workflows.js';
-export { type WaitOptions, WaitTimeoutError } from './wait.js';
+export { type GetTaskOptions, type WaitOptions, WaitTimeoutError } from './wait.js';
 export {
   type ClientMiddleware,
   type TaskOptions,

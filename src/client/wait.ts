@@ -8,6 +8,17 @@ import type { TaskView } from '../protocol/schemas/tasks.js';
 import { parseDurationOption } from './duration.js';
 import type { RetryLimits } from './retry.js';
 
+/** The options of `getTask` and `workflows.get`. */
+export interface GetTaskOptions {
+  /** How long to wait for the task to finish: `'10s'`, or milliseconds. At most a minute. */
+  readonly wait?: number | string;
+  /**
+   * `linearizable` (the default) sees every committed change. `stale` also works without a leader,
+   * and may be behind.
+   */
+  readonly consistency?: 'linearizable' | 'stale';
+}
+
 /** The options of `waitFor`. */
 export interface WaitOptions {
   /** When it aborts, the wait rejects with its reason. */

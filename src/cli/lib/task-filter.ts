@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
-import type { TaskFilter } from '../../client/resources/tasks.js';
+import type { TaskFilter } from '../../client/client.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { isFingerprint } from '../../model/error-groups.js';
 import { UsageError } from './exit.js';

@@ -7,7 +7,7 @@ import type {
   WorkflowView,
 } from '../../protocol/schemas/workflows.js';
 import type { AnyRun, WorkflowOf } from '../handler-types.js';
-import type { GetTaskOptions } from './tasks.js';
+import type { GetTaskOptions } from '../wait.js';
 import type { Caller } from '../caller.js';
 import type { List } from '../list.js';
 

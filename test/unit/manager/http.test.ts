@@ -494,6 +494,13 @@ t.test('a request rejected before its handler gets a problem with a precise deta
     isProblem(t, await sendRequest(base, method, path, body, headers), code, detail, name);
   t.same(calls, [], 'no handler was called');
   t.equal((await sendRequest(base, 'PUT', '/v1/tasks')).headers['allow'], 'POST, GET');
+  for (const id of ['batch', 'purge', 'cancel', 'retry'])
+    for (const method of ['GET', 'DELETE'])
+      t.match(
+        await sendRequest(base, method, `/v1/tasks/${id}`),
+        { status: 200 },
+        `${method} reaches a task named ${id}`,
+      );
   t.match(
     await sendRequest(base, 'HEAD', '/v1/leader'),
     { status: 405, headers: { allow: 'GET' } },

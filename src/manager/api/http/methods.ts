@@ -27,8 +27,9 @@ function methodsByPath(): Map<string, Set<string>> {
 
 /** Returns 405 with the allowed methods for a known path, and 404 for an unknown one. */
 export function registerFallbacks(app: FastifyInstance, replies: Replies): void {
-  for (const [url, methods] of METHODS_BY_PATH) {
-    const allow = [...methods].join(', ');
+  for (const url of METHODS_BY_PATH.keys()) {
+    const methods = getAllowedMethods(url);
+    const allow = methods.join(', ');
     const reject = (request: FastifyRequest, reply: FastifyReply): void => {
       reply.header('allow', allow);
       throw new QuorateError(
@@ -38,7 +39,7 @@ export function registerFallbacks(app: FastifyInstance, replies: Replies): void 
     };
     const method = (
       ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS', 'TRACE'] satisfies HTTPMethods[]
-    ).filter((item) => !methods.has(item));
+    ).filter((item) => !methods.includes(item));
     app.route({
       method,
       url,
@@ -49,7 +50,8 @@ export function registerFallbacks(app: FastifyInstance, replies: Replies): void 
   }
   app.setNotFoundHandler((request, reply) => {
     const { method, url } = request;
-    const allow = findAllowedMethods(url);
+    // A known path arrives here with a method that fastify does not route, such as WebDAV's.
+    const allow = getAllowedMethods(url).join(', ') || null;
     if (allow !== null) reply.header('allow', allow);
     const error =
       allow === null
@@ -62,19 +64,15 @@ export function registerFallbacks(app: FastifyInstance, replies: Replies): void 
   });
 }
 
-/** Null for an unknown path. Needed for methods that fastify does not route, such as WebDAV's. */
-function findAllowedMethods(url: string): string | null {
+/** The methods of all routes that match: `/v1/tasks/batch` is also the path of a task `batch`. */
+function getAllowedMethods(url: string): string[] {
   const [path] = url.split('?', 1) as [string];
-  for (const [pattern, methods] of METHODS_BY_PATH) {
-    const parts = pattern.split('/');
-    const actual = path.split('/');
-    if (
-      parts.length === actual.length &&
-      parts.every(
-        (part, index) => part === actual[index] || (part.startsWith(':') && actual[index] !== ''),
-      )
-    )
-      return [...methods].join(', ');
-  }
-  return null;
+  const actual = path.split('/');
+  const matches = (parts: readonly string[]): boolean =>
+    parts.length === actual.length &&
+    parts.every(
+      (part, index) => part === actual[index] || (part.startsWith(':') && actual[index] !== ''),
+    );
+  const matching = [...METHODS_BY_PATH].filter(([pattern]) => matches(pattern.split('/')));
+  return [...new Set(matching.flatMap(([, methods]) => [...methods]))];
 }

@@ -152,16 +152,20 @@ t.test('a cancel leaves what has started, been replaced or been retried since', 
 });
 
 t.test('a cancel finds the elements of an array that is still being created', async (t) => {
-  const c = await open(3);
+  const c = await open();
   const { leader } = c.sim;
   const filter = { queue: 'work' };
-  const { cursor } = await c.sim.wait(
-    c.sim.submit(leader, { array: { from: 1, to: 3000 } }).then(() => {
-      t.ok(c.unfinished().length < 3000);
-      return c.sim.call(leader, 'cancelTasks', { body: { filter } });
-    }),
+  const cancelAtOnce = async (): Promise<BulkProgress> => {
+    while (leader.replica.state.tasks.size === 0)
+      await leader.replica.waiters.events.wait(100, new AbortController().signal);
+    t.ok(c.unfinished().length < 5000);
+    return c.sim.call(leader, 'cancelTasks', { body: { filter } });
+  };
+  // The response to the submit would wait for the elements.
+  const [{ cursor }] = await c.sim.wait(
+    Promise.all([cancelAtOnce(), c.sim.submit(leader, { array: { from: 1, to: 5000 } })]),
   );
-  t.match(await c.toEnd('cancelTasks', { filter, cursor }), { changed: 3000 });
+  t.match(await c.toEnd('cancelTasks', { filter, cursor }), { changed: 5000 });
 });
 
 t.test('dependents are retried in their place in the group, also after a failover', async (t) => {

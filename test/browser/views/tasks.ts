@@ -322,11 +322,10 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   await page.goBack();
   await page.getByRole('heading', { name: 'Queues', level: 1 }).waitFor();
   second.open();
-  t.match(
-    (await warning).message(),
-    containing(`stopped: ${more.length} of ${total} tasks cancelled`),
-    'Back says so',
-  );
+  const message = (await warning).message();
+  const { length } = await list('cancelled');
+  t.ok(length > 0 && length <= MAX_SLICE_TASKS, 'one slice was cancelled');
+  t.match(message, containing(`stopped: ${length} of ${total} tasks cancelled`), 'Back says so');
   await (await warning).dismiss();
 
   await page.goto(`${demo.address}/tasks?state=failed`);

@@ -164,6 +164,9 @@ function countFailure(
   rate.failedAfterMs = state.nowMs - assignedAt(task);
   rate.likelihood = 1;
   judge(context, task, node, rate);
+  // This failure may have brought its work under the mixed verdict. Left in a group of better nodes,
+  // the node could hide them, depending on an order that differs between replicas.
+  if (rate.isOutlier) regroupCandidate(state, node);
   if (rate.isOutlier && hasBetterNode(state, task, node)) {
     if (!isSlowed(rate) && (hasComparison(state, task, rate) || isSlowedForMixed(state, node))) {
       rate.slowedAt = assignedAt(task);

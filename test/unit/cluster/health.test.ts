@@ -404,6 +404,23 @@ t.test('a restart changes no decision', async (t) => {
   t.same(play(true), play(false));
 });
 
+t.test('the cache of candidates changes no decision', async (t) => {
+  const play = (seed: number, hasCache: boolean) => {
+    const fleet = Object.assign(new Fleet(3, undefined, 4), { runMs: 700, failMs: 300 });
+    const { nodes, health } = fleet.state;
+    if (!hasCache) health.candidates.get = () => undefined;
+    fleet.fate = (node, { status }) =>
+      failIf(draw(1000 * seed + status.epoch) < (node === 'n0' ? 0.6 : 0.15));
+    fleet.submit(120, (i) => ({ ...run(`h${i % 6}`), queue: 'all', maxAttempts: 1 })).run();
+    return JSON.stringify([...nodes.values()].map(({ failureRates }) => failureRates));
+  };
+  const seeds = Array.from({ length: 30 }, (_, seed) => seed);
+  t.same(
+    seeds.filter((seed) => play(seed, true) !== play(seed, false)),
+    [],
+  );
+});
+
 t.test('many broken nodes are all found', async (t) => {
   const fleet = new Fleet(40, undefined, 2);
   fleet.fate = (node) => failIf(Number(node.slice(1)) % 2 === 0);

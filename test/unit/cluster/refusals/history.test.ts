@@ -144,6 +144,7 @@ t.test('a full state refuses parallel waits, and stores the steps beside them', 
   );
   t.match(c.task('a').status, { ...POSTPONED, history: { length: 2, steps: 1 } });
   t.same(c.state.histories.listWaits(A), []);
+  c.fill(0.9).append('b', wait('4'));
 });
 
 t.test('children that could never run are refused', async () => {
@@ -164,13 +165,26 @@ t.test('only one line of descent starts children in a full state', async (t) => 
   const c = new Story();
   c.accepts(...times(20, (i) => submit(`t${i}`)));
   for (const id of ['a', 'b', 'c']) c.start(id).append(id, BEGIN);
-  c.fill(0.6).refusesWithEffect(write(c, 'c', [children('c', 'x')]), verdict('superseded'));
   c.fill(0.9).refuses(
     write(c, 'a', [children('a', 'w', array(':0', 1, { deadline: c.at }))]),
     childRefused(/deadline/),
   );
-  c.append('a', children('a', 'w'));
+  c.fill(0.6).append('a', children('a', 'w'));
+  c.refusesWithEffect(write(c, 'c', [children('c', 'x')]), verdict('superseded'));
   c.fill(0.9).refusesWithEffect(write(c, 'b', [children('b', 'x')]), verdict('superseded'));
   for (const id of ['b', 'c']) t.match(c.task(id).status, { ...POSTPONED, history: { length: 1 } });
   t.equal(c.state.tasks.has(taskId('x')), false);
+});
+
+t.test('a recursion ends after 16 generations, if the state is far above its limit', async () => {
+  const c = new Story();
+  c.accepts(...times(20, (i) => submit(`t${i}`))).register('n', { capacity: { slots: 20 } });
+  c.start('w0:0');
+  const descend = (depth: number) => children(`w${depth - 1}:0`, `w${depth}`, job(':0'));
+  for (let depth = 1; depth <= 16; depth++)
+    c.fill(0.5)
+      .append(`w${depth - 1}:0`, descend(depth))
+      .run(`w${depth}:0`);
+  c.append('w16:0', BEGIN).refuses(write(c, 'w16:0', [descend(17)]), childRefused(/too deeply/));
+  c.fill(0.9).append('w16:0', descend(17));
 });

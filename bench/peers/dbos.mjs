@@ -8,7 +8,7 @@ import { serve } from './remote.mjs';
 const workflow = DBOS.registerWorkflow(
   async (steps) => {
     let sum = 0;
-    for (let n = 0; n < steps; n++) sum += (await DBOS.runScript(async () => ({ n: 1 }), { name: `step ${n}` })).n;
+    for (let n = 0; n < steps; n++) sum += (await DBOS.runStep(async () => ({ n: 1 }), { name: `step ${n}` })).n;
     return sum;
   },
   { name: 'chain' },

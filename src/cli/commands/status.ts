@@ -36,7 +36,7 @@ type StatusResult = ManagerStatus & { readonly alerts: readonly Alert[]; readonl
 export const command = (): Command =>
   createClusterCommand(
     'status',
-    'Ask every manager how it sees the cluster, and list the alerts. Exits 3 when none leads.',
+    'Ask every manager how it sees the cluster, and show the alerts. Exits 3 when none leads.',
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
       const statuses = await queryManagers(client, resolveTarget(flags).managers);

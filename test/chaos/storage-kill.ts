@@ -73,6 +73,14 @@ export async function runStorageKill(
         throw new Error(`${where}: more than one unacknowledged batch is on disk`);
       while (model.writes < found.writes)
         model = draw(model, seeded(seed + model.writes), true).after;
+      // A torn batch is dropped, but its term and vote stay (docs/decisions/disks.md#torn-writes).
+      const { term, vote } = draw(model, seeded(seed + model.writes), true).after;
+      if (
+        found.writes === acknowledged &&
+        found.picture.term === term &&
+        found.picture.vote === vote
+      )
+        Object.assign(model, { term, vote });
       if (!isDeepStrictEqual(found.picture, model.picture()))
         throw new Error(
           `${where}: the content differs: found ${JSON.stringify(found.picture)}, expected ${JSON.stringify(model.picture())}`,

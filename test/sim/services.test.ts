@@ -23,7 +23,9 @@ slow.test('services keep their limits, and converge', async (t) => {
     writerStarts: 0,
     volumeStarts: 0,
   };
-  for (let seed = FIRST; seed < FIRST + SEEDS; seed++) {
+  // Any change of the product changes what a seed does, so more are run until each case was seen.
+  const getSeedCount = (): number => (Object.values(sums).includes(0) ? SEEDS + 9 : SEEDS);
+  for (let seed = FIRST; seed < FIRST + getSeedCount(); seed++) {
     const profile = PROFILES[seed % PROFILES.length] as ProfileName;
     const { failure, counts } = await runSeed(seed, {
       profile,

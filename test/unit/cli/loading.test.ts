@@ -69,7 +69,7 @@ t.test('--version and --help load one file besides the entry point, and no packa
  * request schemas.
  */
 const NOT_TO_ASK =
-  /^(?:src\/(?:manager|worker(?!\/executors\/signals\.js)|scheduler|dashboard)|storage|raft)\/|^src\/protocol\/(?:http|schemas)\.js$/;
+  /^(?:src\/(?:manager|worker(?!\/executors\/signals\.js)|scheduler|dashboard)|storage(?!\/files\.js)|raft)\/|^src\/protocol\/(?:http|schemas)\.js$/;
 const ASKING: readonly (readonly [args: readonly string[], packages: readonly string[]])[] = [
   [['status'], ['commander']],
   [['tasks'], ['commander']],

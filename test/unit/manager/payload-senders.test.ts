@@ -245,7 +245,7 @@ t.test('a batch compares values until its budget is spent, and then headers', as
   await curl('/tasks', task(describe(JSON.stringify({ a: 1, text }))));
   const reordered = task(describe(JSON.stringify({ text, a: 1 })));
   const recompressed = task(encodeValue({ a: 1, text }));
-  const { results } = await curl('/tasks', [...Array(5).fill(reordered), recompressed]);
+  const { results } = await curl('/tasks/batch', [...Array(5).fill(reordered), recompressed]);
   t.same(
     results.map(({ error, existing }: SubmitResult) => error?.code ?? existing),
     [true, true, true, 'taskConflict', 'taskConflict', true],

@@ -5,7 +5,7 @@ NODE_MODULES := node_modules/.package-lock.json
 DIST := dist/.built
 DASHBOARD := dist/src/dashboard/index.html
 PERL_SOURCES := $(shell find src -name '*.pl')
-SOURCES := $(PERL_SOURCES) $(shell find raft storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
+SOURCES := $(PERL_SOURCES) src/build/prom-client.cjs $(shell find raft storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
 DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) $(shell find src/protocol src/model -type f 2>/dev/null) package.json
 
 SEEDS ?= 1..300
@@ -144,7 +144,7 @@ $(BENCH_PEERS): bench/peers/package.json bench/peers/package-lock.json
 	@touch $@
 
 bench: NAME = submit lifecycle latency failover
-bench: BASE = $(if $(filter breaker compare heap idle overload payloads steps,$(NAME)),baseline)
+bench: BASE = $(if $(filter breaker compare embedded heap idle overload payloads steps,$(NAME)),baseline)
 bench: build $(BENCH_PEERS) ## run benchmarks (NAME=payloads selects one from bench/README.md, ARGS='--rounds 3' are its flags, BASE=revision is the build to compare with)
 	$(if $(filter-out $(BENCHES),$(NAME)),@echo 'error: there is no bench "$(NAME)". NAME is one of: $(BENCHES)' >&2; exit 2)
 	$(if $(BASE),$(BUILD_BASE))
@@ -159,6 +159,9 @@ pack: $(NODE_MODULES) ## compile from scratch, write quorate-VERSION.tgz, and tr
 	rm -rf dist
 	npm pack
 	node dist/test/install/main.js
+
+audit: build ## ask the registry for advisories on all packages that users get, bundled or installed
+	node dist/src/build/audit.js
 
 clean: ## remove the build output
 	rm -rf dist .out

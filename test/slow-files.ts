@@ -10,6 +10,7 @@ export const SLOW_FILES: readonly string[] = [
   'e2e/bad-input',
   'e2e/guides',
   'e2e/jobs',
+  'install/audit',
   'e2e/task-changes',
   'fixtures/from-0.3',
   'fixtures/unsupported',

@@ -337,6 +337,7 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
     'src/cli/lib/demo/server.ts',
     'src/opentelemetry/index.ts',
     'src/build/library.ts',
+    'src/build/audit.ts',
     'src/dashboard/main.tsx',
     'src/worker/executors/handler/handler-thread.ts',
     'src/worker/connection/connection-thread.ts',

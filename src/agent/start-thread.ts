@@ -1,8 +1,26 @@
-/**
- * In the published bundle, src/build/library.ts replaces this module with one that contains the
- * thread's code, so that it survives an application's bundler.
- */
+import { readFileSync } from 'node:fs';
+import { extname, join } from 'node:path';
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
+import { ConfigError } from '../manager/shared/config.js';
+import { packageRoot } from '../shared/package.js';
 
-export const startManagerThread = (options: WorkerOptions): Thread =>
-  new Thread(new URL('manager-thread.js', import.meta.url), options);
+/** False if an application's bundler has moved this code out of its package. */
+function isInstalled(): boolean {
+  try {
+    return JSON.parse(readFileSync(join(packageRoot(), 'package.json'), 'utf8')).name === 'quorate';
+  } catch {
+    return false;
+  }
+}
+
+/** @throws ConfigError if this module is part of an application's bundle. */
+export function startManagerThread(options: WorkerOptions): Thread {
+  if (!isInstalled())
+    throw new ConfigError(
+      "quorate/agent cannot be bundled, because it loads the manager's files and a native addon. " +
+        'Install quorate beside the bundle, and leave it external: --external:quorate/agent for ' +
+        "esbuild, `externals` for webpack, or serverExternalPackages: ['quorate'] for Next.js",
+    );
+  const file = `manager-thread${extname(import.meta.filename)}`;
+  return new Thread(join(import.meta.dirname, file), options);
+}

@@ -5,17 +5,19 @@ import { dirname, join, relative } from 'node:path';
 /** The entry modules of bundled packages whose types are public. They are not installed with us. */
 const BUNDLED: Record<string, string> = {
   typebox: 'node_modules/typebox/build/index.mjs',
-  'prom-client': 'node_modules/prom-client/index.js',
   denque: 'node_modules/denque/index.js',
 };
-const INSTALLED = /^(node:|@opentelemetry\/api$)/;
 const SPECIFIER = /(?<=^(?:import|export|\}).* from ['"]|^import ['"]|import\(['"])[^'"]+/gm;
 
 const toDeclaration = (module: string): string => module.replace(/\.(m?)js$/, '.d.$1ts');
 const toCopy = (path: string): string => path.replace(/^(dist|node_modules)/, 'dist/types');
 
 /** `entries` are modules below dist. Throws if a declaration needs a package that users lack. */
-export function copyDeclarations(root: string, entries: readonly string[]): void {
+export function copyDeclarations(
+  root: string,
+  entries: readonly string[],
+  installed: readonly string[],
+): void {
   rmSync(join(root, 'dist/types'), { recursive: true, force: true });
   // The loop also visits the modules that it adds.
   const modules = new Set(entries.map((entry) => join('dist', entry)));
@@ -24,7 +26,7 @@ export function copyDeclarations(root: string, entries: readonly string[]): void
     const text = readFileSync(join(root, toDeclaration(module)), 'utf8').replace(
       SPECIFIER,
       (name) => {
-        if (INSTALLED.test(name)) return name;
+        if (name.startsWith('node:') || installed.includes(name)) return name;
         const imported = name.startsWith('.') ? join(dirname(module), name) : BUNDLED[name];
         if (imported === undefined)
           throw new Error(`the public types in ${module} need the package ${name}`);

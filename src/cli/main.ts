@@ -5,16 +5,16 @@
  * here, everything else by program.ts.
  * test/unit/cli/loading.test.ts checks which command loads what.
  */
-const [first, ...rest] = process.argv.slice(2);
-
-if (first === '--version' || first === '-V')
-  write(`${(await import('../shared/package.js')).packageVersion()}\n`);
-else if (rest.length === 0 && (first === '--help' || first === '-h' || first === 'help'))
-  write((await import('./commands.js')).overview());
-else if (first === '__complete')
-  write(await (await import('./complete.js')).complete(rest[0] ?? ''));
-else if (first === '__agent-worker') (await import('./commands/agent.js')).serveWorker();
-else await (await import('./program.js')).run(process.argv.slice(2));
+async function main([first, ...rest]: string[]): Promise<void> {
+  if (first === '--version' || first === '-V')
+    write(`${(await import('../shared/package.js')).packageVersion()}\n`);
+  else if (rest.length === 0 && (first === '--help' || first === '-h' || first === 'help'))
+    write((await import('./commands.js')).overview());
+  else if (first === '__complete')
+    write(await (await import('./complete.js')).complete(rest[0] ?? ''));
+  else if (first === '__agent-worker') (await import('./commands/agent.js')).serveWorker();
+  else await (await import('./program.js')).run(process.argv.slice(2));
+}
 
 function write(text: string): void {
   process.stdout.on('error', async (error) =>
@@ -22,3 +22,11 @@ function write(text: string): void {
   );
   process.stdout.write(text);
 }
+
+// The published command is CommonJS, which cannot await at the top level. If the event loop runs
+// empty before the command has ended, it fails as it would with such an `await`.
+const failUnfinished = (): void => {
+  process.exitCode ??= 13;
+};
+process.once('beforeExit', failUnfinished);
+void main(process.argv.slice(2)).then(() => process.off('beforeExit', failUnfinished));

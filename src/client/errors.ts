@@ -2,6 +2,7 @@ import type { SerializedError } from '../model/model.js';
 import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.js';
 import { formatErrorChain, formatStack } from '../model/error-text.js';
+import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** The code of a rejected task. A code that this release does not know becomes `internal`. */
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>
@@ -34,6 +35,7 @@ export class TasksRejectedError extends QuorateError {
     this.results = results;
   }
 }
+shareAcrossCopies(TasksRejectedError, 'TasksRejectedError');
 
 /**
  * A task failed or was cancelled. Has the message, `code` and `cause` of the error that its handler
@@ -69,6 +71,7 @@ export class TaskFailedError extends Error {
     return this.#task;
   }
 }
+shareAcrossCopies(TaskFailedError, 'TaskFailedError');
 
 /** A task can also fail by a deadline while it waits, after an attempt with any outcome. */
 function getOutcomeCode({ state, attempts }: TaskView): string {

@@ -4,6 +4,7 @@ import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
 import type { Problem } from '../protocol/errors.js';
 import type { LeaderResponse } from '../protocol/schemas/cluster.js';
 import { jitter, type Random } from '../shared/random.js';
+import { shareAcrossCopies } from '../model/shared-class.js';
 
 /**
  * While no leader is known, all managers are asked every SEARCH_MS, and after SEARCH_FAST_MS at
@@ -51,6 +52,7 @@ export class AddressError extends TypeError {
   /** A stable code, as a QuorateError has. */
   readonly code = 'invalidConfig';
 }
+shareAcrossCopies(AddressError, 'AddressError');
 
 function checkAddress(address: string): void {
   const url = URL.canParse(address) ? new URL(address) : null;

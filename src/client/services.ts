@@ -2,6 +2,7 @@ import { type Clock, sleep } from '../shared/clock.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { ServiceView } from '../protocol/schemas/services.js';
 import { parseDurationOption } from './duration.js';
+import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** The options of `services.waitFor`. */
 export interface RolloutOptions {
@@ -34,6 +35,7 @@ export class RolloutError extends QuorateError {
     this.instanceId = instanceId;
   }
 }
+shareAcrossCopies(RolloutError, 'RolloutError');
 
 const POLL_MS = 250;
 /** The rollout continues after a failover, so the wait does too. */

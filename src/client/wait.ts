@@ -7,6 +7,7 @@ import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { TaskView } from '../protocol/schemas/tasks.js';
 import { parseDurationOption } from './duration.js';
 import type { RetryLimits } from './retry.js';
+import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** The options of `getTask` and `workflows.get`. */
 export interface GetTaskOptions {
@@ -44,6 +45,7 @@ export class WaitTimeoutError extends Error {
     this.task = task;
   }
 }
+shareAcrossCopies(WaitTimeoutError, 'WaitTimeoutError');
 
 const POLL_MS = 20_000;
 /** Polls are short while other waiters have none, so that every waiter gets its turn. */

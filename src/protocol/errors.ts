@@ -1,3 +1,5 @@
+import { shareAcrossCopies } from '../model/shared-class.js';
+
 /** The stable error codes (RFC 9457). docs/reference/errors.md explains each. */
 export const API_ERRORS = {
   invalidRequest: { status: 400, title: 'The request is not valid' },
@@ -158,6 +160,7 @@ export class QuorateError extends Error {
     this.reason = options?.reason ?? detail;
   }
 }
+shareAcrossCopies(QuorateError, 'QuorateError');
 
 /** The requested events were deleted. `cursor` is the oldest position that can still be read. */
 export class CompactedError extends QuorateError {
@@ -169,6 +172,7 @@ export class CompactedError extends QuorateError {
     this.cursor = cursor;
   }
 }
+shareAcrossCopies(CompactedError, 'CompactedError');
 
 /** An error about one field. Its message begins with `root` and the path. */
 export const fieldError = (

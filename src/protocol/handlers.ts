@@ -1,5 +1,6 @@
 import type { TaskState } from '../model/model.js';
 import type { TaskRequest } from './schemas/tasks.js';
+import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** The types of handlers, for workers that have them and clients that call them. */
 
@@ -288,6 +289,7 @@ export class InvalidInputError extends Error {
     this.stack = `${this.name}: ${message}`;
   }
 }
+shareAcrossCopies(InvalidInputError, 'InvalidInputError');
 
 /**
  * Parses the input with the schema, and calls `next` with the result. A schema can be asynchronous,

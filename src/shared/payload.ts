@@ -20,6 +20,7 @@ import {
   MAX_PAYLOAD_LENGTH,
   type SerializedValue,
 } from '../model/payload.js';
+import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** An input or result cannot be read, because it is not what its sender declared. */
 export class InvalidPayloadError extends Error {
@@ -28,6 +29,7 @@ export class InvalidPayloadError extends Error {
   /** The name of the class. */
   override readonly name = 'InvalidPayloadError';
 }
+shareAcrossCopies(InvalidPayloadError, 'InvalidPayloadError');
 
 /** PERF: the fastest setting, which also passes quickly over data that does not shrink. */
 const BROTLI_OPTIONS = { params: { [constants.BROTLI_PARAM_QUALITY]: 0 } };

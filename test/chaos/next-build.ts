@@ -23,7 +23,15 @@ export function makeNextBuild(): string {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
   // The bundle takes its Perl programs from src.
-  for (const part of ['package.json', 'src', 'dist/src', 'dist/raft', 'dist/storage'])
+  for (const part of [
+    'package.json',
+    'package-lock.json',
+    'dist/.dashboard-meta.json',
+    'src',
+    'dist/src',
+    'dist/raft',
+    'dist/storage',
+  ])
     cpSync(join(root, part), join(folder, part), { recursive: true });
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'));
   for (const [file, text, changed] of CHANGES) {

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
+import { readComponents } from '../../src/build/packages.js';
 import { packageRoot } from '../package-root.js';
 import { NODES } from './fetch-node.js';
 
@@ -10,16 +11,14 @@ const { intersects } = createRequire(import.meta.url)('semver') as {
 };
 
 interface Locked {
-  readonly dev?: boolean;
   readonly resolved?: string;
   readonly engines?: { readonly node?: string };
 }
 const read = (file: string): unknown => JSON.parse(readFileSync(join(packageRoot(), file), 'utf8'));
 const { packages } = read('package-lock.json') as { packages: Record<string, Locked> };
-const licenses = readFileSync(join(packageRoot(), 'dist/lib/LICENSES.txt'), 'utf8');
-/** The packages that are installed with Quorate, and those in its bundle. */
-const shipped = Object.entries(packages).filter(
-  ([path, { dev }]) => path !== '' && (dev !== true || licenses.includes(`# ${path} `)),
+const components = readComponents();
+const shipped = Object.entries(packages).filter(([path]) =>
+  components.some((each) => each['bom-ref'] === path),
 );
 
 t.test('every locked dependency accepts each supported Node.js release', async (t) => {
@@ -37,4 +36,16 @@ t.test('the lockfile names no registry, so it works with any', async (t) => {
     Object.entries(packages).filter(([, { resolved }]) => resolved !== undefined),
     [],
   );
+});
+
+t.test('the server is installed, and whatever is bundled has its notice', async (t) => {
+  const notices = readFileSync(join(packageRoot(), 'dist/lib/LICENSES.txt'), 'utf8');
+  const isBundled = (name: string) =>
+    components.find((each) => each.name === name)?.properties[0]?.value;
+  for (const name of ['fastify', 'prom-client', 'level']) t.equal(isBundled(name), 'false', name);
+  for (const name of ['preact', 'uplot', '@dagrejs/dagre', '@dagrejs/graphlib', 'ws', 'yaml']) {
+    t.equal(isBundled(name), 'true', name);
+    t.match(notices, new RegExp(`^# ${name} .*\n[^#]*Copyright`, 'm'));
+  }
+  t.equal(isBundled('tap'), undefined);
 });

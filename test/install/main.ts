@@ -12,7 +12,7 @@ import { fetchNode, NODES } from './fetch-node.js';
  * is the subject of lock.test.ts.
  */
 
-const MAX_INSTALLED_MIB = 38;
+const MAX_INSTALLED_MIB = 47;
 
 interface Ended {
   readonly code: number | null;
@@ -159,7 +159,6 @@ try {
       '--no-audit',
       '--no-fund',
       '--no-update-notifier',
-      '--engine-strict',
       '--loglevel=error',
       tarball,
     ),

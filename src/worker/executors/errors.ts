@@ -13,6 +13,7 @@ import { MAX_POSTPONE_MS, type Postponement } from '../../model/attempts.js';
 import { toMilliseconds } from '../../model/durations.js';
 import { type ExecutionOutcome, createOutcome, type StopReason, safeString } from './executor.js';
 import { parseStack } from '../../shared/v8-stack.js';
+import { shareAcrossCopies } from '../../model/shared-class.js';
 
 /**
  * A handler throws this when a retry would fail, too. Its task then fails at once, even if it has
@@ -27,6 +28,7 @@ export class NonRetryableError extends Error {
     this.name = 'NonRetryableError';
   }
 }
+shareAcrossCopies(NonRetryableError, 'NonRetryableError');
 
 /** A NonRetryableError with a code of docs/reference/task-errors.md. */
 export const codedError = (code: string, message: string): Error =>
@@ -45,6 +47,7 @@ export class SkipError extends NonRetryableError {
     this.name = 'SkipError';
   }
 }
+shareAcrossCopies(SkipError, 'SkipError');
 
 /** Global, because the `quorate` command and a handler module each have a copy of this code. */
 const POSTPONE = Symbol.for('quorate.postpone');
@@ -86,6 +89,7 @@ export class PostponeError extends Error {
     Object.defineProperty(this, POSTPONE, { value: postpone });
   }
 }
+shareAcrossCopies(PostponeError, 'PostponeError');
 
 /**
  * A handler throws this for a failure that knows when to try again, as from a `Retry-After` header.
@@ -103,6 +107,7 @@ export class RetryAfterError extends Error {
     Object.defineProperty(this, RETRY_AFTER, { value: parseDelay(this.name, delay, options) });
   }
 }
+shareAcrossCopies(RetryAfterError, 'RetryAfterError');
 
 /** The reason of a handler's aborted signal. After a cancel, steps and waits throw it. */
 export class StoppedError extends Error {
@@ -115,27 +120,7 @@ export class StoppedError extends Error {
     this.reason = reason;
   }
 }
-
-// The worker creates these errors, and a handler may test them against its own copy of the class.
-for (const [name, shared] of Object.entries({
-  NonRetryableError,
-  SkipError,
-  RetryAfterError,
-  StoppedError,
-})) {
-  const brand = Symbol.for(`quorate.${name}`);
-  Object.defineProperty(shared.prototype, brand, { value: true });
-  Object.defineProperties(shared, {
-    name: { value: name },
-    [Symbol.hasInstance]: {
-      value(this: unknown, value: unknown): boolean {
-        return this === shared
-          ? readProperty(value, brand) === true
-          : Function.prototype[Symbol.hasInstance].call(this, value);
-      },
-    },
-  });
-}
+shareAcrossCopies(StoppedError, 'StoppedError');
 
 export const isPostponement = (error: unknown): boolean => readDelay(error, POSTPONE) !== null;
 

@@ -1,4 +1,3 @@
-/** In the thread of an agent, src/build/library.ts replaces this module with the files themselves. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot } from '../../../shared/package.js';

@@ -61,7 +61,7 @@ const forwardHistory = (owner: Assignment): HistoryPort => ({
   },
 });
 
-try {
+async function serve(): Promise<void> {
   const handlers = await loadHandlers(new URL(workerData as string));
   const executor = createHandlerExecutor({
     handlers,
@@ -100,26 +100,30 @@ try {
     });
   });
   emit({ type: 'ready', handlers: describeHandlers(handlers) });
-} catch (error) {
-  emit({ type: 'broken', error: (error as Error).message, errors: [], epoch: null });
 }
 
-process.on('uncaughtException', (error) => {
-  const attempt = getCurrentOwner();
-  if (attempt !== null) attempt.onUncaughtError(error);
-  // Node.js lost track of the async context, but only one attempt runs here.
-  else emit({ type: 'broken', ...describeThrown(error), epoch: assignment?.epoch ?? null });
-});
-
-process.prependListener('exit', (code) => {
-  const cause = new Error(
-    `the handler called process.exit(${code}), which ends its thread: return or throw instead`,
-  );
-  // The stack then begins where the handler made the call.
-  Error.captureStackTrace(cause, process.exit);
-  emit({
-    type: 'broken',
-    ...describeThrown(cause),
-    epoch: (getCurrentOwner() ?? assignment)?.epoch ?? null,
+function reportFaults(): void {
+  process.on('uncaughtException', (error) => {
+    const attempt = getCurrentOwner();
+    if (attempt !== null) attempt.onUncaughtError(error);
+    // Node.js lost track of the async context, but only one attempt runs here.
+    else emit({ type: 'broken', ...describeThrown(error), epoch: assignment?.epoch ?? null });
   });
-});
+
+  process.prependListener('exit', (code) => {
+    const cause = new Error(
+      `the handler called process.exit(${code}), which ends its thread: return or throw instead`,
+    );
+    // The stack then begins where the handler made the call.
+    Error.captureStackTrace(cause, process.exit);
+    emit({
+      type: 'broken',
+      ...describeThrown(cause),
+      epoch: (getCurrentOwner() ?? assignment)?.epoch ?? null,
+    });
+  });
+}
+
+void serve()
+  .catch((error: Error) => emit({ type: 'broken', error: error.message, errors: [], epoch: null }))
+  .then(reportFaults);

@@ -1,0 +1,32 @@
+/**
+ * Runs `npm audit` on the packages of the SBOM, and passes its arguments on. `npm audit --omit=dev`
+ * would leave out those that are bundled.
+ */
+import { spawnSync } from 'node:child_process';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { readComponents } from './packages.js';
+
+const packages = Object.fromEntries(
+  readComponents().map(({ name, version }, index) => [`node_modules/p${index}`, { name, version }]),
+);
+// Aliases, because a package can be there in several versions.
+const dependencies = Object.fromEntries(
+  Object.values(packages).map(({ name, version }, index) => [
+    `p${index}`,
+    `npm:${name}@${version}`,
+  ]),
+);
+const cwd = mkdtempSync(join(tmpdir(), 'quorate-audit-'));
+try {
+  writeFileSync(join(cwd, 'package.json'), JSON.stringify({ dependencies }));
+  writeFileSync(
+    join(cwd, 'package-lock.json'),
+    JSON.stringify({ lockfileVersion: 3, packages: { '': { dependencies }, ...packages } }),
+  );
+  const args = ['audit', ...process.argv.slice(2)];
+  process.exitCode = spawnSync('npm', args, { cwd, stdio: 'inherit' }).status ?? 1;
+} finally {
+  rmSync(cwd, { recursive: true });
+}

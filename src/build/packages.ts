@@ -1,0 +1,82 @@
+/** The list of other people's code that users get. The notices, the SBOM and the audit follow from it. */
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { packageRoot, packageVersion } from '../shared/package.js';
+
+export const SBOM_FILE = 'dist/lib/sbom.cdx.json';
+
+/** Packages whose published files already contain another package, which a bundler cannot see. */
+const CONTAINED: Record<string, string> = {
+  'node_modules/@dagrejs/dagre': 'node_modules/@dagrejs/graphlib',
+};
+
+interface LockedPackage {
+  readonly version: string;
+  readonly license?: string;
+  readonly dev?: boolean;
+}
+
+export interface ShippedPackage extends LockedPackage {
+  /** Its key in package-lock.json. */
+  readonly path: string;
+  readonly name: string;
+  /** Otherwise npm installs it, perhaps in a later version than the locked one. */
+  readonly isBundled: boolean;
+}
+
+const read = (...path: string[]): string => readFileSync(join(packageRoot(), ...path), 'utf8');
+
+/** `bundledFiles` are the inputs of all bundles. */
+export function listShippedPackages(bundledFiles: readonly string[]): ShippedPackage[] {
+  const bundled = new Set(
+    bundledFiles
+      .flatMap(
+        (file) => /(?:node_modules\/(?:@[^/]+\/)?[^/]+\/)+/.exec(file)?.[0].slice(0, -1) ?? [],
+      )
+      .flatMap((path) => [path, CONTAINED[path] ?? path]),
+  );
+  const locked: Record<string, LockedPackage> = JSON.parse(read('package-lock.json')).packages;
+  for (const path of bundled)
+    if (!(path in locked)) throw new Error(`${path} is bundled, but not locked: run npm ci`);
+  return Object.entries(locked)
+    .filter(([path, { dev }]) => path !== '' && (dev !== true || bundled.has(path)))
+    .map(([path, entry]) => ({
+      ...entry,
+      path,
+      name: path.replace(/.*node_modules\//, ''),
+      isBundled: bundled.has(path),
+    }));
+}
+
+/** The licenses and notices of the bundled packages. Installed packages bring their own. */
+export const formatNotices = (packages: readonly ShippedPackage[]): string =>
+  packages
+    .filter(({ isBundled }) => isBundled)
+    .map(({ path, name, version, license }) => {
+      const texts = readdirSync(join(packageRoot(), path))
+        .filter((file) => /^(licen[sc]e|notice|copyright)/i.test(file))
+        .map((file) => read(path, file));
+      return `# ${name} ${version} (${license})\n\n${texts.join('\n')}`;
+    })
+    .join('\n');
+
+/** A software bill of materials in CycloneDX 1.5. The `bom-ref` of a package is its `path`. */
+export const toSbom = (packages: readonly ShippedPackage[]) => ({
+  bomFormat: 'CycloneDX',
+  specVersion: '1.5',
+  version: 1,
+  metadata: { component: { type: 'library', name: 'quorate', version: packageVersion() } },
+  components: packages.map(({ path, name, version, license, isBundled }) => ({
+    'bom-ref': path,
+    type: 'library',
+    name,
+    version,
+    purl: `pkg:npm/${name.replace('@', '%40')}@${version}`,
+    licenses: license === undefined ? [] : [{ expression: license }],
+    properties: [{ name: 'cdx:npm:package:bundled', value: String(isBundled) }],
+  })),
+});
+
+/** The components of the SBOM of the last build. */
+export const readComponents = (): ReturnType<typeof toSbom>['components'] =>
+  JSON.parse(read(SBOM_FILE)).components;

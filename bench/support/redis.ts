@@ -8,6 +8,7 @@ import { end, freePorts, remove, start, temporary, waitFor } from './processes.j
 
 export async function startRedis(): Promise<{
   readonly port: number;
+  readonly pid: number;
   readonly stop: () => Promise<void>;
 } | null> {
   if (!installed('redis-server')) return null;
@@ -46,6 +47,7 @@ export async function startRedis(): Promise<{
   );
   return {
     port,
+    pid: started.child.pid as number,
     stop: async () => {
       await end(started);
       remove(directory);

@@ -1,0 +1,110 @@
+/**
+ * An application with `startAgent`, beside the same application on BullMQ with one Redis that syncs
+ * every write, and beside the build in `--base`. The sides alternate. Memory is that of the
+ * application and its Redis. BullMQ keeps 2,000 finished jobs, and Quorate all.
+ * `node dist/bench/embedded.js --base CLONE [--rounds 5] [--seconds 1.5] [--node 24]`
+ */
+import { join, resolve } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+import { parseArgs } from 'node:util';
+import { fetchNode } from '../test/install/fetch-node.js';
+import { packageRoot } from '../test/package-root.js';
+import { getAnonymousMiB } from './support/memory.js';
+import { Remote, remove, temporary } from './support/processes.js';
+import { startRedis } from './support/redis.js';
+import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
+
+const { values } = parseArgs({
+  options: {
+    rounds: { type: 'string', default: '5' },
+    seconds: { type: 'string', default: '1.5' },
+    base: { type: 'string' },
+    node: { type: 'string' },
+  },
+});
+const [rounds, seconds] = [Number(values.rounds), Number(values.seconds)];
+if (values.base === undefined) throw new Error('give --base, or run make bench NAME=embedded');
+const bin =
+  values.node === undefined ? resolve(process.execPath, '..') : fetchNode(Number(values.node));
+if (bin === null) throw new Error(`npm could not fetch Node.js ${values.node}`);
+const node = join(bin, 'node');
+const BUILDS = [packageRoot(), 'bullmq', resolve(values.base)];
+const LOADS = {
+  'submit to start, ms': { call: 'submit', callers: 1, pauseMs: 50 },
+  '`run` a second, one caller': { call: 'run', callers: 1 },
+  '`submit` a second, one caller': { call: 'submit', callers: 1 },
+  '`run` a second, 64 callers': { call: 'run', callers: 64 },
+  'tasks of 16 KiB a second': { call: 'submit', callers: 32, bytes: 16_384 },
+};
+/** V8 returns unused memory only after it has been idle for some seconds. */
+const [REST_MS, REST_AFTER_LOAD_MS] = [10_000, 20_000];
+
+/** For each figure, the samples of each of BUILDS. */
+const samples = new Map<string, number[][]>();
+function record(figure: string, side: number, value: number): void {
+  if (!samples.has(figure)) samples.set(figure, [[], [], []]);
+  samples.get(figure)?.[side]?.push(value);
+}
+
+async function startApplication(build: string, side: number) {
+  const directory = temporary('embedded');
+  const redis = build === 'bullmq' ? await startRedis() : undefined;
+  if (redis === null) throw new Error('this bench needs redis-server');
+  const remote = new Remote<object, number>(node, [
+    join(packageRoot(), 'bench/peers/application.mjs'),
+    build,
+    String(redis?.port ?? join(directory, 'data')),
+  ]);
+  record('start to the first result, ms', side, await remote.ask({}));
+  return {
+    side,
+    remote,
+    readMiB: () =>
+      getAnonymousMiB(remote.started.child.pid as number) +
+      (redis ? getAnonymousMiB(redis.pid) : 0),
+    async stop() {
+      await remote.end();
+      await redis?.stop();
+      remove(directory);
+    },
+  };
+}
+
+const running: Awaited<ReturnType<typeof startApplication>>[] = [];
+try {
+  for (let round = 0; round < rounds; round++)
+    for (const [side, build] of BUILDS.entries()) running.push(await startApplication(build, side));
+  await setTimeout(REST_MS);
+  for (const { side, readMiB } of running) record('memory at rest, MiB', side, readMiB());
+  await Promise.all(running.splice(BUILDS.length).map(({ stop }) => stop()));
+
+  for (const [figure, load] of Object.entries(LOADS)) {
+    progress(figure);
+    // Round 0 warms up.
+    for (let round = 0; round <= rounds; round++)
+      for (const { side, remote } of running) {
+        const value = await remote.ask({ ...load, seconds });
+        if (round > 0) record(figure, side, value);
+        // Lets it write its state before the next side is measured.
+        await setTimeout(load.callers > 1 ? 500 : 100);
+      }
+  }
+  await setTimeout(REST_AFTER_LOAD_MS);
+  for (const { side, readMiB } of running) record('memory after these loads, MiB', side, readMiB());
+} finally {
+  await Promise.all(running.map(({ stop }) => stop()));
+}
+
+const rows = [...samples].map(([figure, [own = [], bullmq = [], base = []]]) => ({
+  figure,
+  quorate: series(own),
+  overBullmq: ratios(own, bullmq),
+  overBase: ratios(own, base),
+}));
+const release = values.node ?? process.versions.node.split('.')[0];
+printTable(
+  `An embedded agent on Node.js ${release}, median (lowest .. highest) of ${rounds} interleaved rounds`,
+  ['', 'Quorate', 'over BullMQ with its Redis', 'over base'],
+  rows.map(({ figure, ...row }) => [figure, ...Object.values(row).map(spread)]),
+);
+writeResult(`embedded-node${release}`, { rounds, seconds, rows });

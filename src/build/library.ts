@@ -70,6 +70,13 @@ const forBundlers: Plugin = {
     ),
 };
 
+/** A standalone build of Next.js copies only the files that it finds by reading the code. */
+const FILES_OF_AGENT = `
+function neverCalled() {
+  new (require('node:worker_threads').Worker)(__dirname + '/manager-thread.cjs');
+  require('node:fs').readdirSync(__dirname + '/../src/dashboard');
+}`;
+
 const bundledFiles = Object.keys(JSON.parse(read('dist/.dashboard-meta.json')).inputs);
 
 async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
@@ -113,6 +120,7 @@ const chunks = await bundle({
     dir: 'dist/lib',
     entryFileNames: '[name].cjs',
     chunkFileNames: '[name]-[hash].cjs',
+    postFooter: ({ fileName }) => (fileName === 'agent.cjs' ? FILES_OF_AGENT : ''),
     paths: { 'prom-client': './prom-client.cjs' },
   },
 });

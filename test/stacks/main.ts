@@ -25,6 +25,7 @@ import { silentLogger } from '../../src/shared/logger.js';
 import type { ResponseOf } from '../../src/protocol/http.js';
 import { fetchWith } from '../e2e/http.js';
 import { packageRoot } from '../package-root.js';
+import { checkNextDev, checkNextStandalone, checkPm2 } from './reloads.js';
 
 const ROOT = packageRoot();
 const TOOLS = join(ROOT, 'test/stacks/tools');
@@ -65,6 +66,8 @@ function run(command: string) {
     env,
     timeout: Number(process.env['STACK_TIMEOUT_MS'] ?? 300_000),
     killSignal: 'SIGKILL',
+    // An uncaught error prints its line of a minified bundle.
+    maxBuffer: 2 ** 26,
   } as const;
   const running = promisify(execFile)('sh', ['-c', `exec env ${command}`], options);
   children.push(running.child);
@@ -87,8 +90,8 @@ const nextOutput = async ({ stdout }: ChildProcess): Promise<string> =>
 const INSTALL = 'npm install --prefer-offline --no-audit --no-fund --loglevel=error';
 
 /** Returns the command that bundles `entry` into the folder `path`. */
-function writeWebpack(entry: string, path: string): string {
-  const options = { mode: 'production', target: 'node', entry, output: { path } };
+function writeWebpack(entry: string, path: string, externals = {}): string {
+  const options = { mode: 'production', target: 'node', entry, externals, output: { path } };
   write(
     'pack.cjs',
     `require('webpack')(${JSON.stringify(options)}, (error, stats) => console.log(error ?? String(stats)))`,
@@ -96,13 +99,17 @@ function writeWebpack(entry: string, path: string): string {
   return 'node pack.cjs';
 }
 
-/** Makes a folder outside the project, in which `level` is the only package. */
-function linkLevel(name: string): string {
-  const folder = join(OUTSIDE, `with-level-${name}`);
+/** Makes a folder outside the project, in which `quorate` is the only package. */
+function linkPackage(name: string): string {
+  const folder = join(OUTSIDE, `with-package-${name}`);
   mkdirSync(join(folder, 'node_modules'), { recursive: true });
-  symlinkSync(join(PROJECT, 'node_modules/level'), join(folder, 'node_modules/level'));
+  symlinkSync(join(PROJECT, 'node_modules/quorate'), join(folder, 'node_modules/quorate'));
   return folder;
 }
+
+const NOT_EXTERNAL =
+  /^\w*Error: quorate\/agent cannot be bundled|^\w+ \[ConfigError\]: quorate\/agent/m;
+const project = { folder: PROJECT, outside: OUTSIDE, run };
 
 const CHECKS: Record<string, () => Promise<unknown>> = {
   publint: () => run('publint run quorate.tgz --strict'),
@@ -110,23 +117,27 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   node: () => expectOk('node --no-addons app.mjs'),
   async agent() {
     await expectOk('node agent.mjs');
-    const bundle = 'esbuild --bundle --platform=node --minify --external:level agent.mjs';
-    await run(`${bundle} --outfile=$OUTSIDE/alone.cjs`);
-    await assert.rejects(run('-C $OUTSIDE node alone.cjs'), /needs the package level/);
-    const folder = linkLevel('esbuild');
-    for (const [format, file] of Object.entries({ cjs: 'agent.cjs', esm: 'agent.mjs' }))
-      await expectOk(
-        `${bundle} --format=${format} --outfile=${folder}/${file}`,
-        `-C $OUTSIDE node ${folder}/${file}`,
-      );
+    const bundle = 'esbuild --bundle --platform=node --minify agent.mjs';
+    const folder = linkPackage('esbuild');
+    for (const [format, file] of Object.entries({ cjs: 'agent.cjs', esm: 'agent.mjs' })) {
+      const build = `${bundle} --format=${format} --outfile=${folder}/${file}`;
+      const start = `-C $OUTSIDE node ${folder}/${file}`;
+      await run(build);
+      await assert.rejects(run(start), NOT_EXTERNAL);
+      await expectOk(`${build} --external:quorate/agent`, start);
+    }
   },
   async 'agent-bundlers'() {
-    const folder = linkLevel('bundlers');
+    const folder = linkPackage('bundlers');
     await expectOk(
-      `ncc build agent.mjs --no-cache -e level -o ${folder}/ncc`,
+      `ncc build agent.mjs --no-cache -e quorate/agent -o ${folder}/ncc`,
       `-C $OUTSIDE node ${folder}/ncc/index.mjs`,
     );
-    await expectOk(writeWebpack('./agent.mjs', folder), `-C $OUTSIDE node ${folder}/main.js`);
+    const start = `-C $OUTSIDE node ${folder}/main.js`;
+    await run(writeWebpack('./agent.mjs', folder));
+    await assert.rejects(run(start), NOT_EXTERNAL);
+    const externals = { 'quorate/agent': 'commonjs quorate/agent' };
+    await expectOk(writeWebpack('./agent.mjs', folder, externals), start);
   },
   async esbuild() {
     const bundle = 'esbuild --bundle --platform=node';
@@ -145,6 +156,10 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   webpack: () =>
     expectOk(writeWebpack('./app.mjs', join(OUTSIDE, 'webpack')), 'node $OUTSIDE/webpack/main.js'),
   next: () => expectOk('next build next', 'cat next/.next/server/app/task.body'),
+  'next-dev': () => checkNextDev(project),
+  'next-standalone': () => checkNextStandalone(project),
+  'pm2-fork': () => checkPm2(project, 'fork'),
+  'pm2-cluster': () => checkPm2(project, 'cluster'),
   jest: () => run('jest jest.test.js --cacheDirectory $OUTSIDE/jest'),
   vitest: () => run('vitest run vitest.test.mjs'),
   async commonjs() {

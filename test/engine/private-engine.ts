@@ -12,6 +12,7 @@ import {
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
+import { configurePodman, findPodman } from './podman.js';
 
 /** The host programs that are copied into the test image, with their libraries. */
 const PROGRAMS = [
@@ -35,9 +36,14 @@ export const IMAGE = 'tiny:1';
 /** Asynchronous, because the engine is slow to stop and other work must continue. */
 const run = promisify(execFile);
 
+export type EngineKind = 'docker' | 'podman';
+/** The engine of tests that name none. `TEST_ENGINE=podman` runs them on Podman. */
+export const ENGINE: EngineKind = process.env['TEST_ENGINE'] === 'podman' ? 'podman' : 'docker';
+
 /**
- * A private Docker engine in its own namespaces. Its containers have no network access, and close()
- * kills everything it started. Needs root and Debian's docker.io package, but no registry.
+ * A private container engine in its own namespaces. Its containers have no network access, and
+ * close() kills everything it started. Needs root and Debian's docker.io package, whose `docker`
+ * command also talks to Podman, but no registry.
  */
 export class PrivateEngine {
   readonly folder = mkdtempSync(join(tmpdir(), 'quorate-engine-'));
@@ -49,7 +55,8 @@ export class PrivateEngine {
   readonly #home: ChildProcess;
 
   /** Why this machine cannot run one, or null. */
-  static missing(): string | null {
+  static missing(kind = ENGINE): string | null {
+    if (kind === 'podman' && findPodman() === null) return 'podman is not installed';
     if (process.getuid?.() !== 0) return 'a Docker engine needs root';
     if (spawnSync('unshare', ['--net', '--pid', '--fork', '--mount-proc', 'true']).status !== 0)
       return 'a Docker engine needs the right to create namespaces';
@@ -58,11 +65,13 @@ export class PrivateEngine {
       : "dockerd is not installed (Debian's package docker.io)";
   }
 
+  readonly kind: EngineKind;
   readonly #hasBridge: boolean;
   /** The process that waits for the end of stdin, as the namespace numbers it. */
   #keeperPid = '';
 
-  private constructor(hasBridge: boolean) {
+  private constructor(kind: EngineKind, hasBridge: boolean) {
+    this.kind = kind;
     this.#hasBridge = hasBridge;
     const apart = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc'];
     this.#home = spawn(
@@ -78,8 +87,8 @@ export class PrivateEngine {
    * Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. With
    * `hasBridge` its containers have a network, and publish their ports in its namespace.
    */
-  static async start({ hasBridge = false } = {}): Promise<PrivateEngine> {
-    const engine = new PrivateEngine(hasBridge);
+  static async start({ hasBridge = false, kind = ENGINE } = {}): Promise<PrivateEngine> {
+    const engine = new PrivateEngine(kind, hasBridge);
     try {
       const greeting = await new Promise((resolve, reject) =>
         engine.#home.stdout
@@ -116,14 +125,11 @@ export class PrivateEngine {
     ];
     // A killed engine leaves its pid file behind, and would then refuse to start.
     rmSync(at('pid'), { force: true });
-    await this.#inside([
-      'sh',
-      '-c',
-      `exec dockerd "$@" > ${at('log')} 2>&1 &`,
-      'sh',
-      ...places,
-      ...alone,
-    ]);
+    const daemon =
+      this.kind === 'docker'
+        ? ['dockerd', ...places, ...alone]
+        : configurePodman(this.folder, this.socket);
+    await this.#inside(['sh', '-c', `exec "$@" > ${at('log')} 2>&1 &`, 'sh', ...daemon]);
     const responses = (): Promise<boolean> =>
       run('docker', ['version'], { env: this.env }).then(
         () => true,
@@ -131,7 +137,9 @@ export class PrivateEngine {
       );
     for (let attempt = 0; !(await responses()); attempt += 1) {
       if (attempt === 300)
-        throw new Error(`dockerd does not answer: ${readFileSync(at('log'), 'utf8').slice(-2000)}`);
+        throw new Error(
+          `${this.kind} does not answer: ${readFileSync(at('log'), 'utf8').slice(-2000)}`,
+        );
       await new Promise((resolve) => setTimeout(resolve, 200));
     }
   }

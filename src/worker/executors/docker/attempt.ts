@@ -352,7 +352,9 @@ export class ContainerAttempt implements RunningAttempt {
       return await docker.create(containerName, this.#buildCreateRequest(run, writes));
     } catch (error) {
       if (!(error instanceof DockerApiError)) throw error;
-      if (error.status === 409) return this.#findCreated(error);
+      // Podman's status is 500.
+      if (error.status === 409 || /name is already in use/.test(error.message))
+        return this.#findCreated(error);
       if (this.#logConfig === LOG_CONFIG && /log driver/i.test(error.message))
         this.#logConfig = FALLBACK_LOG_CONFIG;
       else if (error.status !== 404 || run.pull === 'never' || this.#pulled) throw error;

@@ -67,6 +67,7 @@ interface ContainerDetails {
 }
 
 export interface ImageDetails {
+  readonly Id?: string;
   /** Each is REPOSITORY@DIGEST. */
   readonly RepoDigests?: readonly string[] | null;
   readonly Config?: {
@@ -100,6 +101,8 @@ export interface PullEvent {
 
 /** The default timeout. To remove a large container takes seconds on a slow disk. */
 const TIMEOUT_MS = 60_000;
+/** The prefix of Podman's own API, which it serves on the same socket. */
+const LIBPOD = '/v4.0.0/libpod';
 const MAX_EXEC_CHARS = 65_536;
 const MAX_LINE_BYTES = 16 << 20;
 
@@ -108,6 +111,7 @@ export class DockerClient {
   readonly socket: string;
   readonly #agent = new Agent();
   #docker: Docker | null = null;
+  #isPodman: boolean | null = null;
 
   constructor(socket: string) {
     this.socket = socket;
@@ -174,11 +178,35 @@ export class DockerClient {
   }
 
   /** Has no details if the image was deleted by force while a container uses it. */
-  inspectImage(id: string): Promise<ImageDetails> {
-    return this.#request((docker) => docker.getImage(id).inspect()).catch((error: unknown) => {
+  async inspectImage(id: string): Promise<ImageDetails> {
+    try {
+      const image = (await this.#request((docker) =>
+        docker.getImage(id).inspect(),
+      )) as ImageDetails;
+      if (!(await this.isPodman())) return image;
+      // Only Podman's own API has the HEALTHCHECK.
+      const { Healthcheck } = await this.#get<NonNullable<ImageDetails['Config']>>(
+        `${LIBPOD}/images/${image.Id}/json`,
+      );
+      return { ...image, Config: { ...image.Config, ...(Healthcheck && { Healthcheck }) } };
+    } catch (error) {
       if (error instanceof DockerApiError) return {};
       throw error;
-    }) as Promise<ImageDetails>;
+    }
+  }
+
+  async isPodman(): Promise<boolean> {
+    type Version = { readonly Components?: readonly { readonly Name: string }[] };
+    this.#isPodman ??= ((await this.#get<Version>('/version')).Components ?? []).some(({ Name }) =>
+      Name.startsWith('Podman'),
+    );
+    return this.#isPodman;
+  }
+
+  #get<Response>(path: string): Promise<Response> {
+    return this.#request(async (docker) =>
+      JSON.parse(await text(await openStream(docker, 'GET', path))),
+    );
   }
 
   async rename(id: string, name: string): Promise<void> {

@@ -1,3 +1,4 @@
+import type { ReplicaPlaces } from './places.js';
 import { withOptions } from './spec.js';
 import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
 import type { Constraint, Mount, ParameterValues, TaskSpec, TaskTemplate } from './model.js';
@@ -282,8 +283,8 @@ export interface Service extends ServiceSettings {
   readonly hasUnstableRun: boolean;
   /** The nodes that have the data of a single writer. Its instances run on the first `replicas`. */
   readonly dataNodeIds: readonly NodeId[];
-  /** The nodes on which it alone may use each of its static ports, such as `tcp/80`. */
-  readonly portClaims?: { readonly [kind: string]: readonly NodeId[] };
+  /** Where its replicas belong, sorted by node. Default: nowhere yet. */
+  readonly places?: readonly ReplicaPlaces[];
   /** Where the latest instance with a volume was reached. It stays while none runs. */
   readonly host?: string;
   /** Oldest first. The newest is always kept, so that no number is used twice. */
@@ -367,6 +368,8 @@ export interface ServiceChange {
   /** Failed instances to delete. */
   readonly forget: readonly TaskId[];
   readonly start: readonly InstancePlacement[];
+  /** The node of each place to add, beyond those of the instances that start. */
+  readonly newPlaces?: readonly NodeId[];
   /** The rollout or the removal has ended. */
   readonly isDone: boolean;
   /** An instance of the desired version is available, which `servedVersions` does not show yet. */

@@ -1,5 +1,13 @@
+import { DEVICE_PREFIX } from '../model/places.js';
 import type { Requirements, TaskEntry } from '../cluster/state/entries.js';
-import { addUsage, addLoad, canPlace, countDevices, createLoad } from '../cluster/state/fit.js';
+import {
+  addUsage,
+  addLoad,
+  canPlace,
+  countDevices,
+  createLoad,
+  getKeptFrom,
+} from '../cluster/state/fit.js';
 import type { RunOptions } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';
 import { CPU, type IndexedNode, MEMORY, SLOTS } from './node-group.js';
@@ -15,7 +23,7 @@ const amountsOf = (task: Requirements, holder: Requirements): number[] => [
   ),
 ];
 
-const freeAmounts = ({ node, values, load }: IndexedNode, holder: Requirements): number[] => [
+const unusedAmounts = ({ node, values, load }: IndexedNode, holder: Requirements): number[] => [
   values[CPU],
   values[MEMORY],
   values[SLOTS],
@@ -23,6 +31,20 @@ const freeAmounts = ({ node, values, load }: IndexedNode, holder: Requirements):
     Math.max(0, countDevices(node, kind) - (load.usedDevices.get(kind) ?? 0)),
   ),
 ];
+
+/** What is unused, and not kept for replicas that go before the holder. */
+function freeAmounts(indexed: IndexedNode, holder: Requirements): number[] {
+  const unused = unusedAmounts(indexed, holder);
+  if (indexed.node.kept === null) return unused;
+  const needed = amountsOf(holder, holder);
+  const devices = Object.keys(holder.options.devices).map((kind) => DEVICE_PREFIX + kind);
+  return ['cpuMillis', 'memoryMiB', 'slots', ...devices].map((key, i) =>
+    Math.max(
+      0,
+      (unused[i] as number) - getKeptFrom(indexed.node, holder, key, needed[i] as number),
+    ),
+  );
+}
 
 /** The sum, over all resources, of the share of the request that the node lacks. */
 export function computeLack(indexed: IndexedNode, holder: Requirements): number {

@@ -1,3 +1,5 @@
+import { VOLUME_PREFIX } from '../model/places.js';
+import { isSoleWriter, type VolumeUse } from '../model/volume.js';
 import { canEverFit } from '../cluster/state/fit.js';
 import { excludesNode, isPaced } from '../cluster/queries/avoid.js';
 import { attemptLimit, getStopCause, type StopCause } from '../model/attempts.js';
@@ -65,9 +67,11 @@ export function explain(
   if (chain !== null) return { ...result, ...chain };
   const { schedulingClass, queued } = position;
   const reservations = findReservations(task, context);
+  const canSeeService = (serviceId: string): boolean =>
+    context.canSee(state.services.byId.get(serviceId)?.queue ?? '');
   const verdicts: Verdict[] = [];
   for (const node of state.nodes.values()) {
-    const reasons = findObstacles(node, schedulingClass);
+    const reasons = findObstacles(node, schedulingClass, canSeeService);
     if (node.state !== 'lost' && scheduler?.isConnected(node.id) === false)
       reasons.unshift(NOT_CONNECTED);
     const obstacle = findQuarantineObstacle(
@@ -189,6 +193,7 @@ const BUSY: ReadonlySet<ReasonCode> = new Set([
   'handlerBusy',
   'devicesBusy',
   'volumeBusy',
+  'roomKept',
   'nodeNotEmpty',
   'nodeReserved',
 ]);
@@ -419,6 +424,18 @@ function advice(
     ];
   const lacksVolume = findVolumeObstacle(state, task.options.volumes);
   if (lacksVolume !== null) return [...help, `It waits, because ${lacksVolume}.`];
+  const isOwnedByReplica = ({ name }: VolumeUse, { node }: Verdict): boolean =>
+    [...state.services.placesOn(node.id)].some(
+      ([id, { room }]) => id !== task.options.serviceId && VOLUME_PREFIX + name in room,
+    );
+  const owned = task.options.volumes.find(
+    (use) => isSoleWriter(use) && verdicts.some((each) => isOwnedByReplica(use, each)),
+  );
+  if (owned !== undefined)
+    return [
+      ...help,
+      `A service writes to volume ${owned.name}, and keeps it between its instances: scale that service to 0. A task that only reads needs readOnly.`,
+    ];
   if (verdicts.some(has('volumeBusy')))
     return [
       ...help,

@@ -1,3 +1,4 @@
+import { DEVICE_PREFIX } from '../model/places.js';
 import type { Requirements } from '../cluster/state/entries.js';
 import {
   isVolumeBusy,
@@ -5,6 +6,7 @@ import {
   countDevices,
   type CheckCode,
   getLabel,
+  listKeptKeys,
   NODE_CHECKS,
   satisfies,
 } from '../cluster/state/fit.js';
@@ -44,6 +46,7 @@ export type ReasonCode =
   | 'memoryBusy'
   | 'slotsBusy'
   | 'devicesBusy'
+  | 'roomKept'
   | 'nodeNotEmpty'
   | 'nodeReserved';
 export interface Reason {
@@ -51,8 +54,13 @@ export interface Reason {
   readonly detail: string;
 }
 
+type CanSeeService = (id: string) => boolean;
+
 /** Describes a check that has failed. */
-const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reason | Reason[]> = {
+const DETAILS: Record<
+  CheckCode,
+  (node: NodeEntry, needed: Requirements, canSee: CanSeeService) => Reason | Reason[]
+> = {
   nodeNotReady: ({ state }) =>
     state === 'lost'
       ? { code: 'nodeLost', detail: 'the node is lost: its worker does not respond' }
@@ -97,13 +105,31 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
   cpuBusy: (node, task) => describeResource(node, task.options.resources, 'cpuMillis'),
   memoryBusy: (node, task) => describeResource(node, task.options.resources, 'memoryMiB'),
   slotsBusy: (node, task) => describeResource(node, task.options.resources, 'slots'),
+  roomKept: (node, task, canSee) =>
+    listKeptKeys(node, task, node).map((key) => {
+      const owners = (node.kept ?? [])
+        .filter(({ serviceId, room }) => key in room && serviceId !== task.options.serviceId)
+        .map(({ serviceId }) => (canSee(serviceId) ? `service ${serviceId}` : 'another service'));
+      const what = KEPT[key] ?? `${key.replace(DEVICE_PREFIX, '')} is`;
+      return { code: 'roomKept', detail: `${what} kept for ${[...new Set(owners)].join(' and ')}` };
+    }),
+};
+
+const KEPT: Record<string, string> = {
+  cpuMillis: 'its free cores are',
+  memoryMiB: 'its free memory is',
+  slots: 'its free slots are',
 };
 
 /** The reasons of all checks that fail. */
-export const findObstacles = (node: NodeEntry, requirements: Requirements): Reason[] => [
+export const findObstacles = (
+  node: NodeEntry,
+  requirements: Requirements,
+  canSee: CanSeeService = () => false,
+): Reason[] => [
   ...new Set(
     NODE_CHECKS.flatMap(({ code, fails }) =>
-      fails(node, requirements, node) ? DETAILS[code](node, requirements) : [],
+      fails(node, requirements, node) ? DETAILS[code](node, requirements, canSee) : [],
     ),
   ),
 ];

@@ -44,6 +44,8 @@ export interface IndexedNode {
   readonly values: NodeValues;
   group: NodeGroup;
   load: NodeLoad;
+  /** The node's kept room when it was last read. */
+  kept: NodeEntry['kept'];
   /** The node's revision when it was last read. */
   revision: number;
   /** NodeIndex.clock when it last gained capacity. */

@@ -125,11 +125,14 @@ export class NodeIndex {
     const hasChanged = indexed.revision !== node.revision;
     if (force || hasChanged || indexed.isClosed !== isClosed || hasReleased(before, load))
       gain = 'anything';
-    else if (load.used.slots < before.used.slots) gain = 'slots';
+    else if (indexed.kept !== node.kept) gain = 'anything';
+    // Beside kept room, the slots that were free before do not tell which tasks were blocked.
+    else if (load.used.slots < before.used.slots) gain = node.kept === null ? 'slots' : 'anything';
     else if (load.used.slots === before.used.slots && !hasReleased(load, before)) return gain;
     if (hasChanged) this.version++;
     if (gain !== 'nothing') indexed.openedAt = ++this.clock;
     indexed.load = load;
+    indexed.kept = node.kept;
     indexed.revision = node.revision;
     indexed.isClosed = isClosed;
     indexed.group.update(indexed);
@@ -350,6 +353,7 @@ export class NodeIndex {
       values: createValues(node),
       group: this.#groupOf(node),
       load: createLoad(),
+      kept: null,
       revision: -1,
       openedAt: 0,
       isClosed: true,
@@ -383,6 +387,7 @@ export const withResources = (
   options: {
     queue: task.options.queue,
     kind: task.options.kind,
+    serviceId: task.options.serviceId,
     pinnedNodeId: task.options.pinnedNodeId,
     resources,
     constraints: task.options.constraints,

@@ -2,7 +2,7 @@ import { specOf } from '../model/spec.js';
 import { getInstanceLoad } from '../cluster/queries/services.js';
 import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
-import { canPlace, NO_LOAD } from '../cluster/state/fit.js';
+import { canPlace, hasKeptRoom, NO_LOAD } from '../cluster/state/fit.js';
 import { findHold } from '../cluster/state/queues/holds.js';
 import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -240,6 +240,7 @@ export class Reservations {
     const { indexed, requirements } = reservation;
     return (
       rankOf(other, priority) > holderRank(reservation) ||
+      hasKeptRoom(indexed.node, other) ||
       leavesClaim(indexed, requirements, this.termsOf(reservation).claim, other)
     );
   }

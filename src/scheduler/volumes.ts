@@ -81,6 +81,7 @@ function chooseNode(
   // The volume binds its writer to the node, so services that will start there count too.
   const starting = demands.filter((each) => {
     if (each.service === undefined || each.service === service) return false;
+    if (each.service.places?.length) return false;
     const instances = [...state.services.instancesOf(each.service.id).keys()];
     return !instances.some((id) => state.tasks.get(id)?.status.nodeId);
   });
@@ -105,5 +106,8 @@ function chooseNode(
   const counts = new Map<NodeId, number>();
   const count = ({ id }: { readonly id: NodeId }): number => counts.get(id) ?? 0;
   for (const { nodeId: id } of state.volumes.byName.values()) counts.set(id, count({ id }) + 1);
-  return nodes.sort((a, b) => count(a) - count(b) || a.session - b.session)[0]?.id;
+  const rank = (node: NodeEntry): number =>
+    state.services.placesOn(node.id).has(service?.id ?? '') ? 0 : canPlace(node, rest) ? 1 : 2;
+  return nodes.sort((a, b) => rank(a) - rank(b) || count(a) - count(b) || a.session - b.session)[0]
+    ?.id;
 }

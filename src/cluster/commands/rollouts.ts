@@ -1,3 +1,5 @@
+import { updateKeptRoom } from '../state/kept-room.js';
+import { findPlaces } from '../queries/places.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import {
   getMaxReplicas,
@@ -10,7 +12,7 @@ import {
   type ServiceVersion,
 } from '../../model/service.js';
 import {
-  findPortClaims,
+  isSame,
   hasWorked,
   isExempt,
   type ObservedInstance,
@@ -22,11 +24,31 @@ import type { ApplyContext } from '../state/state.js';
 /* How a service goes from one version to another. */
 
 /** Stores a change of a service, with an event if its rollout has changed or a user asked. */
-export function putService({ state, index }: ApplyContext, service: Service, isEvent = true): void {
+export function putService(context: ApplyContext, service: Service, isEvent = true): void {
+  const { state, index } = context;
   const before = state.services.byId.get(service.id)?.rollout.state ?? null;
-  state.services.put({ ...service, portClaims: findPortClaims(state, service), revision: index });
+  putWithPlaces(context, { ...service, revision: index });
   if (isEvent || before !== service.rollout.state)
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
+}
+
+/** Stores a service with the places that it should have now, and one more on each of `added`. */
+export function putWithPlaces(
+  context: ApplyContext,
+  service: Service,
+  added: readonly NodeId[] = [],
+): void {
+  const { state } = context;
+  const before = state.services.byId.get(service.id)?.places ?? [];
+  const places = findPlaces(state, { ...service, places: before }, added);
+  const changed = new Set(before.map(({ nodeId }) => nodeId));
+  for (const each of places)
+    if (isSame(each, state.services.placesOn(each.nodeId).get(service.id)))
+      changed.delete(each.nodeId);
+    else changed.add(each.nodeId);
+  state.services.put({ ...service, places });
+  for (const nodeId of changed) updateKeptRoom(state, nodeId);
+  if (changed.size > 0) context.placeable = true;
 }
 
 export function beginRollout({ state }: ApplyContext, id: string): Rollout {

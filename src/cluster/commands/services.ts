@@ -27,6 +27,7 @@ import {
   completeRollout,
   failRollout,
   putService,
+  putWithPlaces,
   releaseVersion,
   restoreVersion,
   switchVersion,
@@ -311,6 +312,8 @@ export function reconcileService(
   for (const each of brokenNodeIds.size > 0 ? observeAll(state, id) : [])
     if (each.instance.version !== before.version && hasWorked(before, each, state.nowMs))
       brokenNodeIds.delete(each.nodeId as NodeId);
+  // An instance that the scheduler has just placed gets its place before it can be stopped.
+  if (change.newPlaces || change.stop.length > 0) putWithPlaces(context, before, change.newPlaces);
   stopInstances(context, id, change);
   const service = services.byId.get(id) as Service;
   for (const failed of change.forget) {
@@ -419,7 +422,7 @@ function startInstance(
   const version = getVersion(service, placement.version);
   const spec = toInstanceSpec(service, version, placement, id);
   // Of two services that have planned for the same port, the first in the log gets it.
-  if (state.services.findPortHolders(spec).has(placement.nodeId)) return;
+  if (placement.nodeId !== null && state.services.findPortHolder(placement.nodeId, spec)) return;
   if (!hasRoomForInstance(state, spec)) return;
   addTask(context, spec, null);
   state.services.putInstance({

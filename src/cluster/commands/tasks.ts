@@ -1,3 +1,4 @@
+import { updateKeptRoom } from '../state/kept-room.js';
 import { onBeforeRolloutFinished, onInstanceFinished } from './instances.js';
 import {
   changeLinks,
@@ -335,6 +336,7 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
   chargeRateLimits(state.queues, task, state.nowMs);
   state.queues.observer?.nodeChanged(node);
   if (task.options.kind === 'instance') {
+    updateKeptRoom(state, node.id);
     state.queues.observer?.exclusionsChanged();
     context.placeable = true;
   }
@@ -701,6 +703,7 @@ function leaveNode(context: ApplyContext, task: TaskEntry): void {
     task.status.nodeId,
   );
   addUsage(node, task.schedulingClass, -1);
+  if (task.options.kind === 'instance') updateKeptRoom(context.state, node.id);
   context.state.queues.observer?.nodeChanged(node);
   context.placeable = true;
 }

@@ -3,8 +3,6 @@ import { sameJson } from '../codec/json.js';
 import type { NodeId } from '../../model/ids.js';
 import type { Json, Task, TaskSpec } from '../../model/model.js';
 import {
-  asRunning,
-  findFallback,
   getVersion,
   type Instance,
   type InstanceState,
@@ -17,7 +15,7 @@ import {
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeLoad } from '../state/entries.js';
-import { addUsage, canPlace, countDevices, createLoad, isSuitable, matches } from '../state/fit.js';
+import { addUsage, canPlace, countDevices, createLoad, isSuitable } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /** An instance with what follows from its task. */
@@ -149,38 +147,16 @@ export function findOpenNodes(state: ClusterState, service: Service, version: Se
   const spec = toInstanceSpec(service, version);
   const nodes = findEligibleNodes(state, spec);
   if (listPortKinds(version.template).length === 0) return nodes;
-  const holders = state.services.findPortHolders(spec);
-  return nodes.filter((node) => !holders.has(node.id) && fitsLater(node, service, spec));
+  return nodes.filter(
+    (node) => !state.services.findPortHolder(node.id, spec) && fitsLater(node, service, spec),
+  );
 }
 
-/**
- * The claims that a service should have. One outlasts its instance while the service asks for the
- * port on that node, until all replicas have become healthy on other nodes.
- */
-export function findPortClaims(state: ClusterState, service: Service) {
-  const running = asRunning(service);
-  const claims: Record<string, NodeId[]> = {};
-  for (const kind of new Set(service.versions.flatMap((each) => listPortKinds(each.template)))) {
-    const asks = ({ template }: ServiceVersion): boolean => listPortKinds(template).includes(kind);
-    const users = observeAll(state, service.id).filter(
-      (each) => each.state !== 'failed' && asks(getVersion(service, each.instance.version)),
-    );
-    const proven = users.filter(({ instance }) => instance.status?.wasHealthy);
-    const served = new Set(proven.map(({ nodeId }) => nodeId));
-    const wanted = [getVersion(running), findFallback(running) ?? []].flat().filter(asks);
-    const isWanted = (node?: NodeEntry): boolean =>
-      wanted.some((each) => node && matches(node, toInstanceSpec(service, each)));
-    const kept = (service.portClaims?.[kind] ?? [])
-      .filter((id) => !served.has(id) && isWanted(state.nodes.get(id)))
-      .slice(0, Math.max(0, (running.replicas ?? Number.POSITIVE_INFINITY) - served.size));
-    claims[kind] = [...new Set([...kept, ...users.flatMap(({ nodeId }) => nodeId ?? []).sort()])];
-  }
-  return claims;
-}
-
+/** Whether instances run on the node, or will return to it. */
 export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boolean =>
-  services.instances.size > 0 &&
-  [...node.assigned.values()].some((task) => task.options.kind === 'instance');
+  services.placesOn(node.id).size > 0 ||
+  (services.instances.size > 0 &&
+    [...node.assigned.values()].some((task) => task.options.kind === 'instance'));
 
 export const isSame = (a: unknown, b: unknown): boolean =>
   sameJson((a ?? null) as Json, (b ?? null) as Json);

@@ -1,3 +1,4 @@
+import type { Amounts } from '../../model/places.js';
 import type { TaskKind } from '../../model/kind.js';
 import type { Heap } from './heap.js';
 import type { StickyMap } from './sticky-map.js';
@@ -112,7 +113,17 @@ export interface NodeLoad {
   usedHandlers: Map<string, number> | null;
 }
 
+/** The room of a service's places on a node that none of its instances uses now. */
+export interface KeptRoom {
+  readonly serviceId: string;
+  readonly room: Amounts;
+  /** The part of `room` for which the service need not wait. */
+  readonly free: Amounts;
+}
+
 export interface NodeEntry extends Node, NodeLoad {
+  /** Sorted by service, or null if no room is kept. Each change replaces it (kept-room.ts). */
+  kept: readonly KeptRoom[] | null;
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
   /** The names of the volumes that its worker has declared, and that the state has on this node. */
@@ -271,7 +282,8 @@ export type RunKind =
 /** What a task needs of its node. Every TaskSpec is one. */
 export interface Requirements {
   readonly run: RunKind;
-  readonly options: PlacementOptions & Pick<SharedOptions, 'queue' | 'kind' | 'pinnedNodeId'>;
+  readonly options: PlacementOptions &
+    Pick<SharedOptions, 'queue' | 'kind' | 'pinnedNodeId' | 'serviceId'>;
 }
 
 export interface SchedulingClass extends Requirements {
@@ -336,6 +348,7 @@ const BLANK_NODE: NodeEntry = {
   usedDevices: new Map(),
   usedVolumes: new Map(),
   readyVolumes: [],
+  kept: null,
   assigned: new Map(),
   recordedState: null,
 };

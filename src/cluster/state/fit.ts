@@ -1,3 +1,4 @@
+import { type Amounts, DEVICE_PREFIX, VOLUME_PREFIX } from '../../model/places.js';
 import type { RunKind, Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
@@ -5,6 +6,7 @@ import {
   type DeviceCounts,
   NO_DEVICES,
   NO_SECRETS,
+  type Resources,
   type Task,
 } from '../../model/model.js';
 import { NODE_ID_LABEL } from '../../model/ids.js';
@@ -206,6 +208,68 @@ function isHandlerBusy(
 /** A request of 0 fits even an overcommitted node. */
 const exceeds = (needed: number, free: number): boolean => needed > 0 && needed > free;
 
+/** What one such task uses. */
+export function toAmounts({ options: { resources, devices, volumes } }: Requirements): Amounts {
+  const amounts: Record<string, number> = {};
+  for (const [key, amount] of Object.entries(resources)) if (amount > 0) amounts[key] = amount;
+  for (const kind in devices) amounts[DEVICE_PREFIX + kind] = devices[kind] as number;
+  for (const use of volumes) if (!use.readOnly) amounts[VOLUME_PREFIX + use.name] = getWeight(use);
+  return amounts;
+}
+
+/** How much the node has of one key of Amounts. */
+export function getCapacity(node: NodeEntry, key: string): number {
+  if (key.startsWith(DEVICE_PREFIX)) return countDevices(node, key.slice(DEVICE_PREFIX.length));
+  return key.startsWith(VOLUME_PREFIX) ? SOLE_WRITER : node.capacity[key as keyof Resources];
+}
+
+export function getUsed({ used, usedDevices, usedVolumes }: NodeLoad, key: string): number {
+  if (key.startsWith(DEVICE_PREFIX)) return usedDevices.get(key.slice(DEVICE_PREFIX.length)) ?? 0;
+  if (key.startsWith(VOLUME_PREFIX)) return usedVolumes.get(key.slice(VOLUME_PREFIX.length)) ?? 0;
+  return used[key as keyof Resources];
+}
+
+/** How much of one key the node keeps for all services but one. */
+export const sumKept = (
+  { kept }: NodeEntry,
+  key: string,
+  part: 'room' | 'free',
+  except: string | null,
+): number =>
+  kept?.reduce((sum, each) => sum + (each.serviceId === except ? 0 : (each[part][key] ?? 0)), 0) ??
+  0;
+
+/**
+ * How much of one key a task that needs `amount` must leave for replicas. One that has its room
+ * leaves nothing, and one that waits for its room leaves what others have. Any other task also
+ * leaves what they wait for. So two places never block each other.
+ */
+export function getKeptFrom(
+  node: NodeEntry,
+  { options }: Requirements,
+  key: string,
+  amount: number,
+): number {
+  const serviceId = options.kind === 'instance' ? options.serviceId : null;
+  const own = node.kept?.find((each) => each.serviceId === serviceId);
+  if (amount <= (own?.free[key] ?? 0)) return 0;
+  return sumKept(node, key, amount <= (own?.room[key] ?? 0) ? 'free' : 'room', serviceId);
+}
+
+/** The keys of which the node has enough free for the task, but keeps too much for replicas. */
+export const listKeptKeys = (node: NodeEntry, task: Requirements, load: NodeLoad): string[] =>
+  Object.entries(toAmounts(task)).flatMap(([key, amount]) => {
+    const left = getCapacity(node, key) - getUsed(load, key) - amount;
+    return left >= 0 && left < getKeptFrom(node, task, key, amount) ? key : [];
+  });
+
+/** Whether the task is an instance, and the node keeps all that it needs for its service. */
+export function hasKeptRoom({ kept }: NodeEntry, task: Requirements): boolean {
+  const own = kept?.find(({ serviceId }) => serviceId === task.options.serviceId);
+  if (own === undefined || task.options.kind !== 'instance') return false;
+  return Object.entries(toAmounts(task)).every(([key, amount]) => amount <= (own.room[key] ?? 0));
+}
+
 interface NodeCheck {
   readonly code: string;
   /**
@@ -279,6 +343,11 @@ export const NODE_CHECKS = [
     fails: ({ capacity }, task, { used }) =>
       exceeds(task.options.resources.slots, capacity.slots - used.slots),
   },
+  {
+    code: 'roomKept',
+    kind: 'load',
+    fails: (node, task, load) => node.kept !== null && listKeptKeys(node, task, load).length > 0,
+  },
 ] as const satisfies readonly NodeCheck[];
 export type CheckCode = (typeof NODE_CHECKS)[number]['code'];
 
@@ -292,9 +361,13 @@ export function canPlace(
   return true;
 }
 
+/** Like `canPlace`, as if the node kept no room for replicas. */
+export const fitsLoad = (node: NodeEntry, requirements: Requirements, load: NodeLoad): boolean =>
+  canPlace(node.kept === null ? node : { ...node, kept: null }, requirements, load);
+
 /** Whether the node could run such a task once its other tasks have ended. */
 export const canEverFit = (node: NodeEntry, requirements: Requirements): boolean =>
-  canPlace(node, requirements, NO_LOAD);
+  fitsLoad(node, requirements, NO_LOAD);
 
 /** Whether the node has the labels, capabilities and secrets. */
 export const isSuitable = (node: NodeEntry, requirements: Requirements): boolean =>
@@ -316,5 +389,5 @@ export function findQuarantinedTask({ assigned }: NodeEntry, nowMs: ClusterTime)
 /** Whether the task may run beside the tasks of the node. */
 export const canColocate = (node: NodeEntry, task: Task, nowMs: ClusterTime): boolean =>
   task.status.quarantinedUntil > nowMs
-    ? node.assigned.size === 0
+    ? node.assigned.size === 0 && node.kept === null
     : findQuarantinedTask(node, nowMs) === null;

@@ -119,11 +119,13 @@ export const requirementsKey = (requirements: Requirements): string =>
   schedulingQueueOf(requirements) +
   JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements.options)) +
   formatKind(requirements.run) +
+  (requirements.options.serviceId === null ? '' : ` of ${requirements.options.serviceId}`) +
   (requirements.options.pinnedNodeId === null ? '' : ` ${requirements.options.pinnedNodeId}`);
 
 /** PERF: cheaper than comparing keys. */
 export const sameRequirements = (a: Requirements, b: Requirements): boolean =>
   a.options.kind === b.options.kind &&
+  a.options.serviceId === b.options.serviceId &&
   a.options.pinnedNodeId === b.options.pinnedNodeId &&
   sameKind(a.run, b.run) &&
   queueOf(a) === queueOf(b) &&
@@ -137,7 +139,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
     latest.tasks++;
     return latest;
   }
-  const { kind, pinnedNodeId } = requirements.options;
+  const { kind, pinnedNodeId, serviceId } = requirements.options;
   const { run } = requirements;
   const key = requirementsKey(requirements);
   let schedulingClass = queues.classes.get(key);
@@ -154,6 +156,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
         queue: queueOf(requirements),
         kind,
         pinnedNodeId,
+        serviceId,
         ...PLACEMENT_OPTIONS,
         ...nonDefaultFields(PLACEMENT_OPTIONS, requirements.options),
       },

@@ -1,3 +1,4 @@
+import { updateKeptRoom } from './kept-room.js';
 import { invariant } from '../../model/invariant.js';
 import { ENTITY_KINDS, type Loader } from './entities.js';
 import { indexQueues } from './queues/queue-table.js';
@@ -28,6 +29,7 @@ export class StateRestorer {
 
   finish(): ClusterState {
     for (const loader of this.#loaders) loader.finish?.();
+    for (const nodeId of this.#state.nodes.keys()) updateKeptRoom(this.#state, nodeId);
     indexQueues(this.#state.queues, this.#state.nowMs);
     return this.#state;
   }

@@ -1,3 +1,5 @@
+import { DEVICE_PREFIX, type ReplicaPlaces } from '../../model/places.js';
+import { parsePortKind } from '../../model/service.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import type { Instance, Service, ServiceAddress } from '../../model/service.js';
@@ -5,6 +7,7 @@ import type { Instance, Service, ServiceAddress } from '../../model/service.js';
 /** The size of an instance, including its status, whose size the API bounds. */
 const INSTANCE_BYTES = 2048;
 const SERVICE_BYTES = 2048;
+const NO_PLACES: ReadonlyMap<string, ReplicaPlaces> = new Map();
 const NO_INSTANCES: ReadonlyMap<TaskId, Instance> = new Map();
 
 /** What a service, or a part of one, counts towards the limit of the state. */
@@ -16,6 +19,7 @@ export class Services {
   readonly byId = new Map<string, Service>();
   readonly instances = new Map<TaskId, Instance>();
   readonly #byService = new Map<string, Map<TaskId, Instance>>();
+  readonly #placesByNode = new Map<NodeId, Map<string, ReplicaPlaces>>();
   readonly #sizes = new Map<string, number>();
   /** Records to write or, with null, to delete. */
   readonly dirty = new Map<string, Service | null>();
@@ -37,17 +41,36 @@ export class Services {
     return (service?.queue === queue && service.host) || host;
   }
 
-  /** The other services that hold a static port of an instance, by node. PERF: O(services). */
-  findPortHolders({ options }: TaskSpec) {
-    const holders = new Map<NodeId | null, [holder: Service, kind: string]>();
-    for (const kind in options.devices)
-      for (const each of this.byId.values())
-        if (each.id !== options.serviceId && Object.hasOwn(each.portClaims ?? {}, kind))
-          for (const nodeId of each.portClaims?.[kind] ?? []) holders.set(nodeId, [each, kind]);
-    return holders;
+  /** The places on a node, by service. No outcome may depend on their order. */
+  placesOn(nodeId: NodeId): ReadonlyMap<string, ReplicaPlaces> {
+    return this.#placesByNode.get(nodeId) ?? NO_PLACES;
   }
 
+  /** Another service whose place on the node has a static port of this instance, or null. */
+  findPortHolder(nodeId: NodeId, { options }: TaskSpec): [holder: Service, kind: string] | null {
+    for (const kind in options.devices)
+      for (const [id, { room }] of parsePortKind(kind) === null ? [] : this.placesOn(nodeId))
+        if (id !== options.serviceId && DEVICE_PREFIX + kind in room)
+          return [this.byId.get(id) as Service, kind];
+    return null;
+  }
+
+  #indexPlaces(id: string, places: Service['places']): void {
+    const before = this.byId.get(id)?.places;
+    if (before === places) return;
+    for (const { nodeId } of before ?? []) {
+      this.#placesByNode.get(nodeId)?.delete(id);
+      if (this.placesOn(nodeId).size === 0) this.#placesByNode.delete(nodeId);
+    }
+    for (const each of places ?? []) {
+      const others = this.#placesByNode.get(each.nodeId) ?? new Map<string, ReplicaPlaces>();
+      this.#placesByNode.set(each.nodeId, others.set(id, each));
+    }
+  }
+
+  /** Only `putWithPlaces` may change its places, because the kept room of nodes follows from them. */
   put(service: Service): void {
+    this.#indexPlaces(service.id, service.places);
     const bytes = serviceBytes(service);
     this.#serviceBytes += bytes - (this.#sizes.get(service.id) ?? 0);
     this.#sizes.set(service.id, bytes);
@@ -56,6 +79,7 @@ export class Services {
   }
 
   remove(id: string): void {
+    this.#indexPlaces(id, []);
     this.#serviceBytes -= this.#sizes.get(id) ?? 0;
     this.#sizes.delete(id);
     this.byId.delete(id);

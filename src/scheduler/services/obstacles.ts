@@ -92,7 +92,7 @@ export function findObstacle(
   const open = new Set(findOpenNodes(state, service, getVersion(service)));
   const closed = (candidates ?? eligible).find((node) => !open.has(node));
   if (closed !== undefined && (isBound || open.size < (replicas ?? eligible.length))) {
-    const [holder, kind] = state.services.findPortHolders(spec).get(closed.id) ?? [];
+    const [holder, kind] = state.services.findPortHolder(closed.id, spec) ?? [];
     if (holder === undefined) return `no room for version ${version}: ${explain([closed])}`;
     const name = inScope(scope, holder.queue) ? `service ${holder.id}` : 'another service';
     return `on ${closed.id}, ${name} holds the port ${kind}: add a node, or choose another port`;

@@ -6,7 +6,7 @@ import {
   type ObservedInstance,
   observeAll,
 } from '../../cluster/queries/services.js';
-import type { TaskEntry } from '../../cluster/state/state.js';
+import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
 import type { TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
@@ -28,6 +28,8 @@ import { volumesOf } from '../../model/volume.js';
 /** Limits of one change. Each start looks at every node. */
 export const MAX_CHANGES = 256;
 const MAX_NODE_VISITS = 50_000;
+export const getMaxStarts = ({ nodes }: ClusterState): number =>
+  Math.min(MAX_CHANGES, Math.ceil(MAX_NODE_VISITS / nodes.size));
 /** After errors, Traefik does not poll for up to 21 s, so it would not notice an unlisting. */
 const HOLD_AFTER_OUTAGE_MS = 30_000;
 /** An instance that is pending for this long lacks room. */
@@ -88,9 +90,7 @@ export class Plan {
           this.versionOf(each).settings.update.maxUnavailable > 0,
       );
     this.update = mustGiveWay ? { ...update, maxUnavailable: 1 } : update;
-    this.maxStarts = hasRoomForInstance(state, this.spec)
-      ? Math.min(MAX_CHANGES, Math.ceil(MAX_NODE_VISITS / state.nodes.size))
-      : 0;
+    this.maxStarts = hasRoomForInstance(state, this.spec) ? getMaxStarts(state) : 0;
   }
 
   /** The room for a version before this change. PERF: the first call is O(nodes). */

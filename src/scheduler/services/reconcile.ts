@@ -1,4 +1,6 @@
-import { findPortClaims, isSame, type ObservedInstance } from '../../cluster/queries/services.js';
+import { findPlaces } from '../../cluster/queries/places.js';
+import { planPlaces } from './places.js';
+import { isSame, type ObservedInstance } from '../../cluster/queries/services.js';
 import {
   findAwaitedService,
   findBeforeRollout,
@@ -31,10 +33,16 @@ export function planService(context: ServiceContext, service: Service): ServiceC
     hold === undefined || service.isRemoving
       ? planInstances(new Plan(context, service))
       : planHeld(context, service, hasHoldAction);
-  if (hasHoldAction) return { ...(change ?? NO_CHANGE), hasHoldAction };
-  // Every change updates the claims on static ports, even an empty one.
-  const claims = findPortClaims(context.state, service);
-  return change ?? (isSame(claims, service.portClaims ?? {}) ? null : NO_CHANGE);
+  const newPlaces = change?.start.length ? [] : planPlaces(context, service);
+  // Every change updates the places, even an empty one.
+  const hasItsPlaces = (): boolean =>
+    isSame(findPlaces(context.state, service, newPlaces), service.places ?? []);
+  if (change === null && !hasHoldAction && hasItsPlaces()) return null;
+  return {
+    ...(change ?? NO_CHANGE),
+    ...(newPlaces.length > 0 && { newPlaces }),
+    ...(hasHoldAction && { hasHoldAction }),
+  };
 }
 
 const NO_CHANGE: ServiceChange = {

@@ -1,3 +1,5 @@
+import { keepsFailing } from '../../cluster/queries/places.js';
+import { groupBy } from '../../model/multimap.js';
 import {
   fitsLater,
   isLeaving,
@@ -32,6 +34,7 @@ export const planReplicated = (plan: Plan, replicas: number, unhealthy?: Observe
 
 class ReplicatedPlanner {
   readonly #plan: Plan;
+  readonly #byNode: ReadonlyMap<NodeId | null, readonly ObservedInstance[]>;
   /** The instance whose replacement starts beside it. */
   readonly #unhealthy: ObservedInstance | undefined;
   /** The version to start because the desired one has no room, or null. */
@@ -58,6 +61,7 @@ class ReplicatedPlanner {
       !plan.room().fits(null) &&
       !(isExclusive(fallback) && running.some((each) => plan.isCurrent(each)));
     this.#plan = plan;
+    this.#byNode = groupBy(plan.all, (each) => each.nodeId);
     this.#unhealthy = plan.update.maxSurge > 0 ? unhealthy : undefined;
     this.#fallback = canFallBack ? fallback : null;
     const wasExclusive =
@@ -270,8 +274,11 @@ class ReplicatedPlanner {
       if (context.nowMs - at < AVOID_MS) this.#avoided.add(nodeId);
     const method = listPortKinds(version.template).length > 0 ? 'pin' : 'place';
     if (method === 'pin' && spread.nodes.length === 0) return [];
-    if (!plan.isSingleWriter && !isSingleWriter(version))
-      return Array.from({ length: count }, () => spread[method](this.#avoided));
+    if (!plan.isSingleWriter && !isSingleWriter(version)) {
+      const places = this.#takeVacant(version, count, spread);
+      while (places.length < count) places.push(spread[method](this.#avoided));
+      return places;
+    }
     const taken = new Set(plan.live().map(({ nodeId }) => nodeId));
     const places: Place[] = [];
     let maxNew = count;
@@ -293,6 +300,48 @@ class ReplicatedPlanner {
       spread.exclude(new Set(places.map(({ nodeId }) => nodeId)));
     }
     return places;
+  }
+
+  /** Returns up to `max` replicas that have no instance to their places. A surge has none. */
+  #takeVacant(version: ServiceVersion, max: number, spread: Spread): Place[] {
+    const plan = this.#plan;
+    const { places = [], rollout, stableVersion } = plan.service;
+    const staying = plan.active().filter((each) => !plan.isMoving(each));
+    const count = Math.min(max, this.#strength - staying.length);
+    const hasPort = listPortKinds(version.template).length > 0;
+    const isFreeToMove = rollout.state === 'progressing' && (!hasPort || stableVersion === null);
+    const taken: Place[] = [];
+    for (const { nodeId } of places) {
+      const here = this.#byNode.get(nodeId) ?? [];
+      // One broken node must not fail a rollout, so a version that cannot start tries another.
+      const isSkipped = (each: ObservedInstance): boolean =>
+        each.state === 'failed' &&
+        plan.versionOf(each) === version &&
+        !plan.forgotten.has(each.instance.id) &&
+        (!plan.isDue(each) ||
+          keepsFailing(each) ||
+          (isFreeToMove && !each.instance.status?.wasHealthy));
+      let vacant = this.#countVacant(nodeId) - here.filter(isSkipped).length;
+      vacant -= plan.starts.filter((each) => each.nodeId === nodeId).length;
+      for (; vacant > 0 && taken.length < count && this.#canReturn(version, nodeId); vacant--) {
+        if (isFreeToMove && spread.hasEmptierZone(nodeId)) break;
+        spread.add(nodeId, null);
+        taken.push({ nodeId, zone: null });
+      }
+    }
+    return taken;
+  }
+
+  /** Negative if the node has more active instances than places. */
+  #countVacant(nodeId: NodeId): number {
+    const { context, service } = this.#plan;
+    const places = context.state.services.placesOn(nodeId).get(service.id);
+    return (places?.replicas ?? 0) - this.#plan.active(this.#byNode.get(nodeId) ?? []).length;
+  }
+
+  #canReturn(version: ServiceVersion, nodeId: NodeId): boolean {
+    const room = this.#plan.room(version);
+    return room.isOwned(nodeId) && room.nodes.get(nodeId)?.paused === false;
   }
 
   get #maxSurge(): number {
@@ -322,6 +371,8 @@ class ReplicatedPlanner {
     if (nodeId !== null && isLeaving(state.nodes.get(nodeId))) return true;
     if (findHold(state, state.tasks.get(id) as TaskEntry, nowMs) !== null) return false;
     if (nowMs - createdAt < (nodeId === null ? PATIENCE_MS : NODE_PATIENCE_MS)) return false;
+    if (nodeId !== null && this.#countVacant(nodeId) >= 0 && this.#canReturn(version, nodeId))
+      return false;
     const isPinned = plan.isSingleWriter || listPortKinds(version.template).length > 0;
     if (nodeId === null ? zone === null : !isPinned) return nodeId !== null;
     let found = this.#alternatives.get(version);

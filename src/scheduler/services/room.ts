@@ -1,11 +1,18 @@
+import {
+  hasAmounts,
+  type ReplicaPlaces,
+  scaleAmounts,
+  subtractAmounts,
+} from '../../model/places.js';
 import { findOpenNodes, type ObservedInstance } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
-import { addUsage, canPlace, copyLoad } from '../../cluster/state/fit.js';
+import { addUsage, canPlace, copyLoad, fitsLoad, toAmounts } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import {
   getDataNodeIds,
+  listPortKinds,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
@@ -13,10 +20,12 @@ import {
 
 /** Where an instance of one version fits beside all that runs now, and where after a stop. */
 export class Room {
+  readonly #state: ClusterState;
   readonly #spec: TaskSpec;
   readonly nodes: ReadonlyMap<NodeId | null, NodeEntry>;
   /** The nodes on which the replacement of an instance must run too. null for all. */
   readonly #fixedNodeIds: readonly (NodeId | null)[] | null;
+  readonly #portNodeIds: ReadonlySet<NodeId | null>;
   /** The loads that `free` and `take` have changed. */
   readonly #loads = new Map<NodeEntry, NodeLoad>();
   /** A node with room, null if there is none, or undefined if that must be looked up. */
@@ -26,13 +35,18 @@ export class Room {
     const { replicas } = service;
     const dataNodeIds = getDataNodeIds(service, version);
     const isBound = replicas !== null && dataNodeIds.length >= Math.max(1, replicas);
+    this.#state = state;
     this.#spec = toInstanceSpec(service, version);
-    this.#fixedNodeIds = replicas === null ? null : dataNodeIds;
+    // A static port stays on its node through an update, if the version will fit there.
+    const staysOn = ({ nodeId }: ReplicaPlaces): NodeId | [] =>
+      listPortKinds(version.template).length > 0 && this.nodes.has(nodeId) ? nodeId : [];
     this.nodes = new Map(
       findOpenNodes(state, service, version)
         .filter(({ id }) => !isBound || dataNodeIds.includes(id))
         .map((node) => [node.id, node]),
     );
+    this.#fixedNodeIds = replicas === null ? null : dataNodeIds;
+    this.#portNodeIds = new Set(service.places?.flatMap(staysOn));
   }
 
   /** Whether it fits on this node or, with null, on any. */
@@ -43,9 +57,21 @@ export class Room {
 
   /** Whether the replacement of this instance fits once it has ended. */
   fitsInstead(each: ObservedInstance): boolean {
-    if (this.#fixedNodeIds?.includes(each.nodeId) === false && this.fits(null)) return true;
+    const mayMove =
+      this.#fixedNodeIds?.includes(each.nodeId) === false && !this.#portNodeIds.has(each.nodeId);
+    if (mayMove && this.fits(null)) return true;
     const node = this.nodes.get(each.nodeId);
-    return node !== undefined && canPlace(node, this.#spec, this.#without(node, each));
+    if (node === undefined) return false;
+    const fits = node.kept !== null && this.isOwned(node.id) ? fitsLoad : canPlace;
+    return fits(node, this.#spec, this.#without(node, each));
+  }
+
+  /** Whether the service's places on this node already have the room for this version. */
+  isOwned(nodeId: NodeId): boolean {
+    const places = this.#state.services.placesOn(nodeId).get(this.#spec.options.serviceId ?? '');
+    if (places === undefined || !this.nodes.has(nodeId)) return false;
+    const needed = scaleAmounts(toAmounts(this.#spec), places.replicas);
+    return !hasAmounts(subtractAmounts(needed, subtractAmounts(places.room, places.awaited)));
   }
 
   /** Counts on the end of this instance. */

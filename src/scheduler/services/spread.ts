@@ -5,6 +5,7 @@ import {
   canPlace,
   copyLoad,
   findQuarantinedTask,
+  fitsLoad,
   getLabel,
 } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
@@ -45,7 +46,7 @@ export class Spread {
     this.#context = context;
     this.#spec = toInstanceSpec(service, version);
     this.#label = service.spreadBy;
-    this.#claimed = new Set(Object.values(service.portClaims ?? {}).flat());
+    this.#claimed = new Set(service.places?.map(({ nodeId }) => nodeId));
     this.nodes = findOpenNodes(context.state, service, version);
   }
 
@@ -72,7 +73,7 @@ export class Spread {
     if (nodeId !== null) this.#byNode.set(nodeId, (this.#byNode.get(nodeId) ?? 0) + count);
   }
 
-  /** Negative if the first node is the less crowded one, or else has the service's static port. */
+  /** Negative if the first node is the less crowded one, or else has a place of the service. */
   compare(a: NodeId | null, b: NodeId | null): number {
     const inZone = (id: NodeId | null): number => this.#byZone.get(this.#zoneOf(id)) ?? 0;
     const onNode = (id: NodeId | null): number => (id && this.#byNode.get(id)) || 0;
@@ -99,6 +100,13 @@ export class Spread {
       )
         best = node;
     return best;
+  }
+
+  /** Whether a node has room now in a zone that has fewer instances than that of this node. */
+  hasEmptierZone(nodeId: NodeId): boolean {
+    const best = this.#label === null ? null : this.findNode(new Set());
+    const count = (id: NodeId): number => this.#byZone.get(this.#zoneOf(id)) ?? 0;
+    return best !== null && count(best.id) < count(nodeId);
   }
 
   /** Places an instance. If no node has room, picks only the least crowded zone to wait in. */
@@ -153,7 +161,7 @@ export function fitInstances(
   for (const node of nodes) {
     const load = loads.get(node) ?? getInstanceLoad(node);
     loads.set(node, load);
-    for (let here = 0; here < perNode && count < max && canPlace(node, spec, load); here++) {
+    for (let here = 0; here < perNode && count < max && fitsLoad(node, spec, load); here++) {
       addUsage(load, spec, 1);
       count++;
     }

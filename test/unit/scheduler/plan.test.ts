@@ -397,6 +397,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
           devices,
           secrets,
           usedDevices: new Map([['gpu', gpus]]),
+          kept: null,
           failureRates: [],
         };
         const node = offer as unknown as Parameters<typeof canPlace>[0];
@@ -409,6 +410,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
             kind: 'job',
             volumes: [],
             pinnedNodeId: null,
+            serviceId: null,
             placement: 'auto',
           },
         };

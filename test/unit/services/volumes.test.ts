@@ -93,7 +93,7 @@ t.test('a second writer is refused, or waits', async (t) => {
   const writers = () => placesOf(c, 'writer', 'shared1', 'shared2');
   t.strictSame(await placesOf(c, 'reader'), ['w1']);
   t.strictSame(await writers(), [null, null, null]);
-  t.match(await adviceFor(c, 'writer'), /^Wait until that writer ends/);
+  t.match(await adviceFor(c, 'writer'), /^A service writes to volume db, and keeps it/);
   await c.scale('db', 0);
   t.strictSame(await writers(), ['w1', null, null]);
   await c.crash('writer', 0);

@@ -1,0 +1,45 @@
+import type { NodeId } from './ids.js';
+
+/**
+ * Amounts of what tasks use on a node, without zeros. The keys are `cpuMillis`, `memoryMiB`, `slots`,
+ * `device KIND`, which includes static ports, and `volume NAME` for the right to write to a volume.
+ */
+export type Amounts = { readonly [key: string]: number };
+
+/** The places of a service's replicas on one node. They outlast its instances. */
+export interface ReplicaPlaces {
+  readonly nodeId: NodeId;
+  /** How many replicas belong on the node. During an update that includes the surge. */
+  readonly replicas: number;
+  /** What they need together. No job starts in it, even while no instance uses it. */
+  readonly room: Amounts;
+  /** The part of `room` that other tasks have yet to free. Absent if there is none. */
+  readonly awaited?: Amounts;
+}
+
+export const NO_AMOUNTS: Amounts = {};
+export const DEVICE_PREFIX = 'device ';
+export const VOLUME_PREFIX = 'volume ';
+
+const combine =
+  (operation: (a: number, b: number) => number) =>
+  (a: Amounts = NO_AMOUNTS, b: Amounts = NO_AMOUNTS): Amounts => {
+    const result: Record<string, number> = {};
+    for (const key of Object.keys({ ...a, ...b }).sort()) {
+      const amount = operation(a[key] ?? 0, b[key] ?? 0);
+      if (amount > 0) result[key] = amount;
+    }
+    return result;
+  };
+
+export const addAmounts = combine((a, b) => a + b);
+/** No amount becomes negative. */
+export const subtractAmounts = combine((a, b) => a - b);
+export const maxAmounts = combine(Math.max);
+export const scaleAmounts = (amounts: Amounts, factor: number): Amounts =>
+  combine((a) => a * factor)(amounts);
+export const hasAmounts = (amounts: Amounts): boolean => Object.keys(amounts).length > 0;
+
+/** What follows the prefix in each key that has it. */
+export const listNames = (amounts: Amounts, prefix: string): string[] =>
+  Object.keys(amounts).flatMap((key) => (key.startsWith(prefix) ? key.slice(prefix.length) : []));

@@ -1,0 +1,60 @@
+import { keepsFailing } from '../../cluster/queries/places.js';
+import { fitsLater, observeAll } from '../../cluster/queries/services.js';
+import type { NodeId } from '../../model/ids.js';
+import {
+  getDataNodeIds,
+  getVersion,
+  isRollingOut,
+  isSingleWriter,
+  listPortKinds,
+  type Service,
+  toInstanceSpec,
+} from '../../model/service.js';
+import { getMaxStarts } from './plan.js';
+import { Room } from './room.js';
+import { type ServiceContext, Spread } from './spread.js';
+
+/**
+ * Chooses the nodes of the places that no pending instance asks for, and that a backlog of jobs
+ * would never leave free: those of a held version, of a replica that must stop before it moves, and
+ * of one that keeps failing.
+ */
+export function planPlaces(context: ServiceContext, service: Service): NodeId[] {
+  const { state } = context;
+  const { id, replicas, places = [], dependsOn = [], update } = service;
+  const version = getVersion(service);
+  const isHeld = version.hold !== undefined;
+  if (service.isRemoving || replicas === 0 || (replicas === null && !isHeld)) return [];
+  const all = observeAll(state, id);
+  const failing = all.filter((each) => each.state === 'failed' && keepsFailing(each));
+  const isDraining = places.some(({ nodeId }) => state.nodes.get(nodeId)?.state === 'draining');
+  const mayMove = update.maxSurge === 0 && (isRollingOut(service) || isDraining);
+  const hasPending = all.some((each) => each.state === 'pending');
+  if (!isHeld && (hasPending || (!mayMove && failing.length === 0))) return [];
+  // A dependency chooses first, because the dependent could take the only room that suits it.
+  const isUnplaced = (other?: Service): boolean => !!other?.replicas && !other.places?.length;
+  if (isHeld && dependsOn.some((each) => isUnplaced(state.services.byId.get(each)))) return [];
+
+  const spec = toInstanceSpec(service, version);
+  const nodes = [...new Room(state, service, version).nodes.values()];
+  const open = new Set(nodes.filter((node) => fitsLater(node, service, spec)).map(({ id }) => id));
+  const own = places.filter(({ nodeId }) => open.has(nodeId));
+  const taken = new Set(own.map(({ nodeId }) => nodeId));
+  if (replicas === null) return [...open].filter((nodeId) => !taken.has(nodeId));
+  const dataNodeIds = getDataNodeIds(service, version).slice(0, replicas);
+  const unplaced = dataNodeIds.filter((nodeId) => !taken.has(nodeId));
+  const added = unplaced.filter((nodeId) => open.has(nodeId));
+  const spare = Number(failing.length > 0 && !isSingleWriter(version));
+  const missing = own.reduce((left, each) => left - each.replicas, replicas + spare);
+  const needsOwnNode = isSingleWriter(version) || listPortKinds(version.template).length > 0;
+  const spread = new Spread(context, service, version);
+  for (const each of own) spread.add(each.nodeId, null, each.replicas);
+  spread.nodes = spread.nodes.filter((node) => open.has(node.id));
+  spread.exclude(new Set(failing.map(({ nodeId }) => nodeId)));
+  for (let left = Math.min(missing - unplaced.length, getMaxStarts(state)); left > 0; left--) {
+    if (needsOwnNode) spread.exclude(new Set([...taken, ...added]));
+    if (spread.nodes.length === 0) break;
+    added.push(spread.pin(new Set()).nodeId as NodeId);
+  }
+  return added;
+}

@@ -1,3 +1,4 @@
+import type { ApplyOptions } from './services.js';
 import { type ErrorGroup, ErrorGroupTotals } from '../model/error-groups.js';
 import { QuorateError, fromProblem } from '../protocol/errors.js';
 import type { QueryOf, ResponseOf } from '../protocol/http.js';
@@ -484,17 +485,16 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Creates or changes services, queues and schedules, and returns what differed. Nothing is applied
-   * if any part is invalid. It does not wait for rollouts: see `services.waitFor`.
+   * Creates or changes services, queues and schedules, and returns what differed. The manifest is
+   * stored whole or not at all. It does not wait for rollouts: see `services.waitFor`.
    *
    * @throws QuorateError invalidRequest (with the path of the field), permissionDenied,
-   * serviceConflict, upgradeUnfinished, stateFull.
+   * ownerConflict, serviceConflict, upgradeUnfinished, stateFull.
    */
-  async apply(
-    manifest: Manifest,
-    options: { readonly dryRun?: boolean | undefined } = {},
-  ): Promise<ApplyResult> {
-    const query = options.dryRun ? ({ dryRun: 'true' } as const) : {};
+  async apply(manifest: Manifest, options: ApplyOptions = {}): Promise<ApplyResult> {
+    const query: QueryOf<'apply'> = options.source === undefined ? {} : { source: options.source };
+    for (const flag of ['dryRun', 'prune', 'adopt', 'replace'] as const)
+      if (options[flag] !== undefined) query[flag] = options[flag] ? 'true' : 'false';
     return this.caller.request('apply', { query, body: checkFinite(manifest) });
   }
 

@@ -72,7 +72,7 @@ export type {
   WorkflowTask,
   WorkflowView,
 } from '../protocol/schemas/workflows.js';
-export { RolloutError, type RolloutOptions } from './services.js';
+export { type ApplyOptions, RolloutError, type RolloutOptions } from './services.js';
 export type {
   ApplyResult,
   InstanceView,

@@ -116,3 +116,20 @@ function rejectCrashLoop(service: ServiceView): void {
   const text = `its instances keep failing, and the cluster keeps starting them. Instance ${instanceId}: ${reason}; quorate logs ${instanceId} has its output`;
   throw new RolloutError('rolloutFailed', service, text, instanceId);
 }
+
+/** The options of `client.apply` (docs/guides/applications.md). */
+export interface ApplyOptions {
+  /** Only returns what would change. */
+  readonly dryRun?: boolean | undefined;
+  /** Removes the services and schedules that have left the application, but never a volume. */
+  readonly prune?: boolean | undefined;
+  /**
+   * For a name that exists outside of all applications: true takes it over, and false creates a new
+   * one beside it. By default the manifest is refused.
+   */
+  readonly adopt?: boolean | undefined;
+  /** Changes a service with a volume even if another manifest without a name has applied it. */
+  readonly replace?: boolean | undefined;
+  /** Tells this manifest from others without a name. `quorate apply` gives the path of its file. */
+  readonly source?: string | undefined;
+}

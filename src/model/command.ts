@@ -1,3 +1,4 @@
+import type { FileOrigin, OwnedKind } from './application.js';
 import type {
   InstanceStatus,
   InstanceTemplate,
@@ -171,7 +172,9 @@ type CommandBody =
       readonly settings: ServiceSettings;
       readonly template: InstanceTemplate;
       readonly tokenId: string;
+      readonly origin?: FileOrigin;
     }
+  | ApplyManifest
   | { readonly type: 'scaleService'; readonly id: string; readonly replicas: number }
   | { readonly type: 'restartService'; readonly id: string; readonly requestId: string }
   | {
@@ -231,6 +234,23 @@ type CommandBody =
   | { readonly type: 'verify' }
   /** Advances the cluster's time, so that backoffs and deadlines end. */
   | { readonly type: 'tick' };
+
+/** Stores a file whole or not at all. */
+interface ApplyManifest {
+  readonly type: 'applyManifest';
+  /** The name of the file, or empty. */
+  readonly application: string;
+  /** All that the file defines, changed or not. Each part has the caller's name and restrictions. */
+  readonly parts: readonly ManifestPart[];
+  /** What the application may take over if it has no owner, such as `volume data`. */
+  readonly adopts: readonly string[];
+  /** Whether it may change a service with a volume that another file without a name has applied. */
+  readonly replace: boolean;
+}
+
+export type ManifestPart = CommandOf<
+  'upsertQueue' | 'upsertService' | 'upsertSchedule' | 'removeService' | 'removeSchedule'
+>;
 
 export type CommandOf<Type extends Command['type']> = Extract<Command, { readonly type: Type }>;
 
@@ -389,6 +409,15 @@ export type Outcome =
   | { readonly code: 'serviceConflict'; readonly id: string; readonly reason: string }
   | { readonly code: 'volumeNotFound'; readonly id: string }
   | { readonly code: 'volumeConflict'; readonly id: string; readonly reason: string }
+  /** It belongs to another application or file. */
+  | {
+      readonly code: 'ownerConflict';
+      readonly kind: OwnedKind;
+      readonly id: string;
+      readonly reason: string;
+    }
+  /** No part of the file was stored, because of the one at `position`. */
+  | { readonly code: 'manifestRejected'; readonly position: number; readonly rejection: Rejection }
   | { readonly code: 'tokenNotFound'; readonly id: string }
   /** No other admin token would be left that is valid for a day. */
   | { readonly code: 'lastAdmin'; readonly name: string }

@@ -53,6 +53,9 @@ export type ManagerAction = (typeof MANAGER_ACTIONS)[number];
 export const OTHER_ACTIONS = ['voidCommand', 'deadline', 'workflow'] as const;
 /** The type of a command that can change something, a ManagerAction, or another cause. */
 export type EventAction =
-  | Exclude<Command['type'], 'note' | 'setClock' | 'planVersion' | 'expireOldLeases' | 'tick'>
+  | Exclude<
+      Command['type'],
+      'note' | 'applyManifest' | 'setClock' | 'planVersion' | 'expireOldLeases' | 'tick'
+    >
   | ManagerAction
   | (typeof OTHER_ACTIONS)[number];

@@ -217,6 +217,8 @@ export const STORED_OPTIONS = {
   inheritedMask: 0,
   /** The schedule that has submitted it, or empty. Unlike its label, no caller can set this. */
   scheduleId: '',
+  /** The application of its service or schedule, or empty. No submit can set this. */
+  application: '',
   /** The queues of its submitter's token at that time, which limit its children; null for all. */
   submitterScope: null as readonly string[] | null,
   /** null for a task that is in no workflow and has no dependencies. */

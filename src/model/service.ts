@@ -1,4 +1,5 @@
 import type { ReplicaPlaces } from './places.js';
+import type { FileOrigin } from './application.js';
 import { withOptions } from './spec.js';
 import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
 import type { Constraint, Mount, ParameterValues, TaskSpec, TaskTemplate } from './model.js';
@@ -93,6 +94,8 @@ interface CheckTiming {
 /** What instances are made from. A change of it replaces them. */
 export interface InstanceTemplate extends RunConfig {
   readonly task: TaskTemplate;
+  /** Set for the containers of an application, so that an adoption moves them into its network. */
+  readonly isInApplication?: true;
   readonly addresses?: readonly ServiceAddress[];
   readonly ports: readonly Port[];
   /** null: the check of its image, else TCP on its default port, else none. */
@@ -105,7 +108,10 @@ export interface InstanceTemplate extends RunConfig {
 
 /** What a worker needs, beside the task, to run an instance. */
 export interface InstanceOptions
-  extends Omit<InstanceTemplate, 'task' | 'beforeRollout' | 'addresses' | keyof RunConfig> {
+  extends Omit<
+    InstanceTemplate,
+    'task' | 'isInApplication' | 'beforeRollout' | 'addresses' | keyof RunConfig
+  > {
   readonly service: string;
   readonly version: number;
   /** It is unhealthy unless it becomes healthy within this many milliseconds of its start. */
@@ -201,6 +207,8 @@ export const toRule = ({ rule, host, pathPrefix }: ServiceRoute): string =>
 /** What a definition says beside the template. A change of these replaces no instance. */
 export interface ServiceSettings {
   readonly id: string;
+  /** The application that owns it, if any. Once set, it never changes. */
+  readonly application?: string;
   /** Decides which tokens may see, change and run it, and nothing else. Never changes. */
   readonly queue: string;
   /** null for one instance on each matching node. */
@@ -298,6 +306,8 @@ export interface Service extends ServiceSettings {
   readonly failureCount: number;
   /** The ids of the latest restarts and rollbacks, so that a repeated request changes nothing. */
   readonly requestIds: readonly string[];
+  /** The file that changed it last. Only for a service with a volume and no application. */
+  readonly origin?: FileOrigin;
   /** It is deleted when its instances have ended. */
   readonly isRemoving: boolean;
   readonly createdAt: ClusterTime;
@@ -422,7 +432,7 @@ const ANYWHERE: Place = { nodeId: null, zone: null };
 
 /** The task of an instance. It has one attempt, because the controller replaces it. */
 export function toInstanceSpec(
-  { id: serviceId, queue, spreadBy }: ServiceSettings,
+  { id: serviceId, queue, spreadBy, application = '' }: ServiceSettings,
   { template, tokenId }: Pick<ServiceVersion, 'template' | 'tokenId'>,
   { nodeId, zone }: Place = ANYWHERE,
   id = '' as TaskId,
@@ -435,6 +445,7 @@ export function toInstanceSpec(
   return withOptions(spec, {
     ...(ports.length > 0 && { devices: { ...spec.options.devices, ...Object.fromEntries(ports) } }),
     kind: 'instance',
+    application,
     serviceId,
     pinnedNodeId: nodeId,
     queue: queue === 'default' ? '' : queue,
@@ -451,6 +462,7 @@ export function toBeforeRolloutSpec(service: Service, id: TaskId): TaskSpec {
   const { template, tokenId } = getVersion(service);
   return withOptions(fromTemplate({ ...(template.beforeRollout as TaskTemplate), id }), {
     kind: 'job',
+    application: service.application ?? '',
     serviceId: service.id,
     queue: service.queue === 'default' ? '' : service.queue,
     priority: 1000,

@@ -23,6 +23,8 @@ export interface Volume extends VolumeRef {
   readonly state: 'creating' | 'created' | 'deleting';
   /** A user has chosen its node, so the leader does not try another. */
   readonly isPinned: boolean;
+  /** The application that owns it, if any. */
+  readonly application?: string;
   readonly createdAt: ClusterTime;
 }
 

@@ -25,6 +25,7 @@ export const API_ERRORS = {
   serviceConflict: { status: 409, title: 'The service does not allow this change' },
   volumeNotFound: { status: 404, title: 'There is no such volume' },
   volumeConflict: { status: 409, title: 'The volume does not allow this change' },
+  ownerConflict: { status: 409, title: 'It belongs to another application or file' },
   rolloutFailed: { status: 409, title: 'The rollout has failed' },
   rolloutIncomplete: { status: 409, title: 'The rollout has not ended in time' },
   dependencyNotFound: { status: 404, title: 'A dependency does not exist' },

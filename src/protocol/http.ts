@@ -250,6 +250,21 @@ const ROWS = {
   apply: {
     query: Query({
       dryRun: Type.Enum(['true', 'false'], { description: 'Only say what would change' }),
+      prune: Type.Enum(['true', 'false'], {
+        description: 'Remove the services and schedules that have left the application',
+      }),
+      adopt: Type.Enum(['true', 'false'], {
+        description:
+          'For a name that exists outside of all applications: take it over, or create a new one. Default: refuse',
+      }),
+      replace: Type.Enum(['true', 'false'], {
+        description: 'Change a service with a volume that another file without a name has applied',
+      }),
+      source: Type.String({
+        minLength: 1,
+        maxLength: 1024,
+        description: 'What tells this file from others without a name, such as its absolute path',
+      }),
     }),
     body: services.ManifestSchema,
     response: services.ApplyResultSchema,

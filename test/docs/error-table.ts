@@ -159,6 +159,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'No volume has this name, or it is outside the queues of the token',
     '`quorate volumes` lists them',
   ],
+  ownerConflict: [
+    'api',
+    'A service, volume or schedule of the file belongs to another application or file, or to none yet. Nothing was stored',
+    'Give each file its own `name`. To take something over, use `--adopt` or `--replace`, as the message says',
+  ],
   volumeConflict: [
     'api',
     'The volume is in use, has another writer, or is on another node; or there are too many volumes',

@@ -152,9 +152,11 @@ export class Run implements Scene {
         const text = JSON.stringify(commands).slice(0, 2000);
         throw new Error(`entry ${entry.index} ${text}\n${error.stack}`);
       });
-      for (const [position, { type }] of commands.entries()) {
+      for (const [position, command] of commands.entries()) {
         const outcome = outcomes[position] as Outcome;
-        if ('revision' in outcome || outcome.code === 'assigned') this.#coverage.commands.add(type);
+        if (!('revision' in outcome) && outcome.code !== 'assigned') continue;
+        for (const { type } of [command, ...('parts' in command ? command.parts : [])])
+          this.#coverage.commands.add(type);
       }
     }
     if (fatal !== null) throw fatal;

@@ -27,6 +27,7 @@ import { revision } from '../../src/model/ids.js';
 import { checkReadable } from './builds.js';
 import { TaskOptionsChecker } from './checkers/task-options.js';
 import { EventChecker } from './checkers/events.js';
+import { ManifestChecker, withParts } from './checkers/manifests.js';
 import { Ledger } from './checkers/ledger.js';
 import { ReadChecker } from './checkers/reads.js';
 import { ScheduleChecker } from './checkers/schedules.js';
@@ -58,6 +59,7 @@ export class Oracle {
   readonly steps = new StepChecker();
   readonly services = new ServiceChecker();
   readonly rollouts = new RolloutChecker();
+  readonly manifests = new ManifestChecker();
   readonly events = new EventChecker();
   /** The records that a disk must hold, including those of finished tasks. */
   readonly records = new Map<string, Uint8Array>();
@@ -110,6 +112,8 @@ export class Oracle {
           { cause: error },
         );
       }
+      this.manifests.batch(block, outcomes, this.state);
+      [block, outcomes] = withParts(block, outcomes);
       block = {
         ...block,
         commands: block.commands.map((command) => this.#withoutPayloads(command)),

@@ -1,4 +1,6 @@
+import { realpathSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
+import { toLocalName } from '../../model/application.js';
 import { formatDifference, formatValue } from '../../model/differences.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
 import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../lib/command.js';
@@ -15,6 +17,9 @@ import {
 
 interface Flags extends ClusterFlags, RolloutFlags {
   readonly dryRun?: boolean;
+  readonly prune?: boolean;
+  readonly adopt?: boolean;
+  readonly replace?: boolean;
   readonly schema?: boolean;
 }
 
@@ -22,10 +27,17 @@ export const command = (): Command =>
   addRolloutOptions(
     createClusterCommand(
       'apply',
-      'Create or change the services, queues and schedules of a file, and follow the rollouts. What the file does not name stays.',
+      'Create or change the services, queues and schedules of a file, and follow the rollouts. A file with a name is an application, which owns its services, volumes and schedules.',
     )
       .argument('[file]', 'YAML or JSON; - for stdin')
       .option('--dry-run', 'only show the difference; fail if a service would not fit')
+      .option(
+        '--prune',
+        'remove the services and schedules that have left the file, never a volume',
+      )
+      .option('--adopt', 'take over what has these names and belongs to no application')
+      .option('--no-adopt', 'leave that alone, and create new ones beside it')
+      .option('--replace', 'change a service with a volume that another file has applied')
       .option('--schema', 'print the JSON Schema of the file, for editors'),
   ).action(async (path: string | undefined, flags: Flags) => {
     if (flags.schema === true) {
@@ -41,9 +53,12 @@ async function apply(path: string, flags: Flags): Promise<void> {
   const { DefinitionFile } = await import('../lib/config/definition-file.js');
   const { ManifestSchema } = await import('../../protocol/schemas/services.js');
   const file = new DefinitionFile(path, { variables: process.env, schema: ManifestSchema });
-  const dryRun = flags.dryRun === true;
+  const { dryRun, prune, adopt, replace } = flags;
+  // The path of a pipe says nothing about its content.
+  const source = path !== '-' && statSync(path).isFile() ? realpathSync(path) : undefined;
+  const options = { dryRun, prune, adopt, replace, source };
   await withClient(flags, async (client) => {
-    const { changes } = await client.apply(file.content, { dryRun }).catch((error: unknown) => {
+    const { changes } = await client.apply(file.content, options).catch((error: unknown) => {
       throw file.locate(error);
     });
     for (const change of changes)
@@ -55,7 +70,7 @@ async function apply(path: string, flags: Flags): Promise<void> {
       return;
     }
     if (timeoutMs === null) return;
-    const services = changes.filter(({ kind }) => kind === 'service');
+    const services = changes.filter(({ version }) => version !== undefined);
     const versions = new Map(services.map(({ id, version }) => [id, version]));
     await forEachId([...versions.keys()], async (id) => {
       await followRollout(client, id, versions.get(id), timeoutMs);
@@ -63,22 +78,25 @@ async function apply(path: string, flags: Flags): Promise<void> {
   });
 }
 
-const MARKS = { create: '+', update: '~', none: '=' } as const;
+const MARKS = { create: '+', update: '~', none: '=', remove: '-', keep: '!' } as const;
+
+function formatRemark({ kind, id, action, replacesInstances }: ApplyResult['changes'][number]) {
+  if (action === 'none') return ' (unchanged)';
+  if (action === 'keep')
+    return ` (has left the file: ${kind === 'volume' ? `its data stays until quorate volumes delete ${id}` : '--prune removes it'})`;
+  if (kind === 'volume') return action === 'create' ? ' (new and empty)' : ' (keeps its data)';
+  return action === 'update' && replacesInstances === true ? ' (replaces its instances)' : '';
+}
 
 function formatChange(change: ApplyResult['changes'][number], file: DefinitionFile): string[] {
-  const { kind, id, action, replacesInstances, fit } = change;
+  const { kind, id, action, fit } = change;
+  const name = toLocalName(file.content['name'] as string | undefined, id);
   const fields = change.fields.map((each) => ({
     ...each,
-    field: file.formatField([`${kind}s`, id], each.field),
+    field: file.formatField([`${kind}s`, name], each.field),
   }));
-  const remark =
-    action === 'none'
-      ? ' (unchanged)'
-      : action === 'update' && replacesInstances === true
-        ? ' (replaces its instances)'
-        : '';
   return [
-    `${MARKS[action]} ${kind} ${id}${remark}`,
+    `${MARKS[action]} ${kind} ${id}${formatRemark(change)}`,
     ...fields.map((each) =>
       action === 'create'
         ? `    ${each.field}: ${formatValue(each.after)}`

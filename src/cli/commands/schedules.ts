@@ -17,8 +17,9 @@ import {
   printList,
   printResult,
 } from '../lib/output.js';
+import { formatByApplication, resolveId } from '../lib/names.js';
 import { parseId } from '../lib/parse.js';
-import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
+import { formatFields, column, numberColumn } from '../lib/table.js';
 import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../lib/task-flags.js';
 import { clusterNowMs } from '../lib/date.js';
 import { readWorkflowFile } from '../lib/workflow-file.js';
@@ -34,7 +35,9 @@ export function command(): Command {
     .action(async (scheduleId: string | undefined, flags: ClusterFlags & { failing?: boolean }) => {
       await withClient(flags, async (client) => {
         if (scheduleId !== undefined) {
-          const schedule = await client.schedules.get(parseId(scheduleId, 'schedule'));
+          const schedule = await client.schedules.get(
+            await resolveId(client, 'schedule', scheduleId),
+          );
           return printResult(flags, schedule, formatSchedule);
         }
         const { failing } = flags;
@@ -151,7 +154,7 @@ function countTrailingArgs(subcommand: Command): () => number {
 
 function formatSchedules(schedules: readonly ScheduleView[]): string {
   const nowMs = clusterNowMs();
-  return formatItems(schedules, [
+  return formatByApplication(schedules, [
     column('ID', ({ id }) => id),
     column('WHEN', formatTrigger),
     column('NEXT', (schedule) => {

@@ -12,9 +12,10 @@ import {
   withClient,
 } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
+import { formatByApplication, resolveId } from '../lib/names.js';
 import { LogLines } from '../lib/log-lines.js';
 import { formatDuration, formatTime, printStderr, printList, printResult } from '../lib/output.js';
-import { parseId, parseInteger, omitUndefined, parseOptional } from '../lib/parse.js';
+import { parseInteger, omitUndefined, parseOptional } from '../lib/parse.js';
 import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
 import { sanitize } from '../lib/text.js';
 import { MAX_LINES, tail } from './logs.js';
@@ -49,31 +50,33 @@ export const command = (): Command =>
             2 ** 31,
           ),
         });
-        printResult(flags, await client.services.get(parseId(id, 'service'), query), formatService);
+        printResult(
+          flags,
+          await client.services.get(await resolveId(client, 'service', id), query),
+          formatService,
+        );
       }),
     )
     .addCommand(
       createChange('scale', 'Set the number of instances.')
         .argument('<replicas>', 'how many')
-        .action((id: string, text: string, flags: ChangeFlags) => {
+        .action((name: string, text: string, flags: ChangeFlags) => {
           const replicas = parseInteger(text, 'replicas', 0, MAX_REPLICAS);
-          return change(flags, (client) => client.services.scale(parseId(id, 'service'), replicas));
+          return change(name, flags, (client, id) => client.services.scale(id, replicas));
         }),
     )
     .addCommand(
       createChange('restart', 'Replace all instances, as an update does.').action(
-        (id: string, flags: ChangeFlags) =>
-          change(flags, (client) => client.services.restart(parseId(id, 'service'))),
+        (name: string, flags: ChangeFlags) =>
+          change(name, flags, (client, id) => client.services.restart(id)),
       ),
     )
     .addCommand(
       createChange('rollback', 'Roll out an earlier version.')
         .option('--to <version>', 'default: the last other one that has served')
-        .action((id: string, flags: ChangeFlags & { to?: string }) => {
+        .action((name: string, flags: ChangeFlags & { to?: string }) => {
           const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
-          return change(flags, (client) =>
-            client.services.rollback(parseId(id, 'service'), version),
-          );
+          return change(name, flags, (client, id) => client.services.rollback(id, version));
         }),
     )
     .addCommand(
@@ -92,17 +95,23 @@ export const command = (): Command =>
         .action((id: string, flags: ClusterFlags & { follow?: boolean; tail: string }) => {
           const lines = parseInteger(flags.tail, '--tail', 0, MAX_LINES);
           const options = { lines, follow: flags.follow === true, json: flags.json === true };
-          return withClient(flags, (client) => printLogs(client, parseId(id, 'service'), options));
+          return withClient(flags, async (client) =>
+            printLogs(client, await resolveId(client, 'service', id), options),
+          );
         }),
     );
 
 const createChange = (name: string, description: string): Command =>
   addRolloutOptions(createClusterCommand(name, description).argument('<name>', 'the service'));
 
-function change(flags: ChangeFlags, act: (client: Client) => Promise<ServiceView>): Promise<void> {
+function change(
+  name: string,
+  flags: ChangeFlags,
+  act: (client: Client, id: string) => Promise<ServiceView>,
+): Promise<void> {
   const timeoutMs = parseRolloutFlags(flags);
   return withClient(flags, async (client) => {
-    const begun = await act(client);
+    const begun = await act(client, await resolveId(client, 'service', name));
     const service =
       timeoutMs === null ? begun : await followRollout(client, begun.id, begun.version, timeoutMs);
     const { id, state, version } = service;
@@ -113,7 +122,7 @@ function change(flags: ChangeFlags, act: (client: Client) => Promise<ServiceView
 const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
   withClient(flags, (client) =>
     forEachId(ids, async (id) => {
-      await client.services.delete(parseId(id, 'service'));
+      await client.services.delete(await resolveId(client, 'service', id, true));
       const text = `service ${id} is deleted when its instances have ended`;
       printResult(flags, { id, state: 'removing' }, text);
     }),
@@ -123,7 +132,7 @@ const formatProblem = ({ blocked, rollout: { failure } }: ServiceSummary): strin
   sanitize(blocked ?? (failure ? `version ${failure.version} failed: ${failure.reason}` : '-'));
 
 const formatServices = (services: readonly ServiceSummary[]): string =>
-  formatItems(services, [
+  formatByApplication(services, [
     column('NAME', ({ id }) => id),
     column('STATE', ({ state }) => state),
     numberColumn('HEALTHY', ({ counts }) => `${counts.healthy}/${counts.desired}`),

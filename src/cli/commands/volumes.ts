@@ -7,9 +7,10 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
+import { formatByApplication, resolveId } from '../lib/names.js';
 import { formatTime, printList, printResult } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
-import { formatFields, column, formatItems } from '../lib/table.js';
+import { formatFields, column } from '../lib/table.js';
 
 export const command = (): Command =>
   createListCommand('volumes', 'List volumes, or show one. Its first writer creates a volume.')
@@ -18,7 +19,12 @@ export const command = (): Command =>
       withClient(flags, async (client) => {
         if (name === undefined)
           printList(flags, await client.volumes.list(), formatVolumes, 'no volumes');
-        else printResult(flags, await client.volumes.get(parseId(name, 'volume')), formatVolume);
+        else
+          printResult(
+            flags,
+            await client.volumes.get(await resolveId(client, 'volume', name)),
+            formatVolume,
+          );
       }),
     )
     .addCommand(place('create', 'Create an empty volume on a node of your choice.'))
@@ -30,7 +36,7 @@ export const command = (): Command =>
           const requested = names.map((each) => parseId(each, 'volume'));
           return withClient(flags, (client) =>
             forEachId(requested, async (name) => {
-              await client.volumes.delete(name);
+              await client.volumes.delete(await resolveId(client, 'volume', name, true));
               printResult(flags, { name }, `${name} is deleted`);
             }),
           );
@@ -49,7 +55,7 @@ const place = (verb: 'create' | 'move', description: string): Command =>
     });
 
 const formatVolumes = (volumes: readonly VolumeView[]): string =>
-  formatItems(volumes, [
+  formatByApplication(volumes, [
     column('NAME', ({ name }) => name),
     column('NODE', ({ nodeId }) => nodeId),
     column('STATE', ({ state }) => state),

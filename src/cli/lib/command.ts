@@ -14,6 +14,7 @@ import { QuorateError } from '../../protocol/errors.js';
 import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
 import { ListCommand } from './list-command.js';
 import { printStderr, continueOnOutputError, printResult } from './output.js';
+import { resolveId } from './names.js';
 import { readDate } from './date.js';
 import { parseDurationFlag, parseManagerAddresses, parseId } from './parse.js';
 import { currentContext } from './contexts.js';
@@ -132,7 +133,9 @@ export const createChangeCommand = <Response>(
       continueOnOutputError(CHANGES_STAY);
       const requested = ids.map((each) => parseId(each, noun));
       await withClient(flags, (client) =>
-        forEachId(requested, async (id) => {
+        forEachId(requested, async (given) => {
+          const id =
+            noun === 'node' ? given : await resolveId(client, noun, given, name === 'remove');
           const response = await act(client, id);
           const text = typeof done === 'string' ? done : done(response);
           printResult(flags, response ?? { id }, `${id} ${text}`);

@@ -20,7 +20,7 @@ export class ServicesApi {
 
   /**
    * Like `client.apply`, for one service, which it returns. Needs the role execute, and throws as `apply`
-   * does.
+   * does. It cannot change a service of an application.
    */
   async upsert(id: string, definition: ServiceDefinition): Promise<ServiceView> {
     await this.#caller.request('apply', { body: checkFinite({ services: { [id]: definition } }) });

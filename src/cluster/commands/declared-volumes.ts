@@ -1,3 +1,4 @@
+import { getVolumeClaims } from '../queries/applications.js';
 import { inScope } from '../../model/scope.js';
 import { isSameVolume, MAX_VOLUMES, type Volume } from '../../model/volume.js';
 import type { ApplyContext, NodeEntry } from '../state/state.js';
@@ -6,7 +7,9 @@ import type { ApplyContext, NodeEntry } from '../state/state.js';
 export function putVolume({ state }: ApplyContext, volume: Volume): void {
   const { name, nodeId } = volume;
   const before = state.volumes.get(volume)?.state ?? null;
-  state.volumes.put(volume);
+  // A new volume belongs to the application that has been waiting for it.
+  const application = volume.application ?? (before === null && getVolumeClaims(state).get(name));
+  state.volumes.put(application ? { ...volume, application } : volume);
   state.recorder.record('volume', name, before, volume.state, name, nodeId);
 }
 

@@ -60,8 +60,13 @@ export function upsertQueue(context: ApplyContext, command: Upsert): Outcome {
   const { state, index } = context;
   const error = checkQueueSettings(context, command);
   if (error !== null) return error;
-  setSettings(state, getOrCreateQueue(state.queues, command.name), resolveSettings(state, command));
+  storeQueue(state, command);
   return { code: 'ok', revision: index };
+}
+
+/** Applies a command that has passed `checkQueueSettings`. */
+export function storeQueue(state: ClusterState, command: Upsert): void {
+  setSettings(state, getOrCreateQueue(state.queues, command.name), resolveSettings(state, command));
 }
 
 /**

@@ -28,15 +28,28 @@ import { scheduleBytes } from '../state/sizes.js';
 import { type CheckContext, checkRunSpace, checkSpace } from '../state/usage.js';
 import { getEventQueues } from '../state/event-recorder.js';
 
+type Upsert = CommandOf<'upsertSchedule'>;
+
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;
 /** Limits the work of one command. Further commands cancel the rest. */
 const MAX_REPLACED_RUNS = 1000;
 
 /** Returns why the schedule cannot be stored, or null. */
-export function checkScheduleSpec(context: CheckContext, spec: ScheduleSpec): Outcome | null {
+export function checkScheduleUpsert(
+  context: CheckContext,
+  { schedule, dueAt }: Upsert,
+): Outcome | null {
+  const spec = completeSchedule(schedule);
   const { state, planned = { bytes: 0 } } = context;
   const existing = state.schedules.get(spec.id);
+  const owner = existing?.task.options.application;
+  if (owner && owner !== spec.task.options.application) {
+    const reason = `it belongs to application ${owner}: change it in the file of that application`;
+    return { code: 'ownerConflict', kind: 'schedule', id: spec.id, reason };
+  }
+  if (dueAt === null && !sameJson(existing?.trigger ?? null, spec.trigger))
+    return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
   const bytes = scheduleBytes(spec) - (existing === undefined ? 0 : scheduleBytes(existing));
   const spaceError = checkSpace(state, bytes, planned.bytes);
   planned.bytes += bytes;
@@ -48,23 +61,28 @@ export function checkScheduleSpec(context: CheckContext, spec: ScheduleSpec): Ou
  * program may send its schedules at each start. With a new trigger, due times before the change
  * no longer count.
  */
-export function upsertSchedule(
-  context: ApplyContext,
-  { schedule: requested, dueAt }: CommandOf<'upsertSchedule'>,
-): Outcome {
-  const { state, index } = context;
-  const spec = completeSchedule(requested);
-  const existing = state.schedules.get(spec.id);
-  if (existing !== undefined && sameSchedule(context, existing, spec))
+export function upsertSchedule(context: ApplyContext, command: Upsert): Outcome {
+  const existing = context.state.schedules.get(command.schedule.id);
+  if (existing !== undefined && isScheduleStored(context, command.schedule))
     return { code: 'ok', revision: existing.revision };
-  const rejection = checkScheduleSpec(context, spec);
-  if (rejection !== null) return rejection;
+  return checkScheduleUpsert(context, command) ?? storeSchedule(context, command);
+}
+
+export function isScheduleStored(context: CheckContext, spec: ScheduleSpec): boolean {
+  const existing = context.state.schedules.get(spec.id);
+  return existing !== undefined && sameSchedule(context, existing, completeSchedule(spec));
+}
+
+/** Applies a command that has passed `checkScheduleUpsert`. */
+export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert): Outcome {
+  const { state, index } = context;
+  const spec = completeSchedule(schedule);
+  const existing = state.schedules.get(spec.id);
   if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
     state.schedules.put({ ...existing, ...spec, revision: index });
     recordEvent(state, spec, existing, existing);
     return { code: 'ok', revision: index };
   }
-  if (dueAt === null) return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
   const before = existing ?? { ...NEW_SCHEDULE, createdAt: state.nowMs };
   let { lastDueAt } = before;
   // Intervals are due by the cluster time, all other triggers by the date.
@@ -324,7 +342,8 @@ const changed = (id: ScheduleId): Outcome => ({
   reason: `schedule ${id} has changed meanwhile`,
 });
 
-const sameSchedule = (context: ApplyContext, a: Schedule, b: ScheduleSpec): boolean =>
+const sameSchedule = (context: CheckContext, a: Schedule, b: ScheduleSpec): boolean =>
+  a.task.options.application === b.task.options.application &&
   a.overlap === b.overlap &&
   a.catchUp === b.catchUp &&
   a.startWithin === b.startWithin &&

@@ -1,3 +1,4 @@
+import { getStateLimit } from '../../model/settings.js';
 import type { Outcome, CommandOf } from '../../model/command.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import {
@@ -19,7 +20,7 @@ import { findFinished, findSlot } from '../state/finished.js';
 import { serviceBytes } from '../state/services.js';
 import { specBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
-import { type CheckContext, checkSpace, hasRoomForInstance } from '../state/usage.js';
+import { type CheckContext, checkSpace, hasRoomForInstance, mayOverdraw } from '../state/usage.js';
 import { MAX_FAILURES } from './instances.js';
 import { deleteTask } from './purge.js';
 import {
@@ -43,6 +44,9 @@ const MAX_VERSIONS = 10;
 /** Older versions stay while they have instances, and one record holds them all. */
 const MAX_VERSIONS_IN_USE = 64;
 const MAX_REQUEST_IDS = 8;
+/** The share of the state's limit by which updates may exceed it. Instances need the rest of a tenth. */
+const RESERVED_SHARE = 0.05;
+const MIN_RESERVED_BYTES = 32 << 10;
 
 const conflict = (id: string, reason: string): Outcome => ({ code: 'serviceConflict', id, reason });
 
@@ -54,8 +58,17 @@ const neverStarted = (id: string, { number }: ServiceVersion): Outcome =>
   );
 
 const pickSettings = (service: ServiceSettings): ServiceSettings => {
-  const { id, queue, replicas, spreadBy, update, route, dependsOn = [] } = service;
-  return { id, queue, replicas, spreadBy, update, route, dependsOn };
+  const { id, queue, replicas, spreadBy, update, route, dependsOn = [], application } = service;
+  return {
+    id,
+    queue,
+    replicas,
+    spreadBy,
+    update,
+    route,
+    dependsOn,
+    ...(application && { application }),
+  };
 };
 
 /** Returns null if the service may get another version. */
@@ -70,10 +83,8 @@ function checkVersionCount({ state }: CheckContext, id: string): Outcome | null 
 }
 
 /** Returns why the service cannot be stored, or null. */
-export function checkService(
-  context: CheckContext,
-  { settings, template }: Upsert,
-): Outcome | null {
+export function checkService(context: CheckContext, command: Upsert): Outcome | null {
+  const { settings, template } = command;
   const { state, planned = { bytes: 0, services: 0 } } = context;
   const { id, queue, replicas } = settings;
   const existing = state.services.byId.get(id);
@@ -84,20 +95,56 @@ export function checkService(
   const isChanged = existing !== undefined && !isSame(getVersion(existing).template, template);
   const tooMany = isChanged ? checkVersionCount(context, id) : null;
   if (tooMany !== null) return tooMany;
-  // Only added replicas and new services need space, so that updates work in a full state too.
   const added = (replicas ?? 1) - (existing === undefined ? 0 : (existing.replicas ?? 1));
-  const bytes = added * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
-  const error = checkSpace(state, bytes + (existing ? 0 : serviceBytes(template)), planned.bytes);
+  const instanceBytes = added * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
+  const recordBytes = getRecordGrowth(existing, command);
+  // An update must work beside a backlog that has filled the state, so services have a reserve.
+  const reserveBytes = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * getStateLimit(state.settings));
+  const isReserved =
+    existing !== undefined &&
+    (state.services.bytes + planned.bytes + recordBytes <= reserveBytes ||
+      mayOverdraw(state, planned.bytes + recordBytes, RESERVED_SHARE));
+  const bytes = Math.max(0, instanceBytes) + (isReserved ? 0 : recordBytes);
+  const error = checkSpace(state, bytes, planned.bytes);
   if (existing === undefined) planned.services++;
-  // An upper bound on what the record gains. Instances are added by later commands.
-  planned.bytes += serviceBytes([template, settings]) + serviceBytes(settings);
+  planned.bytes += Math.max(0, instanceBytes) + recordBytes;
   return error;
+}
+
+/** An upper bound on the bytes that a new version adds to the record of a service. */
+function getRecordGrowth(existing: Service | undefined, command: Upsert): number {
+  const { template, settings, origin } = command;
+  const versionBytes = serviceBytes([template, settings, origin]);
+  if (existing === undefined) return versionBytes + serviceBytes(settings);
+  const current = getVersion(existing);
+  return isSame([current.template, existing.route], [template, settings.route]) ? 0 : versionBytes;
+}
+
+/** Whether the command would change nothing. */
+export function isServiceStored({ services }: ClusterState, command: Upsert): boolean {
+  const existing = services.byId.get(command.settings.id);
+  return (
+    existing !== undefined &&
+    isSame(getVersion(existing).template, command.template) &&
+    existing.rollout.state !== 'rolledBack' &&
+    !hasFailedWhileHeld(existing) &&
+    !existing.isRemoving &&
+    isSame(pickSettings(existing), pickSettings(command.settings))
+  );
 }
 
 /** Creates or changes a service. Another template or route makes a new version. */
 export function upsertService(context: ApplyContext, command: Upsert): Outcome {
+  const existing = context.state.services.byId.get(command.settings.id);
+  if (existing !== undefined && isServiceStored(context.state, command))
+    return { code: 'ok', revision: existing.revision };
+  return checkService(context, command) ?? storeService(context, command);
+}
+
+/** Applies a command that changes something, and has passed `checkService`. It never refuses. */
+export function storeService(context: ApplyContext, command: Upsert): Outcome {
   const { state, index } = context;
-  const { template, tokenId } = command;
+  const { template, tokenId, origin } = command;
   const settings = pickSettings(command.settings);
   const { id } = settings;
   const existing = state.services.byId.get(id);
@@ -106,21 +153,12 @@ export function upsertService(context: ApplyContext, command: Upsert): Outcome {
   // complete.
   const acceptsRollback = isCurrent && existing.rollout.state === 'rolledBack';
   const isRetry = isCurrent && hasFailedWhileHeld(existing);
-  if (
-    isCurrent &&
-    !acceptsRollback &&
-    !isRetry &&
-    !existing.isRemoving &&
-    isSame(pickSettings(existing), settings)
-  )
-    return { code: 'ok', revision: existing.revision };
-  const error = checkService(context, command);
-  if (error !== null) return error;
   let service: Service = {
     ...(existing ?? createService(context, settings)),
     ...(acceptsRollback && { rollout: { ...beginRollout(context, id), state: 'complete' } }),
     // A service that is recreated during its removal must not return to its old versions or nodes.
     ...(existing?.isRemoving && !isCurrent && NO_HISTORY),
+    ...(origin && template.task.volumes && !settings.application && { origin }),
     isRemoving: false,
   };
   if (isCurrent && getVersion(existing).hold && (isRetry || existing.isRemoving))

@@ -87,7 +87,7 @@ const toStoredInput = ({ input = null, payload }: { input?: unknown; payload?: S
 
 /** Compares the stored bytes. Only the API can tell whether other bytes hold the same value. */
 export function sameInput(
-  { state, lookup }: ApplyContext,
+  { state, lookup }: Pick<ApplyContext, 'state' | 'lookup'>,
   a: StoredValue,
   b: StoredValue,
 ): boolean {

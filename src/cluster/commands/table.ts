@@ -1,3 +1,5 @@
+import { checkApplication } from '../queries/applications.js';
+import { applyManifest } from './manifest.js';
 import { changeService, reconcileService, upsertService } from './services.js';
 import {
   addCa,
@@ -167,6 +169,14 @@ const COMMANDS: {
   catchUpSchedule: { apply: catchUpSchedule, subject: schedule },
   runSchedule: { apply: runSchedule, subject: schedule },
 
+  // Its events have the types of its parts as their actions.
+  applyManifest: {
+    apply: (context, command) => applyManifest(context, command, checkPermission),
+    subject: ({ application }) => ({ kind: 'application', id: application }),
+    permit: ({ state }, { scope, application }) =>
+      application === '' ? null : checkApplication(state, scope, application),
+    silent: true,
+  },
   upsertService: {
     apply: upsertService,
     subject: ({ settings }) => service(settings),

@@ -1,3 +1,4 @@
+import { getApplication } from '../../cluster/queries/applications.js';
 import { formatEndpoint } from '../shared/config.js';
 import {
   getVersion,
@@ -25,6 +26,8 @@ import { sameJson } from '../../cluster/codec/json.js';
 
 /** Adds what depends on more than the task: its date, its rate limits, and its graph or service. May change `given`. */
 export function withContext(given: Assignment, spec: Task, { state, lookup }: Reader): Assignment {
+  const application = getApplication(state, spec);
+  if (application !== '') Object.assign(given, { application });
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
   const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state.queues);

@@ -96,3 +96,7 @@ export const RequestId = Type.Optional({
   ...Id,
   description: 'A repeated request with the same id changes nothing',
 } as typeof Id);
+
+export const Application = Type.Optional(
+  Type.String({ description: 'The application that owns it, if any' }),
+);

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { ID_PATTERN } from '../../model/ids.js';
 import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
-import { Closed } from './common.js';
+import { Application, Closed } from './common.js';
 import { RUN_OUTCOMES } from '../../model/schedule.js';
 import { omitTimeOptions } from '../../model/model.js';
 import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.js';
@@ -41,6 +41,7 @@ const TimeOrNull = Type.Union([Type.Number(), Type.Null()]);
 /** Times are milliseconds since 1970. */
 export const ScheduleViewSchema = Type.Object({
   id: Type.String(),
+  application: Application,
   ...viewFields(SCHEDULE_ROWS),
   at: TimeOrNull,
   timeZone: Type.Union([Type.String(), Type.Null()]),

@@ -1,4 +1,5 @@
 import { type Static, type TSchema, Type } from 'typebox';
+import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.js';
 import { ID_PATTERN } from '../../model/ids.js';
 import {
   HEALTH_STATES,
@@ -14,7 +15,17 @@ import { MAX_IMAGE_CHARS } from '../image-name.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
 import { VARIABLE_PATTERN } from '../../model/options/run.js';
-import { Id, Label, Nullable, SecretName, closed, Closed, Query, RequestId } from './common.js';
+import {
+  Application,
+  Id,
+  Label,
+  Nullable,
+  SecretName,
+  closed,
+  Closed,
+  Query,
+  RequestId,
+} from './common.js';
 import {
   BEFORE_ROLLOUT_ROWS,
   CHECK_ROWS,
@@ -122,7 +133,7 @@ export const ServiceDefinitionSchema = Optional(
       SERVICE_ROWS.healthCheck.description,
     ),
     dependsOn: Type.Unsafe<readonly string[]>(
-      Type.Array(Type.String({ pattern: SERVICE_ID_PATTERN }), {
+      Type.Array(Type.String({ pattern: SERVICE_REFERENCE_PATTERN }), {
         maxItems: 32,
         description: 'The services that must be healthy before a new version starts',
       }),
@@ -170,7 +181,7 @@ export const ServiceDefinitionSchema = Optional(
     ),
     queue: Type.String({
       pattern: ID_PATTERN,
-      description: 'The queue of its instances, for the scopes of tokens. Default: its name',
+      description: 'The queue of its instances, for the scopes of tokens. Default: its id',
     }),
   },
   'Programs or containers that are kept running',
@@ -187,6 +198,10 @@ const { id: _, ...ScheduleFields } = ScheduleBodySchema.properties;
 /** The file of `quorate apply`. */
 export const ManifestSchema = Optional(
   {
+    name: Type.String({
+      pattern: APPLICATION_PATTERN,
+      description: 'Makes the file an application, which owns its services, volumes and schedules',
+    }),
     services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema),
     queues: ByName(ID_PATTERN, QueueOptionsSchema),
     schedules: ByName('^[A-Za-z0-9][A-Za-z0-9._:-]{0,95}$', Closed(ScheduleFields)),
@@ -202,9 +217,12 @@ const Differences = (description: string) =>
   });
 
 const ChangeSchema = Type.Object({
-  kind: Type.Enum(['service', 'queue', 'schedule']),
+  kind: Type.Enum(['service', 'queue', 'schedule', 'volume']),
   id: Type.String(),
-  action: Type.Enum(['create', 'update', 'none']),
+  action: Type.Enum(['create', 'update', 'none', 'remove', 'keep'], {
+    description:
+      'keep: it has left the file, and stays. A volume is created empty, when it is first needed',
+  }),
   fields: Differences('What differs'),
   replacesInstances: Type.Optional(Type.Boolean()),
   fit: Type.Optional(
@@ -257,6 +275,7 @@ const FailureFields = {
 
 const ServiceSummarySchema = Type.Object({
   id: Type.String(),
+  application: Application,
   queue: Type.String(),
   mode: Type.Enum(['replicated', 'global']),
   state: Type.Enum(['ready', 'updating', 'degraded', 'removing'], {

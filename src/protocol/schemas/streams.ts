@@ -80,6 +80,7 @@ const OptionalFields = {
     },
     { description: 'Set if it is an instance of a service. Durations are milliseconds' },
   ),
+  application: Type.String({ description: 'The application of its service or schedule' }),
   config: Type.Record(Type.String(), Type.Unknown(), {
     description:
       'For the run of a service: its files, references, and the secrets of its variables',

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { Id, Nullable, Closed } from './common.js';
+import { Application, Id, Nullable, Closed } from './common.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { VOLUME_ID_PATTERN } from '../../model/volume.js';
 
@@ -10,6 +10,7 @@ export const VolumeRefSchema = Type.Object({
 
 export const VolumeViewSchema = Type.Object({
   name: Type.String(),
+  application: Application,
   nodeId: Type.String({ description: 'The node that has its data' }),
   state: Type.Enum(['creating', 'ready', 'unavailable', 'missing'], {
     description:

@@ -290,6 +290,8 @@ export interface Assignment extends RunOptions {
   readonly stepKey?: string;
   /** For the steps of a handler, unless it is the default. */
   readonly backoff?: TaskSpecOptions['backoff'];
+  /** Missing unless its service or schedule belongs to an application. */
+  readonly application?: string;
   /** Missing unless it is an instance of a service. */
   readonly instance?: InstanceOptions;
   /** Missing unless its run is that of a service, whose references the worker resolves. */

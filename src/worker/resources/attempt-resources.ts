@@ -41,8 +41,8 @@ export interface AttemptResources {
   readonly secrets: { readonly [name: string]: string };
   /** The contents of the files that an earlier process has given it, or else of its secret files, by target. */
   readonly files?: ReadonlyMap<string, string>;
-  /** `path` is the directory on this machine. */
-  readonly volumes?: readonly (VolumeUse & { readonly path: string })[];
+  /** `path` is the directory on this machine, and `localName` its name in its application. */
+  readonly volumes?: readonly (VolumeUse & { readonly path: string; readonly localName: string })[];
   /** Only for an exclusive attempt. */
   readonly lease?: AttemptLease;
   /** Only for an instance of a service. */
@@ -57,6 +57,12 @@ export const NO_ATTEMPT_RESOURCES: AttemptResources = { devices: {}, secrets: {}
 export const deviceVariable = (kind: string): string => `QUORATE_DEVICE_${toUpperName(kind)}`;
 const toUpperName = (name: string): string => name.toUpperCase().replaceAll('-', '_');
 
+/** The path of each volume under its id, and then under its name in its application. */
+export const listVolumePaths = (volumes: NonNullable<AttemptResources['volumes']>) => [
+  ...volumes.map(({ name, path }) => [name, path] as const),
+  ...volumes.map(({ localName, path }) => [localName, path] as const),
+];
+
 /** Secrets under their names, devices as `QUORATE_DEVICE_GPU=0,1`, and GPUs also for CUDA. */
 export function toEnvironment(
   { devices, secrets, instance, volumes = [] }: AttemptResources,
@@ -68,7 +74,7 @@ export function toEnvironment(
     variables[name] = secrets[secret] as string;
   for (const [kind, ids] of Object.entries(devices))
     variables[deviceVariable(kind)] = ids.join(',');
-  for (const { name, path } of volumes) variables[toVolumeVariable(name)] = path;
+  for (const [name, path] of listVolumePaths(volumes)) variables[toVolumeVariable(name)] = path;
   if (instance !== undefined) {
     variables['QUORATE_SERVICE'] = instance.service;
     variables['QUORATE_STOP_TIMEOUT_MS'] = String(instance.stopTimeout);

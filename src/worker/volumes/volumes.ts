@@ -1,9 +1,10 @@
+import { toLocalName } from '../../model/application.js';
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import { toVolumeVariable, type VolumeChanges, type VolumeRef } from '../../model/volume.js';
+import type { VolumeChanges, VolumeRef } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ExecUser } from '../executors/exec/exec-user.js';
 import {
@@ -210,8 +211,8 @@ export class Volumes {
   ): Promise<void> {
     if (this.#lock === null || written.length === 0) return;
     // A supervisor's name is split at spaces, also within a path.
-    const own = written.map((each) => `${toVolumeVariable(each.name)}=${this.#store?.find(each)}`);
-    const isOwn = (variable: string) => own.some((each) => each.split(' ')[0] === variable);
+    const own = written.map((each) => `=${this.#store?.find(each)?.split(' ')[0]}`);
+    const isOwn = (variable: string) => own.some((each) => variable.endsWith(each));
     const { clock } = this.#options;
     const mayRun = () => clock.nowMs() < this.#reapedAt || findOrphanedVariables().some(isOwn);
     while (!signal.aborted && mayRun()) {
@@ -221,7 +222,7 @@ export class Volumes {
   }
 
   /** Returns the volumes with their paths, or else which is missing. */
-  #locate({ volumes = [] }: Assignment) {
+  #locate({ volumes = [], application }: Assignment) {
     const found = [];
     for (const volume of volumes) {
       const path = this.#store?.find(volume) ?? null;
@@ -230,7 +231,7 @@ export class Volumes {
         return `volume ${volume.name} is not on this node any more`;
       }
       if (this.#store instanceof VolumeDirectory) checkOwner(path);
-      found.push({ ...volume, path });
+      found.push({ ...volume, path, localName: toLocalName(application, volume.name) });
     }
     return found;
   }

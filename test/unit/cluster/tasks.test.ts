@@ -934,6 +934,8 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'orderConflict'
       | 'serviceNotFound'
       | 'serviceConflict'
+      | 'ownerConflict'
+      | 'manifestRejected'
       | 'volumeNotFound'
       | 'volumeConflict'
       | 'tooManyQueues'

@@ -258,15 +258,15 @@ t.test('cycles, unknown names and the services of other teams are rejected', asy
   t.strictSame([...c.state.services.byId.keys()], ['db', 'api']);
 });
 
-t.test('a cycle that two files form at the same moment fails at the deadline', async (t) => {
+t.test('two files cannot form a cycle at the same moment', async (t) => {
   const c = await ServiceCluster.open(['a']);
   const apply = (id: string, other: string) => {
     const services = { [id]: { command: ['new'], dependsOn: [other], update } };
     return c.sim.call(c.sim.leader, 'apply', { body: { services } });
   };
   for (const id of ['a', 'b']) await c.deploy(id, {});
-  await c.sim.wait(Promise.all([apply('a', 'b'), apply('b', 'a')]));
-  const { rollout } = await c.until('a', (view) => view.rollout.state === 'rolledBack');
-  t.match(rollout.failure, { reason: /^no progress for 5s: version 2 waits for service b/ });
-  await c.settle('b');
+  await t.rejects(c.sim.wait(Promise.all([apply('a', 'b'), apply('b', 'a')])), {
+    reason: /^b -> a -> b is a cycle/,
+  });
+  t.equal((await c.settle('a')).version, 2);
 });

@@ -35,6 +35,12 @@ const mapFields = (value: unknown, convert: (field: unknown, key: string) => unk
     ? Object.fromEntries(Object.entries(value).map(([key, field]) => [key, convert(field, key)]))
     : value;
 
+/** As in Compose, a field that begins with `x-` is ignored, so that it can hold YAML anchors. */
+const omitExtensions = (value: unknown): unknown =>
+  isFields(value)
+    ? Object.fromEntries(Object.entries(value).filter(([key]) => !key.startsWith('x-')))
+    : value;
+
 /** What the file of `apply` needs beyond that of a workflow. */
 interface ManifestContext {
   readonly variables: NodeJS.ProcessEnv;
@@ -64,9 +70,9 @@ export class DefinitionFile {
       throw this.errorAt([], 'expected the tasks of a workflow, or services, queues or schedules');
     if (manifest && 'tasks' in content)
       throw this.errorAt(['tasks'], `this is a workflow: start it with quorate run --file ${path}`);
-    const converted = mapFields(content, (section, name) =>
+    const converted = mapFields(omitExtensions(content), (section, name) =>
       SECTIONS.includes(name)
-        ? mapFields(section, (each, id) => this.#convert(each, [name, id]))
+        ? mapFields(section, (each, id) => this.#convert(omitExtensions(each), [name, id]))
         : this.#convertField(section, [], name),
     ) as Fields;
     this.content = manifest
@@ -250,5 +256,10 @@ export function formatFileSchema(schema: object): string {
     return takesRun ? { run: command, ...(widened as Fields) } : widened;
   };
   const $schema = 'http://json-schema.org/draft-07/schema#';
-  return JSON.stringify({ $schema, ...schema }, widen, 2);
+  const root = JSON.parse(JSON.stringify({ $schema, ...schema }, widen));
+  const entries = SECTIONS.flatMap((name) =>
+    Object.values(root.properties[name]?.patternProperties ?? {}),
+  );
+  for (const each of [root, ...entries]) each.patternProperties = { '^x-': {} };
+  return JSON.stringify(root, null, 2);
 }

@@ -16,7 +16,10 @@ export const getActor = (caller: Caller | null | undefined): string =>
   caller?.name ?? ANONYMOUS_ACTOR;
 
 /** The command with the caller's name and restrictions. */
-export const withCaller = (command: Command, caller: Caller | null | undefined): Command => ({
+export const withCaller = <C extends Command>(
+  command: C,
+  caller: Caller | null | undefined,
+): C => ({
   ...command,
   ...(caller && getRestrictions(caller)),
   actor: getActor(caller),

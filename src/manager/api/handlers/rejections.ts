@@ -1,5 +1,5 @@
 import { getRule } from '../../../cluster/commands/table.js';
-import type { Command, Rejection } from '../../../model/command.js';
+import type { Command, CommandOf, Rejection } from '../../../model/command.js';
 import { MAX_GROUP_LIMITS } from '../../../model/options/queue.js';
 import { MAX_QUEUES } from '../../../model/queue.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
@@ -154,6 +154,11 @@ const REJECTIONS: {
   serviceConflict: ({ code, id, reason }) => ({ code, message: `service ${id}: ${reason}` }),
   volumeNotFound: ({ id }) => volumeNotFound(id),
   volumeConflict: ({ code, id, reason }) => ({ code, message: `volume ${id}: ${reason}` }),
+  ownerConflict: ({ code, kind, id, reason }) => ({ code, message: `${kind} ${id}: ${reason}` }),
+  manifestRejected({ position, rejection }, proposal) {
+    const { parts } = proposal.command as CommandOf<'applyManifest'>;
+    return describeRejection(rejection, { ...proposal, command: parts[position] as Command });
+  },
 
   outOfScope: ({ subject }, { caller }) => outOfScope(caller as Caller, subject),
   permissionDenied: ({ code, kind, id }, { caller }) => ({

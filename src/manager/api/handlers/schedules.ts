@@ -1,6 +1,6 @@
 import { sameJson } from '../../../cluster/codec/json.js';
 import { scheduledTaskView } from '../../../cluster/queries/views.js';
-import type { Command, Rejection } from '../../../model/command.js';
+import type { CommandOf, Rejection } from '../../../model/command.js';
 import { type ScheduleId, scheduleId, type TaskId } from '../../../model/ids.js';
 import { toWallTime } from '../../../model/dates.js';
 import {
@@ -168,7 +168,10 @@ export async function parseSchedule(
 }
 
 /** Depends on the current state. Throws QuorateError if the trigger never comes due. */
-export const toUpsertCommand = (replica: Replica, schedule: ScheduleSpec): Command => ({
+export const toUpsertCommand = (
+  replica: Replica,
+  schedule: ScheduleSpec,
+): CommandOf<'upsertSchedule'> => ({
   type: 'upsertSchedule',
   schedule,
   dueAt: firstDue(replica, schedule.id, schedule.trigger),
@@ -307,6 +310,7 @@ function toView(
     trigger.type === 'every' ? toWallTime(clockSegments, ms) : ms;
   return {
     id,
+    ...(task.options.application !== '' && { application: task.options.application }),
     cron: trigger.type === 'cron' ? trigger.pattern : null,
     timeZone: trigger.type === 'cron' ? trigger.timeZone : null,
     every: trigger.type === 'every' ? trigger.everyMs : null,

@@ -19,6 +19,7 @@ function toVolumeView(state: ClusterState, volume: Volume): VolumeView {
   const unusable = state.nodes.get(nodeId)?.state === 'ready' ? 'missing' : 'unavailable';
   return {
     name,
+    ...(volume.application && { application: volume.application }),
     nodeId,
     state: volume.state === 'creating' ? 'creating' : problem === null ? 'ready' : unusable,
     problem,

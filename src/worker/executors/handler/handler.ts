@@ -30,7 +30,11 @@ import {
   withOutput,
   stoppedOutcome,
 } from '../executor.js';
-import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
+import {
+  listVolumePaths,
+  type AttemptResources,
+  NO_ATTEMPT_RESOURCES,
+} from '../../resources/attempt-resources.js';
 import { SecretMask } from '../mask.js';
 import { abortAndWatch, peekReason } from './abort.js';
 import { checkHandlers } from './describe.js';
@@ -301,7 +305,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         devices: this.#resources.devices,
         secrets: this.#resources.secrets,
         volumes: this.#resources.volumes
-          ? Object.fromEntries(this.#resources.volumes.map(({ name, path }) => [name, path]))
+          ? Object.fromEntries(listVolumePaths(this.#resources.volumes))
           : {},
         arrayIndex: this.#assignment.arrayIndex ?? null,
         arraySize: this.#assignment.arraySize ?? null,

@@ -1,7 +1,7 @@
-import { checkQueueSettings, resolveSettings } from '../../../../cluster/commands/queues.js';
-import { checkScheduleSpec } from '../../../../cluster/commands/schedules.js';
+import { createPartCheck } from '../../../../cluster/commands/manifest.js';
+import { resolveSettings } from '../../../../cluster/commands/queues.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
-import { checkService } from '../../../../cluster/commands/services.js';
+import { checkApplication } from '../../../../cluster/queries/applications.js';
 import {
   findEligibleNodes,
   getInstanceLoad,
@@ -13,8 +13,8 @@ import type { NodeLoad } from '../../../../cluster/state/entries.js';
 import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import type { CheckContext } from '../../../../cluster/state/usage.js';
-import type { Outcome, Command, Rejection } from '../../../../model/command.js';
+import { type FileOrigin, toLocalName } from '../../../../model/application.js';
+import type { CommandOf, ManifestPart, Rejection } from '../../../../model/command.js';
 import type { TaskSpec } from '../../../../model/model.js';
 import { QUEUE_PATCH } from '../../../../model/options/queue.js';
 import { QUEUE_SETTINGS } from '../../../../model/queue.js';
@@ -22,6 +22,7 @@ import type { ScheduleSpec } from '../../../../model/schedule.js';
 import { findSingleWriterMount, getVersion, toInstanceSpec } from '../../../../model/service.js';
 import { dependencyId, fromTemplate, withId, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError, fieldError, nestError } from '../../../../protocol/errors.js';
+import type { QueryOf } from '../../../../protocol/http.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
 import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
 import type {
@@ -32,16 +33,18 @@ import type {
 import { describeMisfit, describeNodeShortage } from '../../../../scheduler/services/obstacles.js';
 import { fitInstances } from '../../../../scheduler/services/spread.js';
 import { measureJson } from '../../../shared/json-size.js';
-import { type Caller, permissionDenied } from '../../access/roles.js';
+import { type Caller, outOfScope, permissionDenied } from '../../access/roles.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { HandlersOptions } from '../options.js';
-import { withCaller } from '../outcomes.js';
+import { requireSuccess, withCaller } from '../outcomes.js';
 import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
 import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService } from './definition.js';
 import { checkDependencies, createServiceFinder } from './dependencies.js';
-import type { ServiceFinder } from './run-config.js';
+import { listVolumeChanges, planScheduleRemovals, planServiceRemovals } from './membership.js';
+import { FileNames } from './names.js';
+import type { FoundService, ServiceFinder } from './run-config.js';
 import {
   diff,
   diffAddresses,
@@ -50,7 +53,7 @@ import {
   SCHEDULE_SHAPE,
   SERVICE_SHAPE,
 } from './diff.js';
-import { describeRejection, toError } from '../rejections.js';
+import { toError } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
 import type { PayloadHeader } from '../../../../model/payload.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
@@ -65,96 +68,190 @@ type Change = ApplyResult['changes'][number];
 
 /** The whole file goes into one log entry. */
 const MAX_MANIFEST_BYTES = 4 << 20;
+/** How many other services of its file a service remembers. */
+const MAX_SIBLINGS = 8;
 
 interface Item {
   readonly change: Change;
-  readonly command: Command;
-  /** What would reject the command, by the state machine's own check. */
-  readonly check: (context: CheckContext) => Outcome | null;
+  readonly command: ManifestPart;
+  /** The tasks that it defines, with the ids of their volumes. */
+  readonly tasks?: readonly Pick<ServiceDefinition, 'volumes'>[];
 }
 
-/** Checks everything first, and then proposes what differs as one log entry. */
+/** An item with its name in the file. One that has left the file has its id there. */
+type NamedItem = Item & { readonly name: string };
+
+/** Compares a file with the cluster, and stores it with one command. */
 export async function applyManifest(
   options: HandlersOptions,
   manifest: Manifest,
-  isDryRun: boolean,
+  query: QueryOf<'apply'>,
   caller: Caller | null,
 ): Promise<ApplyResult> {
   const { replica } = options;
   await replica.read();
-  const loads = new Map<NodeEntry, NodeLoad>();
-  const budget = new ExpansionBudget();
-  const planned = { bytes: 0, queues: 0, services: 0 };
-  const items: Item[] = [];
-  async function add<Value>(
-    section: keyof Manifest,
-    values: Readonly<Record<string, Value>> | undefined,
-    toItem: (id: string, value: Value) => Item | Promise<Item>,
-  ): Promise<void> {
-    for (const [id, value] of Object.entries(values ?? {})) {
-      await replica.work.resume('request');
-      requireLeadership(replica);
-      try {
-        const item = await toItem(id, value);
-        const context = { state: replica.state, lookup: replica.finished, planned };
-        const rejection =
-          checkPermission(context, withCaller(item.command, caller)) ??
-          (item.change.action === 'none' ? null : item.check(context));
-        if (rejection !== null) {
-          const error = toError(rejection as Rejection, { replica, command: item.command, caller });
-          throw section === 'schedules'
-            ? locateInSchedule({ ...manifest.schedules?.[id], id }, error)
-            : nestError(findField(replica.state, id, error), error);
-        }
-        items.push(item);
-      } catch (error) {
-        if (!(error instanceof QuorateError)) throw error;
-        throw fieldError([section, id, ...(error.path ?? [])], error.reason, 'body', error.code);
-      }
-    }
+  const names = createNames(replica.state, manifest, query, caller);
+  const { application } = names;
+  const all = await planItems(options, manifest, query, names, caller);
+  const items = all.filter(({ change }) => change.action !== 'keep');
+  const command: CommandOf<'applyManifest'> = {
+    type: 'applyManifest',
+    application,
+    parts: items.map((item) => withCaller(item.command, caller)),
+    adopts: [...names.adopts],
+    replace: query.replace === 'true',
+    ...(caller?.queues && { scope: caller.queues }),
+  };
+  const locate = (position: number, rejection: Rejection) =>
+    locateRejection(replica, manifest, items[position] as NamedItem, rejection, caller);
+  const reader = { state: replica.state, lookup: replica.finished };
+  const check = createPartCheck(reader, command, checkPermission);
+  for (const [position, part] of command.parts.entries()) {
+    await replica.work.resume('request');
+    requireLeadership(replica);
+    const rejection = check(part);
+    if (rejection !== null) throw locate(position, rejection);
   }
-  await add('queues', manifest.queues, (id, value) => planQueue(options, id, value, caller));
-  const definitions = new Map(Object.entries(manifest.services ?? {}));
-  const find = createServiceFinder(replica.state, definitions, caller);
-  await add('services', manifest.services, (id, value) => {
-    const item = planService(options, id, value, caller, loads, find);
-    checkDependencies(id, find, [...definitions.keys(), ...replica.state.services.byId.keys()]);
-    return item;
-  });
-  await add('schedules', manifest.schedules, (id, value) =>
-    planSchedule(options, { ...value, id }, caller, budget),
-  );
   checkWriters(replica.state, items, caller);
-  const changed = items.filter(({ change }) => change.action !== 'none');
-  const commands = changed.map(({ command }) => withCaller(command, caller));
-  const bytes = measureJson(commands, Number.POSITIVE_INFINITY);
+  const bytes = measureJson(command, Number.POSITIVE_INFINITY);
   if (bytes > MAX_MANIFEST_BYTES)
     throw new QuorateError(
       'bodyTooLarge',
-      `body: its changes have about ${bytes} bytes, and at most ${MAX_MANIFEST_BYTES} are allowed: split it`,
+      `body: its definitions have about ${bytes} bytes, and at most ${MAX_MANIFEST_BYTES} are allowed: split it`,
     );
-  const outcomes = isDryRun || commands.length === 0 ? [] : await replica.propose(commands, bytes);
-  const failed = outcomes.findIndex(({ code }) => code !== 'ok');
-  if (failed >= 0) {
-    const { command, change } = changed[failed] as Item;
-    const { code, message } = describeRejection(outcomes[failed] as Rejection, {
-      replica,
-      command,
-      caller,
-    });
-    throw fieldError(
-      [`${change.kind}s`, change.id],
-      `${message}. The cluster changed meanwhile, and other parts were applied: apply it again`,
-      'body',
-      code,
-    );
+  const written = listWrittenVolumes(items);
+  const changes = [
+    ...all.map(({ change }) => change),
+    ...listVolumeChanges(replica.state, application, command.parts, written, caller?.queues),
+  ];
+  if (query.dryRun === 'true') return { changes, revision: replica.state.revision };
+  if (changes.some(({ action }) => action !== 'none' && action !== 'keep')) {
+    const [outcome] = await replica.propose([command], bytes);
+    if (outcome?.code === 'manifestRejected') throw locate(outcome.position, outcome.rejection);
+    requireSuccess(outcome, { replica, command, caller });
   }
   const { services, revision } = replica.state;
-  const changes = items.map(({ change }) => {
-    const service = change.kind === 'service' && !isDryRun && services.byId.get(change.id);
+  const withVersion = (change: Change): Change => {
+    const service = change.fit && services.byId.get(change.id);
     return service ? { ...change, version: service.version } : change;
+  };
+  return { changes: changes.map(withVersion), revision };
+}
+
+function createNames(
+  state: ClusterState,
+  { name = '' }: Manifest,
+  query: QueryOf<'apply'>,
+  caller: Caller | null,
+): FileNames {
+  for (const flag of ['prune', 'adopt'] as const)
+    if (name === '' && query[flag] === 'true')
+      throw fieldError(['name'], `only an application can ${flag}: give the file a name`);
+  const denial = name === '' ? null : checkApplication(state, caller?.queues, name);
+  if (denial !== null) throw nestError(['name'], outOfScope(caller as Caller, denial.subject));
+  return new FileNames(state, name, caller?.queues, query.adopt && query.adopt === 'true');
+}
+
+/** The parts of the file in their order, and then what has left it. */
+async function planItems(
+  options: HandlersOptions,
+  manifest: Manifest,
+  query: QueryOf<'apply'>,
+  names: FileNames,
+  caller: Caller | null,
+): Promise<NamedItem[]> {
+  const { replica } = options;
+  const { application } = names;
+  const items: NamedItem[] = [];
+  /** Returns the ids of the section. */
+  async function add<Value>(
+    kind: Change['kind'],
+    values: Readonly<Record<string, Value>> | undefined,
+    toItem: (name: string, value: Value) => Item | Promise<Item>,
+  ): Promise<Set<string>> {
+    const ids = new Set<string>();
+    for (const [name, value] of Object.entries(values ?? {})) {
+      await replica.work.resume('request');
+      requireLeadership(replica);
+      try {
+        const item = await toItem(name, value);
+        const { id } = item.change;
+        if (ids.has(id)) throw fieldError([], `the file has ${kind} ${id} twice: rename one`);
+        ids.add(id);
+        items.push({ ...item, name });
+      } catch (error) {
+        throw inSection(kind, name, error);
+      }
+    }
+    return ids;
+  }
+  await add('queue', manifest.queues, (id, value) => planQueue(options, id, value, caller));
+
+  const definitions = Object.entries(manifest.services ?? {});
+  const ids = new Map(definitions.map(([name]) => [name, names.toId('service', name)]));
+  const byId = new Map(definitions.map(([name, value]) => [ids.get(name) as string, value]));
+  const prunes = query.prune === 'true';
+  const removals = planServiceRemovals(replica.state, application, new Set(byId.keys()));
+  const pruned = new Set(prunes ? removals.map(({ id }) => id) : []);
+  if (pruned.size > 0 && caller !== null && !allows(caller.role, 'execute'))
+    throw permissionDenied(caller, 'execute');
+  const file = { application: manifest.name, ids, byId, pruned };
+  const find = createServiceFinder(replica.state, file, caller);
+  const loads = new Map<NodeEntry, NodeLoad>();
+  for (const id of pruned) releaseLoad(replica.state, id, loads);
+  const siblings = [...byId.keys()].sort().slice(0, MAX_SIBLINGS);
+  await add('service', manifest.services, (name, value) => {
+    const id = ids.get(name) as string;
+    const origin = { path: query.source ?? null, siblings: siblings.filter((each) => each !== id) };
+    const context = { loads, find, application, origin };
+    const item = planService(options, id, names.withVolumeIds(value), caller, context);
+    const known = [...ids.keys(), ...replica.state.services.byId.keys()];
+    checkDependencies(find(name) as FoundService, find, known);
+    return item;
   });
-  return { changes, revision };
+
+  const budget = new ExpansionBudget();
+  const scheduleIds = await add('schedule', manifest.schedules, async (name, value) => {
+    const body = names.toScheduleBody(name, value);
+    const item = await planSchedule(options, body, application, caller, budget);
+    return { ...item, tasks: body.workflow?.tasks ?? [body.task ?? {}] };
+  });
+  const unscheduled = planScheduleRemovals(replica.state, application, scheduleIds, caller?.queues);
+  for (const command of [...removals, ...unscheduled]) {
+    const { id, type } = command;
+    const kind = type === 'removeService' ? 'service' : 'schedule';
+    const action = prunes ? 'remove' : 'keep';
+    items.push({ name: id, command, change: { kind, id, action, fields: [] } });
+  }
+  return items;
+}
+
+/** The volumes to which the new and changed items write. */
+function listWrittenVolumes(items: readonly Item[]): Set<string> {
+  const tasks = items.flatMap(({ change, tasks = [] }) => (change.action === 'none' ? [] : tasks));
+  const uses = tasks.flatMap(({ volumes = [] }) => volumes);
+  return new Set(uses.flatMap(({ name, readOnly }) => (readOnly ? [] : name)));
+}
+
+const inSection = (kind: Change['kind'], name: string, error: unknown): unknown =>
+  error instanceof QuorateError
+    ? fieldError([`${kind}s`, name, ...(error.path ?? [])], error.reason, 'body', error.code)
+    : error;
+
+/** The error for a part that the state machine refuses, with its place in the file. */
+function locateRejection(
+  replica: Replica,
+  { schedules }: Manifest,
+  { name, command, change: { kind, id } }: NamedItem,
+  rejection: Rejection,
+  caller: Caller | null,
+): unknown {
+  const error = toError(rejection, { replica, command, caller });
+  const located =
+    kind === 'schedule'
+      ? locateInSchedule({ ...schedules?.[name], id }, error)
+      : nestError(findField(replica.state, id, error), error);
+  return inSection(kind, name, located);
 }
 
 /** The field that the rejection of a queue or service is about. Limits are about all of it. */
@@ -164,12 +261,17 @@ function findField({ services }: ClusterState, id: string, { code }: QuorateErro
 }
 
 /** Rejects a service that would wait for ever, because another one writes to its volume. */
-function checkWriters({ services }: ClusterState, items: readonly Item[], caller: Caller | null) {
+function checkWriters(
+  { services }: ClusterState,
+  items: readonly NamedItem[],
+  caller: Caller | null,
+) {
   const given = items.flatMap(({ command }) => (command.type === 'upsertService' ? command : []));
   const all = new Map<string, Pick<ParsedService, 'settings' | 'template'>>();
   for (const each of services.byId.values())
     if (!each.isRemoving) all.set(each.id, { ...getVersion(each), settings: each });
   for (const each of given) all.set(each.settings.id, each);
+  for (const { command } of items) if (command.type === 'removeService') all.delete(command.id);
   const getWritten = ({ settings, template }: Pick<ParsedService, 'settings' | 'template'>) =>
     volumesOf(template.task).filter(({ readOnly }) => !readOnly && settings.replicas !== 0);
   for (const own of given.toReversed())
@@ -181,7 +283,7 @@ function checkWriters({ services }: ClusterState, items: readonly Item[], caller
           ? `service ${id}`
           : 'another service';
         throw fieldError(
-          ['services', own.settings.id, 'volumes'],
+          ['services', toLocalName(own.settings.application, own.settings.id), 'volumes'],
           `${who} writes to volume ${name} too: give one readOnly: true, or both shared: true`,
           'body',
           'volumeConflict',
@@ -208,20 +310,20 @@ function planQueue(
   const before = getQueueSettings(state.queues, name);
   const change = describe('queue', name, before, resolveSettings(state, command));
   const isNew = change.action === 'update' && isSame(before, QUEUE_SETTINGS);
-  const check: Item['check'] = (context) => checkQueueSettings(context, command);
-  return { change: isNew ? { ...change, action: 'create' } : change, command, check };
+  return { change: isNew ? { ...change, action: 'create' } : change, command };
 }
 
 async function planSchedule(
   options: HandlersOptions,
   body: ScheduleBody,
+  application: string,
   caller: Caller | null,
   budget: ExpansionBudget,
 ): Promise<Item> {
   const { replica } = options;
-  const { schedule } = await parseSchedule(options, body, caller);
+  const { schedule: parsed } = await parseSchedule(options, body, caller);
+  const schedule = { ...parsed, task: withOptions(parsed.task, { application }) };
   const command = toUpsertCommand(replica, schedule);
-  const check: Item['check'] = (context) => checkScheduleSpec(context, schedule);
   const existing = replica.state.schedules.get(schedule.id);
   if (existing === undefined) {
     const tasks = body.workflow?.tasks.map(
@@ -230,7 +332,7 @@ async function planSchedule(
     const workflow = tasks && { ...body.workflow, tasks: Object.fromEntries(tasks) };
     const fields = { ...body, id: null, task: body.task && toRequestFields(body.task), workflow };
     replacePayloads([fields], budget);
-    return { change: describe('schedule', body.id, null, fields), command, check };
+    return { change: describe('schedule', body.id, null, fields), command };
   }
   const versions = [existing, schedule].map((each) => toScheduleFields(replica, each));
   replacePayloads(versions, budget);
@@ -242,7 +344,7 @@ async function planSchedule(
   const change = isSame(before, after)
     ? describe('schedule', body.id, getOrder(existing), getOrder(schedule))
     : describe('schedule', body.id, before, after);
-  return { change, command, check };
+  return { change, command };
 }
 
 /** A copy of a new task, with the inputs of an array under the name that they have in a file. */
@@ -315,6 +417,7 @@ function toScheduleFields(replica: Replica, schedule: ScheduleSpec): ScheduleFie
     ...(trigger.type === 'cron' && { cron: trigger.pattern, timeZone: trigger.timeZone }),
     ...(trigger.type === 'every' && { every: trigger.everyMs }),
     ...(trigger.type === 'once' && { at: new Date(trigger.at).toISOString() }),
+    application: task.options.application || null,
     overlap,
     catchUp,
     startWithin: startWithin || null,
@@ -324,18 +427,26 @@ function toScheduleFields(replica: Replica, schedule: ScheduleSpec): ScheduleFie
   };
 }
 
+/** What a service needs to know about the rest of its file. */
+interface FileContext {
+  readonly loads: Map<NodeEntry, NodeLoad>;
+  readonly find: ServiceFinder;
+  readonly application: string;
+  readonly origin: FileOrigin;
+}
+
 function planService(
   { replica }: HandlersOptions,
   id: string,
   definition: ServiceDefinition,
   caller: Caller | null,
-  loads: Map<NodeEntry, NodeLoad>,
-  find: ServiceFinder,
+  { loads, find, application, origin }: FileContext,
 ): Item {
   if (caller !== null && !allows(caller.role, 'execute')) throw permissionDenied(caller, 'execute');
   const { state } = replica;
-  const parsed = parseService(replica, id, definition, caller, find);
-  const command = { type: 'upsertService', ...parsed, tokenId: caller?.token ?? '' } as const;
+  const parsed = parseService(replica, id, definition, caller, find, application);
+  const tokenId = caller?.token ?? '';
+  const command = { type: 'upsertService', ...parsed, tokenId, origin } as const;
   const existing = state.services.byId.get(id);
   const current = existing && getVersion(existing);
   const replacesInstances = current !== undefined && !isSame(current.template, parsed.template);
@@ -346,7 +457,14 @@ function planService(
   const isNew = current === undefined || existing?.isRemoving;
   const fields = isNew
     ? diff(null, keyFiles(definition), SERVICE_SHAPE)
-    : [...diffServices([current, parsed], ...rollouts), ...diffAddresses(current, parsed)];
+    : [
+        ...diff(
+          { application: existing?.application },
+          { application: parsed.settings.application },
+        ),
+        ...diffServices([current, parsed], ...rollouts),
+        ...diffAddresses(current, parsed),
+      ];
   return {
     change: {
       kind: 'service',
@@ -357,7 +475,7 @@ function planService(
       fit: checkFit(state, parsed, replacesInstances, loads),
     },
     command,
-    check: (context) => checkService(context, command),
+    tasks: [definition],
   };
 }
 
@@ -395,14 +513,7 @@ function checkFit(
   const hasRoom = (node: NodeEntry): boolean => canPlace(node, spec, getLoad(node));
   const canSurge = replicas === null ? nodes.every(hasRoom) : nodes.some(hasRoom);
   const instances = state.services.instancesOf(id);
-  for (const { id: instanceId } of instances.values()) {
-    const task = state.tasks.get(instanceId);
-    const node =
-      task?.status.nodeId && !task.status.revocation && state.nodes.get(task.status.nodeId);
-    if (!node || task.options.serviceId !== id) continue;
-    loads.set(node, getLoad(node));
-    addUsage(getLoad(node), task, -1);
-  }
+  releaseLoad(state, id, loads);
   if (mount !== undefined && nodes.length < desired)
     return { fits: false, detail: describeNodeShortage(mount) };
   const perNode = replicas === null || mount !== undefined ? 1 : desired;
@@ -425,4 +536,17 @@ function checkFit(
         'there is no room for a new instance beside the old ones: add a node, or set update.maxSurge to 0',
     };
   return { fits: true, detail: `${desired} of ${desired} instances fit` };
+}
+
+/** Takes the instances of a service out of `loads`. */
+function releaseLoad(state: ClusterState, id: string, loads: Map<NodeEntry, NodeLoad>): void {
+  const getLoad = (node: NodeEntry): NodeLoad => loads.get(node) ?? getInstanceLoad(node);
+  for (const { id: instanceId } of state.services.instancesOf(id).values()) {
+    const task = state.tasks.get(instanceId);
+    const node =
+      task?.status.nodeId && !task.status.revocation && state.nodes.get(task.status.nodeId);
+    if (!node || task.options.serviceId !== id) continue;
+    loads.set(node, getLoad(node));
+    addUsage(getLoad(node), task, -1);
+  }
 }

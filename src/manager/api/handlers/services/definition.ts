@@ -62,6 +62,7 @@ export function parseService(
   definition: ServiceDefinition,
   caller: Caller | null,
   find: ServiceFinder = () => undefined,
+  application = '',
 ): ParsedService {
   const found = replica.state.services.byId.get(id);
   // Take no defaults from a service outside the caller's scope, because an error could reveal them.
@@ -79,17 +80,27 @@ export function parseService(
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
   const { config, ...variables } = parseRunConfig(definition);
   const addresses = parseReferences(definition, ports, (other) =>
-    other === id ? undefined : find(other),
+    find(other)?.id === id ? undefined : find(other),
   );
   const plain = { ...definition, ...variables };
   const task = parseTask(replica, id, queue, plain, caller);
   const update = parseUpdate(definition, options.update, findSingleWriterData(task));
-  const dependsOn = [...new Set(definition.dependsOn)];
+  const dependsOn = [...new Set(definition.dependsOn?.map((name) => find(name)?.id ?? name))];
   const { timeout } = options.beforeRollout ?? SERVICE_ROWS.beforeRollout.default;
   const beforeRollout = parseBeforeRollout(replica, id, queue, plain, caller);
   const service: ParsedService = {
-    settings: { id, queue, replicas, spreadBy, update, route, dependsOn },
+    settings: {
+      id,
+      queue,
+      replicas,
+      spreadBy,
+      update,
+      route,
+      dependsOn,
+      ...(application && { application }),
+    },
     template: {
+      ...(application && definition.image && { isInApplication: true }),
       ...config,
       ...(addresses.length > 0 && { addresses }),
       task,

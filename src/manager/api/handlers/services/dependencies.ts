@@ -6,57 +6,79 @@ import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
-import { forEachReference, type ServiceFinder } from './run-config.js';
+import { findServiceId } from './names.js';
+import { type FoundService, forEachReference, type ServiceFinder } from './run-config.js';
+
+/** The services of a file. */
+export interface FileServices {
+  readonly application: string | undefined;
+  /** The id of each name. */
+  readonly ids: ReadonlyMap<string, string>;
+  readonly byId: ReadonlyMap<string, ServiceDefinition>;
+  /** The ids of the services that the request removes. */
+  readonly pruned: ReadonlySet<string>;
+}
 
 /** Finds a service in the file, or else in the cluster. Those of other teams do not exist. */
 export function createServiceFinder(
-  { services }: ClusterState,
-  file: ReadonlyMap<string, ServiceDefinition>,
+  state: ClusterState,
+  file: FileServices,
   caller: Caller | null,
 ): ServiceFinder {
-  return (id) => {
-    const found = services.byId.get(id);
+  return (name, from) => {
+    const { application } = from ?? file;
+    const id =
+      (application === file.application && file.ids.get(name)) ||
+      findServiceId(state, application, name);
+    const found = state.services.byId.get(id);
     const stored = found && inScope(caller?.queues, found.queue) ? found : undefined;
-    const kept = stored?.isRemoving ? undefined : stored;
-    const definition =
-      file.get(id) ?? (kept && toDefinition({ ...getVersion(kept), settings: kept }));
-    return definition && { queue: stored?.queue ?? id, ...definition, host: stored?.host };
+    const kept = stored?.isRemoving || file.pruned.has(id) ? undefined : stored;
+    const given = file.byId.get(id);
+    const definition = given ?? (kept && toDefinition({ ...getVersion(kept), settings: kept }));
+    const known = { id, application: (given ? file : kept)?.application, host: stored?.host };
+    return definition && { queue: stored?.queue ?? id, ...definition, ...known };
   };
 }
 
 /** The services for which a new version waits: its `dependsOn`, and those with no address yet. */
-function listAwaited(id: string, find: ServiceFinder): Map<string, FieldPath> {
-  const definition: ServiceDefinition = find(id) ?? {};
+function listAwaited(definition: FoundService, find: ServiceFinder): Map<string, FieldPath> {
   const awaited = new Map<string, FieldPath>(
     definition.dependsOn?.map((name, index) => [name, ['dependsOn', index]]),
   );
   forEachReference(definition, (name, path) => {
     const [kind, other = ''] = name.split('.');
-    if (kind === 'services' && !awaited.has(other) && !find(other)?.host) awaited.set(other, path);
+    if (kind === 'services' && !awaited.has(other) && !find(other, definition)?.host)
+      awaited.set(other, path);
   });
   return awaited;
 }
 
-/** Throws unless service `id` waits only for known services, and not for itself. */
-export function checkDependencies(id: string, find: ServiceFinder, ids: readonly string[]): void {
+/** Throws unless the service waits only for known services, and not for itself. */
+export function checkDependencies(
+  own: FoundService,
+  find: ServiceFinder,
+  names: readonly string[],
+): void {
   const visited = new Set<string>();
-  const findPathBack = (name: string): string[] | null => {
-    if (name === id) return [name];
-    if (visited.has(name)) return null;
-    visited.add(name);
-    for (const next of listAwaited(name, find).keys()) {
-      const path = findPathBack(next);
-      if (path !== null) return [name, ...path];
+  const findPathBack = (service: FoundService | undefined): string[] | null => {
+    if (service?.id === own.id) return [own.id];
+    if (service === undefined || visited.has(service.id)) return null;
+    visited.add(service.id);
+    for (const next of listAwaited(service, find).keys()) {
+      const path = findPathBack(find(next, service));
+      if (path !== null) return [service.id, ...path];
     }
     return null;
   };
-  for (const [name, field] of listAwaited(id, find)) {
+  for (const [name, field] of listAwaited(own, find)) {
     if (find(name) === undefined) {
-      const advice =
-        didYouMean(name, ids.filter(find)) || ': add it to the file, or apply it first';
-      throw fieldError(field, `there is no service ${name}${advice}`);
+      const known = names.filter((each) => find(each));
+      const place =
+        own.application && !name.includes('.') ? ` in application ${own.application}` : '';
+      const advice = didYouMean(name, known) || ': add it to the file, or apply it first';
+      throw fieldError(field, `there is no service ${name}${place}${advice}`);
     }
-    const cycle = findPathBack(name)?.join(' -> ');
-    if (cycle) throw fieldError(field, `${id} -> ${cycle} is a cycle: remove one dependency`);
+    const cycle = findPathBack(find(name))?.join(' -> ');
+    if (cycle) throw fieldError(field, `${own.id} -> ${cycle} is a cycle: remove one dependency`);
   }
 }

@@ -97,10 +97,19 @@ export function forEachReference(
   walk(beforeRollout, ['beforeRollout']);
 }
 
-/** Another service as it will be after the request, or undefined if the caller cannot see one. */
-export type ServiceFinder = (
-  id: string,
-) => (ServiceDefinition & { queue: string; host?: string | undefined }) | undefined;
+/** A service as it will be after the request. */
+export type FoundService = ServiceDefinition & {
+  readonly id: string;
+  readonly queue: string;
+  readonly application: string | undefined;
+  readonly host?: string | undefined;
+};
+
+/**
+ * Finds the service that `from` calls `name`, unless the caller cannot see it. By default, the name
+ * is one in the file of the request.
+ */
+export type ServiceFinder = (name: string, from?: FoundService) => FoundService | undefined;
 
 function toAddress(name: string, path: FieldPath, find: ServiceFinder): ServiceAddress {
   const [, service = '', ...rest] = name.split('.');
@@ -118,7 +127,13 @@ function toAddress(name: string, path: FieldPath, find: ServiceFinder): ServiceA
       path,
       `\${${name}} needs a volume and a static port of that name: reach other services through a proxy`,
     );
-  return { name, service, queue: other.queue, port: port.static, host: other.host ?? null };
+  return {
+    name,
+    service: other.id,
+    queue: other.queue,
+    port: port.static,
+    host: other.host ?? null,
+  };
 }
 
 /** Returns the addresses of other services. Throws for a reference that leads nowhere. */

@@ -44,10 +44,20 @@ export function serviceHandlers(options: HandlersOptions) {
     return toView(replica, requireService(command.id, caller), caller);
   };
   const toRequestId = (given?: string): string => given ?? randomString(random, REQUEST_ID_LENGTH);
+  let lastApply = Promise.resolve();
 
   return implement({
-    apply: ({ body, query }, { caller = null }) =>
-      applyManifest(options, body, query.dryRun === 'true', caller),
+    // Files take turns, so that each is compared with what the one before it has stored.
+    apply: ({ body, query }, { caller = null }) => {
+      const apply = () => applyManifest(options, body, query, caller);
+      if (query.dryRun === 'true') return apply();
+      const result = lastApply.then(apply);
+      lastApply = result.then(
+        () => {},
+        () => {},
+      );
+      return result;
+    },
 
     listServices: async ({ query }, { caller = null }) => {
       await untilConsistent(replica, query.consistency);
@@ -138,8 +148,10 @@ export function serviceHandlers(options: HandlersOptions) {
           return port === undefined ? [] : [{ url: `http://${formatEndpoint({ host, port })}` }];
         });
         if (servers.length === 0 && !findDefaultPort(getVersion(service).template.ports)) continue;
-        services[id] = { loadBalancer: { servers } };
-        if (route !== null) routers[id] = { ...router, rule: toRule(route), service: id };
+        // A dot separates keys in Traefik's labels and flags. The name of a service has no `_`.
+        const name = id.replace('.', '_');
+        services[name] = { loadBalancer: { servers } };
+        if (route !== null) routers[name] = { ...router, rule: toRule(route), service: name };
       }
       if (Object.keys(services).length === 0) return {};
       return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };

@@ -67,6 +67,7 @@ export function toSummary(
   const { failure } = rollout;
   return {
     id,
+    ...(service.application && { application: service.application }),
     queue,
     mode: service.replicas === null ? 'global' : 'replicated',
     state: service.isRemoving ? 'removing' : isUpdating ? 'updating' : settled,

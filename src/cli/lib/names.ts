@@ -1,0 +1,54 @@
+import type { Client } from '../../client/client.js';
+import {
+  groupByApplication,
+  type OwnedKind,
+  qualify,
+  toLocalName,
+} from '../../model/application.js';
+import { QuorateError } from '../../protocol/errors.js';
+import { UsageError } from './exit.js';
+import { parseId } from './parse.js';
+import { column, formatItems } from './table.js';
+
+/**
+ * Returns the id that a name on the command line means: the name itself if it is an id, or else
+ * the only thing that an application calls so. An unknown name is returned as it is.
+ *
+ * With `isRemoval`, the application must be named. Otherwise a removal of `db` that is run twice
+ * would also remove `shop.db`.
+ */
+export async function resolveId(
+  client: Client,
+  kind: OwnedKind,
+  text: string,
+  isRemoval = false,
+): Promise<string> {
+  const name = parseId(text, kind);
+  const api = client[`${kind}s`];
+  try {
+    await api.get(name);
+    return name;
+  } catch (error) {
+    if (!(error instanceof QuorateError && error.code === `${kind}NotFound`)) throw error;
+  }
+  const found: string[] = [];
+  for await (const each of api.list()) {
+    const id = 'id' in each ? each.id : each.name;
+    if (qualify(each.application, id) === name) return id;
+    if (toLocalName(each.application, id) === name) found.push(id);
+  }
+  if (found.length > (isRemoval ? 0 : 1))
+    throw new UsageError(`${kind} ${name} needs its application: write ${found.join(' or ')}`);
+  return found[0] ?? name;
+}
+
+/** A table in which the items of an application stand together. The ids stay in the first column. */
+export function formatByApplication<Item extends { readonly application?: string }>(
+  items: readonly Item[],
+  columns: Parameters<typeof formatItems<Item>>[1],
+): string {
+  if (!items.some(({ application }) => application)) return formatItems(items, columns);
+  const owner = column<Item>('APPLICATION', ({ application }) => application ?? '-');
+  const sorted = groupByApplication(items).flatMap(([, group]) => group);
+  return formatItems(sorted, columns.toSpliced(1, 0, owner));
+}

@@ -1,0 +1,172 @@
+import type { OwnedKind } from '../../model/application.js';
+import type { CommandOf, ManifestPart, Outcome, Rejection } from '../../model/command.js';
+import { getVersion, type Service } from '../../model/service.js';
+import { sameJson } from '../codec/json.js';
+import { getVolumeOwners, listServiceVolumes, listTaskVolumes } from '../queries/applications.js';
+import { getQueueSettings } from '../state/queues/queue-table.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
+import type { CheckContext } from '../state/usage.js';
+import { putVolume } from './declared-volumes.js';
+import { checkQueueSettings, resolveSettings, storeQueue } from './queues.js';
+import {
+  checkScheduleUpsert,
+  isScheduleStored,
+  removeSchedule,
+  storeSchedule,
+} from './schedules.js';
+import { changeService, checkService, isServiceStored, storeService } from './services.js';
+
+type Manifest = CommandOf<'applyManifest'>;
+/** `checkPermission` of table.ts, which imports this file. */
+type Permit = (context: CheckContext, part: ManifestPart) => Rejection | null;
+
+/** Stores all parts of a file, or none. */
+export function applyManifest(context: ApplyContext, command: Manifest, permit: Permit): Outcome {
+  const { state, index } = context;
+  const { application, parts } = command;
+  const check = createPartCheck(context, command, permit);
+  for (const [position, part] of parts.entries()) {
+    const rejection = check(part);
+    if (rejection !== null) return { code: 'manifestRejected', position, rejection };
+  }
+  for (const part of parts) {
+    state.recorder.beginCommand(part);
+    if (!isStored(context, part)) store(context, part);
+    for (const name of application === '' ? [] : listVolumes(part)) {
+      const volume = state.volumes.byName.get(name);
+      if (volume && !volume.application) putVolume(context, { ...volume, application });
+    }
+  }
+  return { code: 'ok', revision: index };
+}
+
+/** Returns a function that checks the parts in their order. It adds up the space that they need. */
+export function createPartCheck(
+  reader: CheckContext,
+  command: Manifest,
+  permit: Permit,
+): (part: ManifestPart) => Rejection | null {
+  const context = { ...reader, planned: { bytes: 0, queues: 0, services: 0 } };
+  const volumeOwners = getVolumeOwners(reader.state);
+  return (part) =>
+    permit(context, part) ??
+    checkOwners(context.state, command, part, volumeOwners) ??
+    (isStored(context, part) ? null : (checkChange(context, command, part) as Rejection | null));
+}
+
+/** Whether the part would change nothing. */
+function isStored(context: CheckContext, part: ManifestPart): boolean {
+  const { state } = context;
+  switch (part.type) {
+    case 'upsertQueue':
+      return sameJson(getQueueSettings(state.queues, part.name), resolveSettings(state, part));
+    case 'upsertService':
+      return isServiceStored(state, part);
+    case 'upsertSchedule':
+      return isScheduleStored(context, part.schedule);
+    case 'removeService':
+      return !state.services.byId.has(part.id);
+    case 'removeSchedule':
+      return state.schedules.get(part.id) === undefined;
+  }
+}
+
+function checkChange(context: CheckContext, command: Manifest, part: ManifestPart): Outcome | null {
+  if (part.type === 'upsertQueue') return checkQueueSettings(context, part);
+  if (part.type === 'upsertSchedule') return checkScheduleUpsert(context, part);
+  if (part.type !== 'upsertService') return null;
+  const existing = context.state.services.byId.get(part.settings.id);
+  const isGuarded = existing !== undefined && !existing.application && !command.replace;
+  if (isGuarded && isFromAnotherFile(existing, command, part)) {
+    const file = existing.origin?.path ? `the file ${existing.origin.path}` : 'another file';
+    const reason = `it has a volume, and ${file} has applied it: give each file a name, or replace it with --replace`;
+    return { code: 'ownerConflict', kind: 'service', id: existing.id, reason };
+  }
+  return checkService(context, part);
+}
+
+function store(context: ApplyContext, part: ManifestPart): void {
+  if (part.type === 'upsertService') storeService(context, part);
+  else if (part.type === 'upsertSchedule') storeSchedule(context, part);
+  else if (part.type === 'removeService') changeService(context, part);
+  else if (part.type === 'removeSchedule') removeSchedule(context, part);
+  else {
+    storeQueue(context.state, part);
+    context.state.recorder.endCommand({ kind: 'queue', id: part.name });
+  }
+}
+
+/** The names of the volumes that a part mounts. */
+export function listVolumes(part: ManifestPart): string[] {
+  if (part.type === 'upsertService') return listServiceVolumes(part.template);
+  return part.type === 'upsertSchedule' ? listTaskVolumes(part.schedule.task) : [];
+}
+
+/** The stored service or schedule that a part changes, if there is one. */
+function findTarget({ services, schedules }: ClusterState, part: ManifestPart) {
+  if (part.type === 'upsertQueue') return undefined;
+  if (part.type === 'upsertService' || part.type === 'removeService') {
+    const service = services.byId.get('id' in part ? part.id : part.settings.id);
+    if (service === undefined) return undefined;
+    const volumes = listServiceVolumes(getVersion(service).template);
+    return { kind: 'service', id: service.id, owner: service.application ?? '', volumes } as const;
+  }
+  const schedule = schedules.get('id' in part ? part.id : part.schedule.id);
+  if (schedule === undefined) return undefined;
+  const { id, task } = schedule;
+  const owner = task.options.application;
+  return { kind: 'schedule', id, owner, volumes: listTaskVolumes(task) } as const;
+}
+
+function checkOwners(
+  state: ClusterState,
+  command: Manifest,
+  part: ManifestPart,
+  volumeOwners: ReadonlyMap<string, string>,
+): Rejection | null {
+  const target = findTarget(state, part);
+  let rejection = target ? checkOwner(command, target.kind, target.id, target.owner) : null;
+  for (const name of listVolumes(part)) {
+    const owner = volumeOwners.get(name);
+    // A service or schedule that mounted a volume before an application adopted it keeps it.
+    if (owner === undefined || (owner !== '' && target?.volumes.includes(name))) continue;
+    rejection ??= checkOwner(command, 'volume', name, owner);
+  }
+  return rejection;
+}
+
+function checkOwner(
+  { application, adopts }: Manifest,
+  kind: OwnedKind,
+  id: string,
+  owner: string,
+): Rejection | null {
+  if (owner === application || (owner === '' && adopts.includes(`${kind} ${id}`))) return null;
+  const other = id.startsWith(`${application}.`)
+    ? 'use another name'
+    : `create ${application}.${id} beside it with --no-adopt`;
+  const reason =
+    owner === ''
+      ? `it exists outside of application ${application}: take it over with --adopt, or ${other}`
+      : `it belongs to application ${owner}: apply the file that has name: ${owner}, or give this file a name of its own`;
+  return { code: 'ownerConflict', kind, id, reason };
+}
+
+/** Whether the service has a volume, and another file than this one has applied it. */
+function isFromAnotherFile(
+  existing: Service,
+  { parts }: Manifest,
+  { origin, template }: CommandOf<'upsertService'>,
+): boolean {
+  const volumes = listServiceVolumes(getVersion(existing).template);
+  if (volumes.length === 0 || existing.isRemoving) return false;
+  const { path = null, siblings = [] } = existing.origin ?? {};
+  if (path !== null) return path !== origin?.path;
+  // A file without a path can only be recognized by what it has in common with its last version.
+  const areDisjoint = (before: readonly string[], after: readonly string[]): boolean =>
+    before.length > 0 && after.length > 0 && !before.some((each) => after.includes(each));
+  const others = parts
+    .flatMap((each) => (each.type === 'upsertService' ? each.settings.id : []))
+    .filter((id) => id !== existing.id);
+  return areDisjoint(siblings, others) || areDisjoint(volumes, listServiceVolumes(template));
+}

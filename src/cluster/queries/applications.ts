@@ -1,0 +1,61 @@
+import type { Rejection } from '../../model/command.js';
+import type { TaskSpec } from '../../model/model.js';
+import { inScope, partsOf, type Scope } from '../../model/scope.js';
+import { getVersion, type InstanceTemplate } from '../../model/service.js';
+import { volumesOf } from '../../model/volume.js';
+import type { ClusterState } from '../state/state.js';
+
+/** The application of an unfinished task, or empty. A member has that of its workflow or array. */
+export function getApplication(state: ClusterState, { options, own }: TaskSpec): string {
+  const parent = own.links?.parent && state.tasks.get(own.links.parent);
+  return parent ? getApplication(state, parent) : options.application;
+}
+
+/**
+ * Returns null if the scope may change the application: it covers the names that the application
+ * gives, and all its services, whose private ports a new service could reach. PERF: O(services).
+ */
+export function checkApplication(
+  state: ClusterState,
+  scope: Scope,
+  name: string,
+): Extract<Rejection, { code: 'outOfScope' }> | null {
+  const isAllowed =
+    inScope(scope, `${name}.*`) &&
+    [...state.services.byId.values()].every(
+      ({ application, queue }) => application !== name || inScope(scope, queue),
+    );
+  const subject = `application ${name}, which needs ${name}.* and the queues of its services`;
+  return isAllowed ? null : { code: 'outOfScope', subject };
+}
+
+export const listServiceVolumes = ({ task }: InstanceTemplate): string[] =>
+  volumesOf(task).map(({ name }) => name);
+
+export const listTaskVolumes = (task: TaskSpec): string[] =>
+  partsOf(task).flatMap(({ volumes }) => volumes ?? []);
+
+/**
+ * The volumes that services and schedules mount, whether they exist or not. Each has the
+ * application that mounts it, or is empty if none does. PERF: O(services + schedules).
+ */
+export function getVolumeClaims({ services, schedules }: ClusterState): Map<string, string> {
+  const claims = new Map<string, string>();
+  const add = (names: readonly string[], application = ''): void => {
+    // The comparison makes the result independent of the order of the maps.
+    for (const name of names)
+      if (application >= (claims.get(name) ?? '')) claims.set(name, application);
+  };
+  for (const each of services.byId.values())
+    add(listServiceVolumes(getVersion(each).template), each.application);
+  for (const { task } of schedules.values()) add(listTaskVolumes(task), task.options.application);
+  return claims;
+}
+
+/** The application of each volume that exists or is claimed, or empty if it has none. */
+export function getVolumeOwners(state: ClusterState): Map<string, string> {
+  const owners = getVolumeClaims(state);
+  for (const { name, application = '' } of state.volumes.byName.values())
+    owners.set(name, application);
+  return owners;
+}

@@ -1,0 +1,55 @@
+/** What joins or leaves an application without being a section of its file. */
+import { listVolumes } from '../../../../cluster/commands/manifest.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import type { ManifestPart } from '../../../../model/command.js';
+import { canSee, inScope, type Scope } from '../../../../model/scope.js';
+import type { ApplyResult } from '../../../../protocol/schemas/services.js';
+
+type Change = ApplyResult['changes'][number];
+
+const byId = (a: { readonly id: string }, b: { readonly id: string }) => (a.id < b.id ? -1 : 1);
+
+/** The commands that remove the application's services which are not among `kept`. */
+export const planServiceRemovals = (
+  { services }: ClusterState,
+  application: string,
+  kept: ReadonlySet<string>,
+) =>
+  [...services.byId.values()]
+    .filter((each) => each.application === application && !each.isRemoving && !kept.has(each.id))
+    .map(({ id }) => ({ type: 'removeService', id }) as const)
+    .sort(byId);
+
+/** The same for its schedules that the caller can see. */
+export const planScheduleRemovals = (
+  { schedules }: ClusterState,
+  application: string,
+  kept: ReadonlySet<string>,
+  scope: Scope,
+) =>
+  [...(application === '' ? [] : schedules.values())]
+    .filter(({ id, task }) => task.options.application === application && !kept.has(id))
+    .filter(({ task }) => canSee(scope, task))
+    .map(({ id }) => ({ type: 'removeSchedule', id }) as const)
+    .sort(byId);
+
+/** The volumes that the file creates or adopts, and those that it no longer mounts. */
+export function listVolumeChanges(
+  { volumes, settings }: ClusterState,
+  application: string,
+  parts: readonly ManifestPart[],
+  written: ReadonlySet<string>,
+  scope: Scope,
+): Change[] {
+  const mounted = new Set(parts.flatMap(listVolumes));
+  const changes: Change[] = [];
+  for (const id of settings.autoCreateVolumes ? written : [])
+    if (!volumes.byName.has(id)) changes.push({ kind: 'volume', id, action: 'create', fields: [] });
+  const fields = [{ field: 'application', before: null, after: application }];
+  for (const { name: id, application: owner } of application ? volumes.byName.values() : [])
+    if (mounted.has(id) && owner === undefined)
+      changes.push({ kind: 'volume', id, action: 'update', fields });
+    else if (!mounted.has(id) && owner === application && inScope(scope, id))
+      changes.push({ kind: 'volume', id, action: 'keep', fields: [] });
+  return changes.sort(byId);
+}

@@ -1,0 +1,99 @@
+import { getVolumeOwners } from '../../../../cluster/queries/applications.js';
+import { listVolumeUsers } from '../../../../cluster/queries/volumes.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import { type OwnedKind, qualify } from '../../../../model/application.js';
+import { scheduleId } from '../../../../model/ids.js';
+import { canSee, inScope, type Scope } from '../../../../model/scope.js';
+import { fieldError } from '../../../../protocol/errors.js';
+import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
+import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
+
+const MAX_ID_CHARS = { service: 96, schedule: 96, volume: 63 };
+
+/** The id of the service that an application calls `name`, whether it exists or not. */
+export const findServiceId = (
+  { services }: ClusterState,
+  application: string | undefined,
+  name: string,
+): string =>
+  name.includes('.') || services.byId.get(name)?.application === application
+    ? name
+    : qualify(application, name);
+
+/** Turns the names in a file into ids. Whether the file may use them is decided in the log. */
+export class FileNames {
+  /** Empty for a file without a name, whose names are its ids. */
+  readonly application: string;
+  /** What the application may take over, such as `volume data`. */
+  readonly adopts = new Set<string>();
+  readonly #state: ClusterState;
+  readonly #scope: Scope;
+  readonly #adopt: boolean | undefined;
+  readonly #volumeOwners: ReadonlyMap<string, string>;
+
+  /**
+   * `adopt` says what a name means that exists outside of all applications: that thing, or a new
+   * one. If it is undefined, the name leads to that thing, for which the file is then refused.
+   */
+  constructor(state: ClusterState, application: string, scope: Scope, adopt: boolean | undefined) {
+    this.application = application;
+    this.#state = state;
+    this.#scope = scope;
+    this.#adopt = adopt;
+    this.#volumeOwners = getVolumeOwners(state);
+  }
+
+  /** The id of something that the file defines or mounts. */
+  toId(kind: OwnedKind, name: string): string {
+    const { application } = this;
+    if (application === '') return name;
+    const qualified = qualify(application, name);
+    const own = [qualified, name].find((id) => this.#findOwner(kind, id) === application);
+    if (own !== undefined) return own;
+    const id = this.#adopt !== false && this.#findOwner(kind, name) === '' ? name : qualified;
+    if (id.length > MAX_ID_CHARS[kind])
+      throw fieldError([], `${kind} ${id} has over ${MAX_ID_CHARS[kind]} characters: shorten it`);
+    if (this.#adopt || (kind === 'volume' && id === qualified && this.#isPrepared(id)))
+      this.adopts.add(`${kind} ${id}`);
+    return id;
+  }
+
+  withVolumeIds<Task extends Pick<ServiceDefinition, 'volumes'>>(task: Task): Task {
+    const volumes = task.volumes?.map((use) => ({ ...use, name: this.toId('volume', use.name) }));
+    return volumes ? { ...task, volumes } : task;
+  }
+
+  toScheduleBody(name: string, schedule: Omit<ScheduleBody, 'id'>): ScheduleBody {
+    const { task, workflow } = schedule;
+    const tasks = workflow?.tasks.map((each) => this.withVolumeIds(each)) ?? [];
+    return {
+      ...schedule,
+      id: this.toId('schedule', name),
+      ...(task && { task: this.withVolumeIds(task) }),
+      ...(workflow && { workflow: { ...workflow, tasks } }),
+    };
+  }
+
+  /** Whether a user has created this volume to choose its node, and nothing uses it. */
+  #isPrepared(id: string): boolean {
+    const isPinned = this.#state.volumes.byName.get(id)?.isPinned === true;
+    return isPinned && listVolumeUsers(this.#state, id, undefined).length === 0;
+  }
+
+  /** Empty if no application owns it, and undefined if it does not exist for the caller. */
+  #findOwner(kind: OwnedKind, id: string): string | undefined {
+    const { services, schedules } = this.#state;
+    // What the application has adopted counts even if it is hidden, or it would be created again.
+    const seen = (owner: string | undefined, isVisible: boolean) =>
+      isVisible || owner === this.application ? owner : undefined;
+    if (kind === 'volume') return seen(this.#volumeOwners.get(id), inScope(this.#scope, id));
+    if (kind === 'schedule') {
+      const task = schedules.get(scheduleId(id))?.task;
+      return task && seen(task.options.application, canSee(this.#scope, task));
+    }
+    const service = services.byId.get(id);
+    if (service === undefined) return undefined;
+    const isVisible = !service.isRemoving && inScope(this.#scope, service.queue);
+    return seen(service.application ?? '', isVisible);
+  }
+}

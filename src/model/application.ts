@@ -1,0 +1,43 @@
+/**
+ * A file with a name is an application, which owns its services, volumes and schedules. Their ids
+ * begin with that name, as in `shop.db`. What an application has adopted keeps its former id, so
+ * the owner is always read from a record, never from an id.
+ */
+
+/** It has no dot, and is short enough for the ids of instances, which begin with it. */
+const APPLICATION = '[a-z0-9][a-z0-9_-]{0,31}';
+export const APPLICATION_PATTERN = `^${APPLICATION}$`;
+/** The name of a service, or its id in an application. */
+export const SERVICE_REFERENCE_PATTERN = `^(${APPLICATION}\\.)?[A-Za-z0-9][A-Za-z0-9-]{0,62}$`;
+
+/** What an application can own. Queues are shared. */
+export type OwnedKind = 'service' | 'volume' | 'schedule';
+
+/** The name by which the file of an application knows an id: `db` for `shop.db`. */
+export const toLocalName = (application: string | null | undefined, id: string): string =>
+  application && id.startsWith(`${application}.`) ? id.slice(application.length + 1) : id;
+
+/** `shop.db` for both `db` and `shop.db`. Without an application, the name stays as it is. */
+export const qualify = (application: string | null | undefined, name: string): string =>
+  application ? `${application}.${toLocalName(application, name)}` : name;
+
+/** Tells apart the files that have no name. */
+export interface FileOrigin {
+  /** The absolute path of the file, or null for stdin and the SDK. */
+  readonly path: string | null;
+  /** Some of its other services, sorted. */
+  readonly siblings: readonly string[];
+}
+
+/** Groups items by application, sorted by its name. Those without one come first. */
+export function groupByApplication<Item extends { readonly application?: string }>(
+  items: readonly Item[],
+): [application: string, items: Item[]][] {
+  const groups = new Map<string, Item[]>();
+  for (const item of items) {
+    const group = groups.get(item.application ?? '') ?? [];
+    group.push(item);
+    groups.set(item.application ?? '', group);
+  }
+  return [...groups].sort(([a], [b]) => (a < b ? -1 : 1));
+}

@@ -1,17 +1,18 @@
 # A shop with its database, as programs. For containers, remove each "#>". See README.md.
+name: shop
 services:
   db:
     #> image: ${IMAGE}
     #> user: ${IMAGE_USER}
     run: [sh, '${files.dir}/etc/start-db.sh', -c, 'max_connections=${MAX_CONNECTIONS:-100}']
     files: [{ target: /etc/start-db.sh, source: ./start-db.sh }]
-    volumes: [{ name: shop-db, target: /var/lib/shop }]
+    volumes: [{ name: db, target: /var/lib/shop }]
     ports: [{ name: sql, static: 5432 }]
     env:
       PATH: &path ${SHOP_PATH:-/usr/lib/postgresql/15/bin:/usr/local/bin:/usr/bin:/bin}
       PGPASSWORD: { secret: SHOP_DB_PASSWORD }
     healthCheck:
-      run: [sh, -c, 'pg_isready -h "$QUORATE_VOLUME_SHOP_DB" -U shop -d postgres']
+      run: [sh, -c, 'pg_isready -h "$QUORATE_VOLUME_DB" -U shop -d postgres']
     # A fast shutdown, which does not wait for clients. No proxy must notice it first.
     stopSignal: SIGINT
     shutdownDelay: 0s
@@ -97,8 +98,8 @@ schedules:
         argv:
           - sh
           - -c
-          - pg_dump -h "$QUORATE_VOLUME_SHOP_DB" -U shop -f "$QUORATE_VOLUME_SHOP_DUMPS/$(date +%F).sql" postgres
+          - pg_dump -h "$QUORATE_VOLUME_DB" -U shop -f "$QUORATE_VOLUME_DUMPS/$(date +%F).sql" postgres
         env: { PATH: *path }
       volumes:
-        - { name: shop-db, target: /var/lib/shop, readOnly: true }
-        - { name: shop-dumps, target: /var/backups }
+        - { name: db, target: /var/lib/shop, readOnly: true }
+        - { name: dumps, target: /var/backups }

@@ -1,6 +1,6 @@
 # Starts PostgreSQL on the volume, with these arguments. Its socket is there too, for the dump.
 set -eu
-cd "$QUORATE_VOLUME_SHOP_DB"
+cd "$QUORATE_VOLUME_DB"
 if [ ! -e data ]; then
   # An interrupted initdb must not leave half a database under the real name.
   rm -rf new

@@ -132,7 +132,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   const startWorker = (node: NetworkNode): Promise<void> =>
     node.startWorker([...common, '--volumes', join(volumes, node.name)]);
   await Promise.all([dbNode, webNode].map(startWorker));
-  t.match(await cluster.cli('volumes', 'create', 'shop-db', dbNode.name), { code: 0 });
+  t.match(await cluster.cli('volumes', 'create', 'shop.db', dbNode.name), { code: 0 });
 
   cpSync(EXAMPLE, folder, { recursive: true });
   const read = (name: string): string => readFileSync(join(EXAMPLE, name), 'utf8');
@@ -162,12 +162,12 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
       { encoding: 'utf8', timeout: 60_000 },
     ).match(/.+/g) ?? [];
   const listInstances = async (id: string): Promise<string[]> =>
-    (await client.services.get(id)).instances.map((each) => each.id);
+    (await client.services.get(`shop.${id}`)).instances.map((each) => each.id);
   const until = (id: string, what: string, isDone: (service: ServiceView) => boolean) => {
     let last: ServiceView;
     const look = async (): Promise<boolean> => {
       await sleep(systemClock, POLL_MS);
-      last = await client.services.get(id);
+      last = await client.services.get(`shop.${id}`);
       return isDone(last);
     };
     return waitFor(`${id} ${what}`, look, () => JSON.stringify({ ...last, definition: null }));
@@ -232,7 +232,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   for (const id of acknowledged) await client.waitFor(`receipt-${id}`, { timeout: '3m' });
   t.strictSame(findMissing(query('select id from orders where receipt_sent_at is not null')), []);
 
-  const { taskId } = await client.schedules.run('dump');
+  const { taskId } = await client.schedules.run('shop.dump');
   t.match(await client.waitFor(taskId, { timeout: '3m' }), { state: 'succeeded' });
   const files = readdirSync(volumes, { recursive: true, encoding: 'utf8' });
   const readAll = (pattern: RegExp): string[] =>

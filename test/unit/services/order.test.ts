@@ -266,7 +266,7 @@ t.test('two files cannot form a cycle at the same moment', async (t) => {
   };
   for (const id of ['a', 'b']) await c.deploy(id, {});
   await t.rejects(c.sim.wait(Promise.all([apply('a', 'b'), apply('b', 'a')])), {
-    reason: /^b -> a -> b is a cycle/,
+    message: /: b -> a -> b is a cycle/,
   });
   t.equal((await c.settle('a')).version, 2);
 });

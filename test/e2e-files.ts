@@ -21,6 +21,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/demo',
   'e2e/disk-cure',
   'e2e/disk-damage',
+  'e2e/preflights',
   'e2e/salvage',
   'e2e/events',
   'e2e/exclusive',

@@ -14,7 +14,8 @@ export function checkKinds(state: ClusterState): void {
     const { kind, serviceId, inheritedMask } = task.options;
     const { links } = task.own;
     const instance = services.instances.get(id);
-    const isAwaited = services.byId.get(serviceId ?? '')?.beforeRolloutTaskId === id;
+    const { beforeRolloutTaskId, preflights = [] } = services.byId.get(serviceId ?? '') ?? {};
+    const isAwaited = beforeRolloutTaskId === id || preflights.some(({ taskId }) => taskId === id);
     const signs = {
       workflow: [run.type === 'workflow', links?.workflow !== undefined, graph.workflows.has(id)],
       instance: [
@@ -31,7 +32,11 @@ export function checkKinds(state: ClusterState): void {
       );
     if (kind === 'job') jobs.set(queueOf(task), (jobs.get(queueOf(task)) ?? 0) + 1);
     else invariant(inheritedMask === 0, 'only jobs get the defaults of a queue', id);
-    if (kind === 'instance' && task.status.state === 'pending' && !paused.has(ALL_TASKS))
+    if (
+      (kind === 'instance' || (kind === 'rollout' && task.status.attempts.length === 0)) &&
+      task.status.state === 'pending' &&
+      !paused.has(ALL_TASKS)
+    )
       invariant(findHold(state, task, nowMs) === null, 'no queue holds back an instance', id);
   }
   for (const { name, counts } of queues.byName.values())

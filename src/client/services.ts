@@ -1,4 +1,5 @@
 import { type Clock, sleep } from '../shared/clock.js';
+import { isPreflightId } from '../model/kind.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { ServiceView } from '../protocol/schemas/services.js';
 import { parseDurationOption } from './duration.js';
@@ -84,14 +85,18 @@ function hasEnded(service: ServiceView, version: number): boolean {
       service.instances.some((each) => each.state === 'failed' && each.version === service.version);
     if (rollout.state === 'rollingBack' && !isStuck) return false;
     const isTask = failure.instanceId === service.beforeRolloutTaskId;
-    const stays = isTask
-      ? 'applying it again retries it'
-      : `the cluster keeps starting it${version === 1 ? '' : ': no earlier version has served, or it may have changed the data of one'}`;
+    const isPreflight = isPreflightId(failure.instanceId);
+    const stays =
+      isTask || isPreflight
+        ? 'applying it again retries it'
+        : `the cluster keeps starting it${version === 1 ? '' : ': no earlier version has served, or it may have changed the data of one'}`;
     const outcome =
       rollout.state === 'failed'
         ? stays
         : `it ${isBack ? 'was' : 'is being'} rolled back to version ${service.version}`;
-    const subject = `${isTask ? 'Task' : 'Instance'} ${failure.instanceId}:`;
+    const subject = isPreflight
+      ? `Its preflight on node ${failure.nodeId}:`
+      : `${isTask ? 'Task' : 'Instance'} ${failure.instanceId}:`;
     const cause = failure.instanceId === null ? 'There was' : subject;
     const text = `version ${version} has failed, and ${outcome}. ${cause} ${failure.reason}`;
     throw new RolloutError('rolloutFailed', service, text, failure.instanceId);

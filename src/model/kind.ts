@@ -1,19 +1,33 @@
 /**
  * What a task is. A job is work that somebody has submitted. A workflow, or an array, stands for its
- * members and runs nothing itself. An instance is one replica of a service.
+ * members and runs nothing itself. An instance is one replica of a service. A rollout task prepares
+ * a version of a service: it is a preflight, or its `beforeRollout`.
  *
- * Neither a workflow nor an instance counts as a job (docs/decisions/workflows.md). Only jobs are in queues,
+ * No other kind counts as a job (docs/decisions/workflows.md). Only jobs are in queues,
  * in counts of tasks and in the evidence about nodes, and a filter selects only jobs unless it names
  * a kind. The `queue` of the other kinds only decides which tokens may see, change and run them.
  */
-export const TASK_KINDS = ['job', 'workflow', 'instance'] as const;
+export const TASK_KINDS = ['job', 'workflow', 'instance', 'rollout'] as const;
 export type TaskKind = (typeof TASK_KINDS)[number];
 
 export const isJob = ({ kind }: { readonly kind: TaskKind }): boolean => kind === 'job';
 
-/** Whether it is the job that a service runs before a rollout. */
-export const isBeforeRollout = (options: { kind: TaskKind; serviceId: string | null }): boolean =>
-  isJob(options) && options.serviceId !== null;
+/** Whether it is the `beforeRollout` of a service. In a restored state it may be of the kind `job`. */
+export const isBeforeRollout = (options: Origin): boolean =>
+  options.serviceId !== null && options.kind !== 'instance' && !isPreflight(options);
+
+/** Whether it tries out a version of a service on one node, without running it. */
+export const isPreflight = ({ kind, pinnedNodeId }: Origin): boolean =>
+  kind === 'rollout' && pinnedNodeId !== null;
+
+/** For the id in a failure of a service. */
+export const isPreflightId = (id: string | null): boolean => id?.split(':')[1] === 'preflight';
+
+interface Origin {
+  readonly kind: TaskKind;
+  readonly serviceId: string | null;
+  readonly pinnedNodeId: string | null;
+}
 
 /** The values of `kind` in a filter. */
 export const KIND_FILTERS = [...TASK_KINDS, 'all'] as const;
@@ -33,6 +47,7 @@ export const EVENT_KINDS = {
   job: 'task',
   workflow: 'workflow',
   instance: 'instance',
+  rollout: 'rollout',
 } as const satisfies Record<TaskKind, string>;
 
 const TASK_EVENT_KINDS: ReadonlySet<string> = new Set(Object.values(EVENT_KINDS));

@@ -249,7 +249,7 @@ export type SharedOptions = Readonly<typeof shared> & KindOptions;
 type KindOptions =
   | { readonly kind: 'job'; readonly serviceId: string | null; readonly pinnedNodeId: null }
   | { readonly kind: 'workflow'; readonly serviceId: null; readonly pinnedNodeId: null }
-  | { readonly kind: 'instance'; readonly serviceId: string };
+  | { readonly kind: 'instance' | 'rollout'; readonly serviceId: string };
 
 /** A submit with all defaults filled in. Use `withOptions` (spec.ts) to get one with other options. */
 export interface TaskSpec {

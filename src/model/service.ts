@@ -120,6 +120,22 @@ export interface InstanceOptions
   readonly imageDigest: string | null;
 }
 
+/** A version that has served gets at least this long to start again, as it may have to recover. */
+export const PROVEN_START_MS = 600_000;
+
+/** What a worker needs, beside the task, for a preflight. */
+export interface PreflightOptions {
+  readonly service: string;
+  /** The static ports that must be free although the old instance runs. */
+  readonly ports: readonly Port[];
+  /** The programs that it needs beside its own. */
+  readonly programs: readonly string[];
+  /** Where an instance would have volumes and files. The container of a preflight has none. */
+  readonly targets: readonly string[];
+  /** For how many milliseconds another service may still write to one of its mounts. */
+  readonly maxWait: number;
+}
+
 /**
  * waiting: nothing of it has run, because another instance uses its mount. restarting: it has
  * exited, and its worker may start it again in place. stopping: its worker stops it unasked.
@@ -221,12 +237,27 @@ export interface ServiceSettings {
   readonly dependsOn?: readonly string[];
 }
 
-/** A new version is held until its dependencies are healthy and its `beforeRollout` has succeeded. */
+/** A task that pulls the image of a version on one node, and checks that it could start there. */
+export interface Preflight {
+  readonly taskId: TaskId;
+  readonly nodeId: NodeId;
+  readonly version: number;
+  readonly state: 'unfinished' | 'passed' | 'failed';
+  /** The digest that it was asked to pull, or that it has found; or null. */
+  readonly imageDigest: string | null;
+  /** How many have failed on this node before it. */
+  readonly restarts: number;
+  readonly finishedAt: ClusterTime;
+}
+
+/** A new version is held for its dependencies, then its preflights, and then its `beforeRollout`. */
 export interface VersionHold {
   /** The version that is kept running meanwhile, or null. */
   readonly previous: number | null;
   /** Its `beforeRollout` task, or null before that is submitted. If it has finished, it has failed. */
   readonly taskId: TaskId | null;
+  /** The rollouts of direct and indirect dependencies in its file, which must succeed first. */
+  readonly appliedWith?: readonly { readonly id: string; readonly version: number }[];
 }
 
 export interface ServiceVersion {
@@ -234,13 +265,15 @@ export interface ServiceVersion {
   readonly template: InstanceTemplate;
   /** What a rollback to it restores. Its route never changes, and `scale` changes all versions. */
   readonly settings: ServiceSettings;
-  /** The first digest that one of its instances has reported, or null. */
+  /** The first digest that one of its preflights or instances has reported, or null. */
   readonly imageDigest: string | null;
   /** The token that created it, which may see its `env`. */
   readonly tokenId: string;
   readonly createdAt: ClusterTime;
   /** A version that has one has never had an instance. */
   readonly hold?: VersionHold;
+  /** How often in a row its instances have missed their deadline to start, and when last. */
+  readonly lateStarts?: { readonly count: number; readonly at: ClusterTime };
 }
 
 /** failed: it could not be rolled back. Its instances are still restarted, and it may still complete. */
@@ -300,6 +333,8 @@ export interface Service extends ServiceSettings {
   readonly rollout: Rollout;
   /** The latest `beforeRollout` task. The next is submitted only after it has finished. */
   readonly beforeRolloutTaskId?: TaskId;
+  /** At most one for each node. They are dropped when the rollout or the drain is over. */
+  readonly preflights?: readonly Preflight[];
   /** The latest, oldest first. */
   readonly failures: readonly InstanceFailure[];
   /** How many there were in all. */
@@ -386,7 +421,7 @@ export interface ServiceChange {
   readonly hasServed: boolean;
   /** Why the rollout has missed its progress deadline, or null. */
   readonly failure: string | null;
-  /** `findHoldAction` has returned an action. It is asked again when the change is applied. */
+  /** The hold or the preflights need a change, which is worked out when this one is applied. */
   readonly hasHoldAction?: true;
 }
 
@@ -405,6 +440,13 @@ export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
 
 export const isSingleWriter = ({ template }: ServiceVersion): boolean =>
   findSingleWriterData(template.task) !== undefined;
+
+type Definition = Pick<ServiceVersion, 'template' | 'settings'>;
+
+/** Whether an instance of `old` may be stopped before its replacement, of `next`, serves. */
+export const stopsFirst = (next: Definition, old: Definition): boolean =>
+  next.settings.update.maxUnavailable > 0 ||
+  [next, old].some(({ template: { task } }) => task.exclusive || findSingleWriterData(task));
 
 /** Whether its instances must stay on `dataNodeIds`. Those of a global service never move anyway. */
 export const isBoundToData = (version: ServiceVersion): boolean =>
@@ -461,10 +503,31 @@ export function toInstanceSpec(
 export function toBeforeRolloutSpec(service: Service, id: TaskId): TaskSpec {
   const { template, tokenId } = getVersion(service);
   return withOptions(fromTemplate({ ...(template.beforeRollout as TaskTemplate), id }), {
-    kind: 'job',
+    kind: 'rollout',
     application: service.application ?? '',
     serviceId: service.id,
     queue: service.queue === 'default' ? '' : service.queue,
+    priority: 1000,
+    maxAttempts: 1,
+    tokenId,
+  });
+}
+
+/** The pull of an image has a limit of its own. */
+const PROGRAM_PREFLIGHT_MS = 60_000;
+
+/** The preflight of the desired version. It takes nothing that a job or the old instance may have. */
+export function toPreflightSpec(service: Service, nodeId: NodeId, id: TaskId): TaskSpec {
+  const { template, tokenId } = getVersion(service);
+  const { devices, volumes, exclusive, leaseDuration, ...task } = template.task;
+  return withOptions(fromTemplate({ ...task, id }), {
+    kind: 'rollout',
+    application: service.application ?? '',
+    serviceId: service.id,
+    pinnedNodeId: nodeId,
+    queue: service.queue === 'default' ? '' : service.queue,
+    resources: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
+    timeout: task.run.type === 'exec' ? PROGRAM_PREFLIGHT_MS : 0,
     priority: 1000,
     maxAttempts: 1,
     tokenId,

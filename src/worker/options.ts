@@ -182,7 +182,10 @@ export function checkWorkerOptions(options: WorkerOptions): void {
 
 /** Each duration is a number of milliseconds, or a string such as `'30s'`. */
 export interface WorkerCloseOptions {
-  /** How long running tasks may continue before they are stopped. Default: 0. */
+  /**
+   * How long running tasks may continue before they are stopped. Unless it is 0, the default, instances
+   * of services then wait up to their `healthyDeadline` for replacements that are starting.
+   */
   readonly timeout?: number | string;
   /** An upper limit on each task's own `stopTimeout`. Default: none. */
   readonly stopTimeout?: number | string;

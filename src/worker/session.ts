@@ -219,6 +219,18 @@ export class WorkerSession {
     this.#endServing?.('lost');
   }
 
+  /** How long a stopping worker should wait for replacements, or null if no leader responds. */
+  async getReplacementWait(timeoutMs: number): Promise<number | null> {
+    if (this.#leaderAddress === null) return null;
+    const result = await this.#connection.call(
+      this.#leaderAddress,
+      'getRegistration',
+      { params: { id: this.#options.nodeId }, query: {}, body: null },
+      { timeoutMs },
+    );
+    return result.kind === 'ok' ? (result.response.replacementWaitMs ?? 0) : null;
+  }
+
   /** Deregisters the node, within `timeoutMs`. Call it after everything has been reported. */
   async removeNode(timeoutMs: number): Promise<void> {
     const leaderAddress = this.#leaderAddress;

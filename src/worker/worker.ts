@@ -49,6 +49,7 @@ import { Secrets } from './resources/secrets.js';
 import { WorkerSession, type SessionStats } from './session.js';
 import { DirectoryLocks } from './resources/directory-locks.js';
 import { findBindAddress, findOwnAddress, PortPool } from './services/ports.js';
+import { ReplacementWait } from './services/replacements.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
 import { Volumes } from './volumes/volumes.js';
@@ -64,6 +65,7 @@ export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly runn
 const LAST_ASSIGNMENTS_MS = 2000;
 const LAST_ACKS_MS = 5000;
 const REMOVE_NODE_MS = 2000;
+const ASK_LEADER_MS = 2000;
 /** How long a process that ends in a handler waits for the response to its last report. */
 const LAST_REPORT_MS = 2000;
 /** The grace period of attempts that do not count any more. */
@@ -207,6 +209,9 @@ export class Worker {
       logger: this.#logger,
       devices: this.#devices,
       secrets: () => this.#secrets,
+      replacements: new ReplacementWait(this.#clock, () =>
+        this.#session.getReplacementWait(ASK_LEADER_MS),
+      ),
       resultCache: new ResultCache(),
       resultSource: () => ({
         connection: this.#connection as ConnectionPort,
@@ -538,7 +543,10 @@ export class Worker {
     return this.#metrics?.port ?? null;
   }
 
-  /** The longest stop timeout of the running tasks: how long close() can take after draining. */
+  /**
+   * How long close() can take after draining: the longest stop timeout of the running tasks. It grows
+   * when close() begins to wait for the replacement of a service's instance.
+   */
   get stopTimeoutMs(): number {
     return this.#attempts.stopTimeoutMs;
   }

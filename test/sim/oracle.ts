@@ -31,6 +31,7 @@ import { ManifestChecker, withParts } from './checkers/manifests.js';
 import { Ledger } from './checkers/ledger.js';
 import { ReadChecker } from './checkers/reads.js';
 import { ScheduleChecker } from './checkers/schedules.js';
+import { VersionChecker } from './checkers/versions.js';
 import { RolloutChecker } from './checkers/rollouts.js';
 import { ServiceChecker } from './checkers/services.js';
 import { SimFailure } from './failure.js';
@@ -58,6 +59,7 @@ export class Oracle {
   readonly workflows = new WorkflowChecker();
   readonly steps = new StepChecker();
   readonly services = new ServiceChecker();
+  readonly versions = new VersionChecker();
   readonly rollouts = new RolloutChecker();
   readonly manifests = new ManifestChecker();
   readonly events = new EventChecker();
@@ -123,6 +125,7 @@ export class Oracle {
       this.workflows.batch(block, outcomes);
       this.ledger.block(...plain, entry.index);
       this.services.batch(block, this.state);
+      this.versions.batch(block, outcomes, this.state);
       this.rollouts.batch(block, outcomes, this.state);
       this.queues.batch(block, outcomes);
       this.schedules.block(block, outcomes, entry.index);

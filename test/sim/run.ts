@@ -144,6 +144,7 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   take('workflows.', oracle.workflows.stats);
   take('steps.', oracle.steps.stats);
   take('services.', oracle.services.stats);
+  take('services.', oracle.versions.stats);
   take('services.', oracle.rollouts.stats);
   take('asked.', oracle.asked.stats);
   take('reads.', oracle.reads.stats);

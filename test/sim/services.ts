@@ -5,8 +5,12 @@ import {
   createOutcome,
   type ExecutionOutcome,
   type Executor,
+  failure,
+  finishedAttempt,
   stoppedState,
 } from '../../src/worker/executors/executor.js';
+import type { Assignment } from '../../src/protocol/schemas/workers.js';
+import { sleep } from '../../src/shared/clock.js';
 import type { SimFailure } from './failure.js';
 import { exclusiveProgram } from './programs.js';
 import { SimRandom } from './random.js';
@@ -31,12 +35,15 @@ const OUTAGE_MS = 3000;
 
 /**
  * good: runs until it is stopped. crash: exits soon. sick: fails every health check. huge: fits no
- * node.
+ * node. missing: its program or image does not exist.
  */
-type Fate = 'good' | 'crash' | 'sick' | 'huge';
+type Fate = 'good' | 'crash' | 'sick' | 'huge' | 'missing';
 
 export const isGoodVersion = (service: Service): boolean =>
   getVersion(service).template.task.labels?.['fate'] === 'good';
+
+const getWords = (run: Assignment['run']): readonly string[] =>
+  run.type === 'exec' ? run.argv : run.type === 'container' ? run.image.split(':') : [];
 
 /** Adds the programs and containers of services, and their health checks, to an executor. */
 export function simulateServers(
@@ -50,11 +57,29 @@ export function simulateServers(
     world.healthySinceMs === null && world.scheduler.nowMs % OUTAGE_PERIOD_MS < OUTAGE_MS;
   let writers = 0;
   let volumeWriters = 0;
+  /** When each instance had its first check with the fate `slow`. */
+  const checkedSince = new Map<number, number>();
+  const pull: Executor['start'] = ({ run }) => ({
+    stop() {},
+    done: sleep(process.clock, random.real(1, 300)).then(() =>
+      getWords(run)[1] === 'missing' ? failure('not found') : createOutcome('succeeded', {}),
+    ),
+  });
   return {
+    preflight: pull,
     start(assignment, hooks, resources) {
-      const { run } = assignment;
-      const [program, fate] =
-        run.type === 'exec' ? run.argv : run.type === 'container' ? run.image.split(':') : [];
+      const { run, epoch } = assignment;
+      const [program, fate, recoveryMs] = getWords(run);
+      if (fate === 'missing') return pull(assignment, hooks);
+      // This check passes at once during a rollout, and after `recoveryMs` in a replacement.
+      if (fate === 'slow') {
+        const { nowMs } = world.scheduler;
+        const since = checkedSince.get(epoch) ?? nowMs;
+        const service = world.oracle.state.services.byId.get(assignment.instance?.service ?? '');
+        checkedSince.set(epoch, service?.stableVersion ? since : Number.NEGATIVE_INFINITY);
+        const isReady = nowMs - since >= Number(recoveryMs);
+        return finishedAttempt(createOutcome(isReady ? 'succeeded' : 'failed', {}));
+      }
       if (hooks.onStarted !== undefined) process.clock.soon(hooks.onStarted);
       if (program !== 'serve' && program !== 'check')
         return others.start(assignment, hooks, resources);
@@ -148,8 +173,13 @@ export class ServiceWorkload {
       get: 1,
     });
     if (what === 'apply') {
-      const fate = random.weighted<Fate>({ good: 4, crash: 1, sick: 1, huge: 1 });
+      const fate = random.weighted<Fate>({ good: 4, crash: 1, sick: 1, huge: 1, missing: 1 });
       const isDependent = id !== 'svc-global' && random.chance(0.3);
+      if (isDependent && random.chance(0.5)) {
+        const dependent = { ...this.#draw(id, 'good'), dependsOn: ['svc-global'] };
+        const services = { [id]: dependent, 'svc-global': this.#draw('svc-global', fate) };
+        return client.apply({ services });
+      }
       return this.apply(id, fate, isDependent ? ['svc-global'] : []);
     }
     if (what === 'scale')
@@ -214,7 +244,13 @@ export class ServiceWorkload {
         fate === 'crash' ? CRASH_MS : FOREVER_MS,
         3000,
       );
-      return { ...common, ...order, ...lease, command: run.argv, update };
+      return {
+        ...common,
+        ...order,
+        ...lease,
+        command: fate === 'missing' ? ['serve', fate] : run.argv,
+        update,
+      };
     }
     return {
       ...common,

@@ -146,8 +146,11 @@ async function serve(
   service.stopping();
   // A worker process is killed if it takes too long.
   if (agent.worker instanceof InProcessWorker) {
-    const { stopTimeoutMs } = agent.worker.worker;
-    stopWithin(drainTimeoutMs + stopTimeoutMs + STOP_EXTRA_MS + MANAGER_STOP_MS, 'the agent');
+    const { worker } = agent.worker;
+    stopWithin(
+      () => drainTimeoutMs + worker.stopTimeoutMs + STOP_EXTRA_MS + MANAGER_STOP_MS,
+      'the agent',
+    );
   }
   await agent.close({
     timeout: drainTimeoutMs,

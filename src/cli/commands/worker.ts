@@ -421,7 +421,7 @@ async function serve(
   }
   const reason = first === 'started' ? await Promise.race([stopped, worker.failed]) : first;
   service.stopping();
-  stopWithin(drainTimeoutMs + worker.stopTimeoutMs + STOP_EXTRA_MS, `worker ${node}`);
+  stopWithin(() => drainTimeoutMs + worker.stopTimeoutMs + STOP_EXTRA_MS, `worker ${node}`);
   if (reason instanceof Error) printStderr(formatError(reason));
   started.catch(() => {});
   await worker.close({

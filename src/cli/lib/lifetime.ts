@@ -105,8 +105,10 @@ export function announce(
 export const STOP_EXTRA_MS = 15_000;
 
 /** Ends the process if it has not stopped after `ms`. */
-export function stopWithin(ms: number, what: string): void {
+export function stopWithin(limit: number | (() => number), what: string, elapsedMs = 0): void {
+  const ms = typeof limit === 'number' ? limit : limit();
   const timer = setTimeout(() => {
+    if (typeof limit !== 'number' && limit() > ms) return stopWithin(limit, what, ms);
     printStderr(
       formatErrorMessage(
         'stopTimeout',
@@ -114,6 +116,6 @@ export function stopWithin(ms: number, what: string): void {
       ),
     );
     process.exit(1);
-  }, ms);
+  }, ms - elapsedMs);
   timer.unref();
 }

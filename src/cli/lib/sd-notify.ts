@@ -8,8 +8,11 @@ export interface ServiceManager {
    * them one after the other.
    */
   status(text: string): void;
+  /** While the event loop runs, it extends TimeoutStopSec: the process limits its stop itself. */
   stopping(): void;
 }
+
+const EXTEND_EVERY_MS = 60_000;
 
 const SILENT: ServiceManager = { status() {}, stopping() {} };
 
@@ -26,9 +29,10 @@ export function serviceManager(environment = process.env): ServiceManager {
   } = environment;
   if (socket === undefined || socket === '') return SILENT;
   const script = 'while read -r message; do systemd-notify "$message"; done';
+  const env = { PATH: environment['PATH'], NOTIFY_SOCKET: socket };
   const shell = spawn('/bin/sh', ['-c', script], {
     stdio: ['pipe', 'ignore', 'inherit'],
-    env: { PATH: environment['PATH'], NOTIFY_SOCKET: socket },
+    env,
   });
   // If the shell cannot be started, systemd ends the service after TimeoutStartSec, and logs that.
   shell.on('error', () => {});
@@ -49,6 +53,11 @@ export function serviceManager(environment = process.env): ServiceManager {
     },
     stopping() {
       report('STOPPING=1');
+      const extend = (): void => {
+        const message = `EXTEND_TIMEOUT_USEC=${3 * EXTEND_EVERY_MS * 1000}`;
+        spawn('systemd-notify', [message], { stdio: 'ignore', env }).on('error', () => {});
+      };
+      setInterval(extend, EXTEND_EVERY_MS).unref();
       // The shell ends when it has sent this.
       shell.ref();
       shell.stdin.end();

@@ -57,7 +57,8 @@ export class WorkerProcess<Flags> implements AgentWorker {
         if (report?.type === 'registered') {
           this.nodeId = report.nodeId;
           resolve(null);
-        } else if (report?.type === 'stopping') this.#stopTimeoutMs = report.stopTimeoutMs;
+        } else if (report?.type === 'stopping')
+          this.#stopTimeoutMs = Math.max(this.#stopTimeoutMs, report.stopTimeoutMs);
         else if (report?.type === 'failed')
           reported = report.isUsage
             ? new UsageError(report.message, report.code)
@@ -139,7 +140,11 @@ export function serveAgent<Flags>(
   };
   const close = async (options: WorkerCloseOptions): Promise<void> => {
     isClosing = true;
-    void report({ type: 'stopping', stopTimeoutMs: worker?.worker.stopTimeoutMs ?? 0 });
+    const announce = () =>
+      report({ type: 'stopping', stopTimeoutMs: worker?.worker.stopTimeoutMs ?? 0 });
+    void announce();
+    // The time grows when the worker begins to wait for the replacement of an instance.
+    setInterval(announce, 1000);
     await worker?.close(options);
     process.exit(0);
   };

@@ -7,6 +7,7 @@ import {
   type InstanceStatus,
   isRollingOut,
   findSingleWriterMount,
+  type Preflight,
   type Service,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -14,7 +15,7 @@ import { isExempt, wasStable } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
 import { failRollout, releaseVersion, withVersion } from './rollouts.js';
 
-/* What the tasks of instances, and of `beforeRollout`, do to their service. */
+/* What the tasks of instances, preflights and `beforeRollout`, do to their service. */
 
 /** A service keeps this many failures, and the next change deletes the tasks of older ones. */
 export const MAX_FAILURES = 10;
@@ -46,6 +47,8 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
     service = { ...service, versions: withVersion(service, { ...version, imageDigest }) };
   if (wasHealthy && !last?.wasHealthy && instance.version === service.version)
     service = withProgress(service, nowMs + service.update.minHealthyTime);
+  if (!last?.wasHealthy && last?.health !== health)
+    service = withStartResult(service, instance, health, nowMs);
   if (hasRestarted) {
     const reason = 'it has exited, and its worker has restarted it in place';
     service = withFailure(service, toFailure(instance, nodeId, nowMs, reason));
@@ -53,6 +56,21 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   if (service !== before) services.put(service);
   if (last?.health !== health)
     recorder.record('instance', instance.id, last?.health ?? null, health, service.queue, nodeId);
+}
+
+/** Counts the deadlines that a version misses. Replicas that miss the same one count once. */
+function withStartResult(
+  service: Service,
+  instance: Instance,
+  health: InstanceStatus['health'],
+  at: ClusterTime,
+): Service {
+  const { lateStarts: before, ...version } = getVersion(service, instance.version);
+  if (health === 'healthy' && before)
+    return { ...service, versions: withVersion(service, version) };
+  if (health !== 'unhealthy' || instance.createdAt < (before?.at ?? 0)) return service;
+  const lateStarts = { count: (before?.count ?? 0) + 1, at };
+  return { ...service, versions: withVersion(service, { ...version, lateStarts }) };
 }
 
 /** Called when a worker gives an instance back, which may have run there without a report. */
@@ -78,7 +96,7 @@ const withProgress = (service: Service, progressAt: ClusterTime): Service =>
     : service;
 
 const toFailure = (
-  { id: instanceId, version }: Instance,
+  { id: instanceId, version }: Pick<Instance, 'id' | 'version'>,
   nodeId: NodeId | null,
   at: ClusterTime,
   reason: string,
@@ -159,4 +177,41 @@ export function onBeforeRolloutFinished(
       reason: `beforeRollout ${status.state}: ${status.result?.error}`.slice(0, MAX_REASON_CHARS),
       output: (status.result?.output ?? '').slice(-MAX_OUTPUT_CHARS),
     });
+}
+
+/** Called when a preflight finishes. The first to pass pins the image of its version. */
+export function onPreflightFinished(context: ApplyContext, { id, options, status }: Task): void {
+  const { services, nowMs } = context.state;
+  let service = services.byId.get(options.serviceId as string) as Service;
+  const { preflights = [], rollout, update } = service;
+  const own = preflights.find(({ taskId }) => taskId === id) as Preflight;
+  const others = preflights.filter((each) => each !== own);
+  const attempt = status.attempts.at(-1);
+  const isVoid =
+    status.state === 'cancelled' || status.cancelRequested || attempt?.outcome === 'lost';
+  if (isVoid || own.version !== service.version || service.isRemoving) {
+    services.put({ ...service, preflights: others });
+    return;
+  }
+  if (status.state === 'succeeded') {
+    const version = getVersion(service);
+    const found = /^sha256:[0-9a-f]{64}$/.exec(status.result?.output ?? '')?.[0] ?? null;
+    const imageDigest = found ?? own.imageDigest;
+    services.put({
+      ...withProgress(service, nowMs),
+      versions: withVersion(service, { ...version, imageDigest: version.imageDigest ?? found }),
+      preflights: [...others, { ...own, state: 'passed', imageDigest, finishedAt: nowMs }],
+    });
+    return;
+  }
+  const reason = `${status.result?.error ?? attempt?.reason}`;
+  const failure = toFailure({ ...own, id }, own.nodeId, nowMs, reason);
+  const counts = rollout.state === 'progressing';
+  service = {
+    ...withFailure(service, failure),
+    rollout: { ...rollout, failures: rollout.failures + Number(counts) },
+    preflights: [...others, { ...own, state: 'failed', finishedAt: nowMs }],
+  };
+  if (!counts || rollout.failures < update.maxFailures) services.put(service);
+  else failRollout(context, service, { ...failure, output: '' });
 }

@@ -8,6 +8,7 @@ import type { ApplyContext, ClusterState } from '../state/state.js';
 import type { CheckContext } from '../state/usage.js';
 import { putVolume } from './declared-volumes.js';
 import { checkQueueSettings, resolveSettings, storeQueue } from './queues.js';
+import { linkVersions } from './rollouts.js';
 import {
   checkScheduleUpsert,
   isScheduleStored,
@@ -37,6 +38,10 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
       if (volume && !volume.application) putVolume(context, { ...volume, application });
     }
   }
+  linkVersions(
+    context,
+    parts.flatMap((part) => (part.type === 'upsertService' ? part.settings.id : [])),
+  );
   return { code: 'ok', revision: index };
 }
 

@@ -396,7 +396,10 @@ function checkRetry(
   if (kind === 'instance')
     return rejected(id, `it was an instance of service ${serviceId}, which replaces it`);
   if (serviceId !== null)
-    return rejected(id, `it was the beforeRollout of service ${serviceId}: apply that again`);
+    return rejected(
+      id,
+      `it was a preflight or the beforeRollout of service ${serviceId}: apply that again`,
+    );
   const error = finished.status.result?.errors.at(-1);
   if (error?.name === RECORD_LOST.name && error.code === RECORD_LOST.code)
     return rejected(id, `after disk damage, ${error.message}: submit a new task`);

@@ -12,9 +12,9 @@ import {
   type ServiceVersion,
 } from '../../model/service.js';
 import {
-  isSame,
   hasWorked,
   isExempt,
+  isSame,
   type ObservedInstance,
   observeAll,
   runsTheSame,
@@ -153,6 +153,35 @@ export function withAwaitedTask(service: Service, taskId: TaskId | null): Servic
   const version = getVersion(service);
   const hold = { previous: version.hold?.previous ?? null, taskId };
   return { ...service, versions: withVersion(service, { ...version, hold }) };
+}
+
+/** Makes the held versions of a file wait for the rollouts of their dependencies in that file. */
+export function linkVersions(context: ApplyContext, ids: readonly string[]): void {
+  const { byId } = context.state.services;
+  const inFile = new Set(ids);
+  for (const id of ids) {
+    const service = byId.get(id);
+    const hold = service && getVersion(service).hold;
+    if (service === undefined || hold?.taskId !== null) continue;
+    const appliedWith = [];
+    const reached = new Set(service.dependsOn);
+    for (const name of reached) {
+      const other = byId.get(name);
+      if (other === undefined || other === service) continue;
+      if (inFile.has(name) && ['progressing', 'failed'].includes(other.rollout.state)) {
+        appliedWith.push({ id: name, version: other.version });
+        // That version waits for its own dependencies.
+        if (getVersion(other).hold?.taskId === null) continue;
+      }
+      for (const next of other.dependsOn ?? []) reached.add(next);
+    }
+    if (isSame(appliedWith, hold.appliedWith ?? [])) continue;
+    const versions = withVersion(service, {
+      ...getVersion(service),
+      hold: { ...hold, appliedWith },
+    });
+    putService(context, { ...service, versions }, false);
+  }
 }
 
 /** Lets the instances of the desired version start. */

@@ -11,6 +11,7 @@ import {
   type ServiceSettings,
   type ServiceChange,
   type ServiceVersion,
+  stopsFirst,
   toBeforeRolloutSpec,
   toInstanceSpec,
 } from '../../model/service.js';
@@ -22,6 +23,7 @@ import { specBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { type CheckContext, checkSpace, hasRoomForInstance, mayOverdraw } from '../state/usage.js';
 import { MAX_FAILURES } from './instances.js';
+import { updatePreflights } from './preflights.js';
 import { deleteTask } from './purge.js';
 import {
   beginRollout,
@@ -127,7 +129,7 @@ export function isServiceStored({ services }: ClusterState, command: Upsert): bo
     existing !== undefined &&
     isSame(getVersion(existing).template, command.template) &&
     existing.rollout.state !== 'rolledBack' &&
-    !hasFailedWhileHeld(existing) &&
+    existing.rollout.state !== 'failed' &&
     !existing.isRemoving &&
     isSame(pickSettings(existing), pickSettings(command.settings))
   );
@@ -152,10 +154,11 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   // The user now asks for the version that the rollback restored, so the rollout counts as
   // complete.
   const acceptsRollback = isCurrent && existing.rollout.state === 'rolledBack';
-  const isRetry = isCurrent && hasFailedWhileHeld(existing);
+  const isRetry = isCurrent && existing.rollout.state === 'failed';
   let service: Service = {
     ...(existing ?? createService(context, settings)),
     ...(acceptsRollback && { rollout: { ...beginRollout(context, id), state: 'complete' } }),
+    ...(isRetry && { rollout: beginRollout(context, id) }),
     // A service that is recreated during its removal must not return to its old versions or nodes.
     ...(existing?.isRemoving && !isCurrent && NO_HISTORY),
     ...(origin && template.task.volumes && !settings.application && { origin }),
@@ -186,7 +189,15 @@ function createHold(
 ): ServiceVersion['hold'] {
   const isMigrating = existing !== undefined && findBeforeRollout(state, existing) !== null;
   const mustWait = settings.dependsOn?.length || template.addresses?.some(({ host }) => !host);
-  if (!mustWait && !template.beforeRollout && !isMigrating) return undefined;
+  const needsPreflight =
+    existing !== undefined &&
+    observeAll(state, existing.id).some(
+      ({ instance, state: phase }) =>
+        phase !== 'pending' &&
+        phase !== 'failed' &&
+        stopsFirst({ settings, template }, getVersion(existing, instance.version)),
+    );
+  if (!mustWait && !template.beforeRollout && !isMigrating && !needsPreflight) return undefined;
   if (existing === undefined || existing.isRemoving) return { previous: null, taskId: null };
   const { hold } = getVersion(existing);
   return { previous: hold ? hold.previous : existing.version, taskId: null };
@@ -266,6 +277,7 @@ function addVersion(
   needed.add(findRollbackTarget(service, added)?.number);
   if (service.version > 0) needed.add(findRollbackTarget(service)?.number);
   for (const { version } of services.instancesOf(service.id).values()) needed.add(version);
+  for (const { version } of service.preflights ?? []) needed.add(version);
   const isKept = (each: number): boolean => each > number - MAX_VERSIONS || needed.has(each);
   return {
     ...switchVersion(context, service, added, twin),
@@ -381,7 +393,11 @@ export function reconcileService(
     services.remove(id);
     state.recorder.record('service', id, service.rollout.state, null, service.queue);
   }
-  if (change.hasHoldAction) takeHoldAction(context, services.byId.get(id) as Service);
+  if (change.hasHoldAction && services.byId.has(id)) {
+    takeHoldAction(context, services.byId.get(id) as Service);
+    const createId = () => findFreeId(context, `${id}:preflight`);
+    updatePreflights(context, services.byId.get(id) as Service, createId);
+  }
   return { code: 'ok', revision: index };
 }
 

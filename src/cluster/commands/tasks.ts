@@ -1,5 +1,5 @@
 import { updateKeptRoom } from '../state/kept-room.js';
-import { onBeforeRolloutFinished, onInstanceFinished } from './instances.js';
+import { onBeforeRolloutFinished, onInstanceFinished, onPreflightFinished } from './instances.js';
 import {
   changeLinks,
   changeTask,
@@ -62,7 +62,7 @@ import { createTask } from '../../model/spec.js';
 import { checkSpace, mayOverdraw } from '../state/usage.js';
 import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
 import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
-import { isBeforeRollout, isJob } from '../../model/kind.js';
+import { isBeforeRollout, isJob, isPreflight } from '../../model/kind.js';
 import { listOpenChildren } from '../queries/history.js';
 import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { holdGroup } from '../state/queues/groups.js';
@@ -636,6 +636,7 @@ export function finishTask(
   removeEntry(context, task);
   state.schedules.onFinished(task);
   if (task.options.kind === 'instance') onInstanceFinished(context, task);
+  else if (isPreflight(task.options)) onPreflightFinished(context, task);
   else if (isBeforeRollout(task.options)) onBeforeRolloutFinished(context, task);
   const next = state.uniqueKeys.release(task, state.nowMs);
   const { links } = task.own;

@@ -185,7 +185,10 @@ const MIN_BACKOFF_MS = 1000;
 const MAX_BACKOFF_MS = 60_000;
 
 /** When a failed instance is replaced. */
-export const getRestartTime = ({ failedAt, restarts }: Instance): ClusterTime =>
+export const getRestartTime = ({
+  failedAt,
+  restarts,
+}: Pick<Instance, 'failedAt' | 'restarts'>): ClusterTime =>
   failedAt + Math.min(MIN_BACKOFF_MS * 2 ** Math.min(restarts, 16), MAX_BACKOFF_MS);
 
 /** Whether it has been healthy for the `minHealthyTime` of its service. */

@@ -1,6 +1,12 @@
-/* What a new version of a service waits for: its `dependsOn`, and then its `beforeRollout`. */
+/* What a new version of a service waits for: its `dependsOn`, its preflights, and its `beforeRollout`. */
 import { getVersion, type Service } from '../../model/service.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
+import {
+  describePreflight,
+  findFittingNodes,
+  listUncheckedNodes,
+  planPreflights,
+} from './preflights.js';
 import { observe } from './services.js';
 
 /** The service's `beforeRollout` task if it is unfinished. It may be that of an earlier version. */
@@ -19,15 +25,45 @@ type DependencyProblem = 'does not exist' | 'is being rolled out' | 'has no heal
 function checkDependency(state: ClusterState, id: string): DependencyProblem | null {
   const service = state.services.byId.get(id);
   if (service === undefined || service.isRemoving) return 'does not exist';
-  if (service.rollout.state === 'progressing' && service.replicas !== 0)
-    return 'is being rolled out';
   for (const instance of state.services.instancesOf(id).values())
     if (observe(state, instance).state === 'healthy') return null;
-  return 'has no healthy instance';
+  const isComing = service.rollout.state === 'progressing' && service.replicas !== 0;
+  return isComing ? 'is being rolled out' : 'has no healthy instance';
+}
+
+/** How the rollout of a version stands. A newer version takes the place of an unfinished one. */
+function getOutcome(service: Service | undefined, version: number) {
+  if (service === undefined || service.isRemoving) return 'was removed';
+  const { state, failure } = service.rollout;
+  if (service.version < version) return failure === null ? 'was rolled back' : 'has failed';
+  if (service.version > version && (service.stableVersion ?? 0) >= version) return null;
+  if (state === 'failed') return 'has failed';
+  const hasWork = service.replicas !== 0 || getVersion(service).hold !== undefined;
+  return state === 'progressing' && hasWork ? 'is being rolled out' : null;
+}
+
+/** The first of the rollouts that were applied with the desired version to fail or else to go on. */
+function findAwaitedRollout({ services }: ClusterState, service: Service) {
+  const open = (getVersion(service).hold?.appliedWith ?? []).flatMap(({ id, version }) => {
+    const problem = getOutcome(services.byId.get(id), version);
+    return problem === null ? [] : { id, problem };
+  });
+  return open.find(({ problem }) => problem !== 'is being rolled out') ?? open[0] ?? null;
+}
+
+/** Why the desired version must fail together with a dependency, or null. */
+export function findFailedDependency(state: ClusterState, service: Service): string | null {
+  if (service.rollout.state !== 'progressing') return null;
+  const awaited = findAwaitedRollout(state, service);
+  return awaited === null || awaited.problem === 'is being rolled out'
+    ? null
+    : `no successful rollout of its dependency ${awaited.id}, which was applied with it and ${awaited.problem}: apply the file again to retry both`;
 }
 
 /** The first dependency that is not ready, or null. */
 export function findAwaitedService(state: ClusterState, service: Service) {
+  const rollout = findAwaitedRollout(state, service);
+  if (rollout !== null) return rollout;
   for (const id of service.dependsOn ?? []) {
     const problem = checkDependency(state, id);
     if (problem !== null) return { id, problem };
@@ -64,13 +100,28 @@ export function findHoldAction(
   }
   if (service.isRemoving || hold?.taskId !== null) return null;
   if (findAwaitedService(state, service) !== null) return null;
+  if (listUncheckedNodes(state, service).length > 0 || lacksNode(state, service)) return null;
   return template.beforeRollout === undefined ? 'release' : 'submitTask';
 }
 
-/** What the desired version waits for, and what to do about it; or null if it is not held. */
+/** Nothing is migrated for a version that no node can run. */
+const lacksNode = (state: ClusterState, service: Service): boolean =>
+  getVersion(service).template.beforeRollout !== undefined &&
+  service.replicas !== 0 &&
+  findFittingNodes(state, service).length === 0;
+
+/** What to do now about the service's preflights, or null. */
+export function findPreflightChange(state: ClusterState, service: Service, nowMs: number) {
+  const { hold } = getVersion(service);
+  const isWaiting =
+    hold !== undefined && (hold.taskId !== null || findAwaitedService(state, service) !== null);
+  return planPreflights(state, service, nowMs, isWaiting);
+}
+
+/** What the desired version waits for, and what to do about it; or null if only a node can help. */
 export function describeVersionHold(state: ClusterState, service: Service): string | null {
   const { hold } = getVersion(service);
-  if (hold === undefined) return null;
+  if (hold === undefined) return describePreflight(state, service);
   const waits = `version ${service.version} waits for`;
   const task = findBeforeRollout(state, service);
   if (task !== null) {
@@ -81,6 +132,7 @@ export function describeVersionHold(state: ClusterState, service: Service): stri
   if (hold.taskId !== null)
     return `the beforeRollout task ${hold.taskId} has not succeeded: apply the service again to retry it`;
   const awaited = findAwaitedService(state, service);
-  if (awaited === null) return `version ${service.version} is about to start`;
-  return `${waits} service ${awaited.id}, which ${awaited.problem}`;
+  if (awaited !== null) return `${waits} service ${awaited.id}, which ${awaited.problem}`;
+  if (lacksNode(state, service)) return null;
+  return describePreflight(state, service) ?? `version ${service.version} is about to start`;
 }

@@ -93,7 +93,8 @@ function failMissingTasks({ records, counters, tasks }: Context): TaskId[] {
   const returned = new Set<TaskId>();
   reconcileEvents(records, (event) => {
     counters.nowMs = Math.max(counters.nowMs, event.at);
-    if (!isTaskEvent(event) || event.kind === 'instance' || event.after === null) return;
+    if (!isTaskEvent(event) || event.after === null) return;
+    if (event.kind === 'instance' || event.kind === 'rollout') return;
     const id = event.id as TaskId;
     const hasFinished = FINISHED.has(event.after as TaskState);
     if (hasFinished || tasks.has(id)) missing.delete(id);
@@ -121,7 +122,9 @@ function failInstances({ records, tasks, findings }: Context): void {
   } of tasks.unfinished.values()) {
     if (serviceId === null) continue;
     if (!services.has(serviceId)) lost.add(serviceId);
-    if (kind === 'instance' ? !kept.has(id) : services.get(serviceId)?.beforeRolloutTaskId !== id)
+    const { beforeRolloutTaskId, preflights } = services.get(serviceId) ?? {};
+    const isAwaited = beforeRolloutTaskId === id || preflights?.some(({ taskId }) => taskId === id);
+    if (kind === 'instance' ? !kept.has(id) : !isAwaited)
       tasks.fail(id, `a record of its service ${serviceId} is unreadable`);
   }
   for (const id of lost) findings.push(`service ${id} is missing: apply it again`);

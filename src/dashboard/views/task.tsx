@@ -1,3 +1,4 @@
+import { isPreflightId } from '../../model/kind.js';
 import { useEffect, useMemo } from 'preact/hooks';
 import { stringifyJson } from '../../model/json-numbers.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
@@ -131,8 +132,13 @@ function Notices({ task }: PartProps) {
       )}
       {service !== undefined && (
         <p class="task-notice">
-          This is {task.kind === 'instance' ? 'an instance' : 'the beforeRollout task'} of the
-          service <a href={linkTo(['services', service])}>{service}</a>
+          This is{' '}
+          {task.kind === 'instance'
+            ? 'an instance'
+            : isPreflightId(task.id)
+              ? 'a preflight'
+              : 'the beforeRollout task'}{' '}
+          of the service <a href={linkTo(['services', service])}>{service}</a>
           {task.kind === 'instance'
             ? ', which replaces instances that end.'
             : '. To run it again, apply the service again.'}

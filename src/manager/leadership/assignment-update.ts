@@ -2,6 +2,8 @@ import { getApplication } from '../../cluster/queries/applications.js';
 import { formatEndpoint } from '../shared/config.js';
 import {
   getVersion,
+  type Port,
+  type PreflightOptions,
   type RunConfig,
   type Service,
   type Instance,
@@ -22,6 +24,8 @@ import { measureView } from '../shared/page-size.js';
 import { toWallTime } from '../../model/dates.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
 import { getStepKey, readHistory } from '../../cluster/queries/history.js';
+import { getStartDeadline } from '../../cluster/queries/start-deadlines.js';
+import { volumesOf } from '../../model/volume.js';
 import { sameJson } from '../../cluster/codec/json.js';
 
 /** Adds what depends on more than the task: its date, its rate limits, and its graph or service. May change `given`. */
@@ -30,16 +34,9 @@ export function withContext(given: Assignment, spec: Task, { state, lookup }: Re
   if (application !== '') Object.assign(given, { application });
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
+  if (spec.options.serviceId !== null) return withRollout(assignment, spec, state.services);
   const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state.queues);
   if (spec.run.type === 'handler') addHistory(limited, spec, { state, lookup });
-  if (spec.options.serviceId !== null) {
-    const service = state.services.byId.get(spec.options.serviceId) as Service;
-    const version = service.versions.find(({ hold }) => hold?.taskId === spec.id);
-    return {
-      ...limited,
-      config: getRunConfig((version ?? getVersion(service)).template, state.services),
-    };
-  }
   if (spec.own.links === null) return limited;
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
@@ -150,7 +147,7 @@ function withInstance(
   const { template } = getVersion(service, version);
   const { task, ports, healthCheck, shutdownDelay } = template;
   const options = { ports, healthCheck, shutdownDelay };
-  const { healthyDeadline } = service.update;
+  const healthyDeadline = getStartDeadline(service, getVersion(service, version));
   return {
     ...assignment,
     ...(task.devices && { devices: task.devices }),
@@ -159,6 +156,45 @@ function withInstance(
     // during the delay. The worker needs the timeout without it.
     stopTimeout: assignment.stopTimeout - shutdownDelay,
     instance: { ...options, service: serviceId, version, healthyDeadline, imageDigest },
+  };
+}
+
+/** For a preflight, or a `beforeRollout` task. */
+function withRollout(assignment: Assignment, spec: TaskSpec, services: Services): Assignment {
+  const service = services.byId.get(spec.options.serviceId as string) as Service;
+  const preflight = service.preflights?.find(({ taskId }) => taskId === spec.id);
+  const { template, imageDigest } =
+    service.versions.find(({ hold }) => hold?.taskId === spec.id) ??
+    getVersion(service, preflight?.version);
+  return {
+    ...assignment,
+    config: getRunConfig(template, services),
+    ...(imageDigest !== null && { imageDigest }),
+    ...(preflight && { preflight: getPreflightOptions(service, template, services) }),
+  };
+}
+
+function getPreflightOptions(
+  service: Service,
+  { ports, healthCheck, task, files = [] }: InstanceTemplate,
+  services: Services,
+): PreflightOptions {
+  const inUse = new Set(
+    Array.from(services.instancesOf(service.id).values(), (each) => each.version),
+  );
+  // On the node's network, the old instance may listen on a port that only the new version names.
+  const mustBeFree = ({ name }: Port): boolean =>
+    [...inUse].every((number) => {
+      const old = getVersion(service, number).template;
+      const isIsolated = old.task.run.type === 'container' && old.task.run.network !== 'host';
+      return isIsolated || old.ports.some((each) => each.name === name);
+    });
+  return {
+    service: service.id,
+    ports: ports.filter((port) => port.static && mustBeFree(port)),
+    programs: healthCheck?.type === 'command' ? healthCheck.argv.slice(0, 1) : [],
+    targets: [...volumesOf(task), ...files].flatMap(({ target }) => target ?? []),
+    maxWait: service.update.healthyDeadline,
   };
 }
 

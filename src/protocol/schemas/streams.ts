@@ -81,6 +81,10 @@ const OptionalFields = {
     { description: 'Set if it is an instance of a service. Durations are milliseconds' },
   ),
   application: Type.String({ description: 'The application of its service or schedule' }),
+  preflight: Type.Record(Type.String(), Type.Unknown(), {
+    description: 'The run of a service must only be prepared and checked, and never started',
+  }),
+  imageDigest: Type.String({ description: 'The image of a preflight or of beforeRollout' }),
   config: Type.Record(Type.String(), Type.Unknown(), {
     description:
       'For the run of a service: its files, references, and the secrets of its variables',

@@ -213,7 +213,7 @@ const PendingReasonSchema = Type.Unsafe<PendingReason | null>(
 
 const TaskKindSchema = Type.Enum(TASK_KINDS, {
   description:
-    'job: submitted work. workflow: a workflow or array as a whole. instance: a replica of a service',
+    'job: submitted work. workflow: a workflow or array as a whole. instance: a replica of a service. rollout: a preflight or the beforeRollout of a service',
 });
 export const KindFilterSchema = Type.Optional(
   Type.Enum(KIND_FILTERS, { description: 'Only tasks of this kind. Default: job' }),

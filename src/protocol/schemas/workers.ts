@@ -1,4 +1,4 @@
-import type { InstanceOptions, RunConfig } from '../../model/service.js';
+import type { InstanceOptions, PreflightOptions, RunConfig } from '../../model/service.js';
 import { InstanceStatusSchema } from './services.js';
 import type { DependencyTraces } from '../handlers.js';
 import { type Static, Type } from 'typebox';
@@ -110,6 +110,8 @@ export const RegistrationSchema = Type.Object({
   id: Type.String(),
   session: Type.Integer(),
   incarnation: Type.String(),
+  /** For a stopping node: how long it should wait for replacements that start on other nodes. */
+  replacementWaitMs: Type.Optional(Type.Integer()),
 });
 
 /** The result of an attempt in a report. A missing field is null, empty or false. */
@@ -294,6 +296,10 @@ export interface Assignment extends RunOptions {
   readonly application?: string;
   /** Missing unless it is an instance of a service. */
   readonly instance?: InstanceOptions;
+  /** If it is set, the run must only be prepared and checked, and never started. */
+  readonly preflight?: PreflightOptions;
+  /** The digest that a preflight or `beforeRollout` uses instead of the image's tag. */
+  readonly imageDigest?: string;
   /** Missing unless its run is that of a service, whose references the worker resolves. */
   readonly config?: RunConfig;
 }

@@ -97,6 +97,7 @@ export function findObstacle(
     const name = inScope(scope, holder.queue) ? `service ${holder.id}` : 'another service';
     return `on ${closed.id}, ${name} holds the port ${kind}: add a node, or choose another port`;
   }
+  if (getVersion(service).hold) return `no room for version ${version}: ${explain(candidates)}`;
   const old = placed.filter(
     (each) => each.instance.version !== version && each.state !== 'unknown',
   );

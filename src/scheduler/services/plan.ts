@@ -6,6 +6,7 @@ import {
   type ObservedInstance,
   observeAll,
 } from '../../cluster/queries/services.js';
+import { listUncheckedNodes } from '../../cluster/queries/preflights.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
 import type { TaskId } from '../../model/ids.js';
@@ -61,6 +62,7 @@ export class Plan {
   readonly starts: InstancePlacement[] = [];
   /** How many must stay healthy, if that many are. */
   minHealthy = 0;
+  #isUnchecked: boolean | undefined;
   readonly #rooms = new Map<ServiceVersion, Room>();
 
   constructor(context: ServiceContext, service: Service, isHeld = false) {
@@ -125,8 +127,16 @@ export class Plan {
 
   stopOutdated(each: ObservedInstance): void {
     if (this.isHeld && each.state === 'healthy' && !this.isMoving(each)) return;
+    if (each.state === 'healthy' && this.#awaitsPreflight(each)) return;
     const update = `version ${this.service.version} replaces it`;
     this.stop(each, this.isMoving(each) ? `node ${each.nodeId} is draining` : update);
+  }
+
+  /** In a drain, only an exclusive instance stops before its replacement serves. */
+  #awaitsPreflight(each: ObservedInstance): boolean {
+    if (this.isMoving(each) && !this.versionOf(each).template.task.exclusive) return false;
+    this.#isUnchecked ??= listUncheckedNodes(this.context.state, this.service).length > 0;
+    return this.#isUnchecked && !this.isHeld;
   }
 
   /** The instances that are unfinished after this change. A stopped pending task ends at once. */

@@ -1,10 +1,13 @@
+import { isPreflightRunning } from '../../cluster/queries/preflights.js';
 import { findPlaces } from '../../cluster/queries/places.js';
 import { planPlaces } from './places.js';
 import { isSame, type ObservedInstance } from '../../cluster/queries/services.js';
 import {
   findAwaitedService,
   findBeforeRollout,
+  findFailedDependency,
   findHoldAction,
+  findPreflightChange,
   isInCycle,
 } from '../../cluster/queries/version-holds.js';
 import { formatExactDuration } from '../../model/durations.js';
@@ -28,7 +31,9 @@ import type { ServiceContext } from './spread.js';
  */
 export function planService(context: ServiceContext, service: Service): ServiceChange | null {
   const { hold } = getVersion(service);
-  const hasHoldAction = findHoldAction(context.state, service) !== null;
+  const hasHoldAction =
+    findHoldAction(context.state, service) !== null ||
+    findPreflightChange(context.state, service, context.nowMs) !== null;
   const change =
     hold === undefined || service.isRemoving
       ? planInstances(new Plan(context, service))
@@ -57,6 +62,8 @@ const NO_CHANGE: ServiceChange = {
 
 /** Keeps the previous version running while the desired one is held. */
 function planHeld(context: ServiceContext, service: Service, isDue: boolean): ServiceChange | null {
+  const failure = findFailedDependency(context.state, service);
+  if (failure !== null) return { ...NO_CHANGE, failure };
   if (!isDue && isHoldOverdue(context, service))
     return { ...NO_CHANGE, failure: describeOverdue(context, service) };
   const running = asRunning(service);
@@ -92,6 +99,7 @@ function planInstances(plan: Plan): ServiceChange | null {
     for (const each of [...plan.active(), ...silent])
       plan.stop(each, 'its service is being removed');
     isDone = all.length + silent.length === 0 && !findBeforeRollout(context.state, service);
+    isDone &&= !service.preflights?.length;
   } else {
     const unhealthy = replaceUnhealthy(plan);
     const isAtGoal =
@@ -157,7 +165,9 @@ function replaceUnhealthy(plan: Plan): ObservedInstance | undefined {
   return next;
 }
 
-function isPastDeadline({ nowMs, outageEndedAt, pausedAt }: ServiceContext, service: Service) {
+function isPastDeadline(context: ServiceContext, service: Service) {
+  const { state, nowMs, outageEndedAt, pausedAt } = context;
+  if (isPreflightRunning(state, service)) return false;
   const { rollout, update, replicas } = service;
   const since = Math.max(rollout.progressAt, outageEndedAt, pausedAt);
   return isRollingOut(service) && replicas !== 0 && nowMs - since >= update.progressDeadline;

@@ -117,6 +117,8 @@ export interface ExecutorHooks {
 export interface Executor {
   /** Starts one attempt, and returns at once. `resources` has its devices and secrets. */
   start(assignment: Assignment, hooks: ExecutorHooks, resources?: AttemptResources): RunningAttempt;
+  /** Prepares and checks the run of a service without starting it. Without this, every run passes. */
+  readonly preflight?: Executor['start'];
 }
 
 /** The longest value of a result, as JSON. */

@@ -1,15 +1,18 @@
 import { resolve } from 'node:path';
+import type { Mount } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { findConflict, getWritableMounts, withParents, type Writer } from './directories.js';
 
 /** Its writable mounts, by their paths as they are written. */
 export const toWriter = (assignment: Assignment): Writer => ({
   name: assignment.taskId,
-  writes: getWritableMounts(assignment).map(({ source, shared = false }) => ({
-    path: source,
-    isShared: shared,
-    ids: withParents(resolve(source)),
-  })),
+  writes: getWritableMounts(assignment).map(toAccess),
+});
+
+const toAccess = ({ source, shared = false }: Mount) => ({
+  path: source,
+  isShared: shared,
+  ids: withParents(resolve(source)),
 });
 
 /**
@@ -41,6 +44,12 @@ export class DirectoryLocks {
         signal.addEventListener('abort', wake);
       });
     }
+  }
+
+  /** Says for which instance of another service one with these mounts would wait, or returns null. */
+  findOtherService(service: string, mounts: readonly Mount[]): string | null {
+    const others = [...this.#holders].filter(({ name }) => !name.startsWith(`${service}:`));
+    return findConflict(mounts.filter(({ readOnly }) => !readOnly).map(toAccess), others);
   }
 
   /** For an instance that runs already. */

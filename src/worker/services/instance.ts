@@ -1,7 +1,7 @@
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
-import type { InstanceOptions, InstanceStatus } from '../../model/service.js';
+import { type InstanceOptions, type InstanceStatus, PROVEN_START_MS } from '../../model/service.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import {
   type CommandRunner,
@@ -228,8 +228,10 @@ export class InstanceAttempt implements RunningAttempt {
       if (signal.aborted) return;
       // An adopted instance stays as it is listed until its checks have a verdict.
       if (!isAdopted) this.#setHealth('starting', null);
+      const isRecovery = this.#wasListed && resources.instance?.isRestart === true;
+      const healthyDeadline = Math.max(options.healthyDeadline, isRecovery ? PROVEN_START_MS : 0);
       void watchHealth({
-        options,
+        options: { ...options, healthyDeadline },
         imageCheck: container?.healthCheck ?? null,
         ranMs: isAdopted ? this.#launch.ranMs : 0,
         isPublished: this.#isPublished,

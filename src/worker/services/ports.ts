@@ -48,6 +48,10 @@ export class PortPool {
     return port;
   }
 
+  isInUse(port: number): boolean {
+    return this.#inUse.has(port);
+  }
+
   release(port: number): void {
     this.#inUse.delete(port);
   }

@@ -24,6 +24,7 @@ import type { WorkerEmitter } from './events.js';
 import type { TaskLogs } from './logs.js';
 import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { InstanceAttempt } from '../services/instance.js';
+import type { ReplacementWait } from '../services/replacements.js';
 import type { ResultCache } from './result-cache.js';
 import type { Outbox } from './reports.js';
 import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
@@ -46,6 +47,7 @@ export interface AttemptsOptions extends LaunchOptions {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly devices: Devices;
+  readonly replacements: ReplacementWait;
   /** Called when the worker offers other devices than before. */
   readonly onDevicesChanged: () => void;
 }
@@ -115,7 +117,7 @@ export class Attempts {
     return this.#byEpoch.size;
   }
 
-  /** The longest stop timeout of the attempts here. */
+  /** The longest stop timeout of the attempts here, plus the wait for replacements. */
   get stopTimeoutMs(): number {
     let longest = 0;
     for (const { assignment } of this.#byEpoch.values())
@@ -123,7 +125,7 @@ export class Attempts {
         longest,
         assignment.stopTimeout + (assignment.instance?.shutdownDelay ?? 0),
       );
-    return longest;
+    return longest + this.#options.replacements.longestMs;
   }
 
   has(epoch: number): boolean {
@@ -256,9 +258,19 @@ export class Attempts {
     this.#drainsOnlyTasks = false;
     this.#maxGraceMs = graceMs;
     this.#maxDelayMs = isLastNode ? 0 : graceMs;
+    if (drainMs > 0 && !isLastNode) await this.#awaitReplacements(reason);
     for (const [epoch, attempt] of [...this.#byEpoch])
       if (!this.#isKept(attempt)) this.stop(epoch, reason);
     await this.#idle();
+  }
+
+  /** Stops only the tasks. All instances stay, because one that waits may need the others. */
+  async #awaitReplacements(reason: StopReason): Promise<void> {
+    let hasInstance = false;
+    for (const [epoch, attempt] of [...this.#byEpoch])
+      if (attempt.assignment.instance === undefined) this.stop(epoch, reason);
+      else hasInstance ||= attempt.reason === null && !this.#isKept(attempt);
+    if (hasInstance) await this.#options.replacements.run(this.#idle());
   }
 
   /** Stops watching the attempts that close() has left running. */
@@ -448,7 +460,9 @@ export class Attempts {
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
     const { assignment } = attempt;
-    const masked = attempt.mask?.outcome(unmasked) ?? unmasked;
+    // A short secret may happen to be a part of the digest that a preflight reports.
+    const isDigest = assignment.preflight !== undefined && unmasked.state === 'succeeded';
+    const masked = isDigest ? unmasked : (attempt.mask?.outcome(unmasked) ?? unmasked);
     const outcome = attempt.lease === null ? masked : blameLease(attempt, masked);
     attempt.timeout?.cancel();
     attempt.reading?.abort();
@@ -487,7 +501,7 @@ export class Attempts {
     } else {
       this.stats[outcome.state]++;
       // These metrics are about jobs.
-      if (assignment.instance === undefined) {
+      if (assignment.instance === undefined && assignment.preflight === undefined) {
         this.ends.count(
           outcome.state,
           assignment.run.type === 'handler' ? assignment.run.name : null,

@@ -15,6 +15,7 @@ import type { TaskLogs } from './logs.js';
 import { SecretMask } from '../executors/mask.js';
 import type { Secrets } from '../resources/secrets.js';
 import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
+import { startPreflight } from '../services/preflight.js';
 import type { ResultCache } from './result-cache.js';
 import type { Outbox } from './reports.js';
 import { fetchResults, type ResultSource } from './results.js';
@@ -107,6 +108,8 @@ function execute(
 ): RunningAttempt {
   const { assignment, resources, mask } = attempt;
   const { taskId, epoch, instance: options } = assignment;
+  if (assignment.preflight)
+    return startPreflight(assignment, plain, hooks, resources, instanceHost);
   const executor = assignment.volumes ? volumes.wrap(plain, attempt.isAdopted) : plain;
   if (options === undefined) return executor.start(assignment, hooks, resources);
   const report = ({ message, ...status }: InstanceStatus, onAccepted?: () => void): void => {

@@ -46,6 +46,10 @@ export class ServiceCluster {
   digest: string | undefined;
   /** Every instance on this node exits at once. */
   brokenNodeId = '';
+  /** The node of each preflight so far. That of the image `large` runs until the test ends it. */
+  readonly preflights: string[] = [];
+  /** Every preflight on these nodes fails. */
+  offlineNodeIds: string[] = [];
   /** The volumes of each worker. It creates and deletes them as it is told, unless it is broken. */
   readonly disks = new Map<string, readonly VolumeRef[]>();
   readonly #silent = new Map<string, FakeWorker>();
@@ -176,6 +180,16 @@ export class ServiceCluster {
     return this.until(id, isSettled, withinMs);
   }
 
+  #answerPreflight(worker: FakeWorker, assignment: Assignment, name: unknown): unknown {
+    const { taskId, epoch, imageDigest = this.digest ?? '' } = assignment;
+    if (name === 'missing' || this.offlineNodeIds.includes(worker.id))
+      return { taskId, epoch, state: 'failed', result: { error: 'no image' } };
+    if (name !== 'large')
+      return { taskId, epoch, state: 'succeeded', result: { output: imageDigest } };
+    worker.attempts.set(epoch, assignment);
+    return running(taskId, epoch);
+  }
+
   async #step(worker: FakeWorker): Promise<void> {
     const { reader, attempts, stopping } = worker;
     const items: unknown[] = [];
@@ -192,6 +206,11 @@ export class ServiceCluster {
         const { taskId, epoch, run } = assignment;
         if (attempts.has(epoch)) continue;
         const given = run.type === 'exec' ? run.argv[0] : run.type === 'container' && run.image;
+        if (assignment.preflight) {
+          this.preflights.push(worker.id);
+          items.push(this.#answerPreflight(worker, assignment, given));
+          continue;
+        }
         const name = worker.id === this.brokenNodeId ? 'crash' : given;
         if (run.type === 'exec') this.startTimes.push(this.nowMs);
         if (name === 'crash' || name === 'missing') {

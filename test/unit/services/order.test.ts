@@ -69,7 +69,7 @@ t.test('the task has the image and environment, and no ports or writable mounts'
   await c.apply('api', { ...release('1'), replicas: 1, ...own });
   const id = await untilMigrating(c);
   t.match(await c.call('getTask', { params: { id } }), {
-    kind: 'job',
+    kind: 'rollout',
     serviceId: 'api',
     queue: 'api',
     exclusive: true,
@@ -190,7 +190,12 @@ t.test('a lost node: the old version is replaced, and the task starts again', as
 
 t.test('a task that cannot start fails the update at its deadline, and is cancelled', async (t) => {
   const [c, first] = await open();
-  await c.apply('api', { ...release('2'), secrets: ['MISSING'] });
+  // It arrives during a pause of the cluster, and its only node is paused before that ends.
+  await c.call('pause', { body: {} });
+  await c.apply('api', release('2'));
+  await c.elapse(300);
+  await c.join('w1', 'a', 10, { paused: true });
+  await c.call('resume', { body: {} });
   const view = await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
   t.match(view.rollout.failure, { reason: /^no progress for 5s: .* is pending: quorate explain/ });
   t.strictSame(view.instances, first.instances);

@@ -1,3 +1,4 @@
+import { isPreflightId } from '../../../model/kind.js';
 import type { ServiceView } from '../../../protocol/schemas/services.js';
 import { linkTo } from '../../router.js';
 import { count, pluralize, stripColours } from '../../text.js';
@@ -89,7 +90,7 @@ const Failure = ({
         'The rollout'
       ) : (
         <>
-          {isTask ? 'Task' : 'Instance'} <TaskLink id={instanceId} />
+          {isTask || isPreflightId(instanceId) ? 'Task' : 'Instance'} <TaskLink id={instanceId} />
         </>
       )}{' '}
       of version {version} failed <Ago at={at} />

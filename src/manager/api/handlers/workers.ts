@@ -1,3 +1,4 @@
+import { getReplacementWait } from '../../../cluster/queries/start-deadlines.js';
 import { formatWorkerActor } from '../../../model/event.js';
 import type {
   Command,
@@ -131,8 +132,10 @@ export function workerHandlers(options: HandlersOptions) {
     getRegistration: async ({ params }, { caller }) => {
       requireOwnNode(caller, params.id);
       await replica.read('worker');
-      const { id, session, incarnation } = requireOwnedNode(replica, params.id, caller);
-      return { id, session, incarnation };
+      const node = requireOwnedNode(replica, params.id, caller);
+      const { id, session, incarnation, stopping } = node;
+      const wait = stopping && { replacementWaitMs: getReplacementWait(replica.state, node) };
+      return { id, session, incarnation, ...wait };
     },
 
     reportNode: async ({ params, body }, { caller }) => {

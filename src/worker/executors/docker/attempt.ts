@@ -29,6 +29,7 @@ import {
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
 import { findDigest, findHealthCheck, pinImage } from './image.js';
 import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
+import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
 import { toWorkflowVariables, writeResults } from '../results.js';
@@ -128,7 +129,7 @@ export class ContainerAttempt implements RunningAttempt {
     context: AttemptContext,
   ) {
     this.#assignment = assignment;
-    this.#run = pinImage(run, assignment.instance?.imageDigest);
+    this.#run = pinImage(run, (assignment.instance ?? assignment).imageDigest);
     this.#id = existingId;
     this.#hooks = hooks;
     this.#context = context;
@@ -248,6 +249,8 @@ export class ContainerAttempt implements RunningAttempt {
     const id = this.#id;
     if (id === null || (state === 'created' && this.#stopReason !== null))
       return this.#stoppedOutcome();
+    const { preflight } = this.#assignment;
+    if (preflight) return checkCreated(docker, id, this.#run, preflight);
     const { copied } =
       state === 'created'
         ? await this.#output.attach(id)
@@ -282,6 +285,8 @@ export class ContainerAttempt implements RunningAttempt {
       if (id === null) return;
       for (const { source, readOnly } of this.#context.volumes)
         if (!readOnly) await setOwnerOnce(source, () => findUser(this.#context.docker, id));
+      // A file may lie in a mount, where the old instance would see it.
+      if (this.#assignment.preflight) return;
       await putFiles(this.#context.docker, id, this.#context.files);
       if (this.#assignment.instance === undefined)
         await copyFiles(this.#context.docker, id, results);

@@ -62,6 +62,9 @@ interface ContainerDetails {
     readonly Env: readonly string[];
     readonly StopSignal?: string;
     readonly User?: string;
+    readonly WorkingDir?: string;
+    readonly Entrypoint?: readonly string[] | string | null;
+    readonly Cmd?: readonly string[] | null;
   };
   readonly HostConfig: { readonly Init?: boolean };
 }
@@ -162,6 +165,13 @@ export class DockerClient {
       const archive = (await docker.getContainer(id).getArchive({ path, abortSignal })) as Readable;
       return read(archive).finally(() => archive.destroy());
     }).catch((error) => ignoreStatus(404)(error) ?? null);
+  }
+
+  hasNetwork(name: string): Promise<boolean> {
+    return this.#request((docker) => docker.getNetwork(name).inspect()).then(
+      () => true,
+      (error) => ignoreStatus(404)(error) ?? false,
+    );
   }
 
   /** Does nothing if the container runs already. */

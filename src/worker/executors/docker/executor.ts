@@ -164,6 +164,9 @@ export class ContainerExecutor implements Executor {
     return attempt;
   }
 
+  /** The attempt of a preflight ends when it has created and checked its container. */
+  readonly preflight = this.start;
+
   /** Removes the containers that are left, except those of detached attempts. */
   async close(isDetached: (epoch: number) => boolean): Promise<void> {
     this.#closed = true;

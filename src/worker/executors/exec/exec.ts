@@ -40,6 +40,7 @@ import type {
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import type { ExecUser } from './exec-user.js';
 import { getInitialFileLimit, readProcessKey } from '../../resources/processes.js';
+import { findPrograms } from './preflight.js';
 import { LauncherPool } from './launchers.js';
 import type { AttemptCgroup, CgroupLimits } from './limits.js';
 import { explainStartError, type StartError } from './start-error.js';
@@ -217,6 +218,9 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       });
       running.add(attempt);
       return attempt;
+    },
+    preflight(assignment, hooks, resources) {
+      return findPrograms(assignment, (shell) => this.start(shell, hooks, resources));
     },
     close() {
       for (const attempt of running) attempt.kill();

@@ -7,7 +7,6 @@ import {
   getInstanceLoad,
   isSame,
 } from '../../../../cluster/queries/services.js';
-import { hasFailedWhileHeld } from '../../../../cluster/queries/version-holds.js';
 import { scheduledTaskView } from '../../../../cluster/queries/views.js';
 import type { NodeLoad } from '../../../../cluster/state/entries.js';
 import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
@@ -125,7 +124,13 @@ export async function applyManifest(
     ...listVolumeChanges(replica.state, application, command.parts, written, caller?.queues),
   ];
   if (query.dryRun === 'true') return { changes, revision: replica.state.revision };
-  if (changes.some(({ action }) => action !== 'none' && action !== 'keep')) {
+  // A held version waits for the dependencies in the file that has applied it last.
+  const hasHeld = command.parts.some((part) => {
+    const { byId } = replica.state.services;
+    const service = part.type === 'upsertService' && byId.get(part.settings.id);
+    return service && getVersion(service).hold?.taskId === null;
+  });
+  if (hasHeld || changes.some(({ action }) => action !== 'none' && action !== 'keep')) {
     const [outcome] = await replica.propose([command], bytes);
     if (outcome?.code === 'manifestRejected') throw locate(outcome.position, outcome.rejection);
     requireSuccess(outcome, { replica, command, caller });
@@ -451,7 +456,7 @@ function planService(
   const current = existing && getVersion(existing);
   const replacesInstances = current !== undefined && !isSame(current.template, parsed.template);
   const acceptsRollback = !replacesInstances && existing?.rollout.state === 'rolledBack';
-  const isRetry = !replacesInstances && existing !== undefined && hasFailedWhileHeld(existing);
+  const isRetry = !replacesInstances && existing?.rollout.state === 'failed';
   const rollout = acceptsRollback ? 'complete' : isRetry && 'progressing';
   const rollouts = rollout ? [{ rollout: existing?.rollout.state }, { rollout }] : [];
   const isNew = current === undefined || existing?.isRemoving;

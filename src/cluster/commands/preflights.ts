@@ -1,0 +1,38 @@
+import type { TaskId } from '../../model/ids.js';
+import { getVersion, type Preflight, type Service, toPreflightSpec } from '../../model/service.js';
+import { findPreflightChange } from '../queries/version-holds.js';
+import type { ApplyContext } from '../state/state.js';
+import { putService } from './rollouts.js';
+import { addTask, cancel } from './tasks.js';
+
+/** Starts the preflights that the desired version needs, and ends the others. */
+export function updatePreflights(
+  context: ApplyContext,
+  service: Service,
+  createId: () => TaskId,
+): void {
+  const change = findPreflightChange(context.state, service, context.state.nowMs);
+  if (change === null) return;
+  const byNode = new Map<string, Preflight>(service.preflights?.map((each) => [each.nodeId, each]));
+  for (const { nodeId } of change.forget) byNode.delete(nodeId);
+  for (const nodeId of change.start) {
+    const taskId = createId();
+    addTask(context, toPreflightSpec(service, nodeId, taskId), null);
+    byNode.set(nodeId, {
+      taskId,
+      nodeId,
+      version: service.version,
+      state: 'unfinished',
+      imageDigest: getVersion(service).imageDigest,
+      restarts: (byNode.get(nodeId)?.restarts ?? -1) + 1,
+      finishedAt: 0,
+    });
+  }
+  // The wait for a dependency may have outlasted the deadline, which must not count against these.
+  const isFirst = change.start.length > 0 && !service.preflights?.length;
+  const progressAt = Math.max(service.rollout.progressAt, isFirst ? context.state.nowMs : 0);
+  const rollout = { ...service.rollout, progressAt };
+  putService(context, { ...service, rollout, preflights: [...byNode.values()] }, false);
+  for (const { taskId } of change.cancel)
+    cancel(context, taskId, 'its service does not need it any more');
+}

@@ -1,0 +1,58 @@
+/* How long an instance has to become healthy, and how long a stopping worker waits for that. */
+import {
+  asRunning,
+  getVersion,
+  isSingleWriter,
+  PROVEN_START_MS,
+  type Service,
+  type ServiceVersion,
+} from '../../model/service.js';
+import type { ClusterState, NodeEntry } from '../state/state.js';
+import { isLeaving, observeAll, runsTheSame } from './services.js';
+
+/** Keeps the deadline a safe integer. */
+const MAX_DOUBLINGS = 16;
+
+function isProven(service: Service, version: ServiceVersion): boolean {
+  const { stableVersion, servedVersions, versions, rollout } = service;
+  if (version.number === stableVersion) return true;
+  // A restart that had to kill a database is followed by a recovery.
+  if (stableVersion !== null && isSingleWriter(version))
+    if (runsTheSame(version, getVersion(service, stableVersion))) return true;
+  const isBeingJudged = version === versions.at(-1) && rollout.state === 'progressing';
+  return servedVersions.includes(version.number) && !isBeingJudged;
+}
+
+/** In milliseconds. Only the rollout of a new version holds it to `healthyDeadline` itself. */
+export function getStartDeadline(service: Service, version: ServiceVersion): number {
+  const { healthyDeadline } = service.update;
+  const factor = 2 ** Math.min(version.lateStarts?.count ?? 0, MAX_DOUBLINGS);
+  if (isProven(service, version)) return Math.max(healthyDeadline, PROVEN_START_MS) * factor;
+  return service.rollout.state === 'progressing' ? healthyDeadline : healthyDeadline * factor;
+}
+
+/**
+ * The longest `healthyDeadline` of the services whose healthy instance on this stopping node has a
+ * replacement under way on another node; or 0. PERF: O(instances of the node's services).
+ */
+export function getReplacementWait(state: ClusterState, node: NodeEntry): number {
+  let longest = 0;
+  for (const id of new Set(Array.from(node.assigned.values(), (task) => task.options.serviceId))) {
+    const desired = state.services.byId.get(id ?? '');
+    if (desired?.replicas == null) continue;
+    const service = asRunning(desired);
+    const all = observeAll(state, service.id);
+    const isMovable = all.some(
+      ({ nodeId, state: phase, instance }) =>
+        nodeId === node.id &&
+        phase === 'healthy' &&
+        !isSingleWriter(getVersion(service, instance.version)),
+    );
+    const isStarting = all.some(
+      ({ nodeId, state: phase }) =>
+        phase === 'starting' && nodeId !== null && !isLeaving(state.nodes.get(nodeId)),
+    );
+    if (isMovable && isStarting) longest = Math.max(longest, service.update.healthyDeadline);
+  }
+  return longest;
+}

@@ -1,0 +1,47 @@
+import type { ExecRun } from '../../../model/model.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import { createOutcome, failure, type RunningAttempt } from '../executor.js';
+
+/** Looks for each argument as execvp(3) does, and for its interpreter. It uses only builtins. */
+const SCRIPT = `
+set -f
+fail() { printf 'cannot start %s: %s' "$name" "$1"; exit 1; }
+locate() {
+  case $1 in */*) file=$1; [ -f "$file" ] && [ -x "$file" ]; return;; esac
+  rest=$PATH:
+  while [ -n "$rest" ]; do
+    directory=\${rest%%:*} rest=\${rest#*:}
+    locate "\${directory:-.}/$1" && return
+  done
+  return 1
+}
+for name do
+  locate "$name" || fail 'not found on this node, or not executable'
+  line=
+  [ -r "$file" ] && read -r line < "$file"
+  case $line in '#!'*/*) set -- \${line#??};; *) continue;; esac
+  case $1:$2 in */env:-* | */env:*=* | */env:) ;; */env:*) shift;; esac
+  locate "$1" || fail "its interpreter $1 is not found"
+done`;
+
+/** A shell looks for the programs, with the user, directory and variables that they would have. */
+export function findPrograms(
+  assignment: Assignment,
+  start: (assignment: Assignment) => RunningAttempt,
+): RunningAttempt {
+  const run = assignment.run as ExecRun;
+  const program = run.argv[0] as string;
+  const argv = ['/bin/sh', '-c', SCRIPT, 'sh', program, ...(assignment.preflight?.programs ?? [])];
+  const shell = start({ ...assignment, run: { ...run, argv } });
+  return {
+    stop: (reason, graceMs) => shell.stop(reason, graceMs),
+    done: shell.done.then((outcome) => {
+      const { output, error } = outcome.result;
+      if (outcome.state !== 'failed') return outcome;
+      // A machine without a shell can still run the program.
+      if (error?.startsWith('cannot start /bin/sh: not found'))
+        return createOutcome('succeeded', {});
+      return failure(output || (error ?? '').replace('/bin/sh', () => program));
+    }),
+  };
+}

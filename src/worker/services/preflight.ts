@@ -1,0 +1,72 @@
+/* Tries everything that the start of an instance needs, short of running it. */
+import { pause } from '../../client/retry.js';
+import type { PreflightOptions } from '../../model/service.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import {
+  createOutcome,
+  type ExecutionOutcome,
+  type Executor,
+  type ExecutorHooks,
+  failure,
+  type RunningAttempt,
+  stoppedBeforeStart,
+} from '../executors/executor.js';
+import type { AttemptResources } from '../resources/attempt-resources.js';
+import type { InstanceHost } from './instance.js';
+import { waitUntilFree } from './ports.js';
+
+const WRITER_POLL_MS = 250;
+
+/** The output of a success is the digest of the image, or empty. */
+export function startPreflight(
+  assignment: Assignment,
+  executor: Executor,
+  hooks: ExecutorHooks,
+  resources: AttemptResources,
+  host: InstanceHost,
+): RunningAttempt {
+  const stopping = new AbortController();
+  const { signal } = stopping;
+  let run: RunningAttempt | undefined;
+  const runToEnd = async (): Promise<ExecutionOutcome> => {
+    await checkPorts(assignment, host, signal);
+    await checkMounts(assignment, host, signal);
+    if (signal.aborted) return stoppedBeforeStart(signal.reason, assignment.timeout);
+    run = executor.preflight?.(assignment, hooks, resources);
+    if (run === undefined) return createOutcome('succeeded', {});
+    // The verdict is about this node, so no other may be offered the task.
+    const { rejected: _, ...outcome } = await run.done;
+    return outcome;
+  };
+  return {
+    done: runToEnd().catch((error: Error) => failure(error.message)),
+    stop(reason, graceMs) {
+      stopping.abort(reason);
+      run?.stop(reason, graceMs);
+    },
+  };
+}
+
+async function checkPorts({ preflight, run }: Assignment, host: InstanceHost, signal: AbortSignal) {
+  for (const port of (preflight as PreflightOptions).ports) {
+    if (host.ports.isInUse(port.static as number)) continue;
+    const address = await host.getAddress();
+    const isPublished = run.type === 'container' && run.network !== 'host';
+    const bound = isPublished ? await host.getBindAddress(address) : address;
+    await waitUntilFree(port, bound, host.clock, signal);
+  }
+}
+
+/** The same file may take a directory away from another service, so that gets time to stop. */
+async function checkMounts(assignment: Assignment, host: InstanceHost, signal: AbortSignal) {
+  const { service, maxWait } = assignment.preflight as PreflightOptions;
+  const { run } = assignment;
+  if (run.type !== 'container') return;
+  const deadline = host.clock.nowMs() + maxWait;
+  while (!signal.aborted) {
+    const conflict = host.directories.findOtherService(service, run.mounts ?? []);
+    if (conflict === null) return;
+    if (host.clock.nowMs() >= deadline) throw new Error(conflict);
+    await pause(host.clock, WRITER_POLL_MS, signal);
+  }
+}

@@ -1,0 +1,29 @@
+import { waitAtMost } from '../../client/retry.js';
+import type { Clock } from '../../shared/clock.js';
+
+const POLL_MS = 500;
+
+/** Keeps the instances of a stopping worker running while their replacements start elsewhere. */
+export class ReplacementWait {
+  /** The longest wait that the leader has asked for, in milliseconds. */
+  longestMs = 0;
+  readonly #clock: Clock;
+  readonly #askLeader: () => Promise<number | null>;
+
+  /** `askLeader` resolves with how long to wait in all, or with null if no leader responds. */
+  constructor(clock: Clock, askLeader: () => Promise<number | null>) {
+    this.#clock = clock;
+    this.#askLeader = askLeader;
+  }
+
+  /** It ends early when `ended` resolves. During a failover the last response holds. */
+  async run(ended: Promise<void>): Promise<void> {
+    const startedAt = this.#clock.nowMs();
+    let waitMs = 0;
+    while (!(await waitAtMost(this.#clock, POLL_MS, ended))) {
+      waitMs = (await this.#askLeader()) ?? waitMs;
+      this.longestMs = Math.max(this.longestMs, waitMs);
+      if (this.#clock.nowMs() - startedAt >= waitMs) return;
+    }
+  }
+}

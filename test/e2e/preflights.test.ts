@@ -1,0 +1,155 @@
+/** What cannot start stops nothing: a real worker, engine and registry. */
+import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
+import { join } from 'node:path';
+import t from '../exact-tap.js';
+import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
+import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import { temporary, TestCluster, waitFor } from './cluster.js';
+
+t.setTimeout(0);
+
+const skip =
+  PrivateEngine.missing() ??
+  (spawnSync('docker-registry', ['--version']).error !== undefined &&
+    'docker-registry is not installed');
+const update = { minHealthyTime: 0, maxFailures: 0 };
+
+t.test('preflights', { skip, timeout: 0 }, async (t) => {
+  const folder = temporary(t);
+  const at = (name: string): string => join(folder, name);
+  for (const name of ['secrets', 'taken']) mkdirSync(at(name));
+  writeFileSync(at('secrets/BINARY'), '\0', { mode: 0o600 });
+  process.env['DOCKER_CONFIG'] = at('docker');
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const registry = await engine.startRegistry({ a: 'secret' });
+  engine.docker('login', '-u', 'a', '-p', 'secret', registry);
+  const { client } = await TestCluster.start(t, {
+    managers: 1,
+    managerArgs: ['--lease', '2m'],
+    workers: ['w1'],
+    workerArgs: ['--docker-host', engine.socket, '--secrets', at('secrets')],
+  });
+  const { services } = client;
+  const deploy = async (id: string, definition: ServiceDefinition) => {
+    const { changes } = await client.apply({ services: { [id]: definition } });
+    return services.waitFor(id, { version: changes[0]?.version });
+  };
+  const readLine = async (id = ''): Promise<string> => {
+    for await (const { bytes } of client.logs(id, { follow: true })) return `${bytes}`.trim();
+    return '';
+  };
+  const image = `${registry}/db:1`;
+  const release = (name: string): void => {
+    const base = engine.docker('create', IMAGE);
+    engine.docker('commit', '--change', `ENV RELEASE=${name}`, base, image);
+    engine.docker('rm', base);
+    engine.docker('push', image);
+    engine.docker('rmi', image);
+  };
+  const container = {
+    image,
+    network: 'none',
+    command: ['sh', '-c', 'echo $RELEASE; exec sleep 3600'],
+    update,
+  };
+  const volumes = [{ name: 'db', target: '/data' }];
+  const db: ServiceDefinition = { ...container, pull: 'always', volumes };
+
+  await t.test('a container that cannot start', async (t) => {
+    release('first');
+    const mounts = [{ source: at('taken'), target: '/taken' }];
+    const [{ instances }] = await Promise.all([
+      deploy('db', db),
+      deploy('other', { ...container, image: IMAGE, mounts }),
+    ]);
+    const cases: [ServiceDefinition, RegExp][] = [
+      [{ image: `${registry}/db:l` }, /image(NotFound|PullFailed): image \S+db:l /],
+      [{ command: ['postgress'] }, /has no executable postgress/],
+      [{ healthCheck: { command: ['/bin'] } }, /has no executable \/bin$/],
+      [{ user: 'postgress' }, /user postgress/],
+      [{ network: 'nowhere' }, /network.* nowhere/],
+      [{ mounts: [{ source: at('absent'), target: '/a' }] }, /mountMissing/],
+      [{ mounts, update: { ...update, healthyDeadline: 100 } }, /waits for other:\d+/],
+      [{ secrets: ['BINARY'] }, /secretMissing/],
+    ];
+    for (const [change, message] of cases) {
+      await t.rejects(deploy('db', { ...db, ...change }), { code: 'rolloutFailed', message });
+      t.strictSame((await services.get('db')).instances, instances);
+    }
+    await services.delete('other');
+  });
+
+  await t.test('the migration and the instance run the image that was pulled first', async (t) => {
+    release('second');
+    await client.queues.pause('db');
+    const beforeRollout = { command: ['sh', '-c', 'echo $RELEASE'] };
+    // An earlier migration keeps the version waiting after its preflight, while the tag moves.
+    await services.upsert('db', { ...db, beforeRollout: { command: ['sleep', '3600'] } });
+    const get = () => services.get('db');
+    await waitFor('a migration', async () =>
+      /task, which is running/.test(`${(await get()).blocked}`),
+    );
+    const earlier = (await get()).beforeRolloutTaskId as string;
+    await services.upsert('db', { ...db, beforeRollout });
+    await waitFor('the digest', async () => Boolean((await get()).versions.at(-1)?.imageDigest));
+    release('third');
+    await client.cancel(earlier);
+    const { beforeRolloutTaskId, instances } = await services.waitFor('db');
+    t.equal(await readLine(beforeRolloutTaskId), 'second');
+    t.equal(await readLine(instances[0]?.id), 'second');
+  });
+
+  await t.test('a replacement and a rollback need no registry', async (t) => {
+    engine.docker('logout', registry);
+    const { instances } = await services.get('db');
+    await services.restart('db');
+    await t.rejects(services.waitFor('db'), { message: /Its preflight on node w1: image/ });
+    t.strictSame((await services.get('db')).instances, instances);
+    await client.cancel(instances[0]?.id as string);
+    const { version } = await services.get('db');
+    t.equal(await readLine((await services.waitFor('db', { version })).instances[0]?.id), 'second');
+    await services.rollback('db', 1);
+    t.equal(await readLine((await services.waitFor('db')).instances[0]?.id), 'first');
+    await services.delete('db');
+  });
+
+  await t.test('a program that cannot start', async (t) => {
+    const server = createServer().listen(0, '127.0.0.1');
+    t.teardown(() => server.close());
+    await once(server, 'listening');
+    const script = (name: string, interpreter: string, mode = 0o755): ServiceDefinition => {
+      writeFileSync(at(name), `#!${interpreter}\nexec sleep 3600\n`, { mode });
+      return { command: [at(name)] };
+    };
+    const program: ServiceDefinition = {
+      command: ['sleep', '3600'],
+      ports: ['sql'],
+      healthCheck: { disable: true },
+      shutdownDelay: 0,
+      update: { ...update, maxSurge: 0 },
+    };
+    const { instances } = await deploy('program', program);
+    const { port } = server.address() as AddressInfo;
+    const cases: [ServiceDefinition, RegExp][] = [
+      [{ command: ['sleeep'] }, /cannot start sleeep: not found/],
+      [script('plain', '/bin/sh', 0o644), /not executable/],
+      [script('foreign', '/usr/bin/env pyton'), /its interpreter pyton is not found/],
+      [{ cwd: at('absent') }, /cannot start sleep: the working directory/],
+      [{ ports: [{ name: 'sql', static: port }] }, /another process has the port/],
+    ];
+    for (const [change, message] of cases) {
+      await t.rejects(deploy('program', { ...program, ...change }), { message });
+      t.strictSame((await services.get('program')).instances, instances);
+    }
+    script('source', ' /usr/bin/env sh');
+    const beforeRollout = { command: ['cp', 'source', 'installed'] };
+    await deploy('program', { ...program, cwd: folder, command: ['./installed'], beforeRollout });
+    await services.delete('program');
+  });
+
+  await waitFor('the containers to go', () => engine.docker('ps', '-aq') === '');
+});

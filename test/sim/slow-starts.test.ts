@@ -1,0 +1,57 @@
+/** Real workers with a service that needs long to become healthy. */
+import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
+import { slow } from '../slow.js';
+import { listLive } from './checkers/services.js';
+import { Scenario } from './story.js';
+
+const CONTEXT = { forwarded: false, signal: new AbortController().signal };
+
+/** Stops the worker of the only instance. Returns how long that took, and how long none was healthy. */
+function stopWorker(startMs: number, workers: number, more: ServiceDefinition = {}) {
+  const scenario = new Scenario('slow start', 1, { managers: 1, workers, services: true });
+  const { world } = scenario;
+  const findHealthy = () => listLive(world.oracle.state, 'svc-a').find((each) => each.isHealthy);
+  return scenario.run(async () => {
+    await scenario.begin('job', { ms: 600_000, fate: 'hang' });
+    const definition = {
+      command: ['serve', 'good'],
+      healthCheck: { command: ['check', 'slow', `${startMs}`] },
+      stopTimeout: 100,
+      update: { minHealthyTime: 0 },
+      ...more,
+    };
+    const body = { services: { 'svc-a': definition } };
+    await scenario.leader?.server.handlers?.apply(
+      { params: {}, query: {}, body } as never,
+      CONTEXT,
+    );
+    const { nodeId } = await scenario.until('the instance', findHealthy);
+    await world.scheduler.sleep(1000);
+    const seconds = { stop: 0, down: 0 };
+    const worker = world.workers.find((each) => each.nodeId === nodeId);
+    worker?.stop({ drainMs: 10_000, graceMs: 100 }, () => {});
+    const canMove = workers > 1 && more.volumes === undefined;
+    while (worker?.process || (canMove && !findHealthy() && seconds.down < 100)) {
+      await world.scheduler.sleep(1000);
+      if (worker?.process) seconds.stop++;
+      if (!findHealthy()) seconds.down++;
+    }
+    return seconds;
+  });
+}
+
+slow.test('a stopping worker waits for a replacement that needs 30 s', async (t) => {
+  t.strictSame(await stopWorker(30_000, 2), { stop: 30, down: 0 });
+});
+
+slow.test(
+  'it waits no longer than healthyDeadline, and the replacement may take longer',
+  async (t) => {
+    t.strictSame(await stopWorker(75_000, 2), { stop: 70, down: 5 });
+  },
+);
+
+slow.test('it does not wait if no replacement can start', async (t) => {
+  t.match(await stopWorker(30_000, 1), { stop: 10 });
+  t.match(await stopWorker(30_000, 2, { volumes: [{ name: 'data' }] }), { stop: 10 });
+});

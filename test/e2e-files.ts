@@ -34,6 +34,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/logs',
   'e2e/lost-responses',
   'e2e/managers',
+  'e2e/networks',
   'e2e/old-disks',
   'e2e/page-commands',
   'e2e/page-snippets',

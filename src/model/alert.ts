@@ -17,6 +17,7 @@ export const ALERT_LEVELS = {
   nodesSilent: 'warn',
   nodeLost: 'bad',
   nodeDegraded: 'bad',
+  firewallMissing: 'warn',
   noNodeReady: 'warn',
   taskUnschedulable: 'bad',
   taskStuck: 'warn',

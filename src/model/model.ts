@@ -517,6 +517,8 @@ export interface Capabilities {
   readonly programs: boolean;
   /** Containers, if its engine responds. Absent means false. */
   readonly containers?: boolean;
+  /** false if its engine does not keep the networks of applications apart. */
+  readonly firewall?: boolean;
   /** Names of handlers, sorted. */
   readonly handlers: string[];
   /** The most attempts at once, for the handlers that have a limit. */
@@ -548,6 +550,8 @@ export const NODE_SPEC = {
   volumes: null as readonly { readonly name: string; readonly id: string }[] | null,
   /** Whether the node enforces the memory and CPU time of programs. */
   limits: false,
+  /** Where others reach its instances, or null if it has not said so. */
+  address: null as string | null,
   /** HOST:PORT of its metrics, or null. */
   metrics: null as string | null,
   /** The worker is shutting down, so its tasks are not to blame if it is killed. */

@@ -1,3 +1,4 @@
+import type { ReferenceUpdate, ReferenceValues, ServiceReference } from './addresses.js';
 import type { ReplicaPlaces } from './places.js';
 import type { FileOrigin } from './application.js';
 import { withOptions } from './spec.js';
@@ -53,22 +54,11 @@ export interface RunConfig {
   /** The secret of each variable. Without it, each secret is a variable of the same name. */
   readonly secretEnv?: ParameterValues;
   readonly files?: readonly InstanceFile[];
-  /** Only in an assignment: HOST:PORT for each reference to a service. */
+  /** Only in an assignment: the text of each reference to a service. */
   readonly references?: ParameterValues;
 }
 
-/** Where a reference such as `${services.db.sql}` leads. */
-export interface ServiceAddress {
-  readonly name: string;
-  readonly service: string;
-  /** A later service of this name in another queue is not the same one. */
-  readonly queue: string;
-  readonly port: number;
-  /** null until that service has run. A version is held until then. */
-  readonly host: string | null;
-}
-
-/** Durations are milliseconds. `port` is the name of a Port. */
+/** Durations are milliseconds. `port` is the name of a Port, or a number in the container. */
 export type HealthCheck =
   /** It is healthy once it has run for half a second. */
   | { readonly type: 'none' }
@@ -76,11 +66,11 @@ export type HealthCheck =
       (
         | {
             readonly type: 'http';
-            readonly port: string;
+            readonly port: string | number;
             readonly path: string;
             readonly headers?: { readonly [name: string]: string };
           }
-        | { readonly type: 'tcp'; readonly port: string }
+        | { readonly type: 'tcp'; readonly port: string | number }
         | { readonly type: 'command'; readonly argv: readonly string[] }
       ));
 
@@ -96,7 +86,7 @@ export interface InstanceTemplate extends RunConfig {
   readonly task: TaskTemplate;
   /** Set for the containers of an application, so that an adoption moves them into its network. */
   readonly isInApplication?: true;
-  readonly addresses?: readonly ServiceAddress[];
+  readonly addresses?: readonly ServiceReference[];
   readonly ports: readonly Port[];
   /** null: the check of its image, else TCP on its default port, else none. */
   readonly healthCheck: HealthCheck | null;
@@ -232,6 +222,8 @@ export interface ServiceSettings {
   /** The label over whose values instances are spread, or null. */
   readonly spreadBy: string | null;
   readonly update: Readonly<typeof DEFAULT_UPDATE>;
+  /** The services of an application that have the same one are updated one at a time. */
+  readonly updateGroup?: string | null;
   readonly route: ServiceRoute | null;
   /** The services that must be healthy before a new version starts. Default: none. */
   readonly dependsOn?: readonly string[];
@@ -267,6 +259,7 @@ export interface ServiceVersion {
   readonly settings: ServiceSettings;
   /** The first digest that one of its preflights or instances has reported, or null. */
   readonly imageDigest: string | null;
+  readonly references?: ReferenceValues;
   /** The token that created it, which may see its `env`. */
   readonly tokenId: string;
   readonly createdAt: ClusterTime;
@@ -326,8 +319,7 @@ export interface Service extends ServiceSettings {
   readonly dataNodeIds: readonly NodeId[];
   /** Where its replicas belong, sorted by node. Default: nowhere yet. */
   readonly places?: readonly ReplicaPlaces[];
-  /** Where the latest instance with a volume was reached. It stays while none runs. */
-  readonly host?: string;
+  readonly referenceUpdate?: ReferenceUpdate;
   /** Oldest first. The newest is always kept, so that no number is used twice. */
   readonly versions: readonly ServiceVersion[];
   readonly rollout: Rollout;
@@ -407,6 +399,8 @@ export interface ServiceChange {
     readonly isPending?: true;
     /** It was healthy when the change was planned. Any other is kept if it is healthy by then. */
     readonly isHealthy?: true;
+    /** It is kept unless the other services of its update group are still available by then. */
+    readonly needsGroup?: true;
   }[];
   /** A healthy instance is stopped only if this many others are still healthy by then. */
   readonly minHealthy: number;

@@ -1,6 +1,7 @@
 import { pause, waitAtMost } from '../client/retry.js';
 import type { Clock } from '../shared/clock.js';
 import type { Resources } from '../model/model.js';
+import type { ApplicationHosts } from '../model/addresses.js';
 import type { Logger } from '../shared/logger.js';
 import { isPermanent, QuorateError } from '../protocol/errors.js';
 import type { ClusterRef } from '../protocol/timeline.js';
@@ -41,6 +42,8 @@ export interface SessionOptions {
   readonly random: Random;
   readonly logger: Logger;
   readonly onRegistered: () => void;
+  /** Called before the attempts of the same update start. `isComplete`: it is a whole set. */
+  readonly onHosts: (hosts: ApplicationHosts, isComplete: boolean) => void;
   /** Another worker serves this node. The callee must choose another `nodeId`. */
   readonly onNodeConflict: (reason: string) => void;
   /** Whether a rejected token will be replaced, so that a rejection is no reason to stop. */
@@ -532,6 +535,7 @@ export class WorkerSession {
       isKnown: (epoch) =>
         attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
     });
+    if (update.hosts) this.#options.onHosts(update.hosts, update.type === 'set');
     for (const { epoch, reason } of plan.stop) attempts.stop(epoch, reason);
     for (const request of plan.neverStarted) attempts.neverStarted(request);
     for (const assignment of plan.start) attempts.start(assignment);

@@ -1,3 +1,4 @@
+import { resolve } from 'node:path';
 import { checkOptions } from '../client/check-options.js';
 import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
 import { checkAddresses } from '../client/managers.js';
@@ -95,6 +96,10 @@ export class Worker {
   readonly #session: WorkerSession;
   #capacity: Resources;
   #paused = false;
+  /** Where others reach the instances of this node, or null while that is unknown. */
+  #address: string | null;
+  /** Whether it has real executors for programs or containers, and so needs an address. */
+  readonly #runsInstances: boolean;
   readonly #devices: Devices;
   readonly #claims: DeviceClaims;
   #secrets: Secrets | null = null;
@@ -136,6 +141,7 @@ export class Worker {
     this.#connection = options.connection ?? null;
     this.#connection?.onLog?.((request) => this.#logs.read(request));
     this.#token = options.token ?? null;
+    this.#address = options.advertise ?? null;
     options.watchToken?.((token) => {
       this.#token = token;
       this.#connection?.setToken?.(token);
@@ -163,6 +169,10 @@ export class Worker {
         get key() {
           return worker.#identity.key;
         },
+        get hostsDir() {
+          const { logsDir } = worker.#identity;
+          return logsDir && resolve(logsDir, '../hosts');
+        },
         get isStored() {
           return worker.#identity.logsDir !== null;
         },
@@ -183,6 +193,8 @@ export class Worker {
     });
     const executors: Executors =
       this.#containers === null ? others : { ...others, container: this.#containers };
+    this.#runsInstances =
+      options.executors === undefined && (executors.exec ?? executors.container) !== undefined;
     this.isolation = isolation;
     this.execUser = execUser;
     this.handlers = handlers.then((info) => {
@@ -224,7 +236,7 @@ export class Worker {
         directories: new DirectoryLocks(),
         getBindAddress: async (address) =>
           options.bindAddress ?? findBindAddress(address, options.managers),
-        getAddress: async () => options.advertise ?? findOwnAddress(options.managers),
+        getAddress: () => this.#findAddress(),
         clock: this.#clock,
       },
     });
@@ -248,6 +260,7 @@ export class Worker {
         capabilities: {
           programs: executors.exec !== undefined,
           containers: this.runsContainers,
+          ...(this.#containers?.networks.hasFirewall === false && { firewall: false }),
           ...this.#handlerCapabilities,
         },
         capacity: this.#capacity,
@@ -259,8 +272,10 @@ export class Worker {
         // one are gone.
         incarnation: [this.#identity.key, start, this.#identity.bootId].filter(Boolean).join('.'),
         ...(this.#metrics && { metrics: this.#metrics.advertisedAddress }),
+        ...(this.#address !== null && { address: this.#address }),
         ...(this.#paused && { paused: true }),
       }),
+      onHosts: (...update) => this.#containers?.networks.setHosts(...update),
       volumes: this.#volumes,
       get connection() {
         return worker.#connection as ConnectionPort;
@@ -272,7 +287,11 @@ export class Worker {
       logger: this.#logger,
       expectsNewToken: options.watchToken !== undefined,
       onNodeConflict: (reason) => this.#renameNode(reason),
-      onRegistered: () => this.#settleRegistered.resolve(),
+      onRegistered: () => {
+        this.#settleRegistered.resolve();
+        // The machine may have had no route at the start, or may have another address by now.
+        void this.#refreshAddress();
+      },
       onFatal: (error) => this.#fatal(error),
     });
   }
@@ -382,7 +401,21 @@ export class Worker {
     });
     await this.#openVolumes();
     await this.#containers?.open();
+    await this.#refreshAddress();
     return true;
+  }
+
+  /** Registers again if the address has changed. Rejects if it is unknown. */
+  async #findAddress(): Promise<string> {
+    const address = this.#options.advertise ?? (await findOwnAddress(this.#options.managers));
+    const hasChanged = address !== this.#address;
+    this.#address = address;
+    if (hasChanged) this.#session.reregister();
+    return address;
+  }
+
+  async #refreshAddress(): Promise<void> {
+    if (this.#runsInstances) await this.#findAddress().catch(() => {});
   }
 
   /** Without volumes it can still run all other tasks, so only a given directory must work. */

@@ -43,8 +43,8 @@ export class NetworkNode {
   readonly engine: PrivateEngine;
   #worker: ChildProcess | null = null;
 
-  static async start(): Promise<NetworkNode> {
-    return new NetworkNode(await PrivateEngine.start({ hasBridge: true }));
+  static async start({ hasFirewall = false } = {}): Promise<NetworkNode> {
+    return new NetworkNode(await PrivateEngine.start({ hasBridge: true, hasFirewall }));
   }
 
   private constructor(engine: PrivateEngine) {

@@ -31,7 +31,7 @@ lock_type = "file"
 runtime = "runc"
 tmp_dir = "${at('exec')}"
 conmon_path = ["${prefix}/bin/conmon"]
-helper_binaries_dir = ["${prefix}/lib/podman", "${prefix}/libexec/podman"]
+helper_binaries_dir = ["${prefix}/lib/podman", "${prefix}/libexec/podman", "${prefix}/bin"]
 `,
   );
   writeFileSync(

@@ -67,6 +67,8 @@ export class PrivateEngine {
 
   readonly kind: EngineKind;
   readonly #hasBridge: boolean;
+  /** Whether the next `begin` lets Docker write iptables rules, which stay in its namespace. */
+  hasFirewall = false;
   /** The process that waits for the end of stdin, as the namespace numbers it. */
   #keeperPid = '';
 
@@ -87,8 +89,13 @@ export class PrivateEngine {
    * Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. With
    * `hasBridge` its containers have a network, and publish their ports in its namespace.
    */
-  static async start({ hasBridge = false, kind = ENGINE } = {}): Promise<PrivateEngine> {
+  static async start({
+    hasBridge = false,
+    hasFirewall = false,
+    kind = ENGINE,
+  } = {}): Promise<PrivateEngine> {
     const engine = new PrivateEngine(kind, hasBridge);
+    engine.hasFirewall = hasFirewall;
     try {
       const greeting = await new Promise((resolve, reject) =>
         engine.#home.stdout
@@ -119,7 +126,7 @@ export class PrivateEngine {
       `unix://${this.socket}`,
     ];
     const alone = [
-      '--iptables=false',
+      `--iptables=${this.hasFirewall}`,
       '--ip6tables=false',
       ...(this.#hasBridge ? [] : ['--bridge=none']),
     ];

@@ -7,6 +7,7 @@ import type { Part } from './run.js';
 /** The timeout only catches hangs. */
 const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeout=900000'];
 
+const ETCD_TEST = 'dist/test/e2e/etcd.long.js';
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
 const SHOP_TEST = 'dist/test/e2e/shop.long.js';
@@ -121,6 +122,11 @@ export const PARTS: readonly Part[] = [
     what: 'random valid calls, after which no restart may show in the state, and random invalid ones, which may stop no manager',
     args: [...TEST, '--test-timeout=7200000', '--test-concurrency=2', ...RANDOM_CALL_TESTS],
     env: { TAP_TIMEOUT: '0' },
+  },
+  {
+    name: 'etcd',
+    what: 'a real etcd on three nodes finds its members by name, and keeps its quorum through an update',
+    args: [...TEST, ETCD_TEST],
   },
   {
     name: 'traefik',
@@ -253,6 +259,6 @@ function findFiles(ending: string, folder = 'dist/test'): string[] {
 }
 
 function hasOwnPart(file: string): boolean {
-  const files = [DASHBOARD_TEST, TRAEFIK_TEST, SHOP_TEST, README_TEST, TUTORIAL_TEST];
+  const files = [ETCD_TEST, DASHBOARD_TEST, TRAEFIK_TEST, SHOP_TEST, README_TEST, TUTORIAL_TEST];
   return [...files, ...RANDOM_CALL_TESTS].includes(file);
 }

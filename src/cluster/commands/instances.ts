@@ -42,7 +42,6 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   const before = services.byId.get(instance.serviceId) as Service;
   let service = health === 'waiting' ? before : withRun(before, instance, nodeId as NodeId);
   const version = getVersion(service, instance.version);
-  if (task.options.volumes.length > 0 && service.host !== host) service = { ...service, host };
   if (version.imageDigest === null && imageDigest !== null)
     service = { ...service, versions: withVersion(service, { ...version, imageDigest }) };
   if (wasHealthy && !last?.wasHealthy && instance.version === service.version)

@@ -19,6 +19,7 @@ import {
   observeAll,
   runsTheSame,
 } from '../queries/services.js';
+import { followReferences } from '../queries/addresses.js';
 import type { ApplyContext } from '../state/state.js';
 
 /* How a service goes from one version to another. */
@@ -27,7 +28,7 @@ import type { ApplyContext } from '../state/state.js';
 export function putService(context: ApplyContext, service: Service, isEvent = true): void {
   const { state, index } = context;
   const before = state.services.byId.get(service.id)?.rollout.state ?? null;
-  putWithPlaces(context, { ...service, revision: index });
+  putWithPlaces(context, { ...followReferences(state, service, state.nowMs), revision: index });
   if (isEvent || before !== service.rollout.state)
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
 }

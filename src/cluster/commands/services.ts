@@ -17,6 +17,8 @@ import {
 } from '../../model/service.js';
 import { findRollbackTarget, hasWorked, isSame, observe, observeAll } from '../queries/services.js';
 import { findBeforeRollout, findHoldAction, hasFailedWhileHeld } from '../queries/version-holds.js';
+import { findUnresolved } from '../queries/addresses.js';
+import { findAwaitedMember } from '../queries/update-groups.js';
 import { findFinished, findSlot } from '../state/finished.js';
 import { serviceBytes } from '../state/services.js';
 import { specBytes } from '../state/sizes.js';
@@ -35,7 +37,6 @@ import {
   restoreVersion,
   switchVersion,
   withAwaitedTask,
-  withVersion,
 } from './rollouts.js';
 import { abandonAttempt, addTask, cancel } from './tasks.js';
 
@@ -67,6 +68,7 @@ const pickSettings = (service: ServiceSettings): ServiceSettings => {
     replicas,
     spreadBy,
     update,
+    updateGroup: service.updateGroup ?? null,
     route,
     dependsOn,
     ...(application && { application }),
@@ -173,7 +175,14 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   if (twin === undefined || !isSame(twin.settings.route, settings.route)) {
     const imageDigest = twin?.imageDigest ?? null;
     const hold = twin ? twin.hold : createHold(context, command, existing);
-    const contents = { template, settings, imageDigest, tokenId, ...(hold && { hold }) };
+    const contents = {
+      template,
+      settings,
+      imageDigest,
+      tokenId,
+      ...(hold && { hold }),
+      ...(twin?.references && { references: twin.references }),
+    };
     service = addVersion(context, service, contents, twin);
   } else if (!isCurrent) service = switchVersion(context, service, twin, undefined);
   const isScale = isCurrent && settings.replicas !== existing.replicas;
@@ -188,7 +197,7 @@ function createHold(
   existing: Service | undefined,
 ): ServiceVersion['hold'] {
   const isMigrating = existing !== undefined && findBeforeRollout(state, existing) !== null;
-  const mustWait = settings.dependsOn?.length || template.addresses?.some(({ host }) => !host);
+  const mustWait = settings.dependsOn?.length || findUnresolved(state, { settings, template });
   const needsPreflight =
     existing !== undefined &&
     observeAll(state, existing.id).some(
@@ -401,20 +410,8 @@ export function reconcileService(
   return { code: 'ok', revision: index };
 }
 
-/** Records the hosts that the desired version has waited for, so that a change of them shows. */
-function withHosts({ services }: ClusterState, service: Service): Service {
-  const version = getVersion(service);
-  const addresses = version.template.addresses?.map((each) => ({
-    ...each,
-    host: each.host ?? services.findHost(each),
-  }));
-  const template = { ...version.template, ...(addresses && { addresses }) };
-  return { ...service, versions: withVersion(service, { ...version, template }) };
-}
-
-function takeHoldAction(context: ApplyContext, held: Service): void {
+function takeHoldAction(context: ApplyContext, service: Service): void {
   const { state } = context;
-  const service = withHosts(state, held);
   const action = findHoldAction(state, service);
   if (action === 'release') releaseVersion(context, service);
   else if (action === 'cancelTask')
@@ -435,8 +432,9 @@ function stopInstances(
 ): void {
   if (stop.length === 0) return;
   const { state } = context;
+  const awaitedMember = findAwaitedMember(state, id, state.nowMs);
   let healthy = observeAll(state, id).filter((each) => each.state === 'healthy').length;
-  for (const { id: instanceId, reason, isFailure, isHealthy } of stop) {
+  for (const { id: instanceId, reason, isFailure, isHealthy, needsGroup } of stop) {
     const instance = state.services.instances.get(instanceId);
     if (instance === undefined) continue;
     const current = observe(state, instance).state;
@@ -445,6 +443,7 @@ function stopInstances(
     if (current === 'healthy') {
       // Keep it if other instances have failed since the plan, or if this one has begun to serve.
       if (healthy <= minHealthy || !isHealthy) continue;
+      if (needsGroup && awaitedMember !== undefined) continue;
       healthy--;
     }
     if (isFailure) state.services.putInstance({ ...instance, failure: reason });

@@ -3,6 +3,7 @@ import { sameJson } from '../codec/json.js';
 import type { NodeId } from '../../model/ids.js';
 import type { Json, Task, TaskSpec } from '../../model/model.js';
 import {
+  asRunning,
   getVersion,
   type Instance,
   type InstanceState,
@@ -197,6 +198,11 @@ export const isAvailable = (
   { state, instance }: ObservedInstance,
   nowMs: number,
 ): boolean => state === 'healthy' && nowMs - (instance.status?.since ?? 0) >= update.minHealthyTime;
+
+/** Whether the service has as many available instances as it should. */
+export const isFullyAvailable = (state: ClusterState, service: Service, nowMs: number): boolean =>
+  observeAll(state, service.id).filter((each) => isAvailable(service, each, nowMs)).length >=
+  countDesired(state, asRunning(service));
 
 /** Whether it has served on its node. An instance in a crash loop can be healthy for a moment. */
 export function hasWorked({ update }: Service, { instance }: ObservedInstance, nowMs: number) {

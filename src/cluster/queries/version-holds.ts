@@ -7,6 +7,7 @@ import {
   listUncheckedNodes,
   planPreflights,
 } from './preflights.js';
+import { findUnresolved } from './addresses.js';
 import { observe } from './services.js';
 
 /** The service's `beforeRollout` task if it is unfinished. It may be that of an earlier version. */
@@ -68,10 +69,9 @@ export function findAwaitedService(state: ClusterState, service: Service) {
     const problem = checkDependency(state, id);
     if (problem !== null) return { id, problem };
   }
-  const { addresses } = getVersion(service).template;
-  const unknown = addresses?.find((each) => state.services.findHost(each) === null);
+  const unknown = findUnresolved(state, getVersion(service));
   return unknown
-    ? { id: unknown.service, problem: 'has not run yet, and so has no address' }
+    ? { id: unknown.service, problem: 'has no address yet, because it is not placed on a node' }
     : null;
 }
 

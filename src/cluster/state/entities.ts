@@ -95,6 +95,13 @@ export const NODES = collection<Node>({
   logical: (node) => [omitDefaults(NODE_SPEC, node)],
 });
 
+export const SERVICES = collection<Service>({
+  prefix: 'v',
+  dirty: ({ services }) => services.dirty,
+  entries: ({ services }) => services.byId,
+  load: ({ services }, service) => services.put(service),
+});
+
 export const NODE_OWNERS = collection<NodeOwner>({
   prefix: 'o',
   dirty: ({ dirty }) => dirty.nodeOwners,
@@ -263,12 +270,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     entries: ({ attemptLogs }) => attemptLogs.records(),
     load: ({ attemptLogs }, [id, log]) => attemptLogs.add(id, log),
   }),
-  collection<Service>({
-    prefix: 'v',
-    dirty: ({ services }) => services.dirty,
-    entries: ({ services }) => services.byId,
-    load: ({ services }, service) => services.put(service),
-  }),
+  SERVICES,
   collection<Instance>({
     prefix: 'vi',
     dirty: ({ services }) => services.dirtyInstances,

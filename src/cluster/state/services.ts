@@ -2,7 +2,7 @@ import { DEVICE_PREFIX, type ReplicaPlaces } from '../../model/places.js';
 import { parsePortKind } from '../../model/service.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
-import type { Instance, Service, ServiceAddress } from '../../model/service.js';
+import type { Instance, Service } from '../../model/service.js';
 
 /** The size of an instance, including its status, whose size the API bounds. */
 const INSTANCE_BYTES = 2048;
@@ -33,12 +33,6 @@ export class Services {
   /** A service's instances. Their order differs after a restart, so no outcome may depend on it. */
   instancesOf(id: string): ReadonlyMap<TaskId, Instance> {
     return this.#byService.get(id) ?? NO_INSTANCES;
-  }
-
-  /** The host to which a reference leads now, or else the one that it had. */
-  findHost({ service: id, queue, host }: ServiceAddress): string | null {
-    const service = this.byId.get(id);
-    return (service?.queue === queue && service.host) || host;
   }
 
   /** The places on a node, by service. No outcome may depend on their order. */

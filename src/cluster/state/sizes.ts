@@ -278,12 +278,14 @@ export function nodeBytes({
   secrets,
   volumes,
   metrics,
+  address,
 }: NodeSpec & Partial<Pick<Node, 'queues'>>): number {
   const indexed = Object.keys(labels).length + (capabilities?.handlers.length ?? 0);
   return (
     NODE_BYTES +
     valueBytes(queues) +
     (volumes?.length ? valueBytes(volumes) : 0) +
+    (address ? valueBytes(address) : 0) +
     indexed * ENTRY_BYTES +
     valueBytes(capabilities?.concurrency) +
     valueBytes(capabilities?.allows) +

@@ -4,7 +4,9 @@
  */
 import { ChunkReader } from '../../../storage/snapshots.js';
 import * as codec from '../../cluster/codec/records.js';
-import { NODES } from '../../cluster/state/entities.js';
+import { formatReference, type ServiceReference } from '../../model/addresses.js';
+import type { Service, ServiceVersion } from '../../model/service.js';
+import { NODES, SERVICES } from '../../cluster/state/entities.js';
 import { decodeTask, encodeTask } from '../../cluster/codec/task-record.js';
 import { FinishedPack } from '../../cluster/state/finished-pack.js';
 import type { Token } from '../../model/access.js';
@@ -57,6 +59,10 @@ export function convertRecord(
     } = codec.decodeRecord<Record<string, unknown>>(value, key);
     return codec.encodeRecord({ ...node, failureRates: [] });
   }
+  if (key.startsWith(SERVICES.range.gte)) {
+    const { host: _, ...service } = codec.decodeRecord<Service & { host?: string }>(value, key);
+    return codec.encodeRecord({ ...service, versions: service.versions.map(convertReferences) });
+  }
   return key.startsWith(codec.FINISHED_RANGE.gte) ? discardSteps(value) : value;
 }
 
@@ -84,4 +90,25 @@ function convertToken(token: Token, managers: readonly string[]): Token {
   // A user's token may have such a name too, and would be invalid without its manager.
   const manager = managers.find((other) => other === name);
   return { ...token, ...(token.role === 'admin' && manager !== undefined && { manager }) };
+}
+
+/** In 0.3.0, the template had the host and the port number to which each reference led. */
+function convertReferences(version: ServiceVersion): ServiceVersion {
+  type Address = Omit<ServiceReference, 'port'> & { port: number; host: string | null };
+  const old = version.template.addresses as readonly Address[] | undefined;
+  if (old === undefined) return version;
+  const addresses = old.map(({ name, service, queue }) => ({
+    name,
+    service,
+    queue,
+    port: name.split('.')[2] as string,
+  }));
+  const texts = old.flatMap(({ name, host, port }) =>
+    host ? [[name, { text: formatReference({}, host, port), changedAt: 0 }]] : [],
+  );
+  return {
+    ...version,
+    template: { ...version.template, addresses },
+    references: Object.fromEntries(texts),
+  };
 }

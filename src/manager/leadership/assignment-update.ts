@@ -1,5 +1,6 @@
 import { getApplication } from '../../cluster/queries/applications.js';
-import { formatEndpoint } from '../shared/config.js';
+import { resolveReference } from '../../cluster/queries/addresses.js';
+import type { NodeId } from '../../model/ids.js';
 import {
   getVersion,
   type Port,
@@ -8,6 +9,7 @@ import {
   type Service,
   type Instance,
   type InstanceTemplate,
+  type ServiceVersion,
 } from '../../model/service.js';
 import type { Services } from '../../cluster/state/services.js';
 import { MAX_JSON_DEPTH, TASK_OPTIONS } from '../../model/model.js';
@@ -33,8 +35,8 @@ export function withContext(given: Assignment, spec: Task, { state, lookup }: Re
   const application = getApplication(state, spec);
   if (application !== '') Object.assign(given, { application });
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
-  if (spec.options.kind === 'instance') return withInstance(assignment, spec, state.services);
-  if (spec.options.serviceId !== null) return withRollout(assignment, spec, state.services);
+  if (spec.options.kind === 'instance') return withInstance(assignment, spec, state);
+  if (spec.options.serviceId !== null) return withRollout(assignment, spec, state);
   const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state.queues);
   if (spec.run.type === 'handler') addHistory(limited, spec, { state, lookup });
   if (spec.own.links === null) return limited;
@@ -121,27 +123,34 @@ function withParents(
 }
 
 /** For an instance, and for the `beforeRollout` task of its version. */
-const getRunConfig = (
-  { secretEnv, files, addresses }: InstanceTemplate,
-  services: Services,
-): RunConfig => ({
-  ...(addresses && {
-    references: Object.fromEntries(
-      addresses.map((each) => [
-        each.name,
-        formatEndpoint({ ...each, host: services.findHost(each) ?? '' }),
-      ]),
-    ),
-  }),
-  ...(secretEnv && { secretEnv }),
-  ...(files && { files }),
-});
+function getRunConfig(
+  state: Reader['state'],
+  version: ServiceVersion,
+  ownNodeId: NodeId | null = null,
+): RunConfig {
+  const { secretEnv, files, addresses } = version.template;
+  const references = addresses?.map((each) => {
+    // The stored text decides when an instance is outdated, so it must be the one that it gets.
+    const stored = version.references?.[each.name]?.text;
+    const isLive = stored === undefined || each.service === version.settings.id;
+    return [
+      each.name,
+      (isLive && resolveReference(state, version, each, ownNodeId)) || stored || '',
+    ];
+  });
+  return {
+    ...(references && { references: Object.fromEntries(references) }),
+    ...(secretEnv && { secretEnv }),
+    ...(files && { files }),
+  };
+}
 
 function withInstance(
   { devices: _withPorts, ...assignment }: Assignment,
-  { id }: TaskSpec,
-  services: Services,
+  { id, status }: Task,
+  state: Reader['state'],
 ): Assignment {
+  const { services } = state;
   const { serviceId, version, imageDigest } = services.instances.get(id) as Instance;
   const service = services.byId.get(serviceId) as Service;
   const { template } = getVersion(service, version);
@@ -151,7 +160,7 @@ function withInstance(
   return {
     ...assignment,
     ...(task.devices && { devices: task.devices }),
-    config: getRunConfig(template, services),
+    config: getRunConfig(state, getVersion(service, version), status.nodeId),
     // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
     // during the delay. The worker needs the timeout without it.
     stopTimeout: assignment.stopTimeout - shutdownDelay,
@@ -160,15 +169,17 @@ function withInstance(
 }
 
 /** For a preflight, or a `beforeRollout` task. */
-function withRollout(assignment: Assignment, spec: TaskSpec, services: Services): Assignment {
+function withRollout(assignment: Assignment, spec: TaskSpec, state: Reader['state']): Assignment {
+  const { services } = state;
   const service = services.byId.get(spec.options.serviceId as string) as Service;
   const preflight = service.preflights?.find(({ taskId }) => taskId === spec.id);
-  const { template, imageDigest } =
+  const version =
     service.versions.find(({ hold }) => hold?.taskId === spec.id) ??
     getVersion(service, preflight?.version);
+  const { template, imageDigest } = version;
   return {
     ...assignment,
-    config: getRunConfig(template, services),
+    config: getRunConfig(state, version),
     ...(imageDigest !== null && { imageDigest }),
     ...(preflight && { preflight: getPreflightOptions(service, template, services) }),
   };

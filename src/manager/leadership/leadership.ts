@@ -44,6 +44,7 @@ import { PauseActors } from './queues/pause-actors.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { workflowController } from './controllers/workflows.js';
 import { isJob } from '../../model/kind.js';
+import { hostController } from './controllers/hosts.js';
 import { volumeController } from './controllers/volumes.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 
@@ -67,6 +68,7 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   schedules: scheduleController,
   services: serviceController,
   volumes: volumeController,
+  hosts: hostController,
   timeouts: timeoutController,
   exclusive: revocationController,
   'task-retention': taskRetentionController,

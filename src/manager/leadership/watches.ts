@@ -13,6 +13,8 @@ import type {
   StopRequest,
 } from '../../protocol/schemas/workers.js';
 import { assignmentBytes, withContext } from './assignment-update.js';
+import { SentHosts } from './sent-hosts.js';
+import type { HostEntry } from '../../model/addresses.js';
 import { getVolumeChanges } from '../../cluster/queries/volumes.js';
 
 export interface WatchSource {
@@ -46,6 +48,7 @@ export class Watch
   isQuiet = false;
   /** When the next heartbeat update is due, on the monotonic clock. */
   nextHeartbeatAt = 0;
+  readonly hosts = new SentHosts();
   readonly #source: WatchSource;
   readonly #onClosed: (watch: Watch) => void;
   readonly #onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
@@ -176,6 +179,7 @@ export class Watch
 
   #clearPending(): void {
     this.#starts.clear();
+    this.hosts.clear();
     this.#appended.clear();
     this.#stops.length = 0;
     this.#setDue = false;
@@ -207,9 +211,15 @@ export class Watch
         ...this.#listHistories(state.nodes.get(this.nodeId)?.assigned.keys() ?? []),
         ...(this.isQuiet ? { quiet: true } : {}),
         ...(volumes && { volumes }),
+        ...this.hosts.take(state),
       };
     }
-    if (this.#starts.size > 0 || this.#stops.length > 0 || this.#appended.size > 0) {
+    if (
+      this.#starts.size > 0 ||
+      this.#stops.length > 0 ||
+      this.#appended.size > 0 ||
+      this.hosts.isDue
+    ) {
       const start: Assignment[] = [];
       let bytes = 0;
       for (const [taskId, epoch] of this.#starts) {
@@ -226,14 +236,16 @@ export class Watch
         const assignment = this.#toAssignment(task);
         bytes += assignmentBytes(assignment);
         start.push(assignment);
+        this.hosts.require(state, task);
       }
       const stop = this.#stops.slice();
       this.#stops.length = 0;
       this.#heartbeatDue = false;
       const grown = this.#appended.size === 0 ? null : this.#listHistories(this.#appended);
       if (this.#appended.size > 0) this.#appended.clear();
-      if (start.length > 0 || stop.length > 0 || grown !== null)
-        return { type: 'change', term, revision: state.revision, start, stop, ...grown };
+      const hosts = this.hosts.take(state);
+      if (start.length > 0 || stop.length > 0 || grown !== null || hosts !== null)
+        return { type: 'change', term, revision: state.revision, start, stop, ...grown, ...hosts };
     }
     if (!this.#heartbeatDue) return null;
     this.#heartbeatDue = false;
@@ -266,6 +278,7 @@ export class Watch
     const later: number[] = [];
     let bytes = 0;
     for (const task of node?.assigned.values() ?? []) {
+      this.hosts.require(this.#source.state, task);
       const reason = getStopCause(task);
       if (reason !== null) stop.push({ taskId: task.id, epoch: task.status.epoch, reason });
       if (bytes < MAX_UPDATE_BYTES) {
@@ -353,6 +366,15 @@ export class Watches {
     if (watch === undefined) return;
     watch.appended(taskId);
     this.#dirty.add(watch);
+  }
+
+  /** PERF: O(watches), and O(services) for each application that has containers. */
+  sendHostChanges(): void {
+    const cache = new Map<string, readonly HostEntry[]>();
+    for (const watch of this.#byNode.values()) {
+      watch.hosts.compare(this.#source.state, cache);
+      if (watch.hosts.isDue) watch.flush();
+    }
   }
 
   /** They are part of a whole set. */

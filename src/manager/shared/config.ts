@@ -160,6 +160,7 @@ export const CONTROLLER_NAMES = [
   'schedules',
   'services',
   'volumes',
+  'hosts',
   'timeouts',
   'exclusive',
   'task-retention',

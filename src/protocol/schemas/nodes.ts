@@ -21,6 +21,9 @@ export const CapabilitiesSchema = Type.Object({
   variant: Type.Optional(
     Type.String({ maxLength: 64, description: 'The same for workers that accept the same tasks' }),
   ),
+  firewall: Type.Optional(
+    Type.Boolean({ description: 'false if its container engine does not keep applications apart' }),
+  ),
   allows: Type.Optional(
     Type.Partial(
       Type.Object({
@@ -50,6 +53,8 @@ export const NodeViewSchema = Type.Object({
   limits: Type.Boolean({
     description: 'Whether programs are limited to the memory and CPU time that they asked for',
   }),
+  /** Where others reach its instances, or null if its worker has not said so. */
+  address: Nullable(Type.String()),
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),
   stuckTasks: Type.Integer({ description: 'How many of its tasks run beyond their stop timeout' }),

@@ -124,9 +124,9 @@ export const ServiceDefinitionSchema = Optional(
         tcp: Type.Literal(true, { description: 'The port must accept a connection' }),
         command: Words('Must end with exit code 0. Runs in the container, if there is one'),
         disable: Type.Literal(true, { description: "No check, not even the image's" }),
-        port: Type.String({
-          pattern: PORT_NAME_PATTERN,
-          description: 'Default: the first TCP port',
+        port: Type.Union([PortName, PortNumber], {
+          description:
+            'A name from ports, or the number of a private port of the container. Default: the first TCP port',
         }),
         ...requestFields(CHECK_ROWS),
       },
@@ -145,6 +145,11 @@ export const ServiceDefinitionSchema = Optional(
       },
       { ...closed, description: SERVICE_ROWS.beforeRollout.description },
     ),
+    updateGroup: Type.String({
+      pattern: ID_PATTERN,
+      description:
+        'The services of an application that have the same one are updated one at a time',
+    }),
     spreadBy: { ...Label, description: 'A label of nodes, such as zone' } as typeof Label,
     route: Type.Object(
       {

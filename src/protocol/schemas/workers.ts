@@ -20,6 +20,7 @@ import {
   type TaskRequest,
   TaskRequestSchema,
 } from './tasks.js';
+import type { ApplicationHosts } from '../../model/addresses.js';
 import { ClusterRefSchema } from './cluster.js';
 import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
 import type { SerializedValue } from '../../model/payload.js';
@@ -74,6 +75,8 @@ export const RegisterBodySchema = Type.Object({
   restarting: Type.Optional(Type.Boolean()),
   /** The node gets no new tasks, and keeps those that it has. */
   paused: Type.Optional(Type.Boolean()),
+  /** Where others reach its instances: a name, or an IP address without brackets. */
+  address: Type.Optional(Type.String({ pattern: '^[^\\s/@]+$', maxLength: 255 })),
   /** HOST:PORT of its metrics. */
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
   /**
@@ -321,6 +324,8 @@ export type AssignmentUpdate =
       readonly assignments: readonly Assignment[];
       readonly stop: readonly StopRequest[];
       readonly histories?: readonly HistoryLength[];
+      /** The host names of the applications that have containers on the node, if they are new. */
+      readonly hosts?: ApplicationHosts;
       readonly later?: readonly number[];
       /** No `heartbeat` lines will follow. Only over the WebSockets of a large fleet. */
       readonly quiet?: boolean;
@@ -334,6 +339,8 @@ export type AssignmentUpdate =
       readonly start: readonly Assignment[];
       readonly stop: readonly StopRequest[];
       readonly histories?: readonly HistoryLength[];
+      /** The host names of the applications that have containers on the node, if they are new. */
+      readonly hosts?: ApplicationHosts;
     }
   | { readonly type: 'heartbeat'; readonly term: number; readonly revision: number }
   /** The last line. `leader` is the address of the next leader, or null. */

@@ -6,6 +6,7 @@ import {
   type ObservedInstance,
   observeAll,
 } from '../../cluster/queries/services.js';
+import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
 import { describeVersionHold } from '../../cluster/queries/version-holds.js';
 import { isVolumeBusy } from '../../cluster/state/fit.js';
 import { findHold } from '../../cluster/state/queues/holds.js';
@@ -60,6 +61,12 @@ export function findObstacle(
   if (hold !== null) return hold;
   const { replicas, version, queue, dataNodeIds, update } = service;
   const spec = toInstanceSpec(service, getVersion(service));
+  const hasOld = all.some((each) => each.state === 'healthy' && each.instance.version !== version);
+  const member = hasOld ? findAwaitedMember(state, service.id, nowMs) : undefined;
+  // While that member is being updated, the wait is the normal course of the update.
+  if (member !== undefined && member.rollout.state !== 'progressing') {
+    return `version ${version} waits for service ${member.id} of its updateGroup, which is not available: repair that one, or take it out of the group`;
+  }
   const waiting = all.find(
     (each) => each.state === 'starting' && each.instance.status?.health === 'waiting',
   )?.instance;

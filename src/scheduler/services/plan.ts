@@ -1,3 +1,5 @@
+import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
+import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
 import {
   awaitsAdoption,
   getRestartTime,
@@ -126,10 +128,17 @@ export class Plan {
   }
 
   stopOutdated(each: ObservedInstance): void {
-    if (this.isHeld && each.state === 'healthy' && !this.isMoving(each)) return;
+    const { state, nowMs } = this.context;
+    const hasOldAddress = hasOutdatedReference(this.service, each.instance);
+    if (this.isHeld && each.state === 'healthy' && !this.isMoving(each) && !hasOldAddress) return;
+    if (each.state === 'healthy' && findAwaitedMember(state, this.service.id, nowMs)) return;
     if (each.state === 'healthy' && this.#awaitsPreflight(each)) return;
-    const update = `version ${this.service.version} replaces it`;
+    const update = hasOldAddress
+      ? 'the address in one of its references has changed'
+      : `version ${this.service.version} replaces it`;
     this.stop(each, this.isMoving(each) ? `node ${each.nodeId} is draining` : update);
+    const stop = this.stops.get(each);
+    if (stop?.isHealthy) this.stops.set(each, { ...stop, needsGroup: true });
   }
 
   /** In a drain, only an exclusive instance stops before its replacement serves. */
@@ -158,7 +167,9 @@ export class Plan {
   }
 
   /** An instance that has found another image under the tag than its version's first is not. */
-  isCurrent({ instance: { version, imageDigest } }: ObservedInstance): boolean {
+  isCurrent({ instance }: ObservedInstance): boolean {
+    if (hasOutdatedReference(this.service, instance)) return false;
+    const { version, imageDigest } = instance;
     const { number, imageDigest: pinned } = this.version;
     return version === number && (imageDigest ?? pinned) === (pinned ?? imageDigest);
   }

@@ -1,4 +1,6 @@
 import { isPreflightRunning } from '../../cluster/queries/preflights.js';
+import { followReferences } from '../../cluster/queries/addresses.js';
+import { listOtherMembers } from '../../cluster/queries/update-groups.js';
 import { findPlaces } from '../../cluster/queries/places.js';
 import { planPlaces } from './places.js';
 import { isSame, type ObservedInstance } from '../../cluster/queries/services.js';
@@ -39,10 +41,11 @@ export function planService(context: ServiceContext, service: Service): ServiceC
       ? planInstances(new Plan(context, service))
       : planHeld(context, service, hasHoldAction);
   const newPlaces = change?.start.length ? [] : planPlaces(context, service);
-  // Every change updates the places, even an empty one.
+  // Every change updates the places and references, even an empty one.
   const hasItsPlaces = (): boolean =>
     isSame(findPlaces(context.state, service, newPlaces), service.places ?? []);
-  if (change === null && !hasHoldAction && hasItsPlaces()) return null;
+  const hasItsReferences = followReferences(context.state, service, context.nowMs) === service;
+  if (change === null && !hasHoldAction && hasItsReferences && hasItsPlaces()) return null;
   return {
     ...(change ?? NO_CHANGE),
     ...(newPlaces.length > 0 && { newPlaces }),
@@ -178,8 +181,19 @@ function describeOverdue({ state, nowMs }: ServiceContext, service: Service): st
   return `no progress for ${formatExactDuration(service.update.progressDeadline)}: ${obstacle ?? 'its instances do not stay healthy'}`;
 }
 
-/** The deadline does not run while an instance starts or stops, which has deadlines of its own. */
+/** Progress of any service in an update group counts for those that wait for it. */
 function isOverdue(plan: Plan): boolean {
+  const { context, service } = plan;
+  if (!isStalled(plan)) return false;
+  return listOtherMembers(context.state, service.id).every((other) =>
+    isRollingOut(other) && other.replicas !== 0 && !getVersion(other).hold
+      ? isStalled(new Plan(context, other))
+      : context.nowMs - other.rollout.progressAt >= service.update.progressDeadline,
+  );
+}
+
+/** The deadline does not run while an instance starts or stops, which has deadlines of its own. */
+function isStalled(plan: Plan): boolean {
   const { state } = plan.context;
   const { update } = plan.service;
   if (!isPastDeadline(plan.context, plan.service)) return false;

@@ -89,6 +89,8 @@ export type CommandRunner = (
 /** The container of an instance. */
 export interface StartedContainer {
   readonly exec: CommandRunner;
+  /** Its IP address in its network, or null if it has none. */
+  readonly address: string | null;
   /** null if the image has no digest from its repository. */
   readonly imageDigest: string | null;
   /** The image's own check, or null. Failures within `startPeriod` (milliseconds) do not count. */

@@ -18,7 +18,8 @@ export interface CheckTarget {
   /** Ends the checks. */
   readonly signal: AbortSignal;
   readonly runCommand: CommandRunner;
-  getEndpoint(port: string): Endpoint;
+  /** Takes the name of a listed port, or the number of a private one. */
+  getEndpoint(port: string | number): Endpoint;
   /** Called with each verdict, also if it has not changed. */
   report(health: 'starting' | 'healthy' | 'unhealthy', message: string | null): void;
 }
@@ -85,7 +86,7 @@ async function checkInTime(
     const endpoint = target.getEndpoint(check.port);
     return check.type === 'http'
       ? checkHttp(endpoint, check, signal)
-      : checkTcp(endpoint, target.isPublished, clock, signal);
+      : checkTcp(endpoint, target.isPublished && typeof check.port === 'string', clock, signal);
   };
   const abort = (): void => ending.abort();
   const timer = clock.after(check.timeout, abort);

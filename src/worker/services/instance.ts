@@ -61,6 +61,13 @@ function getCheckEndpoint({ address, ports }: InstanceResources, name: string): 
   return { host: isAnywhere ? address : bindAddress, port: hostPort };
 }
 
+function getPrivateEndpoint(container: StartedContainer | undefined, port: number): Endpoint {
+  if (container?.address) return { host: container.address, port };
+  throw new Error(
+    `the container has no address at which to check port ${port}: check it with a command`,
+  );
+}
+
 /**
  * The attempt of a service's instance. It has ports and health checks, and a delay before its end.
  * If it exits while the managers are away, it is restarted in place.
@@ -238,7 +245,10 @@ export class InstanceAttempt implements RunningAttempt {
         clock: this.#host.clock,
         signal,
         runCommand: container?.exec ?? ((...rest) => this.#runProgram(resources, ...rest)),
-        getEndpoint: (port) => getCheckEndpoint(resources.instance as InstanceResources, port),
+        getEndpoint: (port) =>
+          typeof port === 'number'
+            ? getPrivateEndpoint(container, port)
+            : getCheckEndpoint(resources.instance as InstanceResources, port),
         report: (health, message) => this.#setHealth(health, message),
       });
     };

@@ -127,6 +127,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
       limits: true,
       incarnation: 'i',
       metrics: '10.0.0.1:9464',
+      address: null,
       stopping: true,
       restarting: false,
       paused: false,

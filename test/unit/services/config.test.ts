@@ -157,7 +157,7 @@ const API = { env: { DB: '${services.db.sql}' } };
 const referencesOf = (c: ServiceCluster) =>
   listAssignments(c).flatMap(({ config }) => config?.references?.['services.db.sql'] ?? []);
 
-t.test('a reference waits for the address, and apply shows when that changes', async (t) => {
+t.test('a reference waits for the address, and follows it without an update', async (t) => {
   const c = await ServiceCluster.open(['a', 'b']);
   const common = { command: ['serve'], update: { minHealthyTime: 0 } };
   const apply = async (db: ServiceDefinition) => {
@@ -170,25 +170,26 @@ t.test('a reference waits for the address, and apply shows when that changes', a
   });
   await apply(on('w3'));
   await c.elapse(2000);
-  t.match(await c.get('api'), { instances: [], blocked: /service db, which has not run yet/ });
+  t.match(await c.get('api'), { instances: [], blocked: /service db, which has no address yet/ });
   await c.join('w3', 'c');
   await c.settle('api');
   t.same(referencesOf(c), ['w3:5432']);
   t.same(await apply(on('w3')), ['none']);
 
   const ports = [{ name: 'sql', static: 5433 }];
-  t.same(await apply({ ...on('w3'), ports }), ['update', 'services.db.sql: w3:5432 -> w3:5433']);
+  t.same(await apply({ ...on('w3'), ports }), ['none']);
+  await c.elapse(2000);
   await c.settle('api');
   t.same(referencesOf(c), ['w3:5433']);
 
   const moved = { ...on('w1'), ports, volumes: [{ name: 'copy' }] };
-  await c.deploy('db', moved);
-  t.same(await apply(moved), ['update', 'services.db.sql: w3:5433 -> w1:5433']);
+  t.same(await apply(moved), ['none']);
+  await c.elapse(2000);
   await c.settle('api');
   t.same(referencesOf(c), ['w1:5433']);
 });
 
-t.test('a cycle of references is rejected while its services have no address', async (t) => {
+t.test('a cycle of references starts, also against the order of dependsOn', async (t) => {
   const c = await ServiceCluster.open(['a', 'b']);
   const peer = { ...DB, volumes: [{ name: 'peer' }], ...API };
   const back = { env: { PEER: '${services.peer.sql}' } };
@@ -196,28 +197,20 @@ t.test('a cycle of references is rejected while its services have no address', a
     const services = { peer: { command: ['x'], ...peer }, db: { command: ['x'], ...DB, ...db } };
     return c.call('apply', { body: { services } });
   };
-  for (const db of [back, { dependsOn: ['peer'] }])
-    await t.rejects(apply(db), {
-      code: 'invalidRequest',
-      path: ['services', 'peer', 'env', 'DB'],
-      reason: /^peer -> db -> peer is a cycle/,
-    });
-  await apply({});
+  await apply({ ...back, dependsOn: ['peer'] });
   await c.settle('peer');
-  await apply(back);
-  t.match(await c.settle('db'), { version: 2 });
+  t.match(await c.settle('db'), { version: 1 });
 });
 
 t.test("a team cannot learn another's address, nor attract its references", async (t) => {
   const c = await ServiceCluster.open(['a']);
   const team = callerOf('execute', ['api']);
-  const missing = { message: /env\.DB: there is no other service db:/ };
+  const missing = { message: /env\.DB: there is no service db:/ };
   await t.rejects(c.apply('api', API, team), missing);
-  await c.deploy('db', { ...DB, volumes: [] });
-  await t.rejects(c.apply('api', API), { message: /needs a volume and a static port/ });
+  await c.deploy('db', { ports: ['sql'] });
+  await t.rejects(c.apply('api', API), { message: /needs one replica and a static port/ });
   await c.deploy('db', DB);
   await t.rejects(c.apply('api', API, team), missing);
-  await t.rejects(c.apply('db', { ...DB, ...API }), missing);
   const services = { api: { command: ['x'], ...API }, db: { command: ['x'], ...DB } };
   await t.rejects(c.call('apply', { body: { services }, query: { dryRun: true } }, team), {
     code: 'permissionDenied',

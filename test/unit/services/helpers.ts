@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
+import type { ApplicationHosts } from '../../../src/model/addresses.js';
 import type { Role } from '../../../src/model/access.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
@@ -52,6 +53,8 @@ export class ServiceCluster {
   offlineNodeIds: string[] = [];
   /** The volumes of each worker. It creates and deletes them as it is told, unless it is broken. */
   readonly disks = new Map<string, readonly VolumeRef[]>();
+  /** The host names that each worker has been sent. */
+  readonly hosts = new Map<string, ApplicationHosts>();
   readonly #silent = new Map<string, FakeWorker>();
 
   private constructor(sim: VirtualCluster) {
@@ -88,6 +91,7 @@ export class ServiceCluster {
     const { session, keep } = await this.call('registerNode', {
       body: {
         id,
+        address: id,
         labels: { zone },
         capabilities: { programs: true, containers: true, handlers: ['work'] },
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
@@ -202,6 +206,7 @@ export class ServiceCluster {
         changed = [...disk.filter(isKept), ...create];
       }
       if (line.type !== 'set' && line.type !== 'change') continue;
+      if (line.hosts) this.hosts.set(worker.id, { ...this.hosts.get(worker.id), ...line.hosts });
       for (const assignment of line.type === 'set' ? line.assignments : line.start) {
         const { taskId, epoch, run } = assignment;
         if (attempts.has(epoch)) continue;

@@ -67,6 +67,7 @@ function createWorker() {
           instance.exit = resolve;
         });
         hooks.onStarted?.({
+          address: null,
           exec: async () => ({ error: instance.isPassing ? null : 'failed', output: '' }),
           imageDigest: DIGEST,
           healthCheck: null,

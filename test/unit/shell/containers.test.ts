@@ -219,7 +219,7 @@ t.test('a worker logs once that the container engine does not respond', async (t
     policy: ALLOW_ALL,
     limits: { maxMemoryMiB: 1024, maxProcesses: 100 },
     hasGpus: () => false,
-    worker: { key: 'k', isStored: true, start: '1', nodeId: 'n', cluster: null },
+    worker: { key: 'k', isStored: true, hostsDir: null, start: '1', nodeId: 'n', cluster: null },
     isNeeded: () => false,
     onAdopted: () => t.fail('there is no container'),
     onChange: () => t.fail('the engine never answered, so nothing may change'),

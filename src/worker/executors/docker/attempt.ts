@@ -28,6 +28,7 @@ import {
 } from './client.js';
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
 import { findDigest, findHealthCheck, pinImage } from './image.js';
+import { NETWORK_LABEL, type NetworkMembership, refuseApplicationNetwork } from './networks.js';
 import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
 import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
@@ -64,6 +65,8 @@ export interface AttemptContext {
   /** Environment variables for its devices and secrets. */
   readonly variables: { readonly [name: string]: string };
   readonly ports: readonly PortBinding[];
+  /** null unless it joins the network of an application. */
+  readonly network: NetworkMembership | null;
   readonly files: readonly ResolvedFile[];
   /** Fills in the references of a service. */
   fill(text: string): string;
@@ -86,6 +89,9 @@ const KILL_WAIT_MS = 10_000;
 const OUTPUT_WAIT_MS = 10_000;
 /** How often an instance looks whether another container still writes to its mounts. */
 const WRITER_POLL_MS = 1000;
+const HOSTS_FILE = '/etc/hosts';
+const NETWORK_NOT_FOUND = /network (\S+ )?not found/i;
+const MAX_NETWORK_LOSSES = 3;
 
 /** Runs one attempt in a container. After any interruption it resumes from the engine's state. */
 export class ContainerAttempt implements RunningAttempt {
@@ -259,7 +265,7 @@ export class ContainerAttempt implements RunningAttempt {
       const error = await this.#guard(id);
       if (error !== null) return exclusiveUnsupported(error);
       if (this.#stopReason !== null) return this.#stoppedOutcome();
-      await docker.start(id);
+      await this.#withNetwork(() => docker.start(id));
     }
     if (state !== 'exited' && !this.#hasStarted) {
       await this.#reportStart(id);
@@ -299,9 +305,11 @@ export class ContainerAttempt implements RunningAttempt {
     const { docker } = this.#context;
     const { onStarted } = this.#hooks;
     if (onStarted === undefined) return;
-    const image = await docker.inspectImage((await docker.inspect(id)).Image);
+    const { Image, NetworkSettings } = await docker.inspect(id);
+    const image = await docker.inspectImage(Image);
     onStarted({
       exec: (argv, signal) => docker.exec(id, argv.map(this.#context.fill), signal),
+      address: Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null,
       imageDigest: findDigest(this.#run.image, image),
       healthCheck: findHealthCheck(image),
     });
@@ -354,7 +362,9 @@ export class ContainerAttempt implements RunningAttempt {
   async #tryCreate(run: ContainerRun, writes: readonly WriteAccess[]): Promise<string | null> {
     const { docker, containerName } = this.#context;
     try {
-      return await docker.create(containerName, this.#buildCreateRequest(run, writes));
+      await refuseApplicationNetwork(docker, run.network);
+      const request = this.#buildCreateRequest(await this.#joinNetwork(run), writes);
+      return await this.#withNetwork(() => docker.create(containerName, request));
     } catch (error) {
       if (!(error instanceof DockerApiError)) throw error;
       // Podman's status is 500.
@@ -379,6 +389,30 @@ export class ContainerAttempt implements RunningAttempt {
     if (State.Status === 'created') return Id;
     await docker.remove(Id);
     return null;
+  }
+
+  /** Adds the network of its application, and its names unless it has a hosts file of its own. */
+  async #joinNetwork(run: ContainerRun): Promise<ContainerRun> {
+    const { network, files } = this.#context;
+    if (network === null) return run;
+    const source = await network.prepare();
+    const mounts = [...(run.mounts ?? [])];
+    if (![...mounts, ...files].some(({ target }) => target === HOSTS_FILE))
+      mounts.push({ source, target: HOSTS_FILE, readOnly: true });
+    return { ...run, mounts, network: network.name };
+  }
+
+  /** Repeats a call if another worker of this engine has just removed the network as unused. */
+  async #withNetwork<Result>(call: () => Promise<Result>): Promise<Result> {
+    const { network } = this.#context;
+    for (let losses = 0; ; losses++)
+      try {
+        return await call();
+      } catch (error) {
+        const isLost = error instanceof DockerApiError && NETWORK_NOT_FOUND.test(error.message);
+        if (network === null || !isLost || losses === MAX_NETWORK_LOSSES) throw error;
+        await network.prepare();
+      }
   }
 
   async #pull(image: string): Promise<void> {
@@ -415,8 +449,12 @@ export class ContainerAttempt implements RunningAttempt {
       const key = `${port}/${protocol}`;
       bindings[key] = [...(bindings[key] ?? []), binding];
     }
+    const { network } = this.#context;
     return {
       Image: run.image,
+      ...(network && {
+        NetworkingConfig: { EndpointsConfig: { [network.name]: { Aliases: network.aliases } } },
+      }),
       ExposedPorts: Object.fromEntries(Object.keys(bindings).map((port) => [port, {}])),
       // For the engine, one empty string clears the entry point.
       ...(run.entrypoint == null
@@ -435,6 +473,7 @@ export class ContainerAttempt implements RunningAttempt {
       Labels: {
         ...this.#context.labels,
         [WRITES_LABEL]: JSON.stringify(writes),
+        [NETWORK_LABEL]: network?.name ?? '',
       },
       HostConfig: {
         // Without an init, the program is process 1, and signals without a handler do not end it.
@@ -512,7 +551,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.#stopReason !== null) return this.#stoppedOutcome();
     if (error instanceof PolicyError)
       return codedFailure(error.code, error.message, {
-        nonRetryable: error.code !== 'mountMissing',
+        nonRetryable: error.code !== 'mountMissing' && error.code !== 'networkMissing',
       });
     if (error instanceof ImagePullError)
       return codedFailure(error.code, error.message, {
@@ -538,7 +577,7 @@ export class ContainerAttempt implements RunningAttempt {
         'mountMissing',
         `a file or directory to mount does not exist on this node: ${message}`,
       );
-    if (/network \S+ not found/i.test(message))
+    if (NETWORK_NOT_FOUND.test(message))
       return codedFailure(
         'networkMissing',
         `the container engine of this node has no such network: ${message}`,

@@ -67,6 +67,9 @@ interface ContainerDetails {
     readonly Cmd?: readonly string[] | null;
   };
   readonly HostConfig: { readonly Init?: boolean };
+  readonly NetworkSettings?: {
+    readonly Networks?: { readonly [name: string]: { readonly IPAddress: string } } | null;
+  };
 }
 
 export interface ImageDetails {
@@ -84,6 +87,13 @@ export interface ImageDetails {
       readonly Retries?: number;
     };
   };
+}
+
+export interface NetworkDetails {
+  readonly Id: string;
+  readonly Name: string;
+  readonly Labels?: ContainerSummary['Labels'] | null | undefined;
+  readonly Options?: { readonly [name: string]: string } | null | undefined;
 }
 
 export interface LogRange {
@@ -146,6 +156,30 @@ export class DockerClient {
         docker.createContainer({ ...options, abortSignal }),
       )
     ).id;
+  }
+
+  listNetworks(label: string): Promise<NetworkDetails[]> {
+    return this.#request((docker, abortSignal) =>
+      docker.listNetworks({ filters: { label: [label] }, abortSignal }),
+    );
+  }
+
+  /** Takes a name, an id or the beginning of an id. Returns null if there is no such network. */
+  inspectNetwork(name: string): Promise<NetworkDetails | null> {
+    return this.#request((docker) => docker.getNetwork(name).inspect()).catch(
+      (error) => ignoreStatus(404)(error) ?? null,
+    );
+  }
+
+  async createNetwork(options: Docker.NetworkCreateOptions): Promise<void> {
+    await this.#request((docker, abortSignal) => docker.createNetwork({ ...options, abortSignal }));
+  }
+
+  /** Does nothing if the network is gone, or in use, for which each engine has its own status. */
+  async removeNetwork(id: string): Promise<void> {
+    await this.#request((docker) => docker.getNetwork(id).remove()).catch(
+      ignoreStatus(403, 404, 409, 500),
+    );
   }
 
   /** Extracts a tar archive into the root of a container. */

@@ -26,6 +26,9 @@ import {
 } from '../../resources/attempt-resources.js';
 import { findDigest } from './image.js';
 import { fetchValueFile } from './results-archive.js';
+import { toLocalName } from '../../../model/application.js';
+import { joinsNetwork } from '../../../model/addresses.js';
+import { ApplicationNetworks, type NetworkMembership } from './networks.js';
 import { ContainerReaper } from './reaper.js';
 import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
 import { waitAtMost } from '../../../client/retry.js';
@@ -45,6 +48,7 @@ export interface ContainerExecutorOptions {
   readonly worker: {
     readonly key: string;
     readonly isStored: boolean;
+    readonly hostsDir: string | null;
     readonly start: string;
     readonly nodeId: string;
     readonly cluster: ClusterRef | null;
@@ -53,7 +57,7 @@ export interface ContainerExecutorOptions {
   readonly isNeeded: (epoch: number) => boolean;
   /** Called for each container of an earlier process. The callee must resume it with start(). */
   readonly onAdopted: (attempt: AdoptedAttempt) => void;
-  /** Called when `available` changes. */
+  /** Called when `available` or `networks.hasFirewall` changes. */
   readonly onChange: () => void;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -81,11 +85,14 @@ const REFUSED_STOP_SECONDS = 10;
  * to run containers.
  */
 export class ContainerExecutor implements Executor {
+  readonly networks: ApplicationNetworks;
   readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
   /** Containers of an earlier process of this worker, by epoch. */
   readonly #recoveredIds = new Map<number, string>();
   #hasAdopted = false;
+  /** The cluster of the adopted containers, which may restart before any manager has responded. */
+  #adoptedClusterId = '';
   /** null until the first container is started. */
   #reaper: ContainerReaper | null = null;
   /** null until it was asked for the first time. */
@@ -100,6 +107,7 @@ export class ContainerExecutor implements Executor {
   constructor(options: ContainerExecutorOptions) {
     this.#options = options;
     this.#docker = new DockerClient(options.socket);
+    this.networks = new ApplicationNetworks(this.#docker, options.worker, options.logger);
   }
 
   /** Whether the engine responds. */
@@ -132,7 +140,9 @@ export class ContainerExecutor implements Executor {
     const inside = volumes.map((volume) => ({ ...volume, path: volume.target as string }));
     const { fill, files } = resolveConfig(config ?? {}, resources, '');
     const resolved = config === undefined ? run : mapRunTexts(run, fill);
+    const network = this.#joinNetwork(assignment);
     const attempt = new ContainerAttempt(assignment, resolved, existingId, hooks, {
+      network,
       fill,
       files,
       docker: this.#docker,
@@ -161,11 +171,23 @@ export class ContainerExecutor implements Executor {
       watchdog: lease === undefined ? null : new Watchdog(assignment, lease, clock),
     });
     void attempt.done.then(() => this.#sweepWithin(SWEEP_SOON_MS));
+    void attempt.done.then(() => network?.leave());
     return attempt;
   }
 
   /** The attempt of a preflight ends when it has created and checked its container. */
   readonly preflight = this.start;
+
+  get #clusterId(): string {
+    return this.#options.worker.cluster?.id ?? this.#adoptedClusterId;
+  }
+
+  /** Only instances have a host name: a migration must not get the requests for its service. */
+  #joinNetwork({ application, run, instance }: Assignment): NetworkMembership | null {
+    if (application === undefined || !joinsNetwork(run)) return null;
+    const aliases = instance === undefined ? [] : [toLocalName(application, instance.service)];
+    return this.networks.join(this.#clusterId, application, aliases);
+  }
 
   /** Removes the containers that are left, except those of detached attempts. */
   async close(isDetached: (epoch: number) => boolean): Promise<void> {
@@ -196,12 +218,12 @@ export class ContainerExecutor implements Executor {
     { env: _, ...run }: ContainerRun,
     { devices, instance }: AttemptResources,
   ): Record<string, string> {
-    const { key, cluster, nodeId } = this.#options.worker;
+    const { key, nodeId } = this.#options.worker;
     const { config } = assignment;
     const { type, image, mounts, user, network } = run;
     return {
       [WORKER]: key,
-      'quorate.cluster': cluster?.id ?? '',
+      'quorate.cluster': this.#clusterId,
       'quorate.node': nodeId,
       'quorate.task': assignment.taskId,
       [EPOCH]: String(assignment.epoch),
@@ -243,9 +265,11 @@ export class ContainerExecutor implements Executor {
     const { worker, logger, onChange } = this.#options;
     let listed: ContainerSummary[] = [];
     let isAvailable = true;
+    const hadFirewall = this.networks.hasFirewall;
     try {
       const timeoutMs = this.#engineAvailable === null ? FIRST_LIST_TIMEOUT_MS : LIST_TIMEOUT_MS;
       listed = await this.#docker.list(`${WORKER}=${worker.key}`, timeoutMs);
+      await this.networks.inspectEngine();
       if (!this.#hasAdopted) await this.#adopt(listed);
     } catch (error) {
       listed = [];
@@ -269,7 +293,8 @@ export class ContainerExecutor implements Executor {
     if (isAvailable) for (const resolve of this.#engineWaiters.splice(0)) resolve();
     const wasAvailable = this.#engineAvailable === true;
     this.#engineAvailable = isAvailable;
-    if (isAvailable !== wasAvailable) onChange();
+    if (isAvailable !== wasAvailable || hadFirewall !== this.networks.hasFirewall) onChange();
+    if (isAvailable) await this.networks.sweep(retained);
     const soon = retained.some(({ State }) => State === 'exited') || this.#engineWaiters.length > 0;
     this.#sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
   }
@@ -321,6 +346,7 @@ export class ContainerExecutor implements Executor {
       }
       // The references in its variables were filled in already, and a restart must not do it again.
       const escaped = mapRunTexts({ env }, (text) => text.replace(SERVICE_REFERENCE, '$$$&'));
+      this.#adoptedClusterId = Labels['quorate.cluster'] ?? '';
       this.#recoveredIds.set(assignment.epoch, Id);
       return {
         assignment: {

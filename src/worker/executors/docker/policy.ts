@@ -14,7 +14,12 @@ export interface ContainerPolicy {
 export const ALLOW_ALL: ContainerPolicy = { mounts: null, users: null, networks: null };
 
 export class PolicyError extends Error {
-  readonly code: 'mountNotAllowed' | 'mountMissing' | 'userNotAllowed' | 'networkNotAllowed';
+  readonly code:
+    | 'mountNotAllowed'
+    | 'mountMissing'
+    | 'userNotAllowed'
+    | 'networkNotAllowed'
+    | 'networkMissing';
   constructor(code: PolicyError['code'], message: string) {
     super(message);
     this.code = code;

@@ -1,6 +1,7 @@
 import { listTrouble } from '../../../../cluster/queries/trouble.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { type Alert, compareAlerts, createAlert } from '../../../../model/alert.js';
+import { joinsNetwork } from '../../../../model/addresses.js';
 import { inScope, isWithin, type Scope } from '../../../../model/scope.js';
 import type { Overview, Throughput } from '../../../../protocol/schemas/overview.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -34,6 +35,7 @@ export function computeAlerts(
     // These concern the machines and limits of the whole cluster, which a team does not operate.
     ...(leadership === null || scope !== undefined ? [] : leadership.alerts()),
     ...computeLostNodeAlerts(state, scope),
+    ...computeFirewallAlerts(state, scope),
     ...listTrouble(state, scope),
     ...computeScheduleAlerts(state, scope),
     ...computeWorkflowAlerts(state, replica.finished, scope, replica.clusterMs()),
@@ -87,6 +89,22 @@ function computeSilentManagerAlerts(replica: Replica): Alert[] {
     byName.set(name, createAlert('managerSilent', name, text));
   }
   return [...byName.values()];
+}
+
+/** A missing firewall matters only where an application has a network. */
+function computeFirewallAlerts({ nodes }: ClusterState, scope: Scope): Alert[] {
+  return [...nodes.values()]
+    .filter(
+      ({ capabilities, queues }) => capabilities?.firewall === false && isWithin(queues, scope),
+    )
+    .filter(({ assigned }) =>
+      [...assigned.values()].some(({ options, run }) => options.application && joinsNetwork(run)),
+    )
+    .slice(0, MAX_NAMED_NODES)
+    .map(({ id }) => {
+      const text = `The container engine of node ${id} seems to run without its firewall, so any container there can reach the private ports of applications: start dockerd with its defaults for iptables, ip-masq and bridge.`;
+      return createAlert('firewallMissing', id, text, `nodes/${encodeURIComponent(id)}`);
+    });
 }
 
 function computeLostNodeAlerts({ nodes }: ClusterState, scope: Scope): Alert[] {

@@ -44,14 +44,7 @@ import { checkDependencies, createServiceFinder } from './dependencies.js';
 import { listVolumeChanges, planScheduleRemovals, planServiceRemovals } from './membership.js';
 import { FileNames } from './names.js';
 import type { FoundService, ServiceFinder } from './run-config.js';
-import {
-  diff,
-  diffAddresses,
-  diffServices,
-  keyFiles,
-  SCHEDULE_SHAPE,
-  SERVICE_SHAPE,
-} from './diff.js';
+import { diff, diffServices, keyFiles, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
 import { toError } from '../rejections.js';
 import { allows } from '../../../../model/permissions.js';
 import type { PayloadHeader } from '../../../../model/payload.js';
@@ -468,7 +461,6 @@ function planService(
           { application: parsed.settings.application },
         ),
         ...diffServices([current, parsed], ...rollouts),
-        ...diffAddresses(current, parsed),
       ];
   return {
     change: {

@@ -79,9 +79,10 @@ export function parseService(
     throw fieldError(['spreadBy'], 'a global service runs on every matching node: remove it');
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
   const { config, ...variables } = parseRunConfig(definition);
-  const addresses = parseReferences(definition, ports, (other) =>
-    find(other)?.id === id ? undefined : find(other),
-  );
+  const addresses = parseReferences(definition, ports, find);
+  const { updateGroup = null } = definition;
+  if (updateGroup !== null && !application)
+    throw fieldError(['updateGroup'], 'a group is part of an application: give the file a name');
   const plain = { ...definition, ...variables };
   const task = parseTask(replica, id, queue, plain, caller);
   const update = parseUpdate(definition, options.update, findSingleWriterData(task));
@@ -95,6 +96,7 @@ export function parseService(
       replicas,
       spreadBy,
       update,
+      updateGroup,
       route,
       dependsOn,
       ...(application && { application }),
@@ -264,7 +266,7 @@ function requirePort(ports: readonly Port[], name: string | undefined, section: 
 }
 
 function parseHealthCheck(
-  { healthCheck }: ServiceDefinition,
+  { healthCheck, image, network }: ServiceDefinition,
   { headers, ...timing } = SERVICE_ROWS.healthCheck.default,
   ports: readonly Port[],
 ): HealthCheck | null {
@@ -277,7 +279,13 @@ function parseHealthCheck(
     throw fieldError(['healthCheck', 'headers'], 'only an http check sends them: remove them');
   if (disable) return { type: 'none' };
   if (command === undefined) {
-    const target = { ...timing, port: requirePort(ports, port, 'healthCheck') };
+    const isPrivate = typeof port === 'number';
+    if (isPrivate && (image === undefined || network === 'host' || network === 'none'))
+      throw fieldError(
+        ['healthCheck', 'port'],
+        'only a container with a network of its own has private ports: give a name from ports',
+      );
+    const target = { ...timing, port: isPrivate ? port : requirePort(ports, port, 'healthCheck') };
     return http === undefined
       ? { ...target, type: 'tcp' }
       : { ...target, type: 'http', path: http, ...(hasHeaders && { headers }) };
@@ -422,6 +430,7 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
     },
     spreadBy,
     update,
+    updateGroup: settings.updateGroup,
     shutdownDelay,
     route,
     queue,

@@ -1,13 +1,13 @@
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { inScope } from '../../../../model/scope.js';
 import { getVersion } from '../../../../model/service.js';
-import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
+import { fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
 import { findServiceId } from './names.js';
-import { type FoundService, forEachReference, type ServiceFinder } from './run-config.js';
+import type { FoundService, ServiceFinder } from './run-config.js';
 
 /** The services of a file. */
 export interface FileServices {
@@ -35,22 +35,9 @@ export function createServiceFinder(
     const kept = stored?.isRemoving || file.pruned.has(id) ? undefined : stored;
     const given = file.byId.get(id);
     const definition = given ?? (kept && toDefinition({ ...getVersion(kept), settings: kept }));
-    const known = { id, application: (given ? file : kept)?.application, host: stored?.host };
+    const known = { id, application: (given ? file : kept)?.application };
     return definition && { queue: stored?.queue ?? id, ...definition, ...known };
   };
-}
-
-/** The services for which a new version waits: its `dependsOn`, and those with no address yet. */
-function listAwaited(definition: FoundService, find: ServiceFinder): Map<string, FieldPath> {
-  const awaited = new Map<string, FieldPath>(
-    definition.dependsOn?.map((name, index) => [name, ['dependsOn', index]]),
-  );
-  forEachReference(definition, (name, path) => {
-    const [kind, other = ''] = name.split('.');
-    if (kind === 'services' && !awaited.has(other) && !find(other, definition)?.host)
-      awaited.set(other, path);
-  });
-  return awaited;
 }
 
 /** Throws unless the service waits only for known services, and not for itself. */
@@ -64,13 +51,14 @@ export function checkDependencies(
     if (service?.id === own.id) return [own.id];
     if (service === undefined || visited.has(service.id)) return null;
     visited.add(service.id);
-    for (const next of listAwaited(service, find).keys()) {
+    for (const next of service.dependsOn ?? []) {
       const path = findPathBack(find(next, service));
       if (path !== null) return [service.id, ...path];
     }
     return null;
   };
-  for (const [name, field] of listAwaited(own, find)) {
+  for (const [index, name] of own.dependsOn?.entries() ?? []) {
+    const field = ['dependsOn', index];
     if (find(name) === undefined) {
       const known = names.filter((each) => find(each));
       const place =

@@ -1,5 +1,4 @@
 import { isSame } from '../../../../cluster/queries/services.js';
-import { formatEndpoint } from '../../../shared/config.js';
 import { HIDDEN } from '../../../../model/access.js';
 import { formatExactDuration } from '../../../../model/durations.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../../model/options/run.js';
@@ -95,18 +94,6 @@ export function diffServices(versions: readonly ParsedService[], ...extras: obje
     ({ field }) => !derived.every((each) => each[field]),
   );
 }
-
-/** The changed addresses of references that both have: the caller may not see those of others. */
-export const diffAddresses = (before: ParsedService, after: ParsedService): Field[] =>
-  (after.template.addresses ?? []).flatMap((next) => {
-    const last = before.template.addresses?.find(
-      ({ name, queue }) => name === next.name && queue === next.queue,
-    );
-    const [a, b] = [last ?? next, next].map(
-      ({ host, port }) => host && formatEndpoint({ host, port }),
-    );
-    return diff(a, b, {}, [next.name]);
-  });
 
 export const SERVICE_SHAPE: Shape = {
   fields: {

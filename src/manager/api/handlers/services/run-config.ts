@@ -1,14 +1,9 @@
 /** The secret variables, files and references in the definition of a service. */
 import { isWithin } from '../../../../cluster/queries/services.js';
+import type { ServiceReference } from '../../../../model/addresses.js';
 import { sortedKeys } from '../../../../model/options/types.js';
 import { fillReferences } from '../../../../model/parameters.js';
-import type {
-  InstanceFile,
-  InstanceTemplate,
-  Port,
-  RunConfig,
-  ServiceAddress,
-} from '../../../../model/service.js';
+import type { InstanceFile, InstanceTemplate, Port, RunConfig } from '../../../../model/service.js';
 import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
@@ -102,7 +97,6 @@ export type FoundService = ServiceDefinition & {
   readonly id: string;
   readonly queue: string;
   readonly application: string | undefined;
-  readonly host?: string | undefined;
 };
 
 /**
@@ -111,44 +105,45 @@ export type FoundService = ServiceDefinition & {
  */
 export type ServiceFinder = (name: string, from?: FoundService) => FoundService | undefined;
 
-function toAddress(name: string, path: FieldPath, find: ServiceFinder): ServiceAddress {
-  const [, service = '', ...rest] = name.split('.');
+function toReference(name: string, path: FieldPath, find: ServiceFinder): ServiceReference {
+  const [, service = '', portName, part] =
+    /^services\.(.+?)\.([^.]+)(?:\.(host|port))?$/.exec(name) ?? [];
+  if (portName === undefined)
+    throw fieldError(path, `\${${name}} names no port: write \${services.SERVICE.PORT}`);
   const other = find(service);
   if (other === undefined)
-    throw fieldError(
-      path,
-      `there is no other service ${service}: add it to the file, or apply it first`,
-    );
-  const port = other.ports?.find(
-    (each) => typeof each !== 'string' && each.name === rest.join('.'),
+    throw fieldError(path, `there is no service ${service}: add it to the file, or apply it first`);
+  const { id, queue, ports = [], replicas = 1, mode } = other;
+  const isStatic = ports.some(
+    (each) => typeof each !== 'string' && each.name === portName && each.static,
   );
-  if (typeof port !== 'object' || port.static === undefined || !other.volumes?.length)
+  if (!isStatic || replicas > 1 || mode === 'global')
     throw fieldError(
       path,
-      `\${${name}} needs a volume and a static port of that name: reach other services through a proxy`,
+      `for \${${name}}, service ${service} needs one replica and a static port named ${portName}: reach others by host name, or through a proxy`,
     );
   return {
     name,
-    service: other.id,
-    queue: other.queue,
-    port: port.static,
-    host: other.host ?? null,
+    service: id,
+    queue,
+    port: portName,
+    ...(part && { part: part as 'host' | 'port' }),
   };
 }
 
-/** Returns the addresses of other services. Throws for a reference that leads nowhere. */
+/** Returns the references to services. Throws for a reference that leads nowhere. */
 export function parseReferences(
   definition: ServiceDefinition,
   ports: readonly Port[],
   find: ServiceFinder,
-): ServiceAddress[] {
-  const addresses = new Map<string, ServiceAddress>();
+): ServiceReference[] {
+  const addresses = new Map<string, ServiceReference>();
   const known = ['files.dir', ...ports.map(({ name }) => `ports.${name}`)];
   forEachReference(definition, (name, path) => {
     if (path[0] === 'beforeRollout' && name.startsWith('ports.'))
       throw fieldError(path, 'beforeRollout has no ports: remove the reference');
     if (name.startsWith('services.') && !addresses.has(name))
-      addresses.set(name, toAddress(name, path, find));
+      addresses.set(name, toReference(name, path, find));
     if (known.includes(name) || addresses.has(name)) return;
     throw fieldError(
       path,

@@ -1,0 +1,191 @@
+/* Where services are reached, and what follows when that changes (docs/guides/networks.md). */
+import {
+  formatReference,
+  type HostEntry,
+  isLoopbackHost,
+  joinsNetwork,
+  type ReferenceUpdate,
+  type ServiceReference,
+} from '../../model/addresses.js';
+import { toLocalName } from '../../model/application.js';
+import type { NodeId } from '../../model/ids.js';
+import {
+  asRunning,
+  getVersion,
+  type Instance,
+  type InstanceTemplate,
+  listPortKinds,
+  type Service,
+  type ServiceVersion,
+} from '../../model/service.js';
+import type { ClusterState } from '../state/state.js';
+import { findReplicaNode } from './places.js';
+import { isFullyAvailable, observeAll } from './services.js';
+
+interface Location {
+  readonly nodeId: NodeId;
+  readonly host: string;
+  readonly template: InstanceTemplate;
+}
+
+/** Where the service serves, or else where it is placed; or null. */
+function findLocation(state: ClusterState, service: Service): Location | null {
+  const nodeId = findReplicaNode(state, service);
+  if (nodeId === null) return null;
+  const [serving] = observeAll(state, service.id)
+    .filter((each) => each.state === 'healthy' && each.nodeId === nodeId)
+    .sort((a, b) => (a.instance.id < b.instance.id ? -1 : 1));
+  // An adopted container keeps the address that its node had when it started.
+  const host = serving?.instance.status?.host ?? state.nodes.get(nodeId)?.address;
+  const { template } = getVersion(asRunning(service), serving?.instance.version);
+  return host ? { nodeId, host, template } : null;
+}
+
+/** The host names of an application that work on every node. PERF: O(services). */
+export function listHosts(state: ClusterState, application: string): HostEntry[] {
+  const entries: HostEntry[] = [];
+  for (const service of state.services.byId.values()) {
+    if (service.application !== application || asRunning(service).replicas !== 1) continue;
+    const location = findLocation(state, service);
+    if (location === null || listPortKinds(location.template).length === 0) continue;
+    const aliasNodeId = joinsNetwork(location.template.task.run) ? location.nodeId : null;
+    entries.push({ name: toLocalName(application, service.id), host: location.host, aliasNodeId });
+  }
+  return entries;
+}
+
+/**
+ * The text of a reference in a version of `user`, or null if it leads nowhere now. With `ownNodeId`,
+ * a reference to the user itself leads to that node.
+ */
+export function resolveReference(
+  state: ClusterState,
+  { settings: user, template }: Pick<ServiceVersion, 'settings' | 'template'>,
+  reference: ServiceReference,
+  ownNodeId: NodeId | null = null,
+): string | null {
+  const target = state.services.byId.get(reference.service);
+  if (target?.queue !== reference.queue) return null;
+  const isOwn = target.id === user.id;
+  const location = findLocation(state, target);
+  const host = (isOwn && ownNodeId && state.nodes.get(ownNodeId)?.address) || location?.host;
+  const findPort = (each?: InstanceTemplate) =>
+    each?.ports.find((port) => port.name === reference.port && port.static);
+  // A port that an update adds is known before that update starts.
+  const source = [isOwn ? template : location?.template, getVersion(target).template].find(
+    findPort,
+  );
+  const port = findPort(source);
+  if (!host || !source || !port?.static) return null;
+  const { application } = target;
+  const sharesNetwork =
+    application !== undefined &&
+    application === user.application &&
+    [source, template].every(({ task }) => joinsNetwork(task.run));
+  // A container cannot reach the loopback address of its node.
+  return sharesNetwork && isLoopbackHost(host)
+    ? formatReference(
+        reference,
+        toLocalName(application, target.id),
+        port.containerPort ?? port.static,
+      )
+    : formatReference(reference, host, port.static);
+}
+
+/** The first reference of a version that has never led anywhere, if there is one. */
+export const findUnresolved = (
+  state: ClusterState,
+  version: Pick<ServiceVersion, 'settings' | 'template' | 'references'>,
+): ServiceReference | undefined =>
+  version.template.addresses?.find(
+    (each) => !version.references?.[each.name] && resolveReference(state, version, each) === null,
+  );
+
+/** The service with the current texts of its references, or the same object if nothing has changed. */
+export function followReferences(state: ClusterState, given: Service, nowMs: number): Service {
+  const service = withCurrentTexts(state, given, nowMs);
+  const referenceUpdate = findNextUpdate(state, service, nowMs);
+  return referenceUpdate === null ? service : { ...service, referenceUpdate };
+}
+
+function withCurrentTexts(state: ClusterState, service: Service, nowMs: number): Service {
+  const { version: desired, stableVersion, servedVersions } = service;
+  const startable = [
+    desired,
+    stableVersion,
+    servedVersions.at(-1),
+    getVersion(service).hold?.previous,
+  ];
+  const versions = service.versions.map((version) => {
+    if (!startable.includes(version.number)) return version;
+    let { references } = version;
+    for (const each of version.template.addresses ?? []) {
+      const [text, last] = [resolveReference(state, version, each), references?.[each.name]];
+      if (text === null || text === last?.text) continue;
+      // An instance always has its own address right.
+      const changedAt = last === undefined || each.service === service.id ? 0 : nowMs;
+      references = { ...references, [each.name]: { text, changedAt } };
+    }
+    return references && references !== version.references ? { ...version, references } : version;
+  });
+  const isSame = versions.every((each, index) => each === service.versions[index]);
+  return isSame ? service : { ...service, versions };
+}
+
+/** When a reference has last changed since the instance was created, or null if none has. */
+function findChangeTime(service: Service, { version, createdAt }: Instance): number | null {
+  const { references } = getVersion(service, version);
+  if (references === undefined) return null;
+  const changedAt = Math.max(...Object.values(references).map((each) => each.changedAt));
+  return changedAt > createdAt ? changedAt : null;
+}
+
+/** Whether the instance must be replaced now. One that has served waits for its service's turn. */
+export function hasOutdatedReference(service: Service, instance: Instance): boolean {
+  const changedAt = findChangeTime(service, instance);
+  if (changedAt === null) return false;
+  return !instance.status?.wasHealthy || changedAt <= (service.referenceUpdate?.startedAt ?? 0);
+}
+
+const awaitsTurn = ({ services }: ClusterState, service: Service): boolean =>
+  service.versions.some(({ references }) => references !== undefined) &&
+  [...services.instancesOf(service.id).values()].some(
+    (each) => findChangeTime(service, each) !== null && !hasOutdatedReference(service, each),
+  );
+
+/** Begins or ends the service's turn to replace instances. Returns null if neither is due. */
+function findNextUpdate(
+  state: ClusterState,
+  service: Service,
+  nowMs: number,
+): ReferenceUpdate | null {
+  const last = service.referenceUpdate;
+  if (awaitsTurn(state, service) && (last?.isDone === false || isNext(state, service, nowMs)))
+    return { startedAt: nowMs, isDone: false };
+  if (last === undefined || last.isDone) return null;
+  const instances = [...state.services.instancesOf(service.id).values()];
+  const isReplaced =
+    !instances.some((each) => hasOutdatedReference(service, each)) &&
+    isFullyAvailable(state, service, nowMs);
+  // A service that does not recover must not leave the others with a wrong address for ever.
+  const progressAt = instances
+    .filter(({ restarts, status }) => restarts === 0 && status?.wasHealthy)
+    .reduce((latest, { createdAt }) => Math.max(latest, createdAt), last.startedAt);
+  const isStuck = nowMs - progressAt >= service.update.progressDeadline;
+  return isReplaced || isStuck ? { ...last, isDone: true } : null;
+}
+
+/** Users of the same service take turns, each after its `dependsOn`. PERF: O(services). */
+function isNext(state: ClusterState, service: Service, nowMs: number): boolean {
+  const { byId } = state.services;
+  const listTargets = ({ versions }: Service): string[] =>
+    versions.flatMap(({ template }) => template.addresses?.map((each) => each.service) ?? []);
+  const own = new Set(listTargets(service));
+  for (const other of byId.values())
+    if (other.referenceUpdate?.isDone === false && listTargets(other).some((id) => own.has(id)))
+      return false;
+  return !service.dependsOn?.some((id) => {
+    const other = byId.get(id);
+    return other && awaitsTurn(state, withCurrentTexts(state, other, nowMs));
+  });
+}

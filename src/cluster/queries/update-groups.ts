@@ -1,0 +1,23 @@
+/* Services with the same `updateGroup` are updated one at a time (docs/guides/networks.md). */
+import { getVersion, type Service } from '../../model/service.js';
+import type { ClusterState } from '../state/state.js';
+import { isFullyAvailable } from './services.js';
+
+/** The desired version decides, also while it is held. PERF: O(services) for a member of a group. */
+export function listOtherMembers({ services }: ClusterState, id: string): Service[] {
+  const { application, updateGroup } = services.byId.get(id) ?? {};
+  if (!updateGroup) return [];
+  return [...services.byId.values()].filter(
+    (each) =>
+      each.updateGroup === updateGroup && each.application === application && each.id !== id,
+  );
+}
+
+/**
+ * A member that must be available before a healthy instance of this service is replaced, if any. One
+ * whose first version is still held is no member yet, and may be waiting for this update.
+ */
+export const findAwaitedMember = (state: ClusterState, id: string, nowMs: number) =>
+  listOtherMembers(state, id).find(
+    (each) => getVersion(each).hold?.previous !== null && !isFullyAvailable(state, each, nowMs),
+  );

@@ -1,0 +1,83 @@
+import { lookup } from 'node:dns/promises';
+import { constants, existsSync, mkdtempSync } from 'node:fs';
+import { mkdir, open, readdir, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { type ApplicationHosts, type HostEntry, isLoopbackHost } from '../../../model/addresses.js';
+
+const LOCAL_LINES = '127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n';
+
+export interface HostsFilesOptions {
+  /** Where the files are kept across restarts of the worker, or null for a temporary directory. */
+  readonly hostsDir: string | null;
+  readonly nodeId: string;
+}
+
+/**
+ * One file for each application, which its containers mount as /etc/hosts. It has the names that the
+ * engine does not know: services on other nodes, and programs. Writes must not overlap.
+ */
+export class HostsFiles {
+  readonly #options: HostsFilesOptions;
+  readonly #entries = new Map<string, readonly HostEntry[]>();
+  #temporary: string | null = null;
+
+  constructor(options: HostsFilesOptions) {
+    this.#options = options;
+  }
+
+  /** Remembers the leader's entries for the next `write`. With `isComplete` it forgets all others. */
+  set(hosts: ApplicationHosts, isComplete: boolean): void {
+    if (isComplete) this.#entries.clear();
+    for (const [application, entries] of Object.entries(hosts))
+      this.#entries.set(application, entries);
+  }
+
+  /** Creates or updates the file, and returns its path. Without known entries, it keeps its own. */
+  async write(application: string): Promise<string> {
+    const directory = this.#options.hostsDir ?? this.#openTemporary();
+    const path = join(directory, application);
+    const entries = this.#entries.get(application);
+    if (entries === undefined && existsSync(path)) return path;
+    await mkdir(directory, { recursive: true });
+    const file = await open(path, constants.O_RDWR | constants.O_CREAT);
+    try {
+      const before = await file.readFile('utf8');
+      const remote = entries?.filter(({ aliasNodeId }) => aliasNodeId !== this.#options.nodeId);
+      const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, before)));
+      // A mount would not follow a rename, and after a truncation a reader could find no names.
+      const text = [LOCAL_LINES, ...lines].join('').padEnd(before.length, '\n');
+      if (text === before) return path;
+      await file.chmod(0o644);
+      await file.write(text, 0);
+      return path;
+    } finally {
+      await file.close();
+    }
+  }
+
+  /** Deletes the files of all applications for which `isUsed` is false. */
+  async prune(isUsed: (application: string) => boolean): Promise<void> {
+    const directory = this.#options.hostsDir ?? this.#temporary;
+    if (directory === null || !existsSync(directory)) return;
+    const names = await readdir(directory);
+    for (const name of names) if (!isUsed(name)) await rm(join(directory, name), { force: true });
+    if (this.#temporary === null || names.some(isUsed)) return;
+    this.#temporary = null;
+    await rm(directory, { recursive: true, force: true });
+  }
+
+  #openTemporary(): string {
+    this.#temporary ??= mkdtempSync(join(tmpdir(), 'quorate-hosts-'));
+    return this.#temporary;
+  }
+}
+
+/** A node may advertise a name. While that does not resolve, its line of `before` is kept. */
+async function formatLine({ name, host }: HostEntry, before: string): Promise<string> {
+  // The engine's networks have only IPv4 by default.
+  const found = await lookup(host, { order: 'ipv4first' }).catch(() => null);
+  if (found === null) return before.split(/^/m).find((line) => line.endsWith(` ${name}\n`)) ?? '';
+  // In a container, a loopback address would lead to the container itself.
+  return isLoopbackHost(found.address) ? '' : `${found.address} ${name}\n`;
+}

@@ -1,0 +1,214 @@
+/** Host names across nodes, references that follow a move, and update groups. */
+import t from '../../exact-tap.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import { idsOf, nodesOf, ServiceCluster } from './helpers.js';
+
+type Services = Record<string, ServiceDefinition>;
+const DB = { ports: [{ name: 'sql', static: 5432 }] };
+const USER = { env: { DB: '${services.db.sql}' } };
+const on = (id: string): ServiceDefinition => ({
+  constraints: [{ label: 'node.id', operator: 'in', values: [id] }],
+});
+
+function apply(c: ServiceCluster, given: Services, name = 'shop') {
+  const common = { image: 'serve', update: { minHealthyTime: 1000, progressDeadline: 5000 } };
+  const services = Object.entries(given).map(([id, each]) => [id, { ...common, ...each }]);
+  return c.call('apply', { body: { name, services: Object.fromEntries(services) } });
+}
+async function deploy(c: ServiceCluster, services: Services): Promise<void> {
+  await apply(c, services);
+  for (const id of Object.keys(services)) await c.settle(`shop.${id}`);
+}
+const listAssignments = (c: ServiceCluster) =>
+  [...c.workers.values()].flatMap(({ attempts }) => [...attempts.values()]);
+const referencesOf = (c: ServiceCluster, id: string): string[] =>
+  listAssignments(c)
+    .filter(({ instance }) => instance?.service === id)
+    .flatMap(({ config }) => Object.values(config?.references ?? {}));
+
+/** Lets time pass. Returns each set of the services that were not at rest at the same moment. */
+async function listChanging(c: ServiceCluster, names: string[], ms: number): Promise<string[]> {
+  const seen = new Set<string>();
+  for (const end = c.nowMs + ms; c.nowMs < end; await c.elapse(100)) {
+    const changing: string[] = [];
+    for (const name of names) {
+      const { instances, counts } = await c.get(`shop.${name}`);
+      if (instances.length !== 1 || counts.available !== 1) changing.push(name);
+    }
+    if (changing.length > 0) seen.add(changing.join());
+  }
+  return [...seen];
+}
+
+t.test('a name is known before its service starts, and follows it', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b', 'c']);
+  const others = {
+    many: { replicas: 2, ports: [{ name: 'http', static: 8080 }] },
+    dynamic: { ports: ['http'] },
+    late: { image: 'slow', ...on('w1') },
+  };
+  await apply(c, { db: { ...DB, ...on('w2'), dependsOn: ['late'] }, ...others });
+  await apply(c, { web: on('w1') }, 'blog');
+  await c.elapse(2000);
+  const entry = (host: string, aliasNodeId: string | null) => [{ name: 'db', host, aliasNodeId }];
+  t.same((await c.get('shop.db')).instances, []);
+  t.same(c.hosts.get('w1'), { shop: entry('w2', 'w2'), blog: [] });
+  await deploy(c, { db: { ...DB, ...on('w3'), network: 'host' } });
+  t.same(c.hosts.get('w1')?.['shop'], entry('w3', null));
+  c.hosts.clear();
+  await c.elapse(1000);
+  t.equal(c.hosts.size, 0, 'names that have not changed are not sent again');
+  await c.join('w1', 'a');
+  await c.call('removeService', { params: { id: 'shop.db' } });
+  await c.elapse(2000);
+  t.same(c.hosts.get('w1'), { shop: [], blog: [] });
+});
+
+t.test('a reference gives host and port, and waits only for placement', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const command = ['${services.db.sql}', '${services.db.sql.host}', '${services.db.sql.port}'];
+  await apply(c, { api: { command }, db: { ...DB, ...on('w2'), image: 'slow' } });
+  await c.elapse(1000);
+  t.match(await c.get('shop.api'), { instances: [], blocked: /shop.db, which has no address yet/ });
+  await c.join('w2', 'b', 10, { address: 'fd00::2' });
+  await c.settle('shop.api');
+  t.same(referencesOf(c, 'shop.api'), ['[fd00::2]:5432', 'fd00::2', '5432']);
+  for (const db of [{ ...DB, replicas: 2 }, { ...DB, mode: 'global' as const }, { ports: ['sql'] }])
+    await t.rejects(apply(c, { api: USER, db }), { message: /needs one replica and a static port/ });
+});
+
+t.test('on a loopback address, a container gets the name, and a program the node', async (t) => {
+  const c = await ServiceCluster.open([]);
+  await c.join('w1', 'a', 10, { address: '127.0.0.1' });
+  const ports = [{ name: 'sql', static: 15_432, containerPort: 5432 }];
+  await apply(c, { api: USER, db: { ports, image: 'slow' } });
+  await c.deploy('program', { env: { DB: '${services.shop.db.sql}' } });
+  t.same(referencesOf(c, 'shop.api'), ['db:5432']);
+  t.same(referencesOf(c, 'program'), ['127.0.0.1:15432']);
+});
+
+t.test('after a move, users are replaced one service at a time, without a migration', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b', 'c']);
+  await apply(c, {
+    db: { ...DB, ...on('w2') },
+    a: { ...USER, dependsOn: ['c'] },
+    b: { ...USER, beforeRollout: { command: ['migrate'] } },
+    c: { ...USER, volumes: [{ name: 'data', target: '/data' }] },
+    port: { env: { PORT: '${services.db.sql.port}' } },
+  });
+  const listMigrations = () => listAssignments(c).filter(({ taskId }) => /before/.test(taskId));
+  await c.until('shop.b', () => listMigrations().length > 0);
+  await c.crash(listMigrations()[0]?.taskId as string, 0);
+  const names = ['a', 'b', 'c', 'port'];
+  for (const name of names) await c.settle(`shop.${name}`);
+  await apply(c, { db: { ...DB, ...on('w3') } });
+  t.same(await listChanging(c, names, 9000), ['b', 'c', 'a']);
+  for (const id of ['shop.a', 'shop.b', 'shop.c']) {
+    t.same(referencesOf(c, id), ['w3:5432']);
+    t.match(await c.get(id), { version: 1, state: 'ready' });
+  }
+  t.same(listMigrations(), []);
+});
+
+t.test('a user that does not recover delays the others only until its deadline', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b', 'c']);
+  await deploy(c, {
+    db: { ...DB, ...on('w2') },
+    a: { ...USER, ...on('w1') },
+    b: { ...USER, ...on('w2') },
+  });
+  c.brokenNodeId = 'w1';
+  await deploy(c, { db: { ...DB, ...on('w3') } });
+  t.same(referencesOf(c, 'shop.b'), ['w2:5432']);
+  await c.elapse(7000);
+  t.same(referencesOf(c, 'shop.b'), ['w3:5432']);
+  t.same(referencesOf(c, 'shop.a'), ['w2:5432'], 'the old instance still runs');
+});
+
+t.test('users follow the loss of a node, also global and held ones, but not a crash', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await deploy(c, { db: DB });
+  await c.join('w2', 'b');
+  const held = { ...USER, ...on('w2') };
+  await deploy(c, { held, each: { ...held, mode: 'global' } });
+  await apply(c, { held: { ...held, beforeRollout: { command: ['migrate'] } } });
+  await c.crash(idsOf(await c.get('shop.db'))[0] as string);
+  t.same(await listChanging(c, ['held', 'each'], 3000), []);
+  c.kill('w1');
+  await c.elapse(15_000);
+  for (const id of ['shop.held', 'shop.each']) t.same(referencesOf(c, id), ['w2:5432']);
+});
+
+const MEMBERS = ['a', 'b', 'c'];
+const members = (changed: ServiceDefinition = {}): Services => {
+  const command = MEMBERS.map((name) => `\${services.${name}.sql.host}`);
+  const common = { ...DB, command, updateGroup: 'members', ...changed };
+  return Object.fromEntries(
+    MEMBERS.map((name) => [name, { ...common, volumes: [{ name, target: '/data' }] }]),
+  );
+};
+
+t.test('members that refer to each other start together, and are updated in turn', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b', 'c']);
+  c.isDependencyDown = true;
+  await apply(c, members());
+  await c.elapse(3000);
+  for (const name of MEMBERS) t.same(referencesOf(c, `shop.${name}`).sort(), ['w1', 'w2', 'w3']);
+  c.isDependencyDown = false;
+  for (const { taskId } of listAssignments(c)) await c.setHealth(taskId, 'healthy');
+  await c.elapse(3500);
+  // The last member waits for longer than its own deadline.
+  await apply(
+    c,
+    members({ image: 'next', update: { minHealthyTime: 3000, progressDeadline: 2000 } }),
+  );
+  t.same((await listChanging(c, MEMBERS, 12_000)).sort(), MEMBERS);
+  for (const name of MEMBERS) t.match(await c.get(`shop.${name}`), { version: 2, state: 'ready' });
+  for (const name of MEMBERS)
+    await c.call('restartService', { params: { id: `shop.${name}` }, body: {} });
+  t.same((await listChanging(c, MEMBERS, 12_000)).sort(), MEMBERS);
+});
+
+t.test('a version that breaks one member reaches no other, and can be repaired', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b', 'c']);
+  await deploy(c, members());
+  await apply(c, members({ image: 'crash' }));
+  const [broken, ...rest] = await listChanging(c, MEMBERS, 15_000);
+  t.same(rest, []);
+  const reason = new RegExp(`waits for service shop.${broken} of its updateGroup`);
+  for (const name of MEMBERS.filter((each) => each !== broken))
+    t.match(await c.get(`shop.${name}`), { rollout: { state: 'rolledBack', failure: { reason } } });
+  await apply(c, members({ image: 'fixed' }));
+  t.same((await listChanging(c, MEMBERS, 8000)).sort(), MEMBERS);
+});
+
+t.test('an update group ends at its application, and can be left', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const group = { updateGroup: 'members' };
+  await t.rejects(c.apply('a', group), { code: 'invalidRequest', path: ['services', 'a', 'updateGroup'] });
+  await apply(c, { down: { ...group, image: 'slow' } }, 'blog');
+  await apply(c, { down: { ...group, image: 'slow' } });
+  await apply(c, { down: { image: 'slow' } });
+  for (const image of ['one', 'two']) await deploy(c, { a: { ...group, image } });
+  t.match(await c.get('shop.a'), { version: 2, definition: group });
+});
+
+t.test('a service that moves refers to itself on its new node', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await deploy(c, { db: { ...DB, ...USER } });
+  await c.join('w2', 'b');
+  await c.call('drainNode', { params: { id: 'w1' }, body: {} });
+  await c.until('shop.db', (view) => nodesOf(view).join() === 'w2');
+  await c.settle('shop.db');
+  t.same(referencesOf(c, 'shop.db'), ['w2:5432']);
+  t.same(await listChanging(c, ['db'], 2000), []);
+});
+
+t.test('only a container with its own network has private ports to check', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const healthCheck = { tcp: true, port: 5432 } as const;
+  for (const each of [{}, { image: 'x', network: 'host' }, { image: 'x', network: 'none' }])
+    await t.rejects(c.apply('a', { ...each, healthCheck }), { message: /has private ports/ });
+  await c.apply('a', { image: 'x', healthCheck });
+  t.match((await c.get('a')).definition, { healthCheck });
+});

@@ -8,7 +8,7 @@
 const APPLICATION = '[a-z0-9][a-z0-9_-]{0,31}';
 export const APPLICATION_PATTERN = `^${APPLICATION}$`;
 /** The name of a service, or its id in an application. */
-export const SERVICE_REFERENCE_PATTERN = `^(${APPLICATION}\\.)?[A-Za-z0-9][A-Za-z0-9-]{0,62}$`;
+export const SERVICE_REFERENCE_PATTERN = `^(${APPLICATION}\\.)?[A-Za-z0-9][A-Za-z0-9_-]{0,62}$`;
 
 /** What an application can own. Queues are shared. */
 export type OwnedKind = 'service' | 'volume' | 'schedule';
@@ -27,17 +27,4 @@ export interface FileOrigin {
   readonly path: string | null;
   /** Some of its other services, sorted. */
   readonly siblings: readonly string[];
-}
-
-/** Groups items by application, sorted by its name. Those without one come first. */
-export function groupByApplication<Item extends { readonly application?: string }>(
-  items: readonly Item[],
-): [application: string, items: Item[]][] {
-  const groups = new Map<string, Item[]>();
-  for (const item of items) {
-    const group = groups.get(item.application ?? '') ?? [];
-    group.push(item);
-    groups.set(item.application ?? '', group);
-  }
-  return [...groups].sort(([a], [b]) => (a < b ? -1 : 1));
 }

@@ -10,8 +10,8 @@ import { SERVICE_ROWS } from './options/service.js';
 import { isSoleWriter, volumesOf } from './volume.js';
 
 export const MAX_SERVICES = 1000;
-/** Valid as a DNS label, and as a name in Traefik. */
-export const SERVICE_ID_PATTERN = '^[A-Za-z0-9][A-Za-z0-9-]{0,62}$';
+/** Valid as the host name of a container, and as a name in Traefik. Compose files often use `_`. */
+export const SERVICE_ID_PATTERN = '^[A-Za-z0-9][A-Za-z0-9_-]{0,62}$';
 /** No `_`: the name becomes part of an environment variable's name, where `_` replaces `-`. */
 export const PORT_NAME_PATTERN = '^[a-z][a-z0-9-]{0,31}$';
 

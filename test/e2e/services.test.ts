@@ -36,11 +36,14 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
 
   await t.test('the examples of the guide are valid, and its shop needs containers', async (t) => {
     const [web, shop] = BLOCKS.filter(({ page }) => page === 'docs/guides/services.md');
-    t.match(await apply(web?.text as string, '--dry-run'), { code: 0, stdout: /^\+ service web/ });
+    t.match(await apply(web?.text as string, '--dry-run'), {
+      code: 0,
+      stdout: /^\+ service hello\.web/,
+    });
     t.match(await apply(shop?.text as string, '--dry-run'), {
       code: 1,
       stdout:
-        /\+ queue sendEmail.*\+ service db.*\+ service api.*does not fit.*\+ schedule cleanup/s,
+        /\+ queue sendEmail.*\+ service shop\.db.*\+ service shop\.api.*does not fit.*\+ schedule shop\.cleanup/s,
     });
     t.same(await client.services.list(), []);
   });
@@ -123,6 +126,45 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.same(await ask(), ['1.10']);
     t.not((await client.services.listEndpoints('api'))[0]?.id, before?.id);
     t.match(await cluster.cli('services', 'remove', 'api', 'other'), { code: 4 });
+    await waitFor('its removal', async () => (await client.services.list()).length === 0);
+  });
+
+  await t.test('applications keep their data apart, and adopt that of a file', async (t) => {
+    const file = `x-common: &common { update: { minHealthyTime: 0s }, x-note: '\${UNSET}' }
+services:
+  my_db:
+    <<: *common
+    run: [sh, -c, 'cd "$QUORATE_VOLUME_DATA" && echo $QUORATE_SERVICE >> log && echo $(cat log). && exec sleep 999']
+    volumes: [{ name: data }]
+`;
+    const readLog = async (name: string) => (await cluster.cli('services', 'logs', name)).stdout;
+    t.match(await apply(file), { code: 0, stdout: /\+ volume data \(new and empty\)/ });
+    const changed = file.replace('999', '998');
+    writeFileSync(join(folder, 'other.yaml'), changed);
+    t.match(await cluster.cli('apply', join(folder, 'other.yaml')), {
+      stderr: /ownerConflict.*other\.yaml:3: .*shop\.yaml has applied it/,
+    });
+    t.match(await apply(`name: blog\n${file}`), { stderr: /ownerConflict.*--adopt/ });
+    t.match(await apply(`name: blog\n${file}`, '--no-adopt'), { code: 0 });
+    t.match(await apply(`name: shop\n${changed}`, '--adopt'), {
+      code: 0,
+      stdout: /~ volume data \(keeps its data\)/,
+    });
+    await waitFor('its old data', async () =>
+      (await readLog('shop.my_db')).includes('| my_db my_db.'),
+    );
+    t.match((await cluster.cli('volumes')).stdout, /blog\.data +blog .*\ndata +shop /);
+    t.match(await apply('name: shop', '--prune'), {
+      code: 0,
+      stdout: /^- service my_db\n! volume data/,
+    });
+    await waitFor('its removal', async () => (await client.services.list()).length === 1);
+    t.match(await readLog('my_db'), /\| blog\.my_db\.\n/);
+    t.match(await cluster.cli('services', 'remove', 'my_db'), {
+      code: 2,
+      stderr: /write blog\.my_db/,
+    });
+    await client.services.delete('blog.my_db');
     await waitFor('its removal', async () => (await client.services.list()).length === 0);
   });
 
@@ -249,7 +291,7 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
   await submit('short', 12_000);
   await submit('long', 3_600_000);
   await waitFor('the jobs', async () => (await client.getTask('long')).state === 'running');
-  t.match(await client.nodes.get('mailer-1'), {
+  t.match(await client.nodes.get('mail.mailer-1'), {
     capabilities: { programs: false, containers: false },
   });
 
@@ -258,9 +300,9 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
   await waitFor('its next attempt', async () => (await client.getTask('long')).attempts.length > 1);
   t.match(await client.getTask('long'), { attempts: [{ outcome: 'released' }, { outcome: null }] });
   t.match(await client.nodes.list(), [
-    { id: /^mailer-/, state: 'ready' },
+    { id: /^mail\.mailer-/, state: 'ready' },
     { id: 'w1', state: 'ready' },
   ]);
-  t.match(await client.services.get('mailer'), { failureCount: 0 });
+  t.match(await client.services.get('mail.mailer'), { failureCount: 0 });
   await cluster.killWorker('w1');
 });

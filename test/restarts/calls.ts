@@ -459,9 +459,17 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
   },
 
   apply: {
-    weight: 3,
+    weight: 4,
     request: (_, draw) => ({
+      query: draw.one(
+        {},
+        {},
+        { replace: 'true' },
+        { adopt: 'false' },
+        { adopt: 'true', prune: 'true' },
+      ),
       body: {
+        ...draw.one({}, {}, { name: 'shop' }),
         services: { [draw.service()]: draw.serviceOptions() },
         ...draw.some({
           queues: () => ({ [draw.queue()]: draw.queueOptions() }),

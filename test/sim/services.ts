@@ -11,6 +11,7 @@ import {
 } from '../../src/worker/executors/executor.js';
 import type { Assignment } from '../../src/protocol/schemas/workers.js';
 import { sleep } from '../../src/shared/clock.js';
+import { APPLICATIONS, RELEASE_LABEL } from './checkers/manifests.js';
 import type { SimFailure } from './failure.js';
 import { exclusiveProgram } from './programs.js';
 import { SimRandom } from './random.js';
@@ -171,7 +172,9 @@ export class ServiceWorkload {
       rollback: 2,
       remove: 1,
       get: 1,
+      files: 3,
     });
+    if (what === 'files') return Promise.all([this.#applyFile(), this.#applyFile()]);
     if (what === 'apply') {
       const fate = random.weighted<Fate>({ good: 4, crash: 1, sick: 1, huge: 1, missing: 1 });
       const isDependent = id !== 'svc-global' && random.chance(0.3);
@@ -195,6 +198,17 @@ export class ServiceWorkload {
 
   apply(id: string, fate: Fate, dependsOn: readonly string[] = []): Promise<unknown> {
     return this.#client.apply({ services: { [id]: { ...this.#draw(id, fate), dependsOn } } });
+  }
+
+  /** Its services have no replicas, so that they take no room from the others. */
+  #applyFile(): Promise<unknown> {
+    const random = this.#random;
+    const services: Record<string, ServiceDefinition> = {};
+    for (const name of ['a', 'b', 'c'].slice(random.between(0, 1))) {
+      const labels = { fate: 'good', [RELEASE_LABEL]: random.pick(['1', '2']) };
+      services[name] = { command: ['serve', 'good'], replicas: 0, labels };
+    }
+    return this.#client.apply({ name: random.pick(APPLICATIONS), services }, { prune: true });
   }
 
   #draw(id: string, fate: Fate): ServiceDefinition {

@@ -1,10 +1,5 @@
 import type { Client } from '../../client/client.js';
-import {
-  groupByApplication,
-  type OwnedKind,
-  qualify,
-  toLocalName,
-} from '../../model/application.js';
+import { type OwnedKind, qualify, toLocalName } from '../../model/application.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { UsageError } from './exit.js';
 import { parseId } from './parse.js';
@@ -49,6 +44,6 @@ export function formatByApplication<Item extends { readonly application?: string
 ): string {
   if (!items.some(({ application }) => application)) return formatItems(items, columns);
   const owner = column<Item>('APPLICATION', ({ application }) => application ?? '-');
-  const sorted = groupByApplication(items).flatMap(([, group]) => group);
+  const sorted = items.toSorted((a, b) => (a.application ?? '').localeCompare(b.application ?? ''));
   return formatItems(sorted, columns.toSpliced(1, 0, owner));
 }

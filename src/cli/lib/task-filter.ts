@@ -45,7 +45,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     );
   return command
     .addOption(createKindOption())
-    .option('--service <id>', 'only instances of this service')
+    .option('--service <id>', 'only instances of this service, such as shop.db')
     .option('--node <id>', 'only tasks on this node')
     .option('--handler <name>', 'only tasks of this handler')
     .option('--queue <name>', 'only tasks of this queue')

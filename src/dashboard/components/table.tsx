@@ -19,11 +19,19 @@ interface Props<Row> {
   readonly columns: readonly Column<Row>[];
   readonly rows: readonly Row[];
   readonly keyOf: (row: Row) => string;
+  /** The heading under which a row stands. Groups are in the order of their first rows. */
+  readonly groupOf?: ((row: Row) => string) | undefined;
 }
 
 /** A table with headings. Nothing if there are no rows. */
-export function Table<Row>({ columns, rows, keyOf, ...attributes }: Props<Row>) {
+export function Table<Row>({ columns, rows, keyOf, groupOf, ...attributes }: Props<Row>) {
   if (rows.length === 0) return null;
+  const groups = new Map<string | undefined, Row[]>();
+  for (const row of rows) {
+    const group = groups.get(groupOf?.(row)) ?? [];
+    group.push(row);
+    groups.set(groupOf?.(row), group);
+  }
   return (
     <table {...attributes}>
       <thead>
@@ -39,23 +47,33 @@ export function Table<Row>({ columns, rows, keyOf, ...attributes }: Props<Row>) 
           )}
         </tr>
       </thead>
-      <tbody>
-        {rows.map((row) => (
-          <tr key={keyOf(row)}>
-            {columns.map(({ title, cell, class: shared, cellClass = shared, isLabelled }, index) =>
-              index === 0 ? (
-                <th key={title} scope="row" class={cellClass}>
-                  {cell(row)}
-                </th>
-              ) : (
-                <td key={title} class={cellClass} data-label={isLabelled ? title : undefined}>
-                  {cell(row)}
-                </td>
-              ),
-            )}
-          </tr>
-        ))}
-      </tbody>
+      {[...groups].map(([heading, group]) => (
+        <tbody key={heading}>
+          {heading && (
+            <tr class="row-group">
+              <th scope="rowgroup" colSpan={columns.length}>
+                {heading}
+              </th>
+            </tr>
+          )}
+          {group.map((row) => (
+            <tr key={keyOf(row)}>
+              {columns.map(
+                ({ title, cell, class: shared, cellClass = shared, isLabelled }, index) =>
+                  index === 0 ? (
+                    <th key={title} scope="row" class={cellClass}>
+                      {cell(row)}
+                    </th>
+                  ) : (
+                    <td key={title} class={cellClass} data-label={isLabelled ? title : undefined}>
+                      {cell(row)}
+                    </td>
+                  ),
+              )}
+            </tr>
+          ))}
+        </tbody>
+      ))}
     </table>
   );
 }
@@ -66,3 +84,11 @@ export const nodeColumn = (isLinked: boolean): Column<{ readonly nodeId: string 
   isLabelled: true,
   cell: ({ nodeId }) => <NodeLink id={nodeId} isLinked={isLinked} />,
 });
+
+type Owned = { readonly application?: string };
+
+/** The `groupOf` that groups these rows by application, if any of them has one. */
+export const byApplication = (rows: readonly Owned[]) =>
+  rows.some(({ application }) => application)
+    ? ({ application }: Owned) => (application ? `Application ${application}` : 'No application')
+    : undefined;

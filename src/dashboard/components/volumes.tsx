@@ -3,7 +3,7 @@ import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count } from '../text.js';
 import { ErrorMessage, Section, State } from './common.js';
-import { type Column, Table, nodeColumn } from './table.js';
+import { byApplication, type Column, Table, nodeColumn } from './table.js';
 
 const POLL_MS = 5000;
 /** The users of each volume take a request, so few rows are shown, and these are read seldom. */
@@ -30,6 +30,7 @@ export function Volumes({
         class="stacked"
         columns={listColumns(showsNodes)}
         rows={volumes.slice(0, MAX_ROWS)}
+        groupOf={byApplication(volumes)}
         keyOf={({ name }) => name}
       />
       {volumes.length > MAX_ROWS && (

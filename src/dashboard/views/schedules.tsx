@@ -8,7 +8,7 @@ import type { ViewProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { Due, formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
 import { runsWorkflows, useRuns } from './schedules/runs.js';
-import { type Column, Table } from '../components/table.js';
+import { byApplication, type Column, Table } from '../components/table.js';
 
 const PAGE_SIZE = 50;
 /** Errors are shown for at most this many schedules, because each one needs a search. */
@@ -82,7 +82,13 @@ export function Schedules(props: ViewProps) {
           )}
         </p>
       )}
-      <Table class="schedule-list" columns={columns} rows={schedules} keyOf={({ id }) => id} />
+      <Table
+        class="schedule-list"
+        columns={columns}
+        rows={schedules}
+        groupOf={byApplication(schedules)}
+        keyOf={({ id }) => id}
+      />
       <Pager page="schedules" query={query} next={response?.cursor ?? null} />
     </>
   );

@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks';
+import { qualify } from '../../model/application.js';
 import { summarizeError } from '../../model/error-text.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { Ago, ErrorMessage, State, PageLink } from '../components/common.js';
@@ -8,7 +9,7 @@ import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
-import { type Column, Table } from '../components/table.js';
+import { byApplication, type Column, Table } from '../components/table.js';
 
 const POLL_MS = 3000;
 const MAX_ROWS = 100;
@@ -28,7 +29,9 @@ export function Services({ scope }: ViewProps) {
   const [name, setName] = useState('');
   const all = response?.services ?? [];
   const matches = (text: string): boolean => text.toLowerCase().includes(name.trim().toLowerCase());
-  const services = all.filter(({ id }) => matches(id)).sort((a, b) => rank(a) - rank(b));
+  const services = all
+    .filter(({ application, id }) => matches(qualify(application, id)))
+    .sort((a, b) => rank(a) - rank(b));
   return (
     <>
       <h1>Services</h1>
@@ -47,6 +50,7 @@ export function Services({ scope }: ViewProps) {
         class="service-list stacked"
         columns={COLUMNS}
         rows={services.slice(0, MAX_ROWS)}
+        groupOf={byApplication(services)}
         keyOf={({ id }) => id}
       />
       {services.length > MAX_ROWS && (
@@ -56,7 +60,9 @@ export function Services({ scope }: ViewProps) {
         </p>
       )}
       <Volumes
-        filter={(volume) => matches(volume.name) || matches(volume.nodeId)}
+        filter={(volume) =>
+          matches(qualify(volume.application, volume.name)) || matches(volume.nodeId)
+        }
         showsNodes={scope === undefined}
       />
     </>

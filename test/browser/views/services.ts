@@ -15,6 +15,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await whyDidTheDeployStop(t, demo);
   await change(t, demo);
   await volumesAndVersions(t, demo);
+  await applications(t, demo);
 };
 
 async function whyDidTheDeployStop(t: Test, demo: Demo): Promise<void> {
@@ -71,6 +72,21 @@ async function volumesAndVersions(t: Test, demo: Demo): Promise<void> {
   t.equal(await region(page, 'Volumes').count(), 0, 'a service has only its own volumes');
   await client.services.delete(id);
   await client.volumes.delete('store-data');
+}
+
+async function applications(t: Test, demo: Demo): Promise<void> {
+  const idle = { ...service('1.0.0'), replicas: 0 };
+  await demo.client.apply({ name: 'blog', services: { db: idle, web: idle } });
+  const page = await demo.open('read', '/services');
+  const group = page.getByRole('rowgroup').filter({ hasText: 'Application blog' });
+  await group.waitFor();
+  t.same(await group.getByRole('link').allInnerTexts(), ['blog.db', 'blog.web']);
+  await demo.inspect(t, page, 'services-applications');
+  await group.getByRole('link', { name: 'blog.db' }).click();
+  await page.reload();
+  await page.getByRole('heading', { level: 1, name: 'blog.db' }).waitFor();
+  await page.close();
+  await demo.client.apply({ name: 'blog' }, { prune: true });
 }
 
 async function change(t: Test, demo: Demo): Promise<void> {

@@ -18,7 +18,7 @@ export function withParts(
   return [{ ...batch, commands: pairs.map(([each]) => each) }, pairs.map(([, each]) => each)];
 }
 
-/** Only whole files change these applications, and all services of one file have the same label. */
+/** The files of these applications are applied with `prune`, and each service has this label. */
 export const APPLICATIONS = ['one', 'two'];
 export const RELEASE_LABEL = 'release';
 
@@ -26,11 +26,12 @@ export const RELEASE_LABEL = 'release';
 export class ManifestChecker {
   /** For each application, the release of each service in the last file that was stored. */
   readonly #expected = new Map<string, Record<string, unknown>>();
-  stored = 0;
 
   /** Called after the batch has been applied. */
   batch({ commands }: CommandBatch, outcomes: readonly Outcome[], state: ClusterState): void {
     for (const [at, command] of commands.entries()) {
+      if (command.type === 'removeService')
+        for (const releases of this.#expected.values()) delete releases[command.id];
       if (command.type !== 'applyManifest' || outcomes[at]?.code !== 'ok') continue;
       const releases = command.parts.flatMap((part) =>
         part.type === 'upsertService'
@@ -38,7 +39,6 @@ export class ManifestChecker {
           : [],
       );
       this.#expected.set(command.application, Object.fromEntries(releases));
-      if (APPLICATIONS.includes(command.application)) this.stored++;
     }
     for (const name of APPLICATIONS) {
       const found: Record<string, unknown> = {};

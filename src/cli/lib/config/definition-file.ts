@@ -19,7 +19,7 @@ const DATA_FIELDS = ['input', 'devices'];
 const RUN_AS_COMMAND = /^services\/[^/]+(\/beforeRollout|\/healthCheck)?$/;
 const SECTIONS = ['services', 'queues', 'schedules'];
 /** A line that a shell would only split at its spaces. `A=1 program` would set a variable. */
-const PLAIN_WORDS = /^(?!\S*=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
+const PLAIN_WORDS = /^(?!\w+\+?=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
 /** Within a word, a variable never adds a word. */
 const VARIABLE = /\$\{[\w.:+?/@=,-]+\}/g;
 const PARAMETER = /\$\{(\w+)\}/g;

@@ -148,10 +148,8 @@ export function serviceHandlers(options: HandlersOptions) {
           return port === undefined ? [] : [{ url: `http://${formatEndpoint({ host, port })}` }];
         });
         if (servers.length === 0 && !findDefaultPort(getVersion(service).template.ports)) continue;
-        // A dot separates keys in Traefik's labels and flags. The name of a service has no `_`.
-        const name = id.replace('.', '_');
-        services[name] = { loadBalancer: { servers } };
-        if (route !== null) routers[name] = { ...router, rule: toRule(route), service: name };
+        services[id] = { loadBalancer: { servers } };
+        if (route !== null) routers[id] = { ...router, rule: toRule(route), service: id };
       }
       if (Object.keys(services).length === 0) return {};
       return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };

@@ -1,0 +1,100 @@
+import t from '../../../exact-tap.js';
+import type { Command, CommandOf, ManifestPart } from '../../../../src/model/command.js';
+import { withOptions } from '../../../../src/model/spec.js';
+import { MOUNTS_V, program, putSchedule, putService, S, STATE_FULL, Story } from './story.js';
+
+const file = (
+  application: string,
+  parts: readonly Command[],
+  more: Partial<CommandOf<'applyManifest'>> = {},
+): Command => ({
+  type: 'applyManifest',
+  application,
+  parts: parts as ManifestPart[],
+  adopts: [],
+  replace: false,
+  ...more,
+});
+const at = (position: number, rejection: object) =>
+  ({ code: 'manifestRejected', position, rejection }) as const;
+const owned = (kind: string, reason: RegExp) => at(0, { code: 'ownerConflict', kind, reason });
+const QUEUE: Command = {
+  type: 'upsertQueue',
+  name: 'q',
+  settings: { concurrency: 1 },
+  merge: false,
+};
+const SHOP = { application: 'shop' };
+const WITH_V = { task: program(MOUNTS_V) };
+
+t.test('a file whose last part is refused changes nothing', async () => {
+  const c = new Story();
+  const first = [QUEUE, putService('a'), putSchedule()];
+  c.accepts(putService('web'));
+  c.refuses(
+    file('', [...first, putService('web', { queue: 'x' })]),
+    at(3, { code: 'serviceConflict' }),
+  );
+  c.refuses(
+    file('', [...first, { ...putService('b'), scope: ['a'] }]),
+    at(3, { code: 'outOfScope' }),
+  );
+  c.refuses(file('', [QUEUE, { ...putSchedule(), dueAt: null }]), at(1, { code: 'stale' }));
+  c.fill();
+  for (const part of first) c.refuses(file('', [putService('web'), part]), at(1, STATE_FULL));
+  c.fill(4).refusesAfter(
+    [file('', [putService('x')])],
+    file('', [putService('a'), putService('b')]),
+    at(1, STATE_FULL),
+  );
+});
+
+t.test('only its owner changes a service, schedule or volume', async () => {
+  const c = new Story();
+  const db = putService('db', SHOP, WITH_V);
+  const schedule = putSchedule({ task: withOptions(putSchedule().schedule.task, SHOP) });
+  const reader = putService('reader', {}, WITH_V);
+  c.accepts(file('', [putService('db', {}, WITH_V), reader, putSchedule()]));
+  c.register('keeper', { volumes: [{ name: 'v', id: '1' }] });
+  c.refuses(file('shop', [db]), owned('service', /exists outside/));
+  c.refuses(file('shop', [db], { adopts: ['service db'] }), owned('volume', /exists outside/));
+  const adopts = ['service db', 'volume v', 'schedule s'];
+  c.accepts(file('shop', [db, schedule], { adopts }), file('', [reader]));
+  c.refuses(file('blog', [db], { adopts }), owned('service', /belongs to application shop/));
+  c.refuses(file('', [putService('new', {}, WITH_V)]), owned('volume', /belongs to/));
+  c.refuses(file('blog', [{ type: 'removeSchedule', id: S }]), owned('schedule', /belongs to/));
+  c.refuses(putSchedule(), { code: 'ownerConflict' });
+  c.refuses(file('shop', [], { scope: ['shop.*'] }), { code: 'outOfScope' });
+  c.accepts(
+    file('', [], { scope: ['x'] }),
+    file('shop', [
+      putSchedule({ ...schedule.schedule, catchUp: 'latest' }),
+      putService('db', SHOP),
+    ]),
+    file('shop', [
+      { type: 'removeService', id: 'db' },
+      { type: 'removeSchedule', id: S },
+    ]),
+  );
+});
+
+t.test('a service with a volume is changed only by its file', async () => {
+  const c = new Story();
+  let shutdownDelay = 0;
+  const db = (path: string | null, name = 'v') =>
+    ({
+      ...putService(
+        'db',
+        {},
+        { task: program({ volumes: [{ name }] }), shutdownDelay: ++shutdownDelay },
+      ),
+      origin: { path, siblings: ['web'] },
+    }) as Command;
+  const foreign = owned('service', /has applied it/);
+  c.accepts(file('', [db(null)]), file('', [db(null), putService('web')]));
+  c.refuses(file('', [db(null), putService('blog')]), foreign);
+  c.refuses(file('', [db(null, 'w')]), foreign);
+  c.accepts(file('', [db('/a')]), file('', [db('/a')])).refuses(file('', [db('/b')]), foreign);
+  c.accepts(file('', [db('/b')], { replace: true }), { type: 'removeService', id: 'db' });
+  c.accepts(file('', [db('/c')]));
+});

@@ -1,0 +1,251 @@
+import t from '../../exact-tap.js';
+import { stateBytes } from '../../../src/cluster/state/usage.js';
+import type { ApplyResult } from '../../../src/protocol/schemas/services.js';
+import { callerOf, idsOf, ServiceCluster } from './helpers.js';
+
+const base = { command: ['serve'], update: { minHealthyTime: 100 } };
+const db = { ...base, volumes: [{ name: 'data' }], ports: [{ name: 'sql', static: 5432 }] };
+const web = { ...base, dependsOn: ['db'], env: { DB: '${services.db.sql}' } };
+const task = { run: { type: 'exec', argv: ['dump'] }, volumes: [{ name: 'data', readOnly: true }] };
+const FILE = { services: { db, web }, schedules: { dump: { every: '1h', task } } };
+const SHOP = { name: 'shop', ...FILE };
+const CONFLICT = { code: 'ownerConflict' };
+
+const summarize = ({ changes }: ApplyResult) =>
+  changes.map(({ action, kind, id }) => `${action} ${kind} ${id}`);
+
+async function open() {
+  const c = await ServiceCluster.open(['a', 'b']);
+  const apply = async (body: object, query = {}, context = {}) =>
+    summarize(await c.call('apply', { body, query }, context));
+  const volumes = async () =>
+    (await c.call('listVolumes')).volumes.map((each) => `${each.name} of ${each.application}`);
+  const attempts = () => [...c.workers.values()].flatMap((each) => [...each.attempts.values()]);
+  return { c, apply, volumes, attempts };
+}
+
+t.test('two applications have the same names, and share nothing', async (t) => {
+  const { c, apply, volumes, attempts } = await open();
+  const addresses = new Set<unknown>();
+  for (const name of ['shop', 'blog']) {
+    t.same(await apply({ ...FILE, name }), [
+      `create service ${name}.db`,
+      `create service ${name}.web`,
+      `create schedule ${name}.dump`,
+      `create volume ${name}.data`,
+    ]);
+    const view = await c.settle(`${name}.web`);
+    t.same([view.application, view.definition.dependsOn], [name, [`${name}.db`]]);
+    const assignment = attempts().find(({ taskId }) => taskId === idsOf(view)[0]);
+    t.equal(assignment?.application, name);
+    addresses.add(assignment?.config?.references?.['services.db.sql']);
+  }
+  t.equal(addresses.size, 2);
+  t.same(await volumes(), ['blog.data of blog', 'shop.data of shop']);
+  t.same(await apply(SHOP), [
+    'none service shop.db',
+    'none service shop.web',
+    'none schedule shop.dump',
+  ]);
+  t.same(Object.keys((await c.call('getTraefikConfig')).http?.services ?? {}), [
+    'blog.db',
+    'shop.db',
+  ]);
+  await c.apply('db', {});
+  await t.rejects(apply({ name: 'wiki', services: { web: { ...base, dependsOn: ['db'] } } }), {
+    message: /there is no service db in application wiki/,
+  });
+  await apply({ name: 'wiki', services: { web: { ...base, dependsOn: ['shop.web'] } } });
+  await t.rejects(apply({ name: 'shop', services: { db: { ...db, dependsOn: ['wiki.web'] } } }), {
+    message: /shop.db -> wiki.web -> shop.web -> shop.db is a cycle/,
+  });
+});
+
+t.test('migrations and scheduled runs are in the application, and no submit is', async (t) => {
+  const { c, apply, attempts } = await open();
+  const { run } = task;
+  const workflow = { tasks: [{ id: 'a', run, array: { from: 0, to: 0 } }] };
+  await apply({
+    name: 'shop',
+    services: { api: { ...base, beforeRollout: { command: ['migrate'] } } },
+    schedules: { one: { every: '1h', task: { run } }, many: { every: '1h', workflow } },
+  });
+  for (const id of ['shop.one', 'shop.many'])
+    await c.call('triggerSchedule', { params: { id }, body: {} });
+  await c.call('submitTask', { body: { id: 'shop.x', queue: 'shop.api', run } });
+  await c.until('shop.api', () => attempts().length === 4);
+  t.same(
+    attempts()
+      .map(({ taskId, application }) => `${taskId.split(':')[0]} ${application}`)
+      .sort(),
+    ['shop.api shop', 'shop.many shop', 'shop.one shop', 'shop.x undefined'],
+  );
+});
+
+t.test('a file without a name cannot touch what an application owns', async (t) => {
+  const { c, apply } = await open();
+  await apply(SHOP);
+  const reader = { ...base, volumes: [{ name: 'shop.data', readOnly: true }] };
+  await t.rejects(apply({ services: { reader } }), CONFLICT, 'before the volume exists');
+  await c.settle('shop.db');
+  await t.rejects(apply({ services: { reader } }, { replace: 'true' }), CONFLICT);
+  const dump = { every: '2h', task: { run: task.run } };
+  await t.rejects(apply({ schedules: { 'shop.dump': dump } }), CONFLICT);
+  await t.rejects(c.call('upsertSchedule', { body: { id: 'shop.dump', ...dump } }), CONFLICT);
+  await t.rejects(apply(FILE, { prune: 'true' }), { message: /only an application can prune/ });
+});
+
+t.test('an application adopts only when asked, and then nothing moves', async (t) => {
+  const { c, apply, volumes } = await open();
+  await apply(FILE, { source: '/shop.yaml' });
+  await c.settle('web');
+  const look = async () => [idsOf(await c.settle('db')), [...c.disks]];
+  const before = await look();
+  await t.rejects(apply(SHOP), { ...CONFLICT, message: /--adopt, or create shop.db beside it/ });
+  await t.rejects(apply(SHOP, { adopt: 'true', source: '/blog.yaml' }), { message: /--replace/ });
+  t.same(await apply(SHOP, { adopt: 'true', source: '/shop.yaml' }), [
+    'update service db',
+    'update service web',
+    'update schedule dump',
+    'update volume data',
+  ]);
+  t.same(await apply(SHOP), ['none service db', 'none service web', 'none schedule dump']);
+  t.same(await look(), before);
+  t.same(await volumes(), ['data of shop']);
+  await t.rejects(apply(FILE, { source: '/shop.yaml' }), CONFLICT);
+  t.equal((await apply({ ...FILE, name: 'blog' }, { adopt: 'true' }))[0], 'create service blog.db');
+
+  await apply({ name: 'shop' }, { prune: 'true' });
+  await c.until('blog.db', () => !c.state.services.byId.has('db'));
+  await apply(SHOP);
+  t.match(
+    (await c.get('shop.db')).definition.volumes,
+    [{ name: 'data' }],
+    'it finds its data again',
+  );
+});
+
+t.test('a rollback keeps the owner', async (t) => {
+  const { c, apply } = await open();
+  await c.deploy('api', {});
+  await apply(
+    { name: 'shop', services: { api: { ...base, command: ['crash'] } } },
+    { adopt: 'true' },
+  );
+  const view = await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
+  t.match(view, { application: 'shop', version: 1 });
+});
+
+t.test('a volume that is left over, or was created by hand', async (t) => {
+  const { c, apply } = await open();
+  for (const id of ['data', 'shop.data'])
+    await c.call('createVolume', { params: { id }, body: { nodeId: 'w2' } });
+  await t.rejects(apply(SHOP), { ...CONFLICT, message: /volume data: it exists outside/ });
+  t.equal((await apply(SHOP, { adopt: 'false' })).at(-1), 'update volume shop.data');
+});
+
+t.test('another file needs a flag to change a service with a volume', async (t) => {
+  const { apply } = await open();
+  const other = { ...db, command: ['other'] };
+  await apply(FILE);
+  await t.rejects(apply({ services: { db: other, blog: base } }), CONFLICT);
+  await t.rejects(apply({ services: { db: { ...db, volumes: [{ name: 'blog' }] } } }), CONFLICT);
+  await apply({ services: { db: other, web } }, { source: '/a.yaml' });
+  for (const query of [{}, { source: '/b.yaml' }, { source: '/b.yaml', dryRun: 'true' }])
+    await t.rejects(apply(FILE, query), {
+      ...CONFLICT,
+      message: /the file \/a.yaml has applied it/,
+    });
+  await apply(FILE, { source: '/b.yaml', replace: 'true' });
+  t.same(await apply({ services: { db: other } }, { source: '/b.yaml' }), [
+    'update service db',
+    'create volume data',
+  ]);
+});
+
+t.test('what has left the file is listed, and pruned except for volumes', async (t) => {
+  const { c, apply, volumes } = await open();
+  await apply(SHOP);
+  await c.settle('shop.web');
+  const prune = { prune: 'true' };
+  await t.rejects(apply({ name: 'shop', services: { web } }, prune), {
+    message: /no (other )?service db/,
+  });
+  const rest = { name: 'shop', services: { web: base } };
+  const left = (verb: string) => [
+    `${verb} service shop.db`,
+    `${verb} schedule shop.dump`,
+    'keep volume shop.data',
+  ];
+  t.same((await apply(rest)).slice(1), left('keep'));
+  t.same((await apply(rest, { ...prune, dryRun: 'true' })).slice(1), left('remove'));
+  await t.rejects(apply({ name: 'shop' }, prune, callerOf('submit')), { code: 'permissionDenied' });
+  t.equal((await c.get('shop.db')).state, 'ready');
+  const renamed = { name: 'shop', services: { web: base, postgres: db } };
+  await t.rejects(apply(renamed), { code: 'volumeConflict' });
+  const { changes } = await c.call('apply', { body: renamed, query: prune });
+  t.equal(changes[1]?.fit?.fits, true);
+  await c.settle('shop.postgres');
+  t.same([...c.state.services.byId.keys()].sort(), ['shop.postgres', 'shop.web']);
+  t.same([[...c.state.schedules.values()], await volumes()], [[], ['shop.data of shop']]);
+});
+
+t.test('teams keep their boundaries', async (t) => {
+  const { apply } = await open();
+  const [shop, blog] = [callerOf('execute', ['shop.*']), callerOf('execute', ['blog.*'])];
+  const denied = { code: 'permissionDenied', message: /application shop/ };
+  await apply(FILE);
+  const own = { name: 'shop', services: { db } };
+  t.same(await apply(own, { adopt: 'true' }, shop), [
+    'create service shop.db',
+    'create volume shop.data',
+  ]);
+  const guest = { name: 'shop', services: { guest: { ...base, queue: 'blog.guest' } } };
+  await t.rejects(apply(guest, {}, blog), denied);
+  await t.rejects(apply({ name: 'shop' }, { dryRun: 'true' }, blog), denied);
+  await apply(guest);
+  await t.rejects(apply(own, {}, shop), denied, 'it could reach the service of another team');
+});
+
+t.test('of two files at once, each is stored whole or not at all', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const file = (name: string, ...words: string[]) => {
+    const services = words.map((word, index) => [`s${index}`, { command: [word], replicas: 0 }]);
+    return c.sim.call(c.sim.leader, 'apply', {
+      body: { name, services: Object.fromEntries(services) },
+    });
+  };
+  await c.sim.wait(file('mixed', 'a', 'a'));
+  await c.sim.wait(Promise.all([file('mixed', 'b', 'a'), file('mixed', 'a', 'b')]));
+  const commands = [await c.get('mixed.s0'), await c.get('mixed.s1')].map(
+    (each) => each.definition.command,
+  );
+  t.same(commands, [['a'], ['b']]);
+
+  const seen = new Set<number>();
+  for (let room = 5000; room <= 45_000; room += 5000) {
+    const [count, limit] = [c.state.services.byId.size, stateBytes(c.state) + room];
+    c.state.settings = { ...c.state.settings, maxStateBytes: limit };
+    await c.sim.wait(
+      Promise.allSettled(['x', 'y'].map((name) => file(name + room, 'a', 'b', 'c'))),
+    );
+    seen.add(c.state.services.byId.size - count);
+    t.ok(stateBytes(c.state) <= limit);
+  }
+  t.same([...seen], [0, 3, 6]);
+});
+
+t.test('updates cannot grow the state without bounds', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const limit = 1 << 20;
+  c.state.settings = { ...c.state.settings, maxStateBytes: limit };
+  const update = async () => {
+    for (const letter of 'abcdefgh')
+      await c.apply('a', {
+        replicas: 0,
+        files: [{ target: 'f', content: letter.repeat(100_000) }],
+      });
+  };
+  await t.rejects(update(), { code: 'stateFull' });
+  t.ok(stateBytes(c.state) <= 1.05 * limit);
+});

@@ -41,6 +41,8 @@ export interface RaftOptions {
   readonly maxUncommittedBytes: number;
   /** How many bytes of committed entries stay in memory. Older ones are read by `fetch`. */
   readonly maxTailBytes: number;
+  /** A lower limit for entries that are applied, and that no peer of a leader still needs. */
+  readonly spareTailBytes: number;
   /** The most bytes of entries in `apply` of one drain, but at least one entry. */
   readonly maxApplyBytes: number;
 }
@@ -57,6 +59,7 @@ export const DEFAULT_OPTIONS: RaftOptions = {
   maxUncommittedCount: 8192,
   maxUncommittedBytes: 64 << 20,
   maxTailBytes: 32 << 20,
+  spareTailBytes: 256 << 10,
   maxApplyBytes: 4 << 20,
 };
 

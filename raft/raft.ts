@@ -416,6 +416,16 @@ function onCompacted(state: RaftState, meta: SnapshotMeta): StepResult {
   return OK;
 }
 
+function trimTail(state: RaftState, canApply: boolean): void {
+  const { log, options, role, writes } = state;
+  // If the shell cannot apply now, undelivered entries may be evicted too, and fetched later.
+  const evictable = canApply ? state.delivered : state.commit;
+  log.trim(minIndex(evictable, writes.durableIndex), options.maxTailBytes);
+  let spare = minIndex(state.delivered, writes.durableIndex);
+  if (role.name === 'leader') for (const peer of role.peers) spare = minIndex(spare, peer.match);
+  log.trim(spare, options.spareTailBytes);
+}
+
 function fill(state: RaftState, effects: Effects, canApply: boolean): boolean {
   clear(effects.writes);
   clear(effects.send);
@@ -438,9 +448,7 @@ function fill(state: RaftState, effects: Effects, canApply: boolean): boolean {
   move(state.fetches, effects.fetch);
   move(state.rejected, effects.rejected);
   move(state.snapshots, effects.snapshots);
-  // If the shell cannot apply now, undelivered entries may be evicted too, and fetched later.
-  const evictable = canApply ? state.delivered : state.commit;
-  state.log.trim(minIndex(evictable, state.writes.durableIndex), state.options.maxTailBytes);
+  trimTail(state, canApply);
   return (
     write !== null ||
     effects.send.length > 0 ||

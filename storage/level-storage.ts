@@ -40,6 +40,8 @@ import { type Compactable, Compactor } from './compactor.js';
 export interface LevelStorageOptions extends EngineOptions {
   /** Created if missing; otherwise it must be empty or belong to this server. */
   readonly directory: string;
+  /** Whether the manager can get no peer while it runs. It then has a small write buffer. */
+  readonly isAlone?: boolean;
   /** Called after each synced batch, for metrics. */
   readonly onSynced?: () => void;
 }
@@ -82,7 +84,7 @@ export async function probeLock(path: string): Promise<void> {
     databasePath = await fsp.mkdtemp(join(tmpdir(), 'quorate-lock-'));
     await fsp.symlink(lockFile, join(databasePath, 'LOCK'));
     await (
-      await openDatabase({ path, databasePath, isNew: false, damage: null }, 1 as ServerId, true)
+      await openDatabase({ path, databasePath, isNew: false, damage: null }, LOCK_HOLDER, true)
     ).close();
   } catch (error) {
     if (error instanceof StorageError && error.code === 'storageLocked') throw error;
@@ -100,7 +102,7 @@ async function withLock<Result>(
   try {
     const databasePath = await prepareLockDirectory(directory);
     if (databasePath !== null)
-      lock = await openDatabase({ ...directory, databasePath }, 1 as ServerId, true);
+      lock = await openDatabase({ ...directory, databasePath }, LOCK_HOLDER, true);
     return await work();
   } catch (error) {
     throw error instanceof StorageError ? error : openFailed(directory.path, error);
@@ -112,6 +114,10 @@ async function withLock<Result>(
 
 type Database = Level<Buffer, Buffer>;
 
+/** What the sizes of a database depend on. */
+type Owner = Pick<LevelStorageOptions, 'serverId' | 'isAlone'>;
+const LOCK_HOLDER: Owner = { serverId: 1 as ServerId };
+
 const SYNCED = { sync: true } as const;
 const UNSYNCED = { sync: false } as const;
 
@@ -121,7 +127,8 @@ const OPEN_OPTIONS = {
   // PERF: tasks are similar, so Snappy shrinks tables to a fifth; checksums and the disk cost time
   // by the byte.
   compression: true,
-  cacheSize: 32 << 20,
+  // The system caches the files, so this saves only the decompression of a block.
+  cacheSize: 2 << 20,
 } as const;
 
 async function openLevelDevice(
@@ -138,12 +145,10 @@ async function openLevelDevice(
     if (position !== null) {
       // The identity is checked first, because LevelDB changes its files as soon as it is opened.
       verifyIdentity(position.identityBytes, options);
-      const opened = await openChecked(directory, position, options.serverId).catch(
-        (error: unknown) => {
-          if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
-          return error;
-        },
-      );
+      const opened = await openChecked(directory, position, options).catch((error: unknown) => {
+        if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
+        return error;
+      });
       const database =
         opened instanceof StorageError
           ? await replaceDatabase(directory, position, options, opened)
@@ -159,7 +164,7 @@ async function openLevelDevice(
     }
     return new LevelDevice(
       directory,
-      await createDatabase(directory, options.serverId),
+      await createDatabase(directory, options),
       null,
       options.onSynced ?? null,
       null,
@@ -174,7 +179,7 @@ async function openLevelDevice(
 async function openChecked(
   directory: DataDirectory,
   position: PositionFile,
-  server: ServerId,
+  owner: Owner,
 ): Promise<{ readonly database: Database; readonly droppedTail: DroppedTail | null }> {
   if (directory.damage !== null) throw damaged(directory.damage);
   const acknowledged = newestPosition(position)?.acknowledged.sequence ?? Number.POSITIVE_INFINITY;
@@ -184,7 +189,7 @@ async function openChecked(
     (await findTails()).length === 0
       ? await dropTails(directory, [])
       : await withLock(directory, async () => dropTails(directory, await findTails()));
-  return { database: await openDatabase(directory, server, false), droppedTail };
+  return { database: await openDatabase(directory, owner, false), droppedTail };
 }
 
 /**
@@ -202,29 +207,29 @@ async function replaceDatabase(
   return withLock(directory, async () => {
     if (directory.damage === null) await markDamaged(directory, describeDamage(cause));
     await quarantineDatabase(directory);
-    return openDatabase(directory, options.serverId, true);
+    return openDatabase(directory, options, true);
   });
 }
 
 /** Replaces a database that an interrupted first boot left corrupt; it acknowledged nothing. */
-async function createDatabase(directory: DataDirectory, server: ServerId): Promise<Database> {
+async function createDatabase(directory: DataDirectory, owner: Owner): Promise<Database> {
   try {
-    return await openDatabase(directory, server, true);
+    return await openDatabase(directory, owner, true);
   } catch (error) {
     if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
     await fsp.rm(directory.databasePath, { recursive: true, force: true });
-    return openDatabase(directory, server, true);
+    return openDatabase(directory, owner, true);
   }
 }
 
 async function openDatabase(
   directory: DataDirectory,
-  server: ServerId,
+  owner: Owner,
   createIfMissing: boolean,
 ): Promise<Database> {
   const diskBytes = getDiskSize(directory.path);
   const sizes = {
-    writeBufferSize: writeBufferBytes(server, diskBytes),
+    writeBufferSize: writeBufferBytes(owner.serverId, diskBytes, owner.isAlone),
     maxFileSize: tableFileBytes(diskBytes),
   };
   const database: Database = new Level(directory.databasePath, {

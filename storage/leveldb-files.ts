@@ -46,11 +46,15 @@ export async function inspectFiles(
   const needed = [...manifest.tables.keys(), toFileName(manifest.logNumber, 'log')];
   if (tail !== null && (tail.records.length > 0 || !needed.every((name) => names.includes(name))))
     return `${file} does not match its checksums`;
+  // PERF: one buffer serves all tables, because fresh memory costs more time than the read.
+  const buffer = allocatePages(
+    [...manifest.tables.values()].reduce((most, { bytes }) => Math.max(most, bytes), 0),
+  );
   for (const [name, { bytes }] of manifest.tables) {
     if (!names.includes(name)) return `table file ${name} is missing`;
-    const table = await fsp.readFile(join(path, name));
-    if (table.byteLength !== bytes)
-      return `table file ${name} has ${table.byteLength} bytes instead of ${bytes}`;
+    const table = buffer.subarray(0, bytes);
+    const size = await readInto(join(path, name), table);
+    if (size !== bytes) return `table file ${name} has ${size} bytes instead of ${bytes}`;
     const description = findBlockDamage(table);
     if (description !== null) return `table file ${name}: ${description}`;
   }
@@ -62,6 +66,29 @@ export async function inspectFiles(
   );
   if (typeof found === 'string' || tail === null) return found;
   return [...found, { file, offset: tail.offset, isInDoubt: false }];
+}
+
+/**
+ * PERF: when glibc frees a block of up to 32 MiB, it raises its thresholds for returning memory to
+ * the system, for the life of the process (mallopt(3)). A larger block does not have that effect, and
+ * its untouched pages cost nothing.
+ */
+const allocatePages = (bytes: number): Buffer =>
+  Buffer.allocUnsafeSlow(bytes === 0 ? 0 : Math.max(bytes, 33 << 20));
+
+/** Fills `target` from the beginning of a file. Returns the size of the file. */
+async function readInto(path: string, target: Buffer): Promise<number> {
+  const file = await fsp.open(path);
+  try {
+    for (let offset = 0; offset < target.length; ) {
+      const { bytesRead } = await file.read(target, offset, target.length - offset, offset);
+      if (bytesRead === 0) return offset;
+      offset += bytesRead;
+    }
+    return (await file.stat()).size;
+  } finally {
+    await file.close();
+  }
 }
 
 async function inspectLogs(

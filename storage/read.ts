@@ -1,14 +1,35 @@
 import { type Device, toRange } from './device.js';
 import type { Head } from './head.js';
-import { END_KEY, generationEnd, parseGeneration, stateKey } from './keys.js';
+import { END_KEY, generationEnd, parseGeneration, parseStateKey, stateKey } from './keys.js';
 import { damaged, decodeRecord } from './record.js';
 import { StorageError } from './storage.js';
 
+/** Receives verified records of the state, in the order of their keys. */
+export type StateVisitor = (key: string, value: Uint8Array) => void;
+
 /** Verifies the checksum of every record of the live state. Throws `storageDamaged`. */
-export async function verifyState(device: Device, head: Head): Promise<void> {
+export async function verifyState(device: Device, head: Head, visit?: StateVisitor): Promise<void> {
   const live = toRange(stateKey(head.generation, ''), generationEnd(head.generation));
-  for await (const page of readPages(device.pages(live, null), 'the state'))
-    for (const [key, value] of page) decodeRecord(key, value);
+  for await (const page of readAhead(readPages(device.pages(live, null), 'the state')))
+    for (const [key, value] of page) {
+      const body = decodeRecord(key, value);
+      visit?.(parseStateKey(key), body);
+    }
+}
+
+/** PERF: LevelDB decompresses the next page in its own thread while the caller uses this one. */
+export async function* readAhead<T>(pages: AsyncGenerator<T>): AsyncGenerator<T> {
+  try {
+    for (let page = await pages.next(); page.done !== true; ) {
+      const next = pages.next();
+      // If the caller stops early, nobody awaits it.
+      next.catch(() => undefined);
+      yield page.value;
+      page = await next;
+    }
+  } finally {
+    await pages.return(undefined);
+  }
 }
 
 export async function newestGeneration(device: Device): Promise<number> {

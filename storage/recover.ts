@@ -13,7 +13,7 @@ import {
   decodeRecord,
   decodeLogRecord,
 } from './record.js';
-import { verifyState, newestGeneration, readPages } from './read.js';
+import { verifyState, newestGeneration, readAhead, readPages, type StateVisitor } from './read.js';
 import {
   encodePosition,
   isHeadConsistent,
@@ -31,6 +31,11 @@ export interface EngineOptions {
   readonly bootstrap: Configuration;
   /** The most data that `recovered.tail` holds, but at least one entry. */
   readonly maxTailBytes: number;
+  /**
+   * Lets the caller see the records that an open reads to verify them. It is called before each
+   * pass. A repair begins a new one, and only the last pass shows the state that was opened.
+   */
+  readonly visitState?: () => StateVisitor;
   /** Called at first boot. */
   readonly randomIncarnation: () => string;
 }
@@ -90,7 +95,7 @@ async function openIntact(device: Device, options: EngineOptions): Promise<OpenR
   const identity = checkIdentity(identityBytes, device.identityBytes, options);
   const { head, hash, slotSequence } = checkHead(device);
   const { tail, configurations } = await checkLog(device, head, options.maxTailBytes);
-  await verifyState(device, head);
+  await verifyState(device, head, options.visitState?.());
   return {
     identity,
     firstBoot: false,
@@ -264,7 +269,7 @@ async function checkLog(
   let hash = head.baseHash;
   let term = head.base.term as number;
   const all = toRange(logKey(head.base.index + 1), LOG_END);
-  for await (const page of readPages(device.pages(all, null), 'the log')) {
+  for await (const page of readAhead(readPages(device.pages(all, null), 'the log'))) {
     for (const [key, value] of page) {
       const record = decodeLogRecord(key, value);
       if (parseLogIndex(key) !== index + 1)

@@ -4,6 +4,7 @@ import type { ServerId } from '../raft/ids.js';
 const MIB = 1 << 20;
 const MIN_BUFFER_MIB = 18;
 const MAX_BUFFER_MIB = 32;
+const LONE_BUFFER_MIB = 4;
 const LARGE_DISK_BYTES = 40 * 1024 * MIB;
 /** Its multiples modulo 1 are always evenly spread (three-distance theorem, Sós 1958). */
 const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
@@ -13,12 +14,17 @@ const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
  * because many log entries are deleted while they are still in it, and no larger because LevelDB
  * holds two in memory. It differs between managers because all write the same records: with equal
  * buffers all would write and merge tables in the same seconds, and slow down every quorum
- * (docs/decisions/disks.md).
+ * (docs/decisions/disks.md). A manager that is alone has at most 4 MiB.
  */
-export function writeBufferBytes(server: ServerId, diskBytes = LARGE_DISK_BYTES): number {
+export function writeBufferBytes(
+  server: ServerId,
+  diskBytes = LARGE_DISK_BYTES,
+  isAlone = false,
+): number {
   const fraction = (server * GOLDEN_RATIO) % 1;
   const scale = Math.min(1, 2 * scaleFor(diskBytes));
-  return Math.round((MIN_BUFFER_MIB + (MAX_BUFFER_MIB - MIN_BUFFER_MIB) * fraction) * MIB * scale);
+  const mib = (MIN_BUFFER_MIB + (MAX_BUFFER_MIB - MIN_BUFFER_MIB) * fraction) * scale;
+  return Math.round((isAlone ? Math.min(mib, LONE_BUFFER_MIB) : mib) * MIB);
 }
 
 /** The size of LevelDB's table files, from 1 to 8 MiB. */

@@ -425,7 +425,7 @@ t.test('no code is generated, and no flag of V8 is set', async (t) => {
 
 /** What shows how a replica has packed its records, or whether it has written them. */
 const PACKING =
-  /\b(?:packs?|\w*Pack(?:s|Cache|Summary)?|\w*Heads?|heads|headBytes|unflushed\w*|dirtyCount|writeSeq|writtenSeq|takenRevision|finishedKey|packKey)\b|\bfinished\.(?:index|open|dirty)\b|\brecorder\.(?:all|users)\b|\blookup\(/;
+  /\b(?:packs?|\w*Pack(?:s|Cache|Summary)?|\w*Heads?|heads|headBytes|unflushed\w*|dirtyCount|addedBytes|writeSeq|writtenSeq|takenRevision|finishedKey|packKey)\b|\bfinished\.(?:index|open|dirty)\b|\brecorder\.(?:all|users)\b|\blookup\(/;
 
 t.test('commands and their queries do not see packs, which differ between replicas', async (t) => {
   const reached = new Set(sources.filter(({ path }) => path.startsWith('src/cluster/commands/')));

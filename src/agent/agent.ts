@@ -7,6 +7,7 @@ import type { Logger } from '../shared/logger.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
 import type { WorkerCloseOptions } from '../worker/options.js';
 import type { ManagerInfo, ManagerMessage, ManagerSetup } from './messages.js';
+import { prepareThreadHeap } from '../manager/shared/heap-size.js';
 import { startManagerThread } from './start-thread.js';
 import { checkVolumesOption, prepareVolumesDir } from './volumes-dir.js';
 import type { AgentWorker, WorkerSetup } from './worker.js';
@@ -57,6 +58,7 @@ export class RunningAgent<Worker extends AgentWorker> {
       workerData: setup.manager,
       execArgv: [],
       name: 'quorate-manager',
+      resourceLimits: prepareThreadHeap(),
     });
     this.#thread = thread.on('error', (error) => this.#fail(error));
     this.#exited = new Promise((resolve) => thread.once('exit', resolve));

@@ -28,6 +28,7 @@ import { WorkerRequests } from './api/workers/requests.js';
 import { createGatewaySource } from './api/workers/relay.js';
 import { acceptWorkerConnections } from './api/workers/websocket.js';
 import { createMetrics, createWriteHistogram, timedStorage } from './metrics.js';
+import { trimHeapAtRest } from './heap-trim.js';
 import { DiskWatch } from './disk-watch.js';
 import { startDiscovery } from './bootstrap/discovery.js';
 import { commitInitialAccess } from './bootstrap/initial-access.js';
@@ -42,7 +43,8 @@ import { Readiness } from './replica/readiness.js';
 import { Replica } from './replica/replica.js';
 import { listenError } from './shared/listen-error.js';
 import { packageVersion } from '../shared/package.js';
-import { backlogBytes } from '../cluster/state/usage.js';
+import { FinishedPreload } from '../cluster/state/restore.js';
+import { backlogBytes, stateBytes } from '../cluster/state/usage.js';
 import { fitToMachine, warnOfSmallHeap } from './sizing.js';
 import { bearer } from '../protocol/token.js';
 
@@ -138,11 +140,14 @@ export async function startManager(
     if (book.damage !== null) logger.log('error', book.damage);
     // Save the book before the directory has an identity, so an interrupted first start can repeat.
     if (first !== undefined) book.saveBook(first.known);
+    const preload = new FinishedPreload();
     const opened = await openLevelStorage({
       directory: config.directory,
       clusterId: config.clusterId,
       serverId: config.serverId,
-      maxTailBytes: DEFAULT_OPTIONS.maxTailBytes,
+      maxTailBytes: DEFAULT_OPTIONS.maxApplyBytes,
+      isAlone: config.isAlone === true,
+      visitState: () => preload.begin(),
       bootstrap: first?.bootstrap ?? restartConfiguration(config.serverId, book.book),
       randomIncarnation: () => v4({ random: uuidBytes(random) }),
     });
@@ -214,6 +219,7 @@ export async function startManager(
     const replica = new Replica({
       config,
       storage,
+      preload,
       transport,
       members,
       clock,
@@ -228,6 +234,16 @@ export async function startManager(
     });
     running = true;
     closers.push(() => replica.stop());
+    closers.push(
+      trimHeapAtRest(
+        {
+          commandsApplied: () => replica.stats.commandsApplied,
+          liveBytes: () => stateBytes(replica.state) + replica.state.finished.headBytes,
+          hasPeers: () => members.managers.length > 1,
+        },
+        clock,
+      ),
+    );
 
     const call = createHttpTransport({
       clock,

@@ -92,22 +92,21 @@ export function crc32c(bytes: Uint8Array, from: number, to: number, before = 0):
   const t = TABLES;
   let crc = ~before;
   let offset = from;
-  for (; offset + 8 <= to; offset += 8) {
-    const low =
-      crc ^
-      ((bytes[offset] as number) |
-        ((bytes[offset + 1] as number) << 8) |
-        ((bytes[offset + 2] as number) << 16) |
-        ((bytes[offset + 3] as number) << 24));
-    crc =
-      (t[1792 + (low & 255)] as number) ^
-      (t[1536 + ((low >>> 8) & 255)] as number) ^
-      (t[1280 + ((low >>> 16) & 255)] as number) ^
-      (t[1024 + (low >>> 24)] as number) ^
-      (t[768 + (bytes[offset + 4] as number)] as number) ^
-      (t[512 + (bytes[offset + 5] as number)] as number) ^
-      (t[256 + (bytes[offset + 6] as number)] as number) ^
-      (t[bytes[offset + 7] as number] as number);
+  if (to - from >= 64) {
+    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+    for (; offset + 8 <= to; offset += 8) {
+      const low = crc ^ view.getInt32(offset, true);
+      const high = view.getInt32(offset + 4, true);
+      crc =
+        (t[768 + (high & 255)] as number) ^
+        (t[512 + ((high >>> 8) & 255)] as number) ^
+        (t[256 + ((high >>> 16) & 255)] as number) ^
+        (t[high >>> 24] as number) ^
+        (t[1792 + (low & 255)] as number) ^
+        (t[1536 + ((low >>> 8) & 255)] as number) ^
+        (t[1280 + ((low >>> 16) & 255)] as number) ^
+        (t[1024 + (low >>> 24)] as number);
+    }
   }
   for (; offset < to; offset += 1)
     crc = (crc >>> 8) ^ (t[(crc ^ (bytes[offset] as number)) & 255] as number);

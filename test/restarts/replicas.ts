@@ -5,6 +5,7 @@ import { finishedKey } from '../../src/cluster/codec/records.js';
 import { EventTail } from '../../src/cluster/queries/events.js';
 import { liveRecords } from '../../src/cluster/state/dirty-set.js';
 import { COMPARED_RANGES, kindOfKey } from '../../src/cluster/state/logical.js';
+import { FinishedPreload } from '../../src/cluster/state/restore.js';
 import { payloadStorageBytes, stateBytes } from '../../src/cluster/state/usage.js';
 import { DigestBuilder } from '../../src/manager/replica/digest.js';
 import { StateMachine } from '../../src/manager/replica/state-machine.js';
@@ -107,7 +108,12 @@ class Follower {
   async load(): Promise<void> {
     this.#writing = null;
     this.#machine = this.#createMachine();
-    await this.#machine.restore();
+    // A start gets the finished tasks like this. `installSnapshot` reads them with the rest.
+    const preload = new FinishedPreload();
+    const visit = preload.begin();
+    for (const key of [...this.records.keys()].sort())
+      visit(key, this.records.get(key) as Uint8Array);
+    await this.#machine.restore(preload);
   }
 
   checkInvariants(): void {

@@ -543,7 +543,12 @@ export class World {
       clock: process.clock,
       random,
       logger,
-      raft: { maxTailBytes: this.plan.tailBytes, maxAppendBytes: 16_000, maxInflightCount: 8 },
+      raft: {
+        maxTailBytes: this.plan.tailBytes,
+        spareTailBytes: Math.ceil(this.plan.tailBytes / 8),
+        maxAppendBytes: 16_000,
+        maxInflightCount: 8,
+      },
       disk: () => box.room,
       onFatal: (error) => this.#fatal(box, process, error),
     });

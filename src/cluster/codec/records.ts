@@ -173,7 +173,7 @@ export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
   return {
     first,
     ids,
-    states: Array.from(letters, (letter) => SLOT_STATES[letter] as SlotState),
+    states: ids.map((_, offset) => SLOT_STATES[letters.charAt(offset)] as SlotState),
     kinds: kinds === 0 ? ids.map(() => 'job') : kinds,
     queues: queues as string[],
     finishedAt: offsets.map((timeMs) => timeMs + since),

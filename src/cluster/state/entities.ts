@@ -8,7 +8,12 @@ import { createTask } from '../../model/spec.js';
 import type { AttemptLogRecord } from './history/attempt-logs.js';
 import { createEntry } from './change-task.js';
 import { createNodeEntry } from './entries.js';
-import { restoreFinished, takeFinished } from './finished.js';
+import {
+  type FinishedTasks,
+  type RecordLookup,
+  restoreFinished,
+  takeFinished,
+} from './finished.js';
 import { getOrCreateGroup, toGroupId, toGroupRecord } from './queues/groups.js';
 import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/queue-table.js';
 import { addUsage } from './fit.js';
@@ -442,6 +447,26 @@ function restoreEnds(
     if (states[offset] === 'retried' || !graph.targets.has(id)) continue;
     pack ??= FinishedPack.decode(record);
     graph.setEnd(id, pack.getTask(offset));
+  }
+}
+
+/** Has the effect of loading the packs that `finished` was made from, but reads only dependencies. */
+export function adoptFinished(
+  state: ClusterState,
+  finished: FinishedTasks,
+  lookup: RecordLookup,
+): void {
+  Object.assign(state.finished, finished);
+  const firsts = new Set<number>();
+  for (const id of state.graph.targets.keys())
+    finished.index.find(id, (first) => {
+      firsts.add(first);
+      return null;
+    });
+  for (const first of [...firsts].sort((a, b) => a - b)) {
+    const record = lookup(codec.finishedKey(first));
+    invariant(record !== undefined, 'an indexed pack has a record', first);
+    restoreEnds(state, codec.decodeFinishedHeader(record), record);
   }
 }
 

@@ -11,7 +11,7 @@ import { decodeTask, encodeTask } from '../codec/task-record.js';
 import { addHashes } from './pack-header.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
-import type { FinishedState, Task } from '../../model/model.js';
+import type { FinishedState, Task, TaskState } from '../../model/model.js';
 import { REFERENCE_MARK } from '../codec/payload.js';
 
 /** Limits of a pack. PERF: the whole record is read to find one task. */
@@ -122,11 +122,19 @@ export class FinishedPack {
     return decodeTask(this.#bytes, start, this.#findLineEnd(start));
   }
 
-  /** By offset, with null for the slots that hold no task. */
-  getTasks(): (Task | null)[] {
-    return this.#splitLines().map((line, offset) =>
-      holdsTask(this.header.states[offset]) ? decodeTask(line, 0, line.length) : null,
-    );
+  /** By offset, with null for the slots that hold no task, or one that is not in state `only`. */
+  getTasks(only: TaskState | null = null): (Task | null)[] {
+    let start = 0;
+    let line = 0;
+    return this.header.states.map((state, offset) => {
+      if (!holdsTask(state) || state !== (only ?? state)) return null;
+      for (; line < offset; line++) start = this.#findLineEnd(start) + 1;
+      const end = this.#findLineEnd(start);
+      const task = decodeTask(this.#bytes, start, end);
+      start = end + 1;
+      line++;
+      return task;
+    });
   }
 
   /** Replaces the slots at these offsets. A pack that becomes empty must not be used again. */

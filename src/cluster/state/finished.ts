@@ -38,6 +38,8 @@ export interface FinishedTasks {
   readonly dirty: Map<number, FinishedPack | null>;
   /** The number of slots that the next write encodes, at most. */
   dirtyCount: number;
+  /** The size of the packs that have become full since the last write. */
+  addedBytes: number;
   /** Packs whose current content may not be readable on disk yet. */
   readonly unflushed: Map<number, FinishedPack>;
   /** Packs that begin after this finishedSeq have no record. */
@@ -139,6 +141,7 @@ export const createFinishedTasks = (): FinishedTasks => ({
   open: null,
   dirty: new Map(),
   dirtyCount: 0,
+  addedBytes: 0,
   unflushed: new Map(),
   writtenSeq: 0,
 });
@@ -161,6 +164,7 @@ export function addFinished(finished: FinishedTasks, task: Task, keepUntil: Clus
   else heads.push(toPackSummary(header));
   finished.headBytes += headBytes(heads.at(-1) as PackSummary);
   finished.dirtyCount++;
+  if (open.full) finished.addedBytes += open.lines.length;
   countSlot(finished, header, offset, 1);
 }
 
@@ -332,6 +336,7 @@ export function takeFinished(finished: FinishedTasks, writeSeq: number): RecordC
   }
   finished.dirty.clear();
   finished.dirtyCount = 0;
+  finished.addedBytes = 0;
   finished.open = null;
   return changes;
 }

@@ -1,6 +1,14 @@
 import { updateKeptRoom } from './kept-room.js';
 import { invariant } from '../../model/invariant.js';
-import { ENTITY_KINDS, type Loader } from './entities.js';
+import { CodecError } from '../codec/bytes.js';
+import { decodeFinishedHeader, FINISHED_RANGE } from '../codec/records.js';
+import { adoptFinished, ENTITY_KINDS, type Loader } from './entities.js';
+import {
+  createFinishedTasks,
+  type FinishedTasks,
+  type RecordLookup,
+  restoreFinished,
+} from './finished.js';
 import { indexQueues } from './queues/queue-table.js';
 import { type ClusterState, createState } from './state.js';
 
@@ -27,10 +35,45 @@ export class StateRestorer {
     loader.add(value, key);
   }
 
+  /** Takes the place of adding the records of FINISHED_RANGE. */
+  addFinished(finished: FinishedTasks, lookup: RecordLookup): void {
+    adoptFinished(this.#state, finished, lookup);
+  }
+
   finish(): ClusterState {
     for (const loader of this.#loaders) loader.finish?.();
     for (const nodeId of this.#state.nodes.keys()) updateKeptRoom(this.#state, nodeId);
     indexQueues(this.#state.queues, this.#state.nowMs);
     return this.#state;
+  }
+}
+
+/**
+ * Indexes the finished tasks while storage verifies their records. PERF: they are most of an old
+ * state, which a start would otherwise read twice.
+ */
+export class FinishedPreload {
+  #finished: FinishedTasks | null = null;
+
+  /** Discards any earlier pass. The result must be called with all records, in order of key. */
+  begin(): (key: string, value: Uint8Array) => void {
+    this.#finished = createFinishedTasks();
+    return (key, value) => {
+      if (this.#finished === null || !key.startsWith(FINISHED_RANGE.gte)) return;
+      try {
+        restoreFinished(this.#finished, decodeFinishedHeader(value));
+      } catch (error) {
+        if (!(error instanceof CodecError)) throw error;
+        // The restore then reads the records itself, after it has checked the cluster's version.
+        this.#finished = null;
+      }
+    };
+  }
+
+  /** Returns the index once, or null if there is none. */
+  take(): FinishedTasks | null {
+    const finished = this.#finished;
+    this.#finished = null;
+    return finished;
   }
 }

@@ -22,6 +22,7 @@ import { LeaderRole } from './leader-role.js';
 import { canStageSnapshot, type DiskSpace } from '../shared/disk-space.js';
 import { LimitedLog } from '../shared/log-limit.js';
 import { Proposals } from './proposals.js';
+import type { FinishedPreload } from '../../cluster/state/restore.js';
 import { Membership } from './membership.js';
 import { Reads } from './reads.js';
 import { createCounters } from './replica-stats.js';
@@ -46,6 +47,8 @@ export interface DivergenceStore {
 export interface ReplicaOptions {
   readonly config: ManagerConfig;
   readonly storage: Storage;
+  /** The finished tasks that were indexed while `storage` was opened. */
+  readonly preload?: FinishedPreload;
   readonly transport: PeerTransport;
   readonly members: Members;
   readonly clock: Clock;

@@ -113,7 +113,7 @@ export class Replica {
   /** Loads the state and connects to the other managers. Rejects if the data is unusable. */
   async start(): Promise<void> {
     if (this.#phase !== 'new') throw new Error('this replica was started before; make a new one');
-    await this.#machine.restore();
+    await this.#machine.restore(this.#options.preload);
     const { recovered } = this.storagePort;
     this.#raft = createCore(this.#options);
     this.members.learnCommitted(recovered.applied.index, recovered.applied.configuration);

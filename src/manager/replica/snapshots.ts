@@ -8,6 +8,8 @@ import {
   StorageError,
 } from '../../../storage/storage.js';
 import type { Clock, Timer } from '../../shared/clock.js';
+import { FINISHED_RANGE } from '../../cluster/codec/records.js';
+import type { FinishedTasks, RecordLookup } from '../../cluster/state/finished.js';
 import { StateRestorer, RESTORE_RANGES } from '../../cluster/state/restore.js';
 import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -344,10 +346,15 @@ export async function restoreState(
   storage: Pick<Storage, 'scanState'>,
   state: ClusterState,
   versions: Versions = VERSIONS,
+  preloaded: { readonly finished: FinishedTasks; readonly lookup: RecordLookup } | null = null,
 ): Promise<ClusterState> {
   const restore = new StateRestorer(state);
   try {
     for (const { gte, lt } of RESTORE_RANGES) {
+      if (preloaded !== null && gte === FINISHED_RANGE.gte) {
+        restore.addFinished(preloaded.finished, preloaded.lookup);
+        continue;
+      }
       for await (const [key, value] of storage.scanState({
         gte,
         lt,

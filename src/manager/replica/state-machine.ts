@@ -4,6 +4,7 @@ import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Retention } from '../../cluster/state/event-log.js';
+import type { FinishedPreload } from '../../cluster/state/restore.js';
 import type { CommandBatch } from '../../model/command.js';
 import { VERSIONS, type Versions } from '../../model/versions.js';
 import {
@@ -67,8 +68,10 @@ export class StateMachine {
   }
 
   /** Loads the state from disk. */
-  async restore(): Promise<void> {
-    this.state = await restoreState(this.#storage, this.#empty(), this.#versions);
+  async restore(preload?: FinishedPreload): Promise<void> {
+    const finished = preload?.take();
+    const preloaded = finished && { finished, lookup: this.finished };
+    this.state = await restoreState(this.#storage, this.#empty(), this.#versions, preloaded);
   }
 
   /**

@@ -21,6 +21,11 @@ const MAX_BACKLOG = 6000;
 /** The same for payloads, which stay in memory until they are written. */
 const MAX_UNWRITTEN_BYTES = 4 << 20;
 const MAX_UNWRITTEN_RECORDS = 10_000;
+/**
+ * The limit for payloads and finished tasks together on the only voter. A write is copied four times
+ * on its way, and the allocator keeps the memory of the largest one in each thread.
+ */
+const MAX_LONE_WRITE_BYTES = 1 << 20;
 const PACKS_PER_SLICE = 4;
 
 /** A random factor between 2/3 and 1. */
@@ -169,7 +174,9 @@ export class StateWriter {
 
   #overBudget(state: ClusterState): boolean {
     const { unfinished, finished } = dirtyCount(state);
+    const bytes = state.payloads.unflushedBytes + state.finished.addedBytes;
     return (
+      (this.#configuration.voters.length === 1 && bytes > MAX_LONE_WRITE_BYTES) ||
       state.payloads.unflushedBytes > MAX_UNWRITTEN_BYTES * this.#share ||
       state.payloads.dirtyCount > MAX_UNWRITTEN_RECORDS * this.#share ||
       unfinished + finished > MAX_DIRTY * this.#share ||

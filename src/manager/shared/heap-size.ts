@@ -1,24 +1,48 @@
 import { getHeapStatistics } from 'node:v8';
+import {
+  getEnvironmentData,
+  resourceLimits,
+  type ResourceLimits,
+  setEnvironmentData,
+} from 'node:worker_threads';
 
 const MEBI = 1 << 20;
 /** The largest young generation of the supported releases, that of Node.js 24. */
 const MAX_YOUNG_BYTES = 192 * MEBI;
 
+const PROCESS_FLAGS = 'quorate.execArgv';
+
+/**
+ * Returns the limits for a manager's thread, and lets that thread see the flags of the process,
+ * which override them. The old generation holds the backlog, and keeps its default.
+ */
+export function prepareThreadHeap(): ResourceLimits {
+  setEnvironmentData(PROCESS_FLAGS, process.execArgv.join(' '));
+  return { maxYoungGenerationSizeMb: 12 };
+}
+
 /**
  * The heap for long-lived objects. V8 reports only its sum with the young generation, whose size
- * depends on the release and the machine. So this is exact with --max-old-space-size, and an
- * estimate without.
+ * depends on the release and the machine. So this is exact with --max-old-space-size or in a thread,
+ * and otherwise an estimate.
  */
 export function getOldSpaceBytes(): number {
   const limitBytes = getHeapStatistics().heap_size_limit;
   const oldBytes = getSizeFlag('max-old-space-size');
   if (oldBytes > 0 && oldBytes < limitBytes) return oldBytes;
-  const youngBytes = 3 * getSizeFlag('max-semi-space-size');
+  const youngBytes =
+    3 * getSizeFlag('max-semi-space-size') || (resourceLimits.maxYoungGenerationSizeMb ?? 0) * MEBI;
   return limitBytes - (youngBytes || Math.min(MAX_YOUNG_BYTES, limitBytes / 8));
 }
 
 /** The last value of a V8 flag in bytes, or 0 if it is not given. */
 function getSizeFlag(name: string): number {
-  const flags = [process.env['NODE_OPTIONS'], ...process.execArgv].join(' ').replaceAll('_', '-');
+  const flags = [
+    process.env['NODE_OPTIONS'],
+    getEnvironmentData(PROCESS_FLAGS),
+    ...process.execArgv,
+  ]
+    .join(' ')
+    .replaceAll('_', '-');
   return Number([...flags.matchAll(new RegExp(`-${name}="?(\\d+)`, 'g'))].at(-1)?.[1] ?? 0) * MEBI;
 }

@@ -19,3 +19,20 @@ t.test(
     t.equal(getCapacityMiB('', '--max-heap-size=448', '--max-semi-space-size=64'), 64);
   },
 );
+
+t.test("a manager's thread holds as large a backlog as its process would", async (t) => {
+  const url = new URL('../../../src/manager/shared/heap-size.js', import.meta.url);
+  const print = 'console.log(String(heap.getOldSpaceBytes()))';
+  const script = `import("${url}").then((heap) => {
+    ${print};
+    const options = { eval: true, execArgv: [], resourceLimits: heap.prepareThreadHeap() };
+    new worker_threads.Worker('import("${url}").then((heap) => ${print})', options);
+  })`;
+  const measure = (...flags: string[]): number[] =>
+    execFileSync(process.execPath, [...flags, '-e', script], { env: {}, encoding: 'utf8' })
+      .split('\n', 2)
+      .map((bytes) => Number(bytes) / MEBI);
+  const [ofProcess = 1, ofThread = 0] = measure();
+  t.ok(ofThread >= ofProcess, `${ofThread} MiB against ${ofProcess}`);
+  t.same(measure('--max-old-space-size=256', '--max-semi-space-size=64'), [256, 256]);
+});

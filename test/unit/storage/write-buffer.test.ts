@@ -41,10 +41,15 @@ t.test('a disk below 20 GiB has a smaller write buffer, down to a sixteenth', (t
  * The MiB of log written until LevelDB starts a new write-ahead file. It does so during the write
  * that finds the buffer full.
  */
-async function filledBy(t: Test, server: number): Promise<number> {
+async function filledBy(t: Test, server: number, isAlone = false): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-buffer-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  const storage = await openLevelStorage({ ...OPTIONS, directory, serverId: serverId(server) });
+  const storage = await openLevelStorage({
+    ...OPTIONS,
+    directory,
+    serverId: serverId(server),
+    isAlone,
+  });
   try {
     const newest = (): string | undefined =>
       readdirSync(directory, { recursive: true })
@@ -74,4 +79,8 @@ t.test("each manager's database uses its own write buffer size", async (t) => {
       `server ${server}: after ${filled} MiB, expected ${expected.toFixed(1)}`,
     );
   }
+});
+
+t.test('a manager that can get no peers has a write buffer of 4 MiB', async (t) => {
+  t.equal(await filledBy(t, 1, true), 5);
 });

@@ -3,6 +3,7 @@ import {
   UNFINISHED_RANGE,
   decodeTaskIds,
   groupStart,
+  holdsTask,
   parsePackKey,
   packKey,
 } from '../../../cluster/codec/records.js';
@@ -307,8 +308,8 @@ async function scanFinished(
       const pack = readPack(finished, first, lookup);
       const { ids, states } = pack.header;
       const tasks =
-        pack.hasPayloads || texts.every((forms) => forms.some((text) => pack.lines.includes(text)))
-          ? pack.getTasks()
+        texts.every((forms) => forms.some((text) => pack.lines.includes(text))) || pack.hasPayloads
+          ? pack.getTasks(filter.state)
           : [];
       for (
         let current = Math.min(Math.max(next, first), last);
@@ -320,6 +321,8 @@ async function scanFinished(
         if (task != null) page.addOnce(task);
         else if (states[current - first] === 'retried')
           addRetried(state, ids[current - first] as TaskId);
+        // Where a scoped caller's page ends must not depend on the outcomes of other teams' tasks.
+        else if (scope !== undefined && holdsTask(states[current - first])) page.checked += 1;
         seq = current;
       }
     }

@@ -11,3 +11,16 @@ export const getCluster = (client: QuorateClient | BaselineClient): Promise<Clus
 
 export const pauseCluster = (client: QuorateClient | BaselineClient): Promise<unknown> =>
   'queues' in client ? client.cluster.pause() : client.pause();
+
+type FindErrorGroups = (
+  filter: Record<string, never>,
+  options: { maxTasks: number },
+) => Promise<{ count: number }>;
+
+export const getErrorGroups = (
+  client: { getErrorGroups: FindErrorGroups } | { listErrorGroups: FindErrorGroups },
+  maxTasks: number,
+): Promise<{ count: number }> =>
+  'getErrorGroups' in client
+    ? client.getErrorGroups({}, { maxTasks })
+    : client.listErrorGroups({}, { maxTasks });

@@ -126,6 +126,23 @@ export function taskView(task: Task, readPayload: PayloadReader): TaskSnapshot {
   return task.own.links === null ? view : Object.assign(view, linksView(task, getCause(task)));
 }
 
+/** What error groups need of a task. PERF: most of the cost of a whole view is in its options. */
+export const failureView = (task: Task, readPayload: PayloadReader) =>
+  ({
+    id: task.id,
+    kind: task.options.kind,
+    run: runView(task, readPayload),
+    queue: queueOf(task),
+    labels: task.own.labels,
+    group: task.own.group,
+    nodeId: task.status.nodeId,
+    result: task.status.result && resultView(task.status.result, readPayload),
+    attempts: [...task.status.attempts],
+    submittedAt: task.submitted.at,
+    finishedAt: task.status.finishedAt,
+  }) satisfies Partial<TaskSnapshot>;
+export type FailureView = ReturnType<typeof failureView>;
+
 /** Only tasks with links have these fields. */
 interface LinksView {
   dependsOn?: ReturnType<typeof dependencyView>[];

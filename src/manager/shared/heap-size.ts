@@ -14,11 +14,12 @@ const PROCESS_FLAGS = 'quorate.execArgv';
 
 /**
  * Returns the limits for a manager's thread, and lets that thread see the flags of the process,
- * which override them. The old generation holds the backlog, and keeps its default.
+ * which override them. The old generation holds the backlog, and keeps its default. PERF: a smaller
+ * young generation takes more memory, because short-lived buffers then reach the old one.
  */
 export function prepareThreadHeap(): ResourceLimits {
   setEnvironmentData(PROCESS_FLAGS, process.execArgv.join(' '));
-  return { maxYoungGenerationSizeMb: 12 };
+  return { maxYoungGenerationSizeMb: 24 };
 }
 
 /**

@@ -2,6 +2,7 @@
 import t from '../../exact-tap.js';
 import type { Task } from '../../../src/model/model.js';
 import { ANY_TASK, getTaskTime } from '../../../src/cluster/queries/pages.js';
+import { readPack } from '../../../src/cluster/state/finished.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import {
   type ListSource,
@@ -186,6 +187,13 @@ t.test(
     t.equal(await readFor({ handler: 'rare' }), 1);
     t.equal(await readFor({ handler: 'none' }), 0);
     t.equal(await readFor({ sinceMs: getTaskTime(tasks[199] as Task) + 5000 }), 0);
+
+    const pack = readPack(leader.replica.state.finished, 1, (key) => storage.getState(key));
+    t.same(
+      pack.getTasks('failed'),
+      pack.getTasks().map((task) => (task?.status.state === 'failed' ? task : null)),
+      'only the tasks in the wanted state are decoded',
+    );
 
     stepMs = 15;
     const seen: TaskView[] = [];

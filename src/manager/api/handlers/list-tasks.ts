@@ -23,7 +23,7 @@ import {
 } from '../../../cluster/queries/pages.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
+import { failureView, type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
@@ -33,8 +33,8 @@ import { listStoredWords } from '../../../model/error-text.js';
 import { inScope } from '../../../model/scope.js';
 import { payloadContains } from '../../../shared/payload.js';
 
-export interface TaskPage {
-  readonly tasks: TaskSnapshot[];
+export interface TaskPage<View = TaskSnapshot> {
+  readonly tasks: View[];
   /** The beginning of the next page, or null after the last one. */
   readonly next: string | null;
   /** The time of the last task that was checked, or null. */
@@ -92,13 +92,25 @@ const NO_LIMIT = 0x7fff_ffff;
  * content comes from the current state. A task that finishes or is retried between two pages can
  * appear twice, but never gets lost. `queuedSeq` is the last one whose record is surely on disk.
  */
-export async function readTaskPage(
+export const readTaskPage = (
   source: ListSource,
   options: TaskPageOptions,
   cursor: string | null,
   queuedSeq: number,
-): Promise<TaskPage> {
-  const page = new Page(source, options);
+): Promise<TaskPage> => readViewPage(taskView, source, options, cursor, queuedSeq);
+
+type ToView<View> = (task: Task, readPayload: PayloadReader) => View;
+type AnyView = { readonly id: string };
+
+/** Like `readTaskPage`, with another view of each task. */
+export async function readViewPage<View extends AnyView>(
+  toView: ToView<View>,
+  source: ListSource,
+  options: TaskPageOptions,
+  cursor: string | null,
+  queuedSeq: number,
+): Promise<TaskPage<View>> {
+  const page = new Page(source, options, toView);
   const { state, scope, queue } = options.filter;
   if (queue !== null && !inScope(scope, queue))
     return { tasks: [], next: null, lastScannedAt: null };
@@ -127,19 +139,21 @@ export async function readTaskPage(
   };
 }
 
-class Page {
-  readonly tasks: TaskSnapshot[] = [];
+class Page<View extends AnyView = AnyView> {
+  readonly tasks: View[] = [];
   readonly options: TaskPageOptions;
   checked = 0;
   lastScannedAt: ClusterTime | null = null;
   readonly #source: ListSource;
+  readonly #toView: ToView<View>;
   readonly #startedAt: number;
   #sliceStartedAt: number;
   #shown: Set<string> | null = null;
   #bytes = 0;
   #searchedBytes = 0;
 
-  constructor(source: ListSource, options: TaskPageOptions) {
+  constructor(source: ListSource, options: TaskPageOptions, toView: ToView<View>) {
+    this.#toView = toView;
     this.options = options;
     this.#source = source;
     this.#startedAt = source.nowMs();
@@ -181,17 +195,15 @@ class Page {
       if (!containsText(task, text, (payload) => payloadContains(readPayload(payload), text)))
         return;
     }
-    let view: TaskSnapshot | undefined;
     if (fingerprint !== undefined) {
       this.#searchedBytes += expandedBytes(task) + (task.status.result?.output.length ?? 0);
-      view = taskView(task, readPayload);
-      if (getFingerprint(view) !== fingerprint) return;
+      if (getFingerprint(failureView(task, readPayload)) !== fingerprint) return;
     }
     if (visit !== undefined) {
       visit(task);
       return;
     }
-    view ??= taskView(task, readPayload);
+    const view = this.#toView(task, readPayload);
     this.tasks.push(view);
     this.#shown?.add(view.id);
     this.#bytes += measureView(view);

@@ -1,10 +1,10 @@
-import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
+import { type FailureView, failureView } from '../../../../cluster/queries/views.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/error-groups.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import { implement } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
-import { createListSource, readTaskPage, TIME_SLICE_MS } from '../list-tasks.js';
+import { createListSource, readViewPage, TIME_SLICE_MS } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
 import { taskFilter } from '../task-filter.js';
@@ -30,7 +30,8 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
         limit: LIMIT,
         order: 'newest',
       } as const;
-      const { tasks, next, lastScannedAt } = await readTaskPage(
+      const { tasks, next, lastScannedAt } = await readViewPage(
+        failureView,
         source,
         listOptions,
         parseCursor(replica, cursor),
@@ -55,7 +56,7 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
 }
 
 /** The group of one task. */
-function toGroup(task: TaskSnapshot, finishedAt: WallTime): ErrorGroup {
+function toGroup(task: FailureView, finishedAt: WallTime): ErrorGroup {
   const failure = describeFailure(task);
   const { what, chain, frame, errors, text, summary, output } = failure;
   return {

@@ -1,0 +1,63 @@
+/**
+ * What finished tasks cost an embedded agent: memory, its start, and the search for error groups.
+ * Each build fills a directory once, and then the builds take turns to start on theirs.
+ * `node dist/bench/aged.js [--base BUILD] [--tasks 1000000] [--rounds 5]`
+ */
+import { execFileSync } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { parseArgs } from 'node:util';
+import { packageRoot } from '../test/package-root.js';
+import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
+
+const { values } = parseArgs({
+  options: {
+    base: { type: 'string' },
+    tasks: { type: 'string', default: '1000000' },
+    rounds: { type: 'string', default: '5' },
+  },
+});
+const application = join(packageRoot(), 'dist/bench/support/aged-application.js');
+const builds = [packageRoot(), ...(values.base === undefined ? [] : [resolve(values.base)])];
+const folder = mkdtempSync(join(tmpdir(), 'quorate-aged-'));
+/** For each figure, the samples of each build. */
+const samples = new Map<string, number[][]>();
+
+function runEach(mode: 'fill' | 'use'): void {
+  for (const [side, build] of builds.entries()) {
+    progress(`${mode}: ${build}`);
+    const args = [application, mode, build, join(folder, String(side)), values.tasks];
+    const output = execFileSync(process.execPath, args, { encoding: 'utf8' });
+    for (const [figure, value] of Object.entries<number>(JSON.parse(output))) {
+      const sides = samples.get(figure) ?? [[], []];
+      sides[side]?.push(value);
+      samples.set(figure, sides);
+    }
+  }
+}
+
+// The signal also ends the application, whose failure then removes the folder.
+process.on('SIGINT', () => {});
+try {
+  runEach('fill');
+  for (let round = 0; round < Number(values.rounds); round++) runEach('use');
+} finally {
+  rmSync(folder, { recursive: true, force: true });
+}
+
+const rows = Array.from(samples, ([figure, [ours = [], base = []]]) => ({
+  figure,
+  ours: series(ours),
+  base: base.length === 0 ? null : series(base),
+  ratio: base.length === 0 ? null : ratios(ours, base),
+}));
+printTable(
+  `An embedded agent with ${values.tasks} finished tasks`,
+  ['', 'this build', 'base', 'ratio'],
+  rows.map(({ figure, ours, base, ratio }) => [
+    figure,
+    ...[ours, base, ratio].map((cell) => (cell === null ? '-' : spread(cell))),
+  ]),
+);
+writeResult('aged', { tasks: Number(values.tasks), rows });

@@ -4,7 +4,7 @@ import type { ServerId } from '../raft/ids.js';
 const MIB = 1 << 20;
 const MIN_BUFFER_MIB = 18;
 const MAX_BUFFER_MIB = 32;
-const LONE_BUFFER_MIB = 4;
+const LONE_BUFFER_MIB = 8;
 const LARGE_DISK_BYTES = 40 * 1024 * MIB;
 /** Its multiples modulo 1 are always evenly spread (three-distance theorem, Sós 1958). */
 const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
@@ -14,7 +14,7 @@ const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
  * because many log entries are deleted while they are still in it, and no larger because LevelDB
  * holds two in memory. It differs between managers because all write the same records: with equal
  * buffers all would write and merge tables in the same seconds, and slow down every quorum
- * (docs/decisions/disks.md). A manager that is alone has at most 4 MiB.
+ * (docs/decisions/disks.md). A manager that is alone has at most 8 MiB.
  */
 export function writeBufferBytes(
   server: ServerId,

@@ -8,7 +8,13 @@ import {
 import { FinishedIndex } from './finished-index.js';
 import { FinishedPack, type Tombstone } from './finished-pack.js';
 import type { ClusterTime } from '../../model/time.js';
-import { addToSummary, headBytes, toPackSummary, type PackSummary } from './pack-header.js';
+import {
+  addToSummary,
+  headBytes,
+  sealSummary,
+  toPackSummary,
+  type PackSummary,
+} from './pack-header.js';
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import type { FinishedState, Task } from '../../model/model.js';
@@ -164,7 +170,10 @@ export function addFinished(finished: FinishedTasks, task: Task, keepUntil: Clus
   else heads.push(toPackSummary(header));
   finished.headBytes += headBytes(heads.at(-1) as PackSummary);
   finished.dirtyCount++;
-  if (open.full) finished.addedBytes += open.lines.length;
+  if (open.full) {
+    finished.addedBytes += open.lines.length;
+    sealSummary(heads.at(-1) as PackSummary);
+  }
   countSlot(finished, header, offset, 1);
 }
 
@@ -182,6 +191,7 @@ function replaceSlots(
   for (const offset of tombstones.keys()) countSlot(finished, header, offset, 1);
   const head = toPackSummary(header);
   finished.headBytes += headBytes(head);
+  if (pack !== finished.open) sealSummary(head);
   finished.heads[index] = head;
   if (head.groups.length > 0) markPack(finished, pack);
   else deletePack(finished, pack);
@@ -349,6 +359,7 @@ export function finishedDurable({ unflushed }: FinishedTasks, writeSeq: number):
 /** Adds a stored pack at a restart. Packs must come in order. */
 export function restoreFinished(finished: FinishedTasks, header: FinishedHeader): void {
   const head = toPackSummary(header);
+  sealSummary(head);
   finished.heads.push(head);
   finished.headBytes += headBytes(head);
   finished.writtenSeq = header.first;

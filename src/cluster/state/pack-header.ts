@@ -15,7 +15,7 @@ export interface PackSummary {
   /** Empty once the pack is deleted. */
   groups: readonly SlotGroup[];
   /** Hashes of the handlers, unique keys, labels and root causes that occur or occurred. */
-  hashes: number[];
+  hashes: readonly number[] | Uint32Array;
 }
 
 /** The slots of a pack that have the same kind, queue and state, with the earliest of their times. */
@@ -49,6 +49,14 @@ export function toPackSummary(header: FinishedHeader): PackSummary {
   const summary: PackSummary = { first, last: first, fromMs, untilMs: fromMs, groups: [], hashes };
   for (let offset = 0; offset < ids.length; offset++) addToSummary(summary, header, offset);
   return summary;
+}
+
+/**
+ * For a pack that takes no more tasks. PERF: with a label that differs for each task, hashes are most
+ * of an old manager's heap, which V8 lets grow to several times what is in use.
+ */
+export function sealSummary(summary: PackSummary): void {
+  if (summary.hashes.length > 32) summary.hashes = new Uint32Array(summary.hashes);
 }
 
 /** Slots must be added in order. */

@@ -306,3 +306,24 @@ t.test('pendingReason tells the backlog from tasks that are not due, across page
   t.equal((await list({ pendingReason: 'scheduled' })).length, 5);
   await t.rejects(list({ pendingReason: 'backlog', state: 'failed' }), { code: 'invalidRequest' });
 });
+
+t.test(
+  'a label that differs for each task finds it in a full pack and in the open one',
+  async (t) => {
+    const sim = await VirtualCluster.open();
+    const { leader } = sim;
+    const ids = Array.from({ length: 110 }, (_, at) => `t${at}`);
+    const body = ids.map((id) => ({ id, run: { type: 'handler', name: 'h' }, labels: { id } }));
+    await sim.wait(sim.call(leader, 'submitTasks', { body }));
+    await sim.wait(
+      Promise.all(ids.map((id) => sim.call(leader, 'cancelTask', { params: { id } }))),
+    );
+    for (const id of ['t109', 't0', 't63']) {
+      const page = await sim.wait(sim.call(leader, 'listTasks', { query: { label: `id=${id}` } }));
+      t.same(
+        page.tasks.map((task) => task.id),
+        [id],
+      );
+    }
+  },
+);

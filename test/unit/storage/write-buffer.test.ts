@@ -81,6 +81,6 @@ t.test("each manager's database uses its own write buffer size", async (t) => {
   }
 });
 
-t.test('a manager that can get no peers has a write buffer of 4 MiB', async (t) => {
-  t.equal(await filledBy(t, 1, true), 5);
+t.test('a manager that can get no peers has a write buffer of 8 MiB', async (t) => {
+  t.equal(await filledBy(t, 1, true), 9);
 });

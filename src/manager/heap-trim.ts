@@ -1,6 +1,6 @@
 /** Returns the heap that a load has left behind to the system (docs/decisions/state.md#memory). */
 import { getHeapStatistics } from 'node:v8';
-import type { Clock } from '../shared/clock.js';
+import { type Clock, systemClock } from '../shared/clock.js';
 
 const PERIOD_MS = 5000;
 /** A manager is at rest if it has applied no more commands than this in a period. */
@@ -35,8 +35,8 @@ export const ownHeap: Heap = {
     const session = new Session();
     session.connect();
     // V8 holds a lock during the callback, which `disconnect` needs too.
-    await new Promise((resolve) =>
-      session.post('HeapProfiler.collectGarbage', () => setImmediate(resolve)),
+    await new Promise<void>((resolve) =>
+      session.post('HeapProfiler.collectGarbage', () => systemClock.soon(resolve)),
     );
     session.disconnect();
   },

@@ -316,7 +316,7 @@ t.test(
     const body = ids.map((id) => ({ id, run: { type: 'handler', name: 'h' }, labels: { id } }));
     await sim.wait(sim.call(leader, 'submitTasks', { body }));
     await sim.wait(
-      Promise.all(ids.map((id) => sim.call(leader, 'cancelTask', { params: { id } }))),
+      Promise.all(ids.map((id) => sim.call(leader, 'cancelTask', { params: { id }, body: {} }))),
     );
     for (const id of ['t109', 't0', 't63']) {
       const page = await sim.wait(sim.call(leader, 'listTasks', { query: { label: `id=${id}` } }));

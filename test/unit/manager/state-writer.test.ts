@@ -6,6 +6,8 @@ import { logIndex, serverId, term } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import { StateWriter } from '../../../src/manager/replica/state-writer.js';
+import { Cluster } from '../cluster/helpers.js';
+import { addFinished } from '../../../src/cluster/state/finished.js';
 import { VirtualCluster } from './helpers.js';
 import { ManualClock } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';
@@ -159,4 +161,35 @@ t.test('a write that is encoded in slices includes the changes made in between',
       .map(({ key, value }) => `${key} ${value}`)
       .sort();
   t.same(format(changes), format(expected));
+});
+
+t.test('only a lone voter writes as soon as 1 MiB of tasks have finished', async (t) => {
+  const cluster = new Cluster();
+  cluster.register('n1');
+  cluster.submit('a');
+  cluster.place();
+  cluster.report('a', 'succeeded', { output: 'x'.repeat(40_000) });
+  const task = cluster.task('a');
+  const countWrites = (...voters: number[]): number => {
+    const position = { index: logIndex(0), term: term(0) };
+    const configuration = plainConfiguration(voters.map(serverId));
+    const writer = new StateWriter(new ManualClock(), seededRandom(1), 1000, 8000, {
+      ...position,
+      configuration,
+    });
+    const state = createState();
+    let writes = 0;
+    for (let seq = 1; seq <= 60; seq++) {
+      addFinished(state.finished, { ...task, status: { ...task.status, finishedSeq: seq } }, 0);
+      writer.applied({
+        index: logIndex(seq),
+        term: term(1),
+        kind: 'command',
+        data: new Uint8Array(),
+      });
+      if (writer.take(state, logIndex(seq), term(1)) !== null) writes++;
+    }
+    return writes;
+  };
+  t.same([countWrites(1), countWrites(1, 2, 3)], [2, 0]);
 });

@@ -1,3 +1,4 @@
+import { PlaceChecker } from './checkers/places.js';
 import { type AttemptResult, type Json, type Task, revisionOf } from '../../src/model/model.js';
 import { createTask, specOf } from '../../src/model/spec.js';
 import { applyBatch } from '../../src/cluster/commands/apply.js';
@@ -58,6 +59,7 @@ export class Oracle {
   readonly queues = new QueueChecker();
   readonly workflows = new WorkflowChecker();
   readonly steps = new StepChecker();
+  readonly places = new PlaceChecker();
   readonly services = new ServiceChecker();
   readonly versions = new VersionChecker();
   readonly rollouts = new RolloutChecker();
@@ -124,6 +126,7 @@ export class Oracle {
       const plain = withoutWorkflows(block, outcomes);
       this.workflows.batch(block, outcomes);
       this.ledger.block(...plain, entry.index);
+      this.places.batch(this.state);
       this.services.batch(block, this.state);
       this.versions.batch(block, outcomes, this.state);
       this.rollouts.batch(block, outcomes, this.state);

@@ -143,6 +143,7 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   take('queues.', oracle.queues.stats);
   take('workflows.', oracle.workflows.stats);
   take('steps.', oracle.steps.stats);
+  take('services.', oracle.places.stats);
   take('services.', oracle.services.stats);
   take('services.', oracle.versions.stats);
   take('services.', oracle.rollouts.stats);

@@ -1,4 +1,4 @@
-/** Services under the usual faults (checkers/services.ts, rollouts.ts). The load of tasks is light. */
+/** Services under the usual faults (checkers/services.ts, rollouts.ts, places.ts), beside a backlog. */
 import t from '../exact-tap.js';
 import { slow } from '../slow.js';
 import type { ProfileName } from './profiles.js';
@@ -12,6 +12,8 @@ const SEEDS = Number(process.env['SERVICE_SEEDS'] ?? 3);
 
 slow.test('services keep their limits, and converge', async (t) => {
   const sums = {
+    gaps: 0,
+    returnsToFullNode: 0,
     starts: 0,
     stops: 0,
     atMaxSurge: 0,

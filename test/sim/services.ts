@@ -35,7 +35,7 @@ const OUTAGE_PERIOD_MS = 11_000;
 const OUTAGE_MS = 3000;
 
 /**
- * good: runs until it is stopped. crash: exits soon. sick: fails every health check. huge: fits no
+ * good: rarely exits by itself. crash: exits soon. sick: fails every health check. huge: fits no
  * node. missing: its program or image does not exist.
  */
 type Fate = 'good' | 'crash' | 'sick' | 'huge' | 'missing';
@@ -118,6 +118,8 @@ export function simulateServers(
           fate === 'sick' || isDependencyDown() ? 'failed' : 'succeeded',
         );
       else if (fate === 'crash') endAfter(CRASH_MS, 'failed');
+      else if (world.healthySinceMs === null && random.chance(0.2))
+        endAfter(random.real(3000, 10_000), 'failed');
       return {
         done,
         stop: (reason, graceMs) => endAfter(random.real(0, graceMs), stoppedState(reason)),
@@ -226,6 +228,7 @@ export class ServiceWorkload {
       stopTimeout: random.pick([20, 300]),
       shutdownDelay: random.pick([0, 200]),
       resources: {
+        cpu: 0.25,
         slots: id === 'svc-replicated' ? 1 : 0,
         ...(fate === 'huge' && { memory: '256GiB' }),
       },

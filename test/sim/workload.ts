@@ -180,6 +180,7 @@ export class Workload {
     if (plan.services && clients[0] === this) {
       const random = new SimRandom(plan.seed, 'services');
       this.#keepServices(new ServiceWorkload(this.client, random, plan.workers), random);
+      this.#keepBacklog(new SimRandom(plan.seed, 'backlog'));
     }
     if (plan.steps) {
       const random = new SimRandom(plan.seed, `steps of ${this.name}`);
@@ -315,6 +316,26 @@ export class Workload {
       this.#operation('submit', () => services.operate());
       if (random.chance(0.08)) silenceWorker(this.#world, random);
       this.#keepServices(services, random);
+    });
+  }
+
+  /** In the background, keeps jobs waiting for every free slot and core until the cluster is healed. */
+  #keepBacklog(random: SimRandom): void {
+    const world = this.#world;
+    this.process.at(100, 'client', () => {
+      if (this.stopped || world.healthySinceMs !== null) return;
+      const pending = world.oracle.state.queues.byName.get('backlog')?.counts.pending ?? 0;
+      if (pending < 8 && this.underWay.size < 10)
+        this.#operation('submit', async () => {
+          const input: WorkInput = { ms: random.pick([2000, 8000]), fate: 'ok' };
+          await this.client.submit({
+            id: `${this.name}-${this.#tasks++}`,
+            run: { type: 'handler', name: 'work', input },
+            queue: 'backlog',
+            resources: { cpuMillis: random.pick([250, 1000, 1000]) },
+          });
+        });
+      this.#keepBacklog(random);
     });
   }
 

@@ -164,6 +164,16 @@ export function formatProgress(progress: NonNullable<TaskView['progress']>): str
     .join(' ');
 }
 
+/** The room that is kept for replicas: `1 slot, 0.5 cores`. */
+const formatKept = ({ kept }: NodeView): string =>
+  [
+    kept?.slots && `${kept.slots} slot${kept.slots === 1 ? '' : 's'}`,
+    kept?.cpuMillis && `${kept.cpuMillis / 1000} core${kept.cpuMillis === 1000 ? '' : 's'}`,
+    kept?.memoryMiB && formatMemory(kept.memoryMiB),
+  ]
+    .filter(Boolean)
+    .join(', ') || '-';
+
 /** `gpu 1/4` */
 const formatDevices = ({ devices, usedDevices }: NodeView): string =>
   Object.entries(devices)
@@ -191,6 +201,7 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
       ({ used, capacity }) => `${used.cpuMillis / 1000}/${capacity.cpuMillis / 1000}`,
     ),
     numberColumn('MEMORY', formatNodeMemory),
+    nodes.some(({ kept }) => kept) && column('KEPT', formatKept),
     anyDevices && column('DEVICES', formatDevices),
     numberColumn('SINCE', (node) => formatDuration(wallMs - node.updatedAt)),
     anyTokens && column('TOKEN', (node) => node.joinToken?.name ?? '-'),

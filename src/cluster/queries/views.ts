@@ -1,3 +1,4 @@
+import { sumKept } from '../state/fit.js';
 import { optionsOf, withOptions } from '../../model/spec.js';
 import { findFinished } from '../state/finished.js';
 import { isDegraded, isSlowed } from '../state/health.js';
@@ -190,6 +191,7 @@ export interface NodeSnapshot
   degraded: string[];
   stuckTasks: number;
   used: Resources;
+  kept?: Resources;
   usedDevices: DeviceCounts;
   tasks: number;
 }
@@ -201,6 +203,13 @@ export function nodeView(node: NodeEntry): NodeSnapshot {
     state: node.state,
     ...spec,
     used: { ...node.used },
+    ...(node.kept && {
+      kept: {
+        cpuMillis: sumKept(node, 'cpuMillis', 'room', null),
+        memoryMiB: sumKept(node, 'memoryMiB', 'room', null),
+        slots: sumKept(node, 'slots', 'room', null),
+      },
+    }),
     usedDevices: Object.fromEntries(node.usedDevices),
     tasks: node.assigned.size,
     stuckTasks: [...node.assigned.values()].filter((task) => task.status.stuckAt > 0).length,

@@ -25,6 +25,7 @@ export class Services {
   readonly dirty = new Map<string, Service | null>();
   readonly dirtyInstances = new Map<TaskId, Instance | null>();
   #serviceBytes = 0;
+  #staticPorts: readonly number[] | null = null;
 
   get bytes(): number {
     return this.#serviceBytes + this.instances.size * INSTANCE_BYTES;
@@ -49,6 +50,14 @@ export class Services {
     return null;
   }
 
+  /** The static ports of all versions of all services, sorted. */
+  listStaticPorts(): readonly number[] {
+    const list = ({ versions }: Service): number[] =>
+      versions.flatMap(({ template }) => template.ports.flatMap((port) => port.static ?? []));
+    this.#staticPorts ??= [...new Set([...this.byId.values()].flatMap(list))].sort((a, b) => a - b);
+    return this.#staticPorts;
+  }
+
   #indexPlaces(id: string, places: Service['places']): void {
     const before = this.byId.get(id)?.places;
     if (before === places) return;
@@ -65,6 +74,7 @@ export class Services {
   /** Only `putWithPlaces` may change its places, because the kept room of nodes follows from them. */
   put(service: Service): void {
     this.#indexPlaces(service.id, service.places);
+    if (this.byId.get(service.id)?.versions !== service.versions) this.#staticPorts = null;
     const bytes = serviceBytes(service);
     this.#serviceBytes += bytes - (this.#sizes.get(service.id) ?? 0);
     this.#sizes.set(service.id, bytes);
@@ -74,6 +84,7 @@ export class Services {
 
   remove(id: string): void {
     this.#indexPlaces(id, []);
+    this.#staticPorts = null;
     this.#serviceBytes -= this.#sizes.get(id) ?? 0;
     this.#sizes.delete(id);
     this.byId.delete(id);

@@ -155,7 +155,13 @@ function withInstance(
   const service = services.byId.get(serviceId) as Service;
   const { template } = getVersion(service, version);
   const { task, ports, healthCheck, shutdownDelay } = template;
-  const options = { ports, healthCheck, shutdownDelay };
+  const staticPorts = ports.some((port) => !port.static) ? services.listStaticPorts() : [];
+  const options = {
+    ports,
+    healthCheck,
+    shutdownDelay,
+    ...(staticPorts.length > 0 && { staticPorts }),
+  };
   const healthyDeadline = getStartDeadline(service, getVersion(service, version));
   return {
     ...assignment,
@@ -228,7 +234,8 @@ export function assignmentBytes(assignment: Assignment): number {
   let bytes = OVERHEAD_BYTES + measureView(run);
   for (const part of [headers, labels, rateLimits, parameters, history, config])
     if (part !== undefined) bytes += measureJson(part, MAX_JSON_DEPTH, countCharacters);
-  return bytes;
+  return bytes + PORT_BYTES * (assignment.instance?.staticPorts?.length ?? 0);
 }
 
 const OVERHEAD_BYTES = 200;
+const PORT_BYTES = 6;

@@ -45,6 +45,8 @@ export const NodeViewSchema = Type.Object({
   capabilities: Nullable(CapabilitiesSchema),
   capacity: ResourcesSchema,
   used: ResourcesSchema,
+  /** The room beyond `used` that replicas of services have or wait for. Absent if there is none. */
+  kept: Type.Optional(ResourcesSchema),
   /** The ids of its devices, by kind, and how many of each are in use, with static ports as `tcp/80`. */
   devices: DeviceIds,
   usedDevices: Type.Record(Type.String(), Type.Integer()),

@@ -207,7 +207,9 @@ export class InstanceAttempt implements RunningAttempt {
       const { name, containerPort, protocol } = port;
       const bindAddress = this.#isPublished ? await host.getBindAddress(address) : null;
       await waitUntilFree(port, bindAddress ?? address, host.clock, this.#activity.signal);
-      const hostPort = port.static ? host.ports.keep(port.static) : await host.ports.take(protocol);
+      const hostPort = port.static
+        ? host.ports.keep(port.static)
+        : await host.ports.take(protocol, options.staticPorts);
       this.#ports[name] = hostPort;
       ports.push({
         name,

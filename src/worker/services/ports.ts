@@ -26,15 +26,15 @@ export class PortPool {
     this.#range = range;
   }
 
-  /** Rejects if no port of the range is free. */
-  async take(protocol?: Port['protocol']): Promise<number> {
+  /** Rejects if no port of the range is free, apart from `excluded`. */
+  async take(protocol?: Port['protocol'], excluded: readonly number[] = []): Promise<number> {
     // Several workers on one machine begin at different ports.
     this.#next ??= this.#random.uint32();
     const [first, last] = this.#range;
     const count = last - first + 1;
     for (let tried = 0; tried < count; tried++) {
       const port = first + (this.#next++ % count);
-      if (this.#inUse.has(port)) continue;
+      if (this.#inUse.has(port) || excluded.includes(port)) continue;
       this.#inUse.add(port);
       if ((await tryListen(port, protocol)) === null) return port;
       this.#inUse.delete(port);

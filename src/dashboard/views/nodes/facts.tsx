@@ -12,21 +12,26 @@ export interface Usage {
 }
 
 /** What the node's tasks have reserved of each resource that it offers. */
-export function listUsage({ used, capacity, devices, usedDevices }: NodeView): Usage[] {
-  const usage = (name: string, part: number, all: number, format = count): Usage[] =>
+export function listUsage({ used, kept, capacity, devices, usedDevices }: NodeView): Usage[] {
+  const usage = (name: string, part: number, all: number, keptPart = 0, format = count): Usage[] =>
     all === 0
       ? []
       : [
           {
             name,
-            text: `${format(part)} of ${format(all)}`,
+            text: `${format(part)} of ${format(all)}${keptPart > 0 ? `, ${format(keptPart)} kept for services` : ''}`,
             percent: Math.round((100 * part) / all),
           },
         ];
   return [
-    ...usage('Slots', used.slots, capacity.slots),
-    ...usage('Cores', used.cpuMillis / 1000, capacity.cpuMillis / 1000),
-    ...usage('Memory', used.memoryMiB, capacity.memoryMiB, memory),
+    ...usage('Slots', used.slots, capacity.slots, kept?.slots),
+    ...usage(
+      'Cores',
+      used.cpuMillis / 1000,
+      capacity.cpuMillis / 1000,
+      (kept?.cpuMillis ?? 0) / 1000,
+    ),
+    ...usage('Memory', used.memoryMiB, capacity.memoryMiB, kept?.memoryMiB, memory),
     ...Object.entries(devices).flatMap(([kind, ids]) =>
       usage(kind, usedDevices[kind] ?? 0, ids.length),
     ),

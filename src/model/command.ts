@@ -244,6 +244,8 @@ interface ApplyManifest {
   readonly parts: readonly ManifestPart[];
   /** What the application may take over if it has no owner, such as `volume data`. */
   readonly adopts: readonly string[];
+  /** Set if the whole application runs on one node. */
+  readonly singleNode?: true;
   /** Whether it may change a service with a volume that another file without a name has applied. */
   readonly replace: boolean;
 }

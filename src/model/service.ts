@@ -319,6 +319,8 @@ export interface Service extends ServiceSettings {
   readonly hasUnstableRun: boolean;
   /** The nodes that have the data of a single writer. Its instances run on the first `replicas`. */
   readonly dataNodeIds: readonly NodeId[];
+  /** Set if its application has `singleNode`: that node, or null until one is chosen. */
+  readonly applicationNodeId?: NodeId | null;
   /** Where its replicas belong, sorted by node. Default: nowhere yet. */
   readonly places?: readonly ReplicaPlaces[];
   readonly referenceUpdate?: ReferenceUpdate;
@@ -409,6 +411,8 @@ export interface ServiceChange {
   /** Failed instances to delete. */
   readonly forget: readonly TaskId[];
   readonly start: readonly InstancePlacement[];
+  /** The node to which its whole application goes, if that is still right when it is applied. */
+  readonly applicationNodeId?: NodeId;
   /** The node of each place to add, beyond those of the instances that start. */
   readonly newPlaces?: readonly NodeId[];
   /** The rollout or the removal has ended. */

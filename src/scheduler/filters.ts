@@ -75,6 +75,10 @@ const DETAILS: Record<
     code: 'otherNode',
     detail: `the instance belongs on node ${task.options.pinnedNodeId}`,
   }),
+  applicationElsewhere: ({ applicationNodes }, { options: { application } }) => ({
+    code: 'otherNode',
+    detail: `application ${application} runs on a single node, which is ${applicationNodes.get(application) ?? 'not chosen yet'}`,
+  }),
   labelMismatch: (node, task) =>
     task.options.constraints
       .filter((constraint) => !satisfies(node, constraint))

@@ -388,6 +388,7 @@ export const withResources = (
     queue: task.options.queue,
     kind: task.options.kind,
     serviceId: task.options.serviceId,
+    application: task.options.application,
     pinnedNodeId: task.options.pinnedNodeId,
     resources,
     constraints: task.options.constraints,

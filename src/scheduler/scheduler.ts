@@ -88,6 +88,11 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.#changedNodes.add(node);
   }
 
+  applicationMoved(): void {
+    this.nodes.version++;
+    for (const node of this.state.nodes.values()) this.reopen(node);
+  }
+
   exclusionsChanged(): void {
     this.#exclusionsVersion = -1;
   }

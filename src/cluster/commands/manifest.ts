@@ -1,3 +1,4 @@
+import { setApplicationNode } from './application-node.js';
 import type { OwnedKind } from '../../model/application.js';
 import type { CommandOf, ManifestPart, Outcome, Rejection } from '../../model/command.js';
 import { getVersion, type Service } from '../../model/service.js';
@@ -30,6 +31,7 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
     const rejection = check(part);
     if (rejection !== null) return { code: 'manifestRejected', position, rejection };
   }
+  const nodeId = state.services.applicationNodes.get(application) ?? null;
   for (const part of parts) {
     state.recorder.beginCommand(part);
     if (!isStored(context, part)) store(context, part);
@@ -42,6 +44,7 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
     context,
     parts.flatMap((part) => (part.type === 'upsertService' ? part.settings.id : [])),
   );
+  setApplicationNode(context, application, command.singleNode && nodeId);
   return { code: 'ok', revision: index };
 }
 

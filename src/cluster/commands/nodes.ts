@@ -1,4 +1,4 @@
-import { updateKeptRoom } from '../state/kept-room.js';
+import { linkServices } from '../state/kept-room.js';
 import { markNode, markNodeRemoved } from '../state/dirty-set.js';
 import { recountHandlers } from '../state/fit.js';
 import { advanceRates, removeRates } from './health.js';
@@ -123,7 +123,7 @@ function addNode(
   const registration = { incarnation, session, registeredAt: nowMs, updatedAt: nowMs };
   const node = createNodeEntry({ id: nodeId, ...registration, revision: index }, null);
   state.nodes.set(nodeId, node);
-  updateKeptRoom(state, nodeId);
+  linkServices(state, node);
   return node;
 }
 

@@ -1,3 +1,5 @@
+import { findApplicationMove } from '../queries/application-node.js';
+import { setApplicationNode } from './application-node.js';
 import { getStateLimit } from '../../model/settings.js';
 import type { Outcome, CommandOf } from '../../model/command.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
@@ -365,6 +367,12 @@ export function reconcileService(
   );
   if (assigned !== undefined)
     return { code: 'stale', reason: `instance ${assigned.id} has been assigned` };
+  if (change.applicationNodeId !== undefined) {
+    const member = services.byId.get(id) as Service;
+    const nodeId = findApplicationMove(state, member, (each) => each === change.applicationNodeId);
+    if (nodeId !== null) setApplicationNode(context, member.application as string, nodeId);
+    return { code: 'ok', revision: index };
+  }
   // A node on which an old instance has recovered has a say in the rollout after all.
   const before = services.byId.get(id) as Service;
   const brokenNodeIds = new Set(before.rollout.brokenNodeIds);
@@ -400,6 +408,8 @@ export function reconcileService(
   else if (!service.isRemoving) putService(context, completeRollout(changed));
   else {
     services.remove(id);
+    // With its last service, an application loses its node.
+    if (service.applicationNodeId !== undefined) state.queues.observer?.applicationMoved();
     state.recorder.record('service', id, service.rollout.state, null, service.queue);
   }
   if (change.hasHoldAction && services.byId.has(id)) {

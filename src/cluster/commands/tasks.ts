@@ -58,7 +58,7 @@ import {
   type TaskEntry,
   type ApplyContext,
 } from '../state/state.js';
-import { createTask } from '../../model/spec.js';
+import { createTask, withOptions } from '../../model/spec.js';
 import { checkSpace, mayOverdraw } from '../state/usage.js';
 import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
 import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
@@ -76,13 +76,20 @@ export interface CarriedOver {
   readonly previousState?: TaskState;
 }
 
+/** A member of a workflow or array is placed by the application of that. */
+function withApplication({ tasks }: ClusterState, spec: TaskSpec): TaskSpec {
+  const parent = spec.own.links?.parent;
+  const application = parent && tasks.get(parent)?.options.application;
+  return application ? withOptions(spec, { application }) : spec;
+}
+
 /** Enqueues a task whose id no unfinished task has. */
 export function addTask(context: ApplyContext, spec: TaskSpec, carried: CarriedOver | null): void {
   const { state, index } = context;
   const task = createEntry(
     state,
     createTask(
-      storeInput(state, spec),
+      storeInput(state, withApplication(state, spec)),
       carried?.submitted ?? context.submitted,
       carried?.queuedSeq ?? ++state.queuedSeq,
       carried === null ? NEW_STATUS : { ...NEW_STATUS, ...carried.status, revision: index },

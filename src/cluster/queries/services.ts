@@ -16,7 +16,14 @@ import {
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeLoad } from '../state/entries.js';
-import { addUsage, canPlace, countDevices, createLoad, isSuitable } from '../state/fit.js';
+import {
+  addUsage,
+  canPlace,
+  countDevices,
+  createLoad,
+  isOffApplicationNode,
+  isSuitable,
+} from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /** An instance with what follows from its task. */
@@ -82,7 +89,11 @@ export const isLeaving = (node: NodeEntry | undefined): boolean =>
 /** The nodes that may get new instances, if they have room. */
 export const findEligibleNodes = ({ nodes }: ClusterState, spec: TaskSpec): NodeEntry[] =>
   [...nodes.values()].filter(
-    (node) => !isLeaving(node) && isSuitable(node, spec) && findMissingFlag(node, spec) === null,
+    (node) =>
+      !isLeaving(node) &&
+      !isOffApplicationNode(node, spec) &&
+      isSuitable(node, spec) &&
+      findMissingFlag(node, spec) === null,
   );
 
 /**

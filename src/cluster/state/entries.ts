@@ -124,6 +124,8 @@ export interface KeptRoom {
 export interface NodeEntry extends Node, NodeLoad {
   /** Sorted by service, or null if no room is kept. Each change replaces it (kept-room.ts). */
   kept: readonly KeptRoom[] | null;
+  /** `Services.applicationNodes` of its state, for the checks of fit.ts. */
+  applicationNodes: ReadonlyMap<string, NodeId | null>;
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
   /** The names of the volumes that its worker has declared, and that the state has on this node. */
@@ -189,6 +191,8 @@ export interface Queues {
 export interface PlacementObserver {
   classChanged(schedulingClass: SchedulingClass): void;
   nodeChanged(node: NodeEntry): void;
+  /** An application's tasks may run on other nodes than before, although no node has changed. */
+  applicationMoved(): void;
   /** Tasks may exclude other nodes than before, because an instance has begun. */
   exclusionsChanged(): void;
   /** A limit or pause of the queue may have ended; null stands for all queues. */
@@ -283,7 +287,7 @@ export type RunKind =
 export interface Requirements {
   readonly run: RunKind;
   readonly options: PlacementOptions &
-    Pick<SharedOptions, 'queue' | 'kind' | 'pinnedNodeId' | 'serviceId'>;
+    Pick<SharedOptions, 'queue' | 'kind' | 'pinnedNodeId' | 'serviceId' | 'application'>;
 }
 
 export interface SchedulingClass extends Requirements {
@@ -349,6 +353,7 @@ const BLANK_NODE: NodeEntry = {
   usedVolumes: new Map(),
   readyVolumes: [],
   kept: null,
+  applicationNodes: new Map(),
   assigned: new Map(),
   recordedState: null,
 };

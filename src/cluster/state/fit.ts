@@ -270,6 +270,13 @@ export function hasKeptRoom({ kept }: NodeEntry, task: Requirements): boolean {
   return Object.entries(toAmounts(task)).every(([key, amount]) => amount <= (own.room[key] ?? 0));
 }
 
+/** Whether `singleNode` keeps the task off this node. A handler runs where its workers are. */
+export function isOffApplicationNode(node: NodeEntry, { run, options }: Requirements): boolean {
+  if (options.application === '' || run.type === 'handler') return false;
+  const nodeId = node.applicationNodes.get(options.application);
+  return nodeId !== undefined && nodeId !== node.id;
+}
+
 interface NodeCheck {
   readonly code: string;
   /**
@@ -288,6 +295,7 @@ interface NodeCheck {
 export const NODE_CHECKS = [
   { code: 'nodeNotReady', kind: 'state', fails: (node) => node.state !== 'ready' },
   { code: 'nodePaused', kind: 'state', fails: (node) => node.paused },
+  { code: 'applicationElsewhere', kind: 'state', fails: isOffApplicationNode },
   {
     code: 'outOfScope',
     kind: 'spec',
@@ -377,7 +385,9 @@ export const isSuitable = (node: NodeEntry, requirements: Requirements): boolean
 
 /** A node that has only lost a secret or its container engine keeps its instances and ports. */
 export const matches = (node: NodeEntry, needed: Requirements): boolean =>
-  satisfiesAll(node, needed.options.constraints) && findOutOfScope(node.queues, needed) === null;
+  !isOffApplicationNode(node, needed) &&
+  satisfiesAll(node, needed.options.constraints) &&
+  findOutOfScope(node.queues, needed) === null;
 
 /** The task that must run alone on the node at this cluster time, or null. */
 export function findQuarantinedTask({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {

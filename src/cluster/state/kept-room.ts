@@ -25,9 +25,17 @@ export function updateKeptRoom({ nodes, services, queues }: ClusterState, nodeId
   const kept: KeptRoom[] = [];
   for (const [serviceId, each] of places) {
     const room = subtractAmounts(each.room, used.get(serviceId));
-    if (hasAmounts(room)) kept.push({ serviceId, room, free: subtractAmounts(room, each.awaited) });
+    // Even a replica that needs no room keeps away a task that must run alone.
+    if (hasAmounts(room) || !used.has(serviceId))
+      kept.push({ serviceId, room, free: subtractAmounts(room, each.awaited) });
   }
   node.kept = kept.length === 0 ? null : kept.sort((a, b) => (a.serviceId < b.serviceId ? -1 : 1));
   queues.observer?.nodeChanged(node);
   queues.observer?.exclusionsChanged();
+}
+
+/** Gives a new or restored node what follows from the services. */
+export function linkServices(state: ClusterState, node: NodeEntry): void {
+  node.applicationNodes = state.services.applicationNodes;
+  updateKeptRoom(state, node.id);
 }

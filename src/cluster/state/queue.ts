@@ -120,12 +120,14 @@ export const requirementsKey = (requirements: Requirements): string =>
   JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements.options)) +
   formatKind(requirements.run) +
   (requirements.options.serviceId === null ? '' : ` of ${requirements.options.serviceId}`) +
+  (requirements.options.application === '' ? '' : ` in ${requirements.options.application}`) +
   (requirements.options.pinnedNodeId === null ? '' : ` ${requirements.options.pinnedNodeId}`);
 
 /** PERF: cheaper than comparing keys. */
 export const sameRequirements = (a: Requirements, b: Requirements): boolean =>
   a.options.kind === b.options.kind &&
   a.options.serviceId === b.options.serviceId &&
+  a.options.application === b.options.application &&
   a.options.pinnedNodeId === b.options.pinnedNodeId &&
   sameKind(a.run, b.run) &&
   queueOf(a) === queueOf(b) &&
@@ -139,7 +141,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
     latest.tasks++;
     return latest;
   }
-  const { kind, pinnedNodeId, serviceId } = requirements.options;
+  const { kind, pinnedNodeId, serviceId, application } = requirements.options;
   const { run } = requirements;
   const key = requirementsKey(requirements);
   let schedulingClass = queues.classes.get(key);
@@ -157,6 +159,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
         kind,
         pinnedNodeId,
         serviceId,
+        application,
         ...PLACEMENT_OPTIONS,
         ...nonDefaultFields(PLACEMENT_OPTIONS, requirements.options),
       },

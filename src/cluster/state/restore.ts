@@ -1,4 +1,4 @@
-import { updateKeptRoom } from './kept-room.js';
+import { linkServices } from './kept-room.js';
 import { invariant } from '../../model/invariant.js';
 import { CodecError } from '../codec/bytes.js';
 import { decodeFinishedHeader, FINISHED_RANGE } from '../codec/records.js';
@@ -42,7 +42,7 @@ export class StateRestorer {
 
   finish(): ClusterState {
     for (const loader of this.#loaders) loader.finish?.();
-    for (const nodeId of this.#state.nodes.keys()) updateKeptRoom(this.#state, nodeId);
+    for (const node of this.#state.nodes.values()) linkServices(this.#state, node);
     indexQueues(this.#state.queues, this.#state.nowMs);
     return this.#state;
   }

@@ -19,6 +19,8 @@ export class Services {
   readonly byId = new Map<string, Service>();
   readonly instances = new Map<TaskId, Instance>();
   readonly #byService = new Map<string, Map<TaskId, Instance>>();
+  /** The node of each application with `singleNode`, or null until one is chosen. */
+  readonly applicationNodes = new Map<string, NodeId | null>();
   readonly #placesByNode = new Map<NodeId, Map<string, ReplicaPlaces>>();
   readonly #sizes = new Map<string, number>();
   /** Records to write or, with null, to delete. */
@@ -74,6 +76,9 @@ export class Services {
   /** Only `putWithPlaces` may change its places, because the kept room of nodes follows from them. */
   put(service: Service): void {
     this.#indexPlaces(service.id, service.places);
+    const { application = '', applicationNodeId } = service;
+    if (applicationNodeId === undefined) this.applicationNodes.delete(application);
+    else this.applicationNodes.set(application, applicationNodeId);
     if (this.byId.get(service.id)?.versions !== service.versions) this.#staticPorts = null;
     const bytes = serviceBytes(service);
     this.#serviceBytes += bytes - (this.#sizes.get(service.id) ?? 0);
@@ -87,7 +92,10 @@ export class Services {
     this.#staticPorts = null;
     this.#serviceBytes -= this.#sizes.get(id) ?? 0;
     this.#sizes.delete(id);
+    const { application = '' } = this.byId.get(id) ?? {};
     this.byId.delete(id);
+    if (![...this.byId.values()].some((each) => each.application === application))
+      this.applicationNodes.delete(application);
     this.dirty.set(id, null);
   }
 

@@ -2,6 +2,8 @@
  * Converts the records of a backup of 0.3.0 while it is restored. No other code knows that build
  * (docs/operations/upgrade.md).
  */
+import { DEVICE_PREFIX, type ReplicaPlaces } from '../../model/places.js';
+import type { NodeId } from '../../model/ids.js';
 import { ChunkReader } from '../../../storage/snapshots.js';
 import * as codec from '../../cluster/codec/records.js';
 import { formatReference, type ServiceReference } from '../../model/addresses.js';
@@ -61,7 +63,8 @@ export function convertRecord(
   }
   if (key.startsWith(SERVICES.range.gte)) {
     const { host: _, ...service } = codec.decodeRecord<Service & { host?: string }>(value, key);
-    return codec.encodeRecord({ ...service, versions: service.versions.map(convertReferences) });
+    const versions = service.versions.map(convertReferences);
+    return codec.encodeRecord(withPlaces({ ...service, versions }));
   }
   return key.startsWith(codec.FINISHED_RANGE.gte) ? discardSteps(value) : value;
 }
@@ -111,4 +114,21 @@ function convertReferences(version: ServiceVersion): ServiceVersion {
     template: { ...version.template, addresses },
     references: Object.fromEntries(texts),
   };
+}
+
+type ServiceWithClaims = Service & { portClaims?: Record<string, NodeId[]> };
+
+/** A claim on a static port becomes a place, to which the leader adds the rest of its room. */
+function withPlaces({ portClaims = {}, ...service }: ServiceWithClaims): Service {
+  const places = [...new Set(Object.values(portClaims).flat())]
+    .sort()
+    .map((nodeId): ReplicaPlaces => {
+      const kinds = Object.keys(portClaims).filter((kind) => portClaims[kind]?.includes(nodeId));
+      return {
+        nodeId,
+        replicas: 1,
+        room: Object.fromEntries(kinds.map((kind) => [DEVICE_PREFIX + kind, 1])),
+      };
+    });
+  return { ...service, places };
 }

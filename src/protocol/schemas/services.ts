@@ -207,6 +207,9 @@ export const ManifestSchema = Optional(
       pattern: APPLICATION_PATTERN,
       description: 'Makes the file an application, which owns its services, volumes and schedules',
     }),
+    singleNode: Type.Boolean({
+      description: 'Keeps the services, schedules and volumes of the application on one node',
+    }),
     services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema),
     queues: ByName(ID_PATTERN, QueueOptionsSchema),
     schedules: ByName('^[A-Za-z0-9][A-Za-z0-9._:-]{0,95}$', Closed(ScheduleFields)),

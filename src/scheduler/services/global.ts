@@ -135,7 +135,7 @@ function planStray(plan: Plan, each: ObservedInstance, isComplete: boolean): voi
     const stays = (task: TaskEntry): boolean =>
       awaitsAdoption(node, task) ||
       services.byId.get(task.options.serviceId ?? '')?.replicas === null;
-    if ([...node.assigned.values()].every(stays)) plan.stopOutdated(each);
+    if (!isLeaving(node) || [...node.assigned.values()].every(stays)) plan.stopOutdated(each);
   } else if (isLeaving(node)) return;
   else if (plan.isCurrent(each) ? !matches(node, plan.spec) : isComplete) plan.stop(each, reason);
 }

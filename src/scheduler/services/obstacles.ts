@@ -12,7 +12,8 @@ import { isVolumeBusy } from '../../cluster/state/fit.js';
 import { findHold } from '../../cluster/state/queues/holds.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
-import type { Mount, TaskSpec } from '../../model/model.js';
+import { type Mount, NO_VOLUMES, type TaskSpec } from '../../model/model.js';
+import { withOptions } from '../../model/spec.js';
 import { inScope, type Scope } from '../../model/scope.js';
 import {
   findSingleWriterMount,
@@ -30,6 +31,12 @@ const MAX_EXPLAINED_NODES = 100;
 
 export const describeNodeShortage = ({ source }: Mount): string =>
   `each instance writes to ${source}, so it needs a matching node of its own: add a node, or give the mount shared: true`;
+
+/** `dataNodeId` is the node that has the data of the application, if any. */
+export const describeNoSingleNode = (application: string, dataNodeId?: string): string =>
+  dataNodeId === undefined
+    ? `no node can run all of application ${application}: add a node with room, static ports and permissions for all its parts, ask for less, or remove singleNode`
+    : `node ${dataNodeId} has its data, but cannot run all of application ${application}: make room there, ask for less, or remove singleNode`;
 
 function listReasons(node: NodeEntry, spec: TaskSpec): string[] {
   const reasons = new Set(findObstacles(node, spec).map(({ detail }) => detail));
@@ -57,6 +64,15 @@ export function findObstacle(
   scope: Scope,
   all: readonly ObservedInstance[] = observeAll(state, service.id),
 ): string | null {
+  if (service.applicationNodeId === null) {
+    const spec = withOptions(toInstanceSpec(service, getVersion(service)), {
+      application: '',
+      volumes: NO_VOLUMES,
+    });
+    return findEligibleNodes(state, spec).length > 0
+      ? describeNoSingleNode(service.application as string)
+      : `no ready node can run it: ${describeMisfit(state.nodes.values(), spec, service.queue)}`;
+  }
   const hold = describeVersionHold(state, service);
   if (hold !== null) return hold;
   const { replicas, version, queue, dataNodeIds, update } = service;

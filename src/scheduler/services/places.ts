@@ -27,8 +27,12 @@ export function planPlaces(context: ServiceContext, service: Service): NodeId[] 
   if (service.isRemoving || replicas === 0 || (replicas === null && !isHeld)) return [];
   const all = observeAll(state, id);
   const failing = all.filter((each) => each.state === 'failed' && keepsFailing(each));
-  const isDraining = places.some(({ nodeId }) => state.nodes.get(nodeId)?.state === 'draining');
-  const mayMove = update.maxSurge === 0 && (isRollingOut(service) || isDraining);
+  const mustLeave = places.some(
+    ({ nodeId }) =>
+      state.nodes.get(nodeId)?.state === 'draining' ||
+      (service.applicationNodeId ?? nodeId) !== nodeId,
+  );
+  const mayMove = update.maxSurge === 0 && (isRollingOut(service) || mustLeave);
   const hasPending = all.some((each) => each.state === 'pending');
   if (!isHeld && (hasPending || (!mayMove && failing.length === 0))) return [];
   // A dependency chooses first, because the dependent could take the only room that suits it.

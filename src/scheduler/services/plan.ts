@@ -136,7 +136,10 @@ export class Plan {
     const update = hasOldAddress
       ? 'the address in one of its references has changed'
       : `version ${this.service.version} replaces it`;
-    this.stop(each, this.isMoving(each) ? `node ${each.nodeId} is draining` : update);
+    const move = this.#isApart(each)
+      ? `its application moves to node ${this.service.applicationNodeId}`
+      : `node ${each.nodeId} is draining`;
+    this.stop(each, this.isMoving(each) ? move : update);
     const stop = this.stops.get(each);
     if (stop?.isHealthy) this.stops.set(each, { ...stop, needsGroup: true });
   }
@@ -183,12 +186,17 @@ export class Plan {
     const { nodes, tasks } = this.context.state;
     if (each.nodeId === null) return false;
     const node = nodes.get(each.nodeId);
-    if (!isLeaving(node)) return false;
+    if (!isLeaving(node) && !this.#isApart(each)) return false;
     if (this.service.replicas !== null && isSingleWriter(this.versionOf(each))) return false;
     if (volumesOf(this.versionOf(each).template.task).length > 0) return false;
     return !(
       node?.state === 'ready' && awaitsAdoption(node, tasks.get(each.instance.id) as TaskEntry)
     );
+  }
+
+  /** Whether its application has another node. */
+  #isApart({ nodeId }: ObservedInstance): boolean {
+    return (this.service.applicationNodeId ?? nodeId) !== nodeId;
   }
 
   isAvailable(each: ObservedInstance): boolean {

@@ -1,6 +1,7 @@
 import { isPreflightRunning } from '../../cluster/queries/preflights.js';
 import { followReferences } from '../../cluster/queries/addresses.js';
 import { listOtherMembers } from '../../cluster/queries/update-groups.js';
+import { findApplicationMove } from '../../cluster/queries/application-node.js';
 import { findPlaces } from '../../cluster/queries/places.js';
 import { planPlaces } from './places.js';
 import { isSame, type ObservedInstance } from '../../cluster/queries/services.js';
@@ -32,6 +33,8 @@ import type { ServiceContext } from './spread.js';
  * O(nodes) for a global service, an update or a start.
  */
 export function planService(context: ServiceContext, service: Service): ServiceChange | null {
+  const applicationNodeId = findApplicationMove(context.state, service, context.isConnected);
+  if (applicationNodeId !== null) return { ...NO_CHANGE, applicationNodeId };
   const { hold } = getVersion(service);
   const hasHoldAction =
     findHoldAction(context.state, service) !== null ||

@@ -36,7 +36,9 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
       if (
         reservation === undefined ||
         reservation.spec.id === task.id ||
-        reservation.spec.options.priority < task.options.priority ||
+        // No priority puts a job before an instance.
+        (reservation.spec.options.kind !== 'instance' &&
+          reservation.spec.options.priority < task.options.priority) ||
         reservations.admits(reservation, task, nowMs)
       )
         fail('no capacity idles', `task ${task.id} stays parked, but fits on ${node.id}`);

@@ -411,6 +411,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
             volumes: [],
             pinnedNodeId: null,
             serviceId: null,
+            application: '',
             placement: 'auto',
           },
         };

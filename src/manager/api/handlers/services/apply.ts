@@ -1,3 +1,4 @@
+import { withSingleNode } from './single-node.js';
 import { createPartCheck } from '../../../../cluster/commands/manifest.js';
 import { resolveSettings } from '../../../../cluster/commands/queues.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
@@ -91,6 +92,7 @@ export async function applyManifest(
     application,
     parts: items.map((item) => withCaller(item.command, caller)),
     adopts: [...names.adopts],
+    ...(manifest.singleNode && { singleNode: true }),
     replace: query.replace === 'true',
     ...(caller?.queues && { scope: caller.queues }),
   };
@@ -113,7 +115,11 @@ export async function applyManifest(
     );
   const written = listWrittenVolumes(items);
   const changes = [
-    ...all.map(({ change }) => change),
+    ...withSingleNode(
+      replica.state,
+      command,
+      all.map(({ change }) => change),
+    ),
     ...listVolumeChanges(replica.state, application, command.parts, written, caller?.queues),
   ];
   if (query.dryRun === 'true') return { changes, revision: replica.state.revision };
@@ -491,7 +497,10 @@ function checkFit(
   );
   const obstacle = replicas === 0 ? null : findVolumeObstacle(state, volumes);
   if (obstacle !== null) return { fits: false, detail: obstacle };
-  const spec = withOptions(toInstanceSpec(settings, { template, tokenId: '' }), { volumes });
+  const spec = withOptions(toInstanceSpec(settings, { template, tokenId: '' }), {
+    volumes,
+    application: '',
+  });
   const needsStore = volumesOf(template.task).length > 0;
   const mount = findSingleWriterMount(spec);
   const dataNodeIds = (mount && state.services.byId.get(id)?.dataNodeIds) ?? [];

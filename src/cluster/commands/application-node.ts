@@ -1,0 +1,24 @@
+import type { NodeId } from '../../model/ids.js';
+import type { ApplyContext } from '../state/state.js';
+import { putService } from './rollouts.js';
+
+/** Stores an application's node in all its services: null until one is chosen, undefined for any. */
+export function setApplicationNode(
+  context: ApplyContext,
+  name: string,
+  nodeId: NodeId | null | undefined,
+): void {
+  const { services, queues } = context.state;
+  const changed = [...services.byId.values()]
+    .filter((each) => each.application === name && each.applicationNodeId !== nodeId)
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
+  if (changed.length === 0) return;
+  for (const { applicationNodeId: _, ...service } of changed)
+    putService(
+      context,
+      { ...service, ...(nodeId !== undefined && { applicationNodeId: nodeId }) },
+      false,
+    );
+  queues.observer?.applicationMoved();
+  context.placeable = true;
+}

@@ -1,0 +1,70 @@
+import {
+  getParts,
+  listDataNodes,
+  listFittingNodes,
+} from '../../../../cluster/queries/application-node.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import type { CommandOf } from '../../../../model/command.js';
+import { fieldError } from '../../../../protocol/errors.js';
+import type { ApplyResult } from '../../../../protocol/schemas/services.js';
+import { describeNoSingleNode } from '../../../../scheduler/services/obstacles.js';
+import { diff } from './diff.js';
+
+type Change = ApplyResult['changes'][number];
+
+/** Adds what `singleNode` means to the changes of a file. Throws if the field cannot be followed. */
+export function withSingleNode(
+  state: ClusterState,
+  command: CommandOf<'applyManifest'>,
+  changes: readonly Change[],
+): Change[] {
+  const { application, singleNode = false } = command;
+  const wasSingle = state.services.applicationNodes.has(application);
+  const fields = diff({ singleNode: wasSingle }, { singleNode });
+  const detail = singleNode ? findMisfit(state, command, wasSingle) : null;
+  return changes.map((change) =>
+    change.fit === undefined
+      ? change
+      : {
+          ...change,
+          ...(fields.length > 0 &&
+            change.action !== 'create' && {
+              action: 'update',
+              fields: [...change.fields, ...fields],
+            }),
+          ...(detail !== null && change.fit.fits && { fit: { fits: false, detail } }),
+        },
+  );
+}
+
+function findMisfit(
+  state: ClusterState,
+  command: CommandOf<'applyManifest'>,
+  wasSingle: boolean,
+): string | null {
+  const refuse = (reason: string) => fieldError(['singleNode'], reason);
+  if (command.application === '')
+    throw refuse('only an application can have it: give the file a name');
+  const parts = getParts(state, command.application);
+  for (const part of command.parts)
+    if (part.type === 'upsertService') parts.services.set(part.settings.id, part);
+    else if (part.type === 'upsertSchedule') parts.tasks.set(part.schedule.id, part.schedule.task);
+    else if (part.type === 'removeService') parts.services.delete(part.id);
+    else if (part.type === 'removeSchedule') parts.tasks.delete(part.id);
+  if (parts.services.size === 0)
+    throw refuse('it needs a service: give the schedules a constraint on node.id instead');
+  const [home, other] = listDataNodes(state, parts);
+  if (other !== undefined)
+    throw refuse(
+      `its data is on the nodes ${home} and ${other}: first bring it to one of them (quorate volumes move)`,
+    );
+  if (listFittingNodes(state, parts).some((id) => (home ?? id) === id)) return null;
+  const misfit = describeNoSingleNode(command.application, home);
+  // The instances that run now could not be replaced any more.
+  if (
+    !wasSingle &&
+    [...parts.services.keys()].some((id) => state.services.instancesOf(id).size > 0)
+  )
+    throw refuse(misfit);
+  return misfit;
+}

@@ -25,6 +25,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/salvage',
   'e2e/events',
   'e2e/exclusive',
+  'e2e/exec',
   'e2e/failures',
   'e2e/full-disk',
   'e2e/handler-faults',

@@ -83,3 +83,5 @@ export type {
   ServiceView,
 } from '../protocol/schemas/services.js';
 export type { VolumeView } from '../protocol/schemas/volumes.js';
+export type { ExecOptions, ExecResult, ExecWriter } from './exec.js';
+export type { TerminalSize } from '../protocol/schemas/exec.js';

@@ -220,7 +220,14 @@ type CommandBody =
   /** Sets the public key with which backups encrypt the CAs. */
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
   /** Records a change of something that is not in this state, such as a manager. */
-  | { readonly type: 'note'; readonly action: string; readonly kind: string; readonly id: string }
+  | {
+      readonly type: 'note';
+      readonly action: string;
+      readonly kind: string;
+      readonly id: string;
+      /** For a command in an instance. `command` is the JSON of its words. */
+      readonly exec?: { readonly command: string; readonly queue: string; readonly nodeId: string };
+    }
   /** Continues from an older state, without reusing the epochs and sessions issued since. */
   | { readonly type: 'beginTimeline' }
   /** Corrects the date (dates.ts). */

@@ -14,7 +14,7 @@ const STATES = {
   cluster: ['active', 'paused', 'changed'],
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
   service: [...ROLLOUT_STATES, 'changed', 'removed'],
-  instance: [...TASK_EVENTS, ...HEALTH_STATES],
+  instance: [...TASK_EVENTS, ...HEALTH_STATES, 'exec'],
   volume: ['creating', 'created', 'deleting', 'changed'],
   token: [...ROLES, 'changed', 'removed'],
   manager: ['changed'],
@@ -50,7 +50,7 @@ export const MANAGER_ACTIONS = [
 ] as const;
 export type ManagerAction = (typeof MANAGER_ACTIONS)[number];
 /** The causes of events that are neither a command nor a change of a manager. */
-export const OTHER_ACTIONS = ['voidCommand', 'deadline', 'workflow'] as const;
+export const OTHER_ACTIONS = ['voidCommand', 'deadline', 'workflow', 'exec'] as const;
 /** The type of a command that can change something, a ManagerAction, or another cause. */
 export type EventAction =
   | Exclude<

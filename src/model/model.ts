@@ -533,6 +533,8 @@ export interface Capabilities {
     readonly mounts?: readonly string[];
     readonly networks?: readonly string[];
     readonly users?: readonly string[];
+    /** The highest value of each resource limit of containers. */
+    readonly ulimits?: { readonly [name: string]: number };
   };
 }
 

@@ -11,6 +11,7 @@ import * as workers from './schemas/workers.js';
 import * as managers from './schemas/managers.js';
 import * as access from './schemas/access.js';
 import * as events from './schemas/events.js';
+import * as exec from './schemas/exec.js';
 import * as queues from './schemas/queues.js';
 import * as logs from './schemas/logs.js';
 import * as overview from './schemas/overview.js';
@@ -282,6 +283,8 @@ const ROWS = {
   },
   scaleService: { body: services.ScaleServiceBodySchema, response: services.ServiceViewSchema },
   restartService: { body: services.RestartServiceBodySchema, response: services.ServiceViewSchema },
+  createExec: { body: exec.CreateExecBodySchema, response: exec.CreatedExecSchema },
+  continueExec: { body: exec.ContinueExecBodySchema, response: exec.ExecProgressSchema },
   rollbackService: {
     body: services.RollbackServiceBodySchema,
     response: services.ServiceViewSchema,

@@ -1,6 +1,7 @@
 import type { ClusterRef } from './timeline.js';
 import type { Problem } from './errors.js';
 import type { RequestInput } from './http.js';
+import type { ExecRequest, ExecResponse } from './schemas/exec.js';
 import type { LogResponse, LogRequest } from './schemas/logs.js';
 import type { AssignmentUpdate } from './schemas/workers.js';
 import { listRoutesWith, type RouteWith } from './routes.js';
@@ -27,15 +28,15 @@ export type FromWorker =
   | WorkerResponse;
 
 /** The response to a ManagerRequest. */
-export interface WorkerResponse {
-  readonly responseTo: number;
-  readonly log: LogResponse;
-}
+export type WorkerResponse = { readonly responseTo: number } & (
+  | { readonly log: LogResponse }
+  | { readonly exec: ExecResponse }
+);
 /** A request to the worker. The response repeats `requestId` as `responseTo`. */
-export interface ManagerRequest {
-  readonly requestId: number;
-  readonly log: LogRequest;
-}
+export type ManagerRequest = { readonly requestId: number } & (
+  | { readonly log: LogRequest }
+  | { readonly exec: ExecRequest }
+);
 
 /** A heartbeat. `blockedMs` is how long a handler has blocked the worker's main loop, or 0. */
 export interface WorkerHeartbeat {

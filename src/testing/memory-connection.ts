@@ -87,8 +87,12 @@ export function connectInMemory(
     onLog(readLog) {
       socket = {
         async send(text) {
-          const { requestId, log } = JSON.parse(text) as ManagerRequest;
-          workerRequests.onResponse(this, requestId, await readLog(log));
+          const request = JSON.parse(text) as ManagerRequest;
+          const response =
+            'log' in request
+              ? await readLog(request.log)
+              : { code: 'execNotAllowed', detail: 'a test cluster runs no commands' };
+          workerRequests.onResponse(this, request.requestId, response);
         },
         close() {},
       };

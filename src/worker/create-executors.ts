@@ -153,7 +153,12 @@ export function listAllowed({
   containers,
   allowPorts = [],
 }: WorkerOptions): NonNullable<Capabilities['allows']> {
-  const { mounts, networks, users } = typeof containers === 'object' ? containers : ALLOW_ALL;
+  const {
+    mounts,
+    networks,
+    users,
+    ulimits = {},
+  } = typeof containers === 'object' ? containers : ALLOW_ALL;
   const toPaths = (path: string) => [
     resolve(path),
     existsSync(path) ? realpathSync(path) : resolve(path),
@@ -163,6 +168,7 @@ export function listAllowed({
     ...(mounts && { mounts: [...new Set(mounts.flatMap(toPaths))] }),
     ...(networks && { networks }),
     ...(users && { users }),
+    ...(ulimits && { ulimits }),
   };
 }
 

@@ -81,6 +81,8 @@ export interface WorkerOptions {
   readonly portRange?: readonly [first: number, last: number];
   /** The static ports below 1024 that services may have, or null for any. Default: none. */
   readonly allowPorts?: readonly number[] | null;
+  /** Whether `services.exec` may run commands in its instances. Default: false. */
+  readonly allowServiceExec?: boolean;
   /**
    * Leaves the process to the application, as `startAgent` does: the worker listens to no signal,
    * sets no exit code, and calls `onBlocked` instead of ending the process after `maxBlock`.
@@ -157,6 +159,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     bindAddress: true,
     portRange: true,
     allowPorts: true,
+    allowServiceExec: true,
     embedded: true,
     watchToken: true,
     connection: true,

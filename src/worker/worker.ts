@@ -51,6 +51,7 @@ import { WorkerSession, type SessionStats } from './session.js';
 import { DirectoryLocks } from './resources/directory-locks.js';
 import { findBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { ReplacementWait } from './services/replacements.js';
+import { ExecSessions } from './services/exec-sessions.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
 import { Volumes } from './volumes/volumes.js';
@@ -93,6 +94,7 @@ export class Worker {
   readonly #outbox = new Outbox();
   readonly #logs: TaskLogs;
   readonly #attempts: Attempts;
+  readonly #execSessions: ExecSessions;
   readonly #session: WorkerSession;
   #capacity: Resources;
   #paused = false;
@@ -139,7 +141,7 @@ export class Worker {
     this.#random = options.random ?? systemRandom;
     this.#identity = options.identity ?? createIdentity(nodeId, this.#random);
     this.#connection = options.connection ?? null;
-    this.#connection?.onLog?.((request) => this.#logs.read(request));
+    if (this.#connection !== null) this.#serveRequests(this.#connection);
     this.#token = options.token ?? null;
     this.#address = options.advertise ?? null;
     options.watchToken?.((token) => {
@@ -239,6 +241,12 @@ export class Worker {
         getAddress: () => this.#findAddress(),
         clock: this.#clock,
       },
+    });
+    this.#execSessions = new ExecSessions({
+      isAllowed: options.allowServiceExec === true,
+      findTarget: (epoch) => this.#attempts.findExecTarget(epoch),
+      nodeId: () => this.nodeId,
+      clock: this.#clock,
     });
     this.#registered = new Promise((resolve, reject) => {
       this.#settleRegistered = { resolve, reject };
@@ -458,8 +466,13 @@ export class Worker {
       { token: this.#token, nodeId, file: keysFile },
       (error) => this.#fatal(error),
     );
-    connection.onLog?.((request) => this.#logs.read(request));
+    this.#serveRequests(connection);
     return connection;
+  }
+
+  #serveRequests(connection: ConnectionPort): void {
+    connection.onLog?.((request) => this.#logs.read(request));
+    connection.onExec?.((request) => this.#execSessions.handle(request));
   }
 
   /** Rejects if the worker cannot listen there. */
@@ -663,6 +676,7 @@ export class Worker {
     this.#closeExecutors();
     // Close this first, or a reader would be told that the log of a detached attempt is complete.
     await this.#connection?.close();
+    this.#execSessions.close();
     this.#attempts.detach();
     this.#logs.close();
     await this.#containers?.close((epoch) => this.#attempts.has(epoch));

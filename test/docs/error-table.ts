@@ -149,6 +149,21 @@ export const ERRORS: Record<CliCode, Entry> = {
     'No service has this name, or it is outside the queues of the token',
     '`quorate services` lists them',
   ],
+  execNotAllowed: [
+    'api',
+    "The worker of the instance's node runs no commands in instances",
+    'Start the worker or agent with `--allow-service-exec`',
+  ],
+  execUnavailable: [
+    'api',
+    'The command was not started: no instance runs, or its node does not respond, runs too many commands, or could not kill this one',
+    'The message says which. It is safe to try again',
+  ],
+  execInterrupted: [
+    'api',
+    'The command was killed, because its instance or worker has ended, or its connection broke. A part of it may have run',
+    'Check what it has done before you run it again',
+  ],
   serviceConflict: [
     'api',
     'The service does not allow this change, such as scaling a global service or changing its `queue`; or there are too many services',

@@ -170,18 +170,35 @@ t.test('programs', { timeout: 0 }, async (t) => {
 
 t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
   const secrets = writeSecrets(temporary(t));
+  const volumes = temporary(t);
   const engine = await PrivateEngine.start({ hasBridge: true });
   t.teardown(() => engine.close());
   const cluster = await TestCluster.start(t, {
     managers: 1,
     managerArgs: ['--lease', '2m'],
     workers: ['w1'],
-    workerArgs: ['--docker-host', engine.socket, '--secrets', secrets],
+    workerArgs: [
+      '--docker-host',
+      engine.socket,
+      '--secrets',
+      secrets,
+      '--volumes',
+      volumes,
+      '--allow-ulimit',
+      'nofile=900',
+    ],
   });
   const { client, local } = cluster;
   const port = await findStaticPort();
+  const greedy = await client.apply(
+    { services: { b: { image: IMAGE, ulimits: { nofile: 901 } } } },
+    { dryRun: true },
+  );
+  t.match(greedy.changes[0]?.fit, { fits: false, detail: /--allow-ulimit nofile=901/ });
   await client.services.upsert('a', {
     image: IMAGE,
+    ulimits: { nofile: { soft: 800, hard: 900 } },
+    volumes: [{ name: 'v', target: '/data' }],
     user: '1000',
     command: ['sh', '-c', 'while :; do sleep 0.1; done', '${ports.http}'],
     ports: [
@@ -193,6 +210,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
     files: [
       { target: '/etc/new/a.conf', content: 'listen ${ports.http}' },
       { target: '/run/secrets/key', secret: 'KEY' },
+      { target: '/data/app/conf/key', secret: 'KEY' },
     ],
     healthCheck: { command: ['sh', '-c', `[ \${ports.http} = ${port} ]`], timeout: '30s' },
     shutdownDelay: 0,
@@ -207,9 +225,9 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
       findContainer(),
       'sh',
       '-c',
-      'cat /run/secrets/key /etc/new/a.conf; echo ,$PASSWORD,$DB,$KEY,$KEPT',
+      'ulimit -Sn; ulimit -Hn; touch /data/app/a /data/app/conf/a && cat /data/app/conf/key /run/secrets/key /etc/new/a.conf; echo ,$PASSWORD,$DB,$KEY,$KEPT',
     );
-  const expected = `private-key\nlisten ${port},db-password,,,\${ports.http}`;
+  const expected = `800\n900\nprivate-key\nprivate-key\nlisten ${port},db-password,,,\${ports.http}`;
   t.equal(look(), expected);
   const first = findContainer();
   const listed = (await client.services.get('a')).instances[0]?.ports['any'];
@@ -235,4 +253,10 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   t.same(listPorts(), published, 'the listed ports are still the current ones');
   t.equal(look(), expected, 'an adopted container is restarted with its files');
   await cluster.restart(1);
+
+  const hasKey = (path: string): boolean =>
+    spawnSync('grep', ['-rq', 'private-key', join(volumes, path)]).status === 0;
+  t.same(['v', 'v/data'].map(hasKey), [true, false], 'a file stays out of its volume');
+  await client.services.delete('a');
+  await waitFor('the removal of the file', () => !hasKey('v'));
 });

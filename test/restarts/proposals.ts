@@ -46,6 +46,14 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
   }),
   pruneCa: () => ({}),
   setRecoveryKey: (_, { newId }) => ({ publicKey: newId() }),
-  note: () => ({ action: 'removeManager', kind: 'manager', id: 'm2' }),
+  note: (_, { one }) =>
+    one(true, false)
+      ? { action: 'removeManager', kind: 'manager', id: 'm2' }
+      : {
+          action: 'exec',
+          kind: 'instance',
+          id: 'i',
+          exec: { command: '["é"]', queue: 'q', nodeId: 'n1' },
+        },
   verify: () => ({}),
 };

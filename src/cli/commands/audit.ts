@@ -69,5 +69,7 @@ const formatAuditTable = (events: readonly AuditEvent[]): string =>
     column('TARGET', ({ kind, id }) => sanitize(`${kind} ${id}`.trim())),
     column('NODE', ({ node }) => node ?? '-'),
     column('BEFORE', ({ before }) => colorizeState(before ?? '-')),
-    column('AFTER', ({ after }) => colorizeState(after ?? '-')),
+    column('AFTER', ({ after, command }) =>
+      command ? sanitize(command.join(' ')) : colorizeState(after ?? '-'),
+    ),
   ]);

@@ -63,7 +63,8 @@ function formatEvent({
   action,
   actor,
   node,
-  reason,
+  command,
+  reason = command && sanitize(command.join(' ')),
 }: EventView): string {
   const change =
     before === after

@@ -18,6 +18,7 @@ import { formatDuration, formatTime, printStderr, printList, printResult } from 
 import { parseInteger, omitUndefined, parseOptional } from '../lib/parse.js';
 import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
 import { sanitize } from '../lib/text.js';
+import { createExecCommand } from './exec.js';
 import { MAX_LINES, tail } from './logs.js';
 import {
   addRolloutOptions,
@@ -84,6 +85,7 @@ export const command = (): Command =>
         .argument('<name...>', 'the services')
         .action(remove),
     )
+    .addCommand(createExecCommand())
     .addCommand(
       createClusterCommand(
         'logs',

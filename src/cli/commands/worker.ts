@@ -8,6 +8,7 @@ import { isAbsolute, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Command, Option } from 'commander';
 import { nodeId } from '../../model/ids.js';
+import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
 import { isLoopback } from '../../client/loopback.js';
 import type { ContainerPolicy } from '../../worker/executors/docker/policy.js';
 import { chooseExecUser, warnIfReadable } from '../../worker/executors/exec/exec-user.js';
@@ -53,7 +54,9 @@ export interface Flags extends ServiceFlags {
   allowMount?: string[];
   allowUser?: string[];
   allowNetwork?: string[];
+  allowUlimit?: string[];
   allowPort?: string[];
+  allowServiceExec?: boolean;
   execUser?: string;
   maxProcesses?: string;
   dockerHost?: string;
@@ -139,10 +142,16 @@ export function createCommand(): Command {
       collect,
     )
     .option(
+      '--allow-ulimit <name=max>',
+      'how high containers may set one of their ulimits: nofile=65535, or memlock=-1 for unlimited; may be repeated',
+      collect,
+    )
+    .option(
       '--allow-port <port>',
       'a static port below 1024 that services may have; may be repeated',
       collect,
     )
+    .option('--allow-service-exec', 'let quorate services exec run commands in its instances')
     .option(
       '--docker-host <socket>',
       'the unix socket of the container engine (default: DOCKER_HOST, else that of Docker or Podman)',
@@ -248,6 +257,7 @@ export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
     ...omitUndefined({
       execUser: parseOptional(checkExecUser, flags.execUser, name('--exec-user')),
       maxProcesses: parseOptional(parseInteger, maxProcesses, name('--max-processes'), 1, 4e6),
+      allowServiceExec: flags.allowServiceExec,
       dockerHost: flags.dockerHost,
       maxBlock: parseDurationFlag(flags.maxBlock, name('--max-block')),
       listenMetrics: parseOptional(parseEndpointFlag, listenMetrics, name('--listen-metrics')),
@@ -282,7 +292,7 @@ function parseAllowFlags(
   const name = (flag: string): string => nameOf(flags, flag);
   // A worker that is an instance itself would take other instances along when it is replaced.
   const { allow = findOwnInstance() === null ? undefined : ['handlers'] } = flags;
-  const { allowMount, allowUser, allowNetwork } = flags;
+  const { allowMount, allowUser, allowNetwork, allowUlimit } = flags;
   const unknown = allow?.find((what) => !KINDS.includes(what));
   if (unknown !== undefined)
     throw invalidConfig(`${name('--allow')} ${unknown}: expected one of ${KINDS.join(', ')}`);
@@ -293,6 +303,7 @@ function parseAllowFlags(
     '--allow-mount': allowMount,
     '--allow-user': allowUser,
     '--allow-network': allowNetwork,
+    '--allow-ulimit': allowUlimit,
   }))
     if (provided !== undefined && !containers)
       throw invalidConfig(`${name(flag)} is for containers: it goes with --allow container`);
@@ -312,6 +323,10 @@ function parseAllowFlags(
     mounts: allowMount ?? otherwise,
     users: allowUser ?? otherwise,
     networks: allowNetwork ?? otherwise,
+    ulimits:
+      allowUlimit === undefined && local
+        ? null
+        : parseUlimits(allowUlimit ?? [], name('--allow-ulimit')),
   };
   const allowPorts =
     flags.allowPort?.map((port) => parseInteger(port, name('--allow-port'), 1, 1023)) ?? otherwise;
@@ -454,4 +469,13 @@ function parsePortRange(text: string, flag: string): [number, number] {
 function parseHost(text: string, flag: string): string {
   if (isHost(text)) return text;
   throw new UsageError(`${flag} ${text}: expected a name or IP address, without a port`);
+}
+
+function parseUlimits(pairs: readonly string[], flag: string): Record<string, number> {
+  const entries = pairs.map((pair) => {
+    const [, name = '', max] = /^(\w+)=(-1|\d{1,15})$/.exec(pair) ?? [];
+    if (new RegExp(ULIMIT_PATTERN).test(name)) return [name, Number(max)];
+    throw invalidConfig(`${flag} ${pair}: expected a limit and a number, such as nofile=65535`);
+  });
+  return Object.fromEntries(entries);
 }

@@ -17,7 +17,7 @@ export const EXIT = {
   conflict: 5,
   /** EX_IOERR of sysexits: the work is done, but stdout could not be written. */
   outputFailed: 74,
-  /** `run` only: EX_UNAVAILABLE of sysexits. Unlike `unreachable`, tasks rarely exit with it. */
+  /** `run` and `services exec`: EX_UNAVAILABLE of sysexits. Unlike `unreachable`, tasks rarely exit with it. */
   lost: 69,
   /** `manager` only: EX_CONFIG of sysexits. Not a member any more, or too old: do not restart. */
   out: 78,

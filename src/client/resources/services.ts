@@ -8,6 +8,7 @@ import type {
 import { randomString } from '../../shared/random.js';
 import { type RolloutOptions, waitForRollout } from '../services.js';
 import { type Caller, checkFinite } from '../caller.js';
+import { type ExecOptions, type ExecResult, runCommand } from '../exec.js';
 import type { List } from '../list.js';
 
 /** `client.services`: programs and containers that are kept running. */
@@ -86,6 +87,17 @@ export class ServicesApi {
    */
   delete(id: string): Promise<void> {
     return this.#caller.remove('removeService', id, 'serviceNotFound');
+  }
+
+  /**
+   * Runs a command in an instance, at most once, and resolves when it has exited with any code. Needs
+   * every right that applying the service needs, and a worker with `allowServiceExec`.
+   *
+   * @throws QuorateError serviceNotFound, execNotAllowed or execUnavailable if nothing has run;
+   * execInterrupted if a part may have run; the error of a stream; the signal's reason.
+   */
+  exec(id: string, command: readonly string[], options: ExecOptions = {}): Promise<ExecResult> {
+    return runCommand(this.#caller, id, command, options);
   }
 
   /**

@@ -262,8 +262,10 @@ function updateSettings(context: ApplyContext, { settings }: CommandOf<'updateSe
   return ok(context);
 }
 
-function note(context: ApplyContext, { kind, id }: CommandOf<'note'>): Outcome {
-  context.state.recorder.record(kind, id, null, null);
+function note(context: ApplyContext, { kind, id, exec }: CommandOf<'note'>): Outcome {
+  const { recorder } = context.state;
+  if (exec === undefined) recorder.record(kind, id, null, null);
+  else recorder.record(kind, id, exec.command, 'exec', exec.queue, exec.nodeId);
   return ok(context);
 }
 

@@ -1,3 +1,4 @@
+import { findMissingUlimitFlag } from '../../model/options/ulimits.js';
 import { getStopCause } from '../../model/attempts.js';
 import { sameJson } from '../codec/json.js';
 import type { NodeId } from '../../model/ids.js';
@@ -105,7 +106,7 @@ export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): st
     if (parsePortKind(kind) !== null && countDevices(node, kind) === 0)
       return `--allow-port ${parsePortKind(kind)}`;
   if (run.type !== 'container') return null;
-  const { mounts: directories, networks, users } = node.capabilities?.allows ?? {};
+  const { mounts: directories, networks, users, ulimits } = node.capabilities?.allows ?? {};
   const { mounts = [], network, user } = run;
   if (
     network &&
@@ -115,6 +116,8 @@ export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): st
   )
     return `--allow-network ${network}`;
   if (user && users?.includes(user) === false) return `--allow-user ${user}`;
+  const ulimitFlag = ulimits && findMissingUlimitFlag(run.ulimits, ulimits);
+  if (ulimitFlag) return ulimitFlag;
   const refused = mounts.find(({ source }) =>
     directories?.every((each) => !isWithin(source, each)),
   );

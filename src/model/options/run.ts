@@ -13,6 +13,7 @@ import {
   sortedKeys,
   text,
 } from './types.js';
+import { ULIMITS } from './ulimits.js';
 
 export const WORDS = list(text({ maxLength: 131_072 }), 4096);
 const ABSOLUTE_PATH = text({ pattern: '^/', maxLength: 4096 });
@@ -146,6 +147,13 @@ export const CONTAINER_ROWS = {
     default: null,
     description: "The size of the container's /dev/shm",
     defaultText: "the engine's, 64MiB",
+  }),
+  ulimits: option(ULIMITS, {
+    default: null,
+    description:
+      'Resource limits by name, such as nofile: a number, or soft and hard. -1 is unlimited',
+    defaultText: "the engine's",
+    flag: null,
   }),
   stopSignal: option(SIGNAL, {
     default: null,

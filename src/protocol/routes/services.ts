@@ -45,6 +45,19 @@ export const serviceRoutes = {
     path: '/v1/services/:id',
     summary: 'Stop all instances, and then delete the service',
   },
+  createExec: {
+    ...EXECUTE,
+    method: 'POST',
+    path: '/v1/services/:id/exec',
+    summary: 'Prepare a command in an instance. It starts with the first call that continues it',
+  },
+  continueExec: {
+    ...EXECUTE,
+    where: 'any',
+    method: 'POST',
+    path: '/v1/execs/:id',
+    summary: 'Write the input of a command, read its output, or kill it. Idempotent',
+  },
   listEndpoints: {
     ...DISCOVERY,
     path: '/v1/services/:id/endpoints',

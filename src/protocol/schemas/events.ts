@@ -22,6 +22,11 @@ export const AuditEventSchema = Type.Object({
   reason: Type.Optional(
     Type.String({ description: 'For schedule.skipped: why the run was skipped' }),
   ),
+  command: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'For instance.exec: the program and, for admins and its caller, the arguments',
+    }),
+  ),
 });
 /**
  * Who did what to which entity, with its state `before` and `after`. `at` is in milliseconds since

@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
 import { DeviceIds, Id, Nullable, QueuePatterns, ResourcesSchema, closed } from './common.js';
 import { AttemptOutcomeSchema } from './tasks.js';
 
@@ -31,6 +32,9 @@ export const CapabilitiesSchema = Type.Object({
         mounts: Allowed,
         networks: Allowed,
         users: Allowed,
+        ulimits: Type.Record(Type.String({ pattern: ULIMIT_PATTERN }), Type.Integer(), {
+          additionalProperties: false,
+        }),
       }),
       { description: 'Static ports below 1024, and what containers may use. Missing: any' },
     ),

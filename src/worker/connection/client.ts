@@ -4,7 +4,8 @@ import type { RequestResult, StreamResult } from '../../protocol/transport.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../../protocol/http.js';
-import type { FromManager, FromWorker } from '../../protocol/worker-messages.js';
+import type { FromManager, FromWorker, ManagerRequest } from '../../protocol/worker-messages.js';
+import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
 import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { RouteName } from '../../protocol/routes.js';
@@ -33,6 +34,8 @@ export class ConnectionClient implements ConnectionPort {
   #status = 'no manager was reached yet';
   #permanentError: Problem | null = null;
   #readLog: (request: LogRequest) => Promise<LogResponse> = () => Promise.resolve(null);
+  #handleExec: (request: ExecRequest) => Promise<ExecResponse> = () =>
+    Promise.resolve({ code: 'execNotAllowed', detail: 'this worker runs no commands' });
   #lastId = 0;
   #closed = false;
 
@@ -69,13 +72,7 @@ export class ConnectionClient implements ConnectionPort {
         return;
       }
       case 'request':
-        void this.#readLog(event.request.log).then((log) =>
-          this.#post({
-            type: 'response',
-            address: event.address,
-            response: { responseTo: event.request.requestId, log },
-          }),
-        );
+        void this.#respond(event.address, event.request);
         return;
       case 'summary':
         this.#status = event.text;
@@ -117,6 +114,18 @@ export class ConnectionClient implements ConnectionPort {
 
   onLog(readLog: (request: LogRequest) => Promise<LogResponse>): void {
     this.#readLog = readLog;
+  }
+
+  onExec(handle: (request: ExecRequest) => Promise<ExecResponse>): void {
+    this.#handleExec = handle;
+  }
+
+  async #respond(address: string, request: ManagerRequest): Promise<void> {
+    const body =
+      'exec' in request
+        ? { exec: await this.#handleExec(request.exec) }
+        : { log: await this.#readLog(request.log) };
+    this.#post({ type: 'response', address, response: { responseTo: request.requestId, ...body } });
   }
 
   summary(): string {

@@ -2,6 +2,7 @@ import type { Transport } from '../../protocol/transport.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../../protocol/http.js';
+import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
 import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { RouteName } from '../../protocol/routes.js';
 
@@ -24,6 +25,8 @@ export interface ConnectionPort extends Transport {
   setToken?(token: string): void;
   /** Sets the handler for log requests from managers. It must not reject. */
   onLog?(readLog: (request: LogRequest) => Promise<LogResponse>): void;
+  /** The same for requests about commands in instances. */
+  onExec?(handle: (request: ExecRequest) => Promise<ExecResponse>): void;
   /** For process exit: blocks for up to `timeoutMs`, and returns the responses that arrived. */
   callSync?<Name extends RouteName>(
     address: string,

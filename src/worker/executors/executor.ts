@@ -10,6 +10,7 @@ import type {
   ReportedResultSchema,
 } from '../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
+import type { CommandStarter } from './command.js';
 import type { AttemptOutput } from './output.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import type { HistoryPage, HistoryWrite } from '../../model/history.js';
@@ -49,6 +50,8 @@ export interface RunningAttempt {
   readonly isAdoptable?: boolean;
   /** Stops watching an adoptable attempt, and leaves it running. `done` may never settle. */
   detach?(): void;
+  /** Starts a command in it. Called only after `onStarted`. */
+  readonly startCommand?: CommandStarter;
 }
 
 /** An attempt whose container an earlier process of this worker has started. */
@@ -144,6 +147,7 @@ const REJECTION_CODES = new Set([
   'networkMissing',
   'networkNotAllowed',
   'secretMissing',
+  'ulimitNotAllowed',
   'userNotAllowed',
   'volumeMissing',
 ]);

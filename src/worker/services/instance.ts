@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events';
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
@@ -22,6 +23,7 @@ import type {
 } from '../resources/attempt-resources.js';
 import type { Writer } from '../resources/directories.js';
 import { type DirectoryLocks, toWriter } from '../resources/directory-locks.js';
+import type { ExecTarget } from './exec-session.js';
 import { watchHealth } from './health.js';
 import { type PortPool, waitUntilFree } from './ports.js';
 
@@ -80,6 +82,8 @@ export class InstanceAttempt implements RunningAttempt {
   readonly #ports: Record<string, number> = {};
   #address = '';
   #run: RunningAttempt | null = null;
+  /** Aborts at the end of the current run. null unless its program or container runs. */
+  #running: AbortController | null = null;
   #leftover: Promise<void> | null = null;
   /** Ends what goes on beside the run: the wait for its mounts, its checks, or its backoff. */
   #activity = new AbortController();
@@ -114,6 +118,11 @@ export class InstanceAttempt implements RunningAttempt {
 
   get isAdoptable(): boolean {
     return this.#hasStarted && this.#run?.isAdoptable === true;
+  }
+
+  get execTarget(): ExecTarget | null {
+    const start = this.#run?.startCommand?.bind(this.#run);
+    return start && this.#running ? { start, ended: this.#running.signal } : null;
   }
 
   detach(): void {
@@ -173,6 +182,8 @@ export class InstanceAttempt implements RunningAttempt {
       const startedAt = clock.nowMs();
       this.#run = this.#start(resources);
       const outcome = await this.#run.done;
+      this.#running?.abort();
+      this.#running = null;
       this.#activity.abort();
       this.#leftover = this.#run.leftover?.() ?? null;
       if (clock.nowMs() - startedAt >= STABLE_MS) backoffMs = MIN_BACKOFF_MS;
@@ -233,6 +244,8 @@ export class InstanceAttempt implements RunningAttempt {
     const { signal } = this.#activity;
     const onStarted = (container?: StartedContainer): void => {
       this.#hasStarted = true;
+      this.#running = new AbortController();
+      setMaxListeners(0, this.#running.signal);
       this.#imageDigest ??= container?.imageDigest ?? null;
       if (signal.aborted) return;
       // An adopted instance stays as it is listed until its checks have a verdict.

@@ -132,6 +132,12 @@ export class Attempts {
     return this.#byEpoch.has(epoch);
   }
 
+  /** Returns null unless the attempt is an instance that runs now. */
+  findExecTarget(epoch: number): InstanceAttempt['execTarget'] {
+    const run = this.#byEpoch.get(epoch)?.run;
+    return run instanceof InstanceAttempt ? run.execTarget : null;
+  }
+
   epochs(): Iterable<number> {
     return this.#byEpoch.keys();
   }

@@ -25,8 +25,9 @@ function codesInSources(): string[] {
     .filter((path) => path.endsWith('.ts'))
     .flatMap(
       (path) =>
-        read(path).match(/\bcoded(?:Failure|Error)\(\s*'\w+'|^ {2}readonly code(?::| =) '.*/gm) ??
-        [],
+        read(path).match(
+          /\bcoded(?:Failure|Error)\(\s*'\w+'|^ {2}readonly code(?::| =)[\s|]+'[^;]*/gm,
+        ) ?? [],
     )
     .flatMap((text) => [...text.matchAll(/'(\w+)'/g)].map(([, code]) => code as string));
 }

@@ -25,7 +25,9 @@ type Machine =
 type Change = {
   [Name in JsonRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name;
 }[JsonRoute];
-type ByPeople = Exclude<Change, Machine | 'createLogin' | 'deleteLogin'>;
+/** These need a worker with an instance, so unit/services/exec.test.ts checks their record. */
+type Exec = 'createExec' | 'continueExec';
+type ByPeople = Exclude<Change, Machine | Exec | 'createLogin' | 'deleteLogin'>;
 
 interface Operation {
   readonly input: { readonly params?: unknown; readonly body?: unknown };

@@ -57,6 +57,8 @@ t.test(
         apply: {},
         scaleService: { replicas: 1 },
         restartService: {},
+        createExec: { command: ['true'] },
+        continueExec: { instanceId: 'i' },
         rollbackService: {},
         createVolume: { nodeId: 'n' },
         moveVolume: { nodeId: 'n' },

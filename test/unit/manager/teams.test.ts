@@ -176,6 +176,8 @@ t.test("no route shows or changes another team's work", async (t) => {
     upsertSchedule: { id: 'new', every: '1h', task: { run: handler(id) } },
     apply: { services: { new: { command: ['true'], queue: id } } },
     scaleService: { replicas: 1 },
+    createExec: { command: ['true'] },
+    continueExec: { instanceId: id },
     createVolume: { nodeId: 'n' },
     moveVolume: { nodeId: 'n' },
     cancelTasks: { filter: { ids: [id] } },
@@ -210,13 +212,15 @@ t.test("no route shows or changes another team's work", async (t) => {
           .replaceAll(id, 'ID');
       };
       const unused = await call('unused');
+      const refusal =
+        name === 'continueExec' ? /instance ID has ended/ : /NotFound|permissionDenied/;
       const problems = [
         /foreign|invalidRequest|unreachable/.test(unused),
         scoped === 'deny' && !unused.includes('is limited to'),
       ];
       if (path.includes(':id') || JSON.stringify(bodies(FOREIGN)[name] ?? '').includes(FOREIGN))
         for (const id of [FOREIGN, FINISHED])
-          problems.push((await call(id)) !== unused || !/NotFound|permissionDenied/.test(unused));
+          problems.push((await call(id)) !== unused || !refusal.test(unused));
       t.notOk(problems.includes(true), name, { unused, problems });
     }
   t.same(dump(), before);

@@ -251,10 +251,21 @@ t.test('a wrong port, file or reference names its field', async (t) => {
       /overlaps \/m/,
     ],
     [
-      { image: 'x', volumes: [{ name: 'v', target: '/v' }], files: [file('/v/a')] },
+      { image: 'x', volumes: [{ name: 'v', target: '/v' }], files: [file('/v')] },
       ['files', 0, 'target'],
       /overlaps \/v/,
     ],
+    [
+      { image: 'x', volumes: [{ name: 'v', target: '/v', readOnly: true }], files: [file('/v/a')] },
+      ['files', 0, 'target'],
+      /read-only volume/,
+    ],
+    [
+      { image: 'x', ulimits: { nofile: { soft: -1, hard: 9 } } },
+      ['ulimits', 'nofile', 'soft'],
+      /exceeds the hard limit/,
+    ],
+    [{ ulimits: { nofile: 9 } }, ['ulimits'], /container|image/],
     [{ secrets: ['A'], env: { A: 'x' } }, ['env', 'A'], /secrets has this name too/],
     [{ secrets: ['A'], env: { A: { secret: 'B' } } }, ['env', 'A'], /secrets has this name too/],
     [{ files: [{ target: '/a' }] }, ['files', 0], /give one of/],

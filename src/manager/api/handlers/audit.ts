@@ -19,6 +19,7 @@ import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
+import { HIDDEN } from '../../../model/access.js';
 import { inScope } from '../../../model/scope.js';
 import { EVENT_ACTIONS } from '../../../cluster/commands/table.js';
 
@@ -41,7 +42,7 @@ export function auditHandlers({ replica }: HandlersOptions) {
         offset === null ? END : parsePosition(offset),
       );
       return {
-        events: events.map((event) => toEventView(replica.state, event)),
+        events: events.map((event) => toEventView(replica.state, event, caller ?? null)),
         cursor: formatCursor(replica, next),
         revision: replica.state.revision,
       };
@@ -128,12 +129,21 @@ function requireKnown(subject: 'type' | 'action', value: string, all: readonly s
 export const toEventView = (
   { clockSegments }: ClusterState,
   { otherQueues: _, ...event }: Event,
+  caller: Caller | null,
 ): AuditEvent => ({
   type: getEventType(event) as EventType,
   ...event,
   ...(event.after === 'skipped' ? { before: null, reason: event.before as string } : null),
+  ...(event.after === 'exec' ? { before: null, command: toCommand(event, caller) } : null),
   at: toWallTime(clockSegments, event.at),
 });
+
+/** Arguments can be passwords, so they are hidden as the values of `env` are. */
+function toCommand({ before, actor }: Event, caller: Caller | null): string[] {
+  const words = JSON.parse(before as string) as string[];
+  const seesAll = caller === null || caller.role === 'admin' || caller.name === actor;
+  return seesAll ? words : words.slice(0, 2).fill(HIDDEN, 1);
+}
 
 /** Only admins see events of tokens and CAs, as in their lists. */
 export function mayRead(caller: Caller | null, { kind, queue, otherQueues }: Event): boolean {

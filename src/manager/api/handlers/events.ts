@@ -22,14 +22,15 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
     formatCursor(replica, formatPosition(position)) as string;
   /** PERF: readers at the end of the log get the same events, so the lines are shared. */
   const views = new WeakMap<Event, EventView>();
-  const toView = (event: Event): EventView => {
+  const toView = (event: Event, caller: Caller | null): EventView => {
     const cached = views.get(event);
     if (cached !== undefined) return cached;
     const view = {
-      ...toEventView(replica.state, event),
+      ...toEventView(replica.state, event, caller),
       cursor: cursor({ revision: event.revision, index: event.index + 1 }),
     };
-    views.set(event, view);
+    // Not every reader sees the arguments of a command.
+    if (view.command === undefined) views.set(event, view);
     return view;
   };
 
@@ -65,7 +66,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
         const found = tail
           .next(BATCH_SIZE)
           .filter((event) => event.at >= sinceMs && mayRead(caller, event));
-        if (found.length > 0) yield found.map(toView);
+        if (found.length > 0) yield found.map((event) => toView(event, caller));
         if (!tail.atEnd) continue;
         if (follow === 'no') {
           yield end('upToDate', tail.position);

@@ -1,3 +1,4 @@
+import { execHandlers } from './services/exec.js';
 import { serviceHandlers } from './services/services.js';
 import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
 import { type JsonRoute, routes } from '../../../protocol/routes.js';
@@ -36,6 +37,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...logHandlers(options),
     ...scheduleHandlers(options),
     ...serviceHandlers(options),
+    ...execHandlers(options),
     ...volumeHandlers(options),
     ...nodeHandlers(options),
     ...workerHandlers(options),

@@ -274,7 +274,7 @@ export class WorkerGateway {
       const validationError = this.#options.workerRequests.onResponse(
         connection.socket,
         responseTo,
-        message.log,
+        message.exec ?? message.log,
       );
       if (validationError !== null) this.#disconnect(connection, validationError);
     } else this.#disconnect(connection, 'unknown message type');

@@ -1,5 +1,11 @@
-import type { Clock, Timer } from '../../../shared/clock.js';
-import type { ManagerRequest, Socket } from '../../../protocol/worker-messages.js';
+import type { Clock } from '../../../shared/clock.js';
+import { EXEC_WAIT_MS, MAX_EXECS_PER_NODE } from '../../../protocol/exec.js';
+import {
+  type ExecRequest,
+  type ExecResponse,
+  ExecResponseSchema,
+} from '../../../protocol/schemas/exec.js';
+import type { Socket } from '../../../protocol/worker-messages.js';
 import {
   type LogResponse,
   LogResponseSchema,
@@ -13,14 +19,18 @@ export type NoResponse = 'unconnected' | 'silent';
 
 interface PendingRequest {
   readonly socket: Socket;
-  readonly timer: Timer;
-  readonly settle: (response: LogResponse | NoResponse) => void;
+  readonly kind: keyof typeof RESPONSES;
+  readonly settle: (response: unknown) => void;
 }
 
 /** How much longer than its `waitMs` a response may take. */
 const RESPONSE_GRACE_MS = 2000;
-const pruneResponse = compilePruner(LogResponseSchema);
-const validateResponse = compileValidator(LogResponseSchema);
+/** Each command can wait for its input, its output, a keepalive and a resize. */
+const MAX_EXEC_REQUESTS = 4 * MAX_EXECS_PER_NODE;
+const RESPONSES = {
+  log: { prune: compilePruner(LogResponseSchema), validate: compileValidator(LogResponseSchema) },
+  exec: { prune: null, validate: compileValidator(ExecResponseSchema) },
+};
 
 /** Without TLS a worker can name any node, so its claim counts only if its token owns that node. */
 const toKey = (nodeId: string, token = ''): string => `${token}/${nodeId}`;
@@ -43,21 +53,45 @@ export class WorkerRequests {
     signal: AbortSignal,
     ownerToken?: string,
   ): Promise<LogResponse | NoResponse> {
-    const socket = this.#sockets.get(toKey(nodeId, ownerToken)) ?? this.#sockets.get(toKey(nodeId));
+    const socket = this.#findSocket(nodeId, ownerToken);
+    return this.#send(socket, 'log', log, log.waitMs, signal);
+  }
+
+  /** Also resolves with `silent` if too many requests wait for that worker. Never rejects. */
+  exec(nodeId: string, exec: ExecRequest, ownerToken?: string): Promise<ExecResponse | NoResponse> {
+    const socket = this.#findSocket(nodeId, ownerToken);
+    const waiting = [...this.#pending.values()].filter(
+      (pending) => pending.socket === socket && pending.kind === 'exec',
+    );
+    if (waiting.length >= MAX_EXEC_REQUESTS) return Promise.resolve('silent');
+    return this.#send(socket, 'exec', exec, EXEC_WAIT_MS);
+  }
+
+  #findSocket(nodeId: string, ownerToken?: string): Socket | undefined {
+    return this.#sockets.get(toKey(nodeId, ownerToken)) ?? this.#sockets.get(toKey(nodeId));
+  }
+
+  #send<Response>(
+    socket: Socket | undefined,
+    kind: PendingRequest['kind'],
+    request: LogRequest | ExecRequest,
+    waitMs: number,
+    signal?: AbortSignal,
+  ): Promise<Response | NoResponse> {
     if (socket === undefined) return Promise.resolve('unconnected');
     return new Promise((resolve) => {
       const requestId = ++this.#lastId;
-      const settle = (response: LogResponse | NoResponse): void => {
+      const settle = (response: unknown): void => {
         this.#pending.delete(requestId);
         timer.cancel();
-        signal.removeEventListener('abort', giveUp);
-        resolve(response);
+        signal?.removeEventListener('abort', giveUp);
+        resolve(response as Response | NoResponse);
       };
       const giveUp = (): void => settle('silent');
-      const timer = this.#clock.after(log.waitMs + RESPONSE_GRACE_MS, giveUp);
-      signal.addEventListener('abort', giveUp);
-      this.#pending.set(requestId, { socket, timer, settle });
-      socket.send(JSON.stringify({ requestId, log } satisfies ManagerRequest));
+      const timer = this.#clock.after(waitMs + RESPONSE_GRACE_MS, giveUp);
+      signal?.addEventListener('abort', giveUp);
+      this.#pending.set(requestId, { socket, kind, settle });
+      socket.send(JSON.stringify({ requestId, [kind]: request }));
     });
   }
 
@@ -74,15 +108,16 @@ export class WorkerRequests {
   }
 
   /** Returns why the response is invalid, or null. */
-  onResponse(socket: Socket, id: unknown, log: unknown): string | null {
+  onResponse(socket: Socket, id: unknown, response: unknown): string | null {
     const pending = this.#pending.get(id as number);
     // It came too late.
     if (pending === undefined || pending.socket !== socket) return null;
-    pruneResponse?.(log);
-    const validationError = validateResponse(log);
-    pending.settle(validationError === null ? (log as LogResponse) : 'silent');
+    const { prune, validate } = RESPONSES[pending.kind];
+    prune?.(response);
+    const validationError = validate(response);
+    pending.settle(validationError === null ? response : 'silent');
     return validationError === null
       ? null
-      : `invalid log response: ${formatFieldProblem(validationError)}`;
+      : `invalid ${pending.kind} response: ${formatFieldProblem(validationError)}`;
   }
 }

@@ -130,7 +130,7 @@ export function acceptWorkerConnections(
             ? tooDeep()
             : budget.reserve(data, scan?.heapBytes);
         if (typeof reserved === 'number') return enqueue(data, () => budget.release(reserved));
-        // A long message without an id is part of a log, whose request then times out.
+        // A long message without an id is a part of some output, whose request then times out.
         const id = CALL_PREFIX.exec(data.toString('latin1', 0, 32))?.[1];
         if (id !== undefined)
           accepted.send(JSON.stringify({ id: Number(id), problem: errorToProblem(reserved) }));

@@ -18,6 +18,9 @@ import {
   type StopReason,
   stoppedOutcome,
 } from '../executor.js';
+import type { ExecSpec } from '../../../protocol/schemas/exec.js';
+import type { CommandOutput, RunningCommand } from '../command.js';
+import { startContainerCommand } from './command.js';
 import { toTraceVariables } from '../trace-variables.js';
 import { exclusiveUnsupported, LEASE_VARIABLE, type Watchdog } from '../watchdog.js';
 import {
@@ -42,6 +45,12 @@ import {
   openResultsFile,
   putFiles,
 } from './results-archive.js';
+import {
+  createParents,
+  findVolumeFiles,
+  type VolumeFile,
+  writeVolumeFiles,
+} from './volume-files.js';
 import { setOwnerOnce } from '../../resources/volume-store.js';
 
 /** What an attempt needs from its executor. */
@@ -101,6 +110,7 @@ export class ContainerAttempt implements RunningAttempt {
   readonly #context: AttemptContext;
   readonly #hooks: ExecutorHooks;
   readonly #output: ContainerOutput;
+  readonly #volumeFiles: readonly VolumeFile[];
   /** Ends a pull, or the wait for another writer. */
   readonly #preparing = new AbortController();
   #resolve!: (outcome: ExecutionOutcome) => void;
@@ -139,6 +149,9 @@ export class ContainerAttempt implements RunningAttempt {
     this.#id = existingId;
     this.#hooks = hooks;
     this.#context = context;
+    this.#volumeFiles = assignment.preflight
+      ? []
+      : findVolumeFiles(context.files, context.volumes, assignment.epoch);
     this.#output = new ContainerOutput(context.docker, hooks.output, context.clock);
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
@@ -183,6 +196,11 @@ export class ContainerAttempt implements RunningAttempt {
         this.#finish(this.#stoppedOutcome());
       });
     });
+  }
+
+  startCommand(spec: ExecSpec, output: CommandOutput): Promise<RunningCommand> {
+    const { docker, clock } = this.#context;
+    return startContainerCommand(docker, this.#id as string, spec, output, clock);
   }
 
   leftover(): Promise<void> | null {
@@ -286,14 +304,20 @@ export class ContainerAttempt implements RunningAttempt {
     try {
       if (results !== null)
         this.#resultVariables = await writeResults(this.#assignment, this.#hooks, results.fd);
+      await writeVolumeFiles(this.#volumeFiles);
       this.#id ??= await this.#create();
       const id = this.#id;
       if (id === null) return;
+      // This comes first, because any access to the container's files creates its mount points.
+      await createParents(this.#context.docker, id, this.#volumeFiles);
       for (const { source, readOnly } of this.#context.volumes)
         if (!readOnly) await setOwnerOnce(source, () => findUser(this.#context.docker, id));
       // A file may lie in a mount, where the old instance would see it.
       if (this.#assignment.preflight) return;
-      await putFiles(this.#context.docker, id, this.#context.files);
+      const copied = this.#context.files.filter(
+        ({ target }) => !this.#volumeFiles.some((file) => file.target === target),
+      );
+      await putFiles(this.#context.docker, id, copied);
       if (this.#assignment.instance === undefined)
         await copyFiles(this.#context.docker, id, results);
     } finally {
@@ -483,6 +507,13 @@ export class ContainerAttempt implements RunningAttempt {
         Memory: memory,
         MemorySwap: memory,
         ...(run.shmSizeMiB == null ? {} : { ShmSize: run.shmSizeMiB * 2 ** 20 }),
+        ...(run.ulimits && {
+          Ulimits: Object.entries(run.ulimits).map(([Name, { soft, hard }]) => ({
+            Name,
+            Soft: soft,
+            Hard: hard,
+          })),
+        }),
         OomScoreAdj: oomScoreAdjFor(memoryMiB),
         PidsLimit: this.#context.limits.maxProcesses,
         // Docker rejects more processors than the machine has.
@@ -490,14 +521,16 @@ export class ContainerAttempt implements RunningAttempt {
           cpuMillis === 0
             ? 0
             : Math.min(Math.max(cpuMillis, MIN_CPU_MILLIS), cpus().length * 1000) * 1_000_000,
-        Mounts: [...(run.mounts ?? []), ...this.#context.volumes].map(
-          ({ source, target, readOnly }) => ({
-            Type: 'bind',
-            Source: source,
-            Target: target,
-            ReadOnly: readOnly,
-          }),
-        ),
+        Mounts: [
+          ...(run.mounts ?? []),
+          ...this.#context.volumes,
+          ...this.#volumeFiles.map((file) => ({ ...file, readOnly: true })),
+        ].map(({ source, target, readOnly }) => ({
+          Type: 'bind',
+          Source: source,
+          Target: target,
+          ReadOnly: readOnly,
+        })),
         ...(run.network == null ? {} : { NetworkMode: run.network }),
         PortBindings: bindings,
         SecurityOpt: ['no-new-privileges'],

@@ -7,6 +7,7 @@ import { promisify } from 'node:util';
 import type Docker from 'dockerode';
 import { sleep, systemClock, type Timer } from '../../../shared/clock.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
+import type { TerminalSize } from '../../../protocol/schemas/exec.js';
 import type { CommandRunner } from '../executor.js';
 import { signalNumber } from '../signals.js';
 import { findContextHost, type RegistryLogin } from './docker-config.js';
@@ -182,10 +183,10 @@ export class DockerClient {
     );
   }
 
-  /** Extracts a tar archive into the root of a container. */
-  async extract(id: string, archive: Readable): Promise<void> {
+  /** Extracts a tar archive into a directory of a container. */
+  async extract(id: string, archive: Readable, path = '/'): Promise<void> {
     await this.#request((docker, abortSignal) =>
-      docker.getContainer(id).putArchive(archive, { path: '/', abortSignal }),
+      docker.getContainer(id).putArchive(archive, { path, abortSignal }),
     );
   }
 
@@ -311,6 +312,24 @@ export class DockerClient {
       }
       return { error: state.ExitCode === 0 ? null : `exited with code ${state.ExitCode}`, output };
     }, null);
+  }
+
+  /** Prepares a command in a container, and returns its id. command.ts starts it. */
+  async createExec(id: string, body: object): Promise<string> {
+    const exec = await this.#request((docker, abortSignal) =>
+      docker.getContainer(id).exec({ ...body, abortSignal }),
+    );
+    return exec.id;
+  }
+
+  inspectExec(
+    id: string,
+  ): Promise<{ readonly Running: boolean; readonly ExitCode: number | null }> {
+    return this.#request((docker, abortSignal) => docker.getExec(id).inspect({ abortSignal }));
+  }
+
+  async resizeExec(id: string, { rows, columns }: TerminalSize): Promise<void> {
+    await this.#request((docker) => docker.getExec(id).resize({ h: rows, w: columns }));
   }
 
   async kill(id: string): Promise<void> {

@@ -31,6 +31,7 @@ import { joinsNetwork } from '../../../model/addresses.js';
 import { ApplicationNetworks, type NetworkMembership } from './networks.js';
 import { ContainerReaper } from './reaper.js';
 import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
+import { pruneVolumeFiles } from './volume-files.js';
 import { waitAtMost } from '../../../client/retry.js';
 
 export interface ContainerExecutorOptions {
@@ -90,6 +91,8 @@ export class ContainerExecutor implements Executor {
   readonly #docker: DockerClient;
   /** Containers of an earlier process of this worker, by epoch. */
   readonly #recoveredIds = new Map<number, string>();
+  /** The volumes of instances here, beside which their files may lie. */
+  readonly #volumePaths = new Set<string>();
   #hasAdopted = false;
   /** The cluster of the adopted containers, which may restart before any manager has responded. */
   #adoptedClusterId = '';
@@ -137,6 +140,8 @@ export class ContainerExecutor implements Executor {
       Object.entries(process.env).filter(([name]) => GPU_VARIABLES.includes(name)),
     ) as Record<string, string>;
     const { lease, volumes = [] } = resources;
+    if (assignment.instance !== undefined)
+      for (const { path } of volumes) this.#volumePaths.add(path);
     const inside = volumes.map((volume) => ({ ...volume, path: volume.target as string }));
     const { fill, files } = resolveConfig(config ?? {}, resources, '');
     const resolved = config === undefined ? run : mapRunTexts(run, fill);
@@ -220,7 +225,7 @@ export class ContainerExecutor implements Executor {
   ): Record<string, string> {
     const { key, nodeId } = this.#options.worker;
     const { config } = assignment;
-    const { type, image, mounts, user, network } = run;
+    const { type, image, mounts, user, network, ulimits } = run;
     return {
       [WORKER]: key,
       'quorate.cluster': this.#clusterId,
@@ -234,7 +239,7 @@ export class ContainerExecutor implements Executor {
           files: config.files?.map(({ content: _, ...file }) => file),
         },
         // Only an instance may be started again from this. A job keeps what the policy checks.
-        run: instance === undefined ? { type, image, mounts, user, network } : run,
+        run: instance === undefined ? { type, image, mounts, user, network, ulimits } : run,
       }),
       [RESOURCES]: JSON.stringify({ devices, instance }),
     };
@@ -290,6 +295,7 @@ export class ContainerExecutor implements Executor {
         logger.log('warn', 'a container could not be removed: the worker will try again', {
           error: String(item.reason),
         });
+    for (const path of this.#volumePaths) await pruneVolumeFiles(path, shouldKeep);
     if (isAvailable) for (const resolve of this.#engineWaiters.splice(0)) resolve();
     const wasAvailable = this.#engineAvailable === true;
     this.#engineAvailable = isAvailable;

@@ -1,6 +1,7 @@
 import { access, readlink, realpath } from 'node:fs/promises';
 import { join, relative, resolve, sep } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
+import { findMissingUlimitFlag } from '../../../model/options/ulimits.js';
 
 /** What the containers of tasks may use on this machine. They never get privileges. */
 export interface ContainerPolicy {
@@ -10,8 +11,15 @@ export interface ContainerPolicy {
   readonly users: readonly string[] | null;
   /** The allowed networks, or null for any. `none` and `bridge` are always allowed. */
   readonly networks: readonly string[] | null;
+  /** The highest value of each of `ulimits` (-1: unlimited), or null for any. Default: none. */
+  readonly ulimits?: { readonly [name: string]: number } | null;
 }
-export const ALLOW_ALL: ContainerPolicy = { mounts: null, users: null, networks: null };
+export const ALLOW_ALL: ContainerPolicy = {
+  mounts: null,
+  users: null,
+  networks: null,
+  ulimits: null,
+};
 
 export class PolicyError extends Error {
   readonly code:
@@ -19,7 +27,8 @@ export class PolicyError extends Error {
     | 'mountMissing'
     | 'userNotAllowed'
     | 'networkNotAllowed'
-    | 'networkMissing';
+    | 'networkMissing'
+    | 'ulimitNotAllowed';
   constructor(code: PolicyError['code'], message: string) {
     super(message);
     this.code = code;
@@ -47,6 +56,13 @@ export async function applyPolicy(
     throw new PolicyError(
       'userNotAllowed',
       `user ${user} is not allowed on this node: ${formatAllowed(policy.users, `its worker needs --allow-user ${user}`)}`,
+    );
+  const { ulimits = {} } = policy;
+  const flag = ulimits && findMissingUlimitFlag(run.ulimits, ulimits);
+  if (flag !== null)
+    throw new PolicyError(
+      'ulimitNotAllowed',
+      `its ulimits are not allowed on this node: its worker needs ${flag}`,
     );
   // The engine writes files as root, and follows the links of the image into a mount.
   if (hasFiles && policy.users?.length && mounts.some(({ readOnly }) => !readOnly))

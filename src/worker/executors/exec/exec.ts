@@ -20,6 +20,9 @@ import {
   type StopReason,
   stoppedOutcome,
 } from '../executor.js';
+import type { ExecSpec } from '../../../protocol/schemas/exec.js';
+import type { CommandOutput, RunningCommand } from '../command.js';
+import { runBeside } from './command.js';
 import { toTraceVariables } from '../trace-variables.js';
 import { exclusiveUnsupported, LEASE_VARIABLE, Watchdog } from '../watchdog.js';
 import {
@@ -342,6 +345,11 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       this.#log('info', message);
       this.#stopWithin(this.#context.assignment.stopTimeout);
     });
+  }
+
+  async startCommand({ command }: ExecSpec, output: CommandOutput): Promise<RunningCommand> {
+    const { launchers, program } = this.#context;
+    return runBeside(await launchers.createSupervisor(), program, command, output);
   }
 
   leftover(): Promise<void> | null {

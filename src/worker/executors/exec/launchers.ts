@@ -45,6 +45,13 @@ export class LauncherPool {
     return this.#idle.pop() ?? (await this.#create(await this.isolation));
   }
 
+  /** A supervisor outside the pool, in every mode, because only a supervisor can guard an input. */
+  async createSupervisor(): Promise<Supervisor> {
+    const { clock, maxOpenFiles } = this.#options;
+    const namespace = (await this.isolation) === 'namespace';
+    return Supervisor.start({ namespace, maxOpenFiles, clock });
+  }
+
   /** The launcher must be idle: after `onEmpty`, or never used. */
   release(launcher: ProcessLauncher): void {
     if (!this.#closed && launcher.reusable && this.#idle.length < MAX_IDLE)

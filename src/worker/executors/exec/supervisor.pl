@@ -20,6 +20,11 @@
 #                 from another one (tee, gzip)
 #   signal_remaining  sends it to those readers now
 #   kill          sends SIGKILL to every process, until none is left
+#   open_input    the next program reads from a pipe. If the worker dies, that program is killed at
+#                 once, and never sees the end of its input
+#   input LENGTH  LENGTH bytes for that pipe follow
+#   end_input     closes the pipe after those bytes
+#   pause NUMBER  1 stops reading the output, and 0 continues
 # A response is a line:
 #   ready               the first response
 #   failed PHASE ERRNO   the program was not started; PHASE is fork, group, user, chdir or exec. If
@@ -27,6 +32,7 @@
 #                       `directory` or `file`; its interpreter in hex, or nothing
 #   stdout LENGTH       LENGTH bytes of output follow; likewise stderr
 #   interrupted         the stop signal went to a process that does not ignore it
+#   drained             all input is in the pipe
 #   exit STATUS         the program has exited, with this wait status
 #   empty               no process of the attempt is left, and all output was sent
 #
@@ -46,6 +52,9 @@ my ($stop_signal, $deferred_at, @signalled, @deferred) = (0, 0);
 my ($scratch, $uid, $gid, @gids);
 # The read end of each open pipe, by name.
 my %output;
+# After open_input: the bytes that wait, whether more may come, and the write end of the pipe.
+my ($unwritten, $input_ended, $input);
+my $paused = 0;
 my @streams = ('stdout', 'stderr');
 $SIG{CHLD} = sub {};
 $SIG{PIPE} = 'IGNORE';
@@ -76,6 +85,27 @@ sub relay {
   respond("$name $length", $bytes) if $length;
   delete $output{$name} if defined $length && !$length;
   return $length;
+}
+
+# Returns the read end of a new pipe for the input, or nothing.
+sub open_input {
+  require Fcntl;
+  pipe my $stdin, $input or return;
+  chmod 0666, $stdin;
+  fcntl $input, Fcntl::F_SETFL(), Fcntl::O_NONBLOCK();
+  return $stdin;
+}
+
+# Writes as much input as the pipe takes now.
+sub write_input {
+  if (length $unwritten) {
+    my $length = syswrite $input, $unwritten;
+    # EPIPE: the program reads no more.
+    return undef $input if !defined $length && $! == 32;
+    substr $unwritten, 0, $length // 0, '';
+    respond('drained') unless length $unwritten;
+  }
+  undef $input if $input_ended && !length $unwritten;
 }
 
 sub readable {
@@ -156,8 +186,8 @@ sub signal_now {
 }
 
 sub kill_all {
-  return kill 'KILL', -1 if $$ == 1;
-  # Stop them all first, so that none can start another process meanwhile.
+  # Stop them all first, so that none can start another process, or sees the end of a pipe.
+  return kill('STOP', -1), kill('KILL', -1) if $$ == 1;
   my %stopped;
   for (1 .. 50) {
     my @new = grep { !$stopped{$_}++ } descendants() or last;
@@ -272,12 +302,13 @@ sub run {
   pipe $output{stdout}, my $stdout or return fork_failed();
   pipe $output{stderr}, my $stderr or return fork_failed();
   chmod 0666, $stdout, $stderr;
+  my $stdin = defined $unwritten && (open_input() // return fork_failed());
   my $pid = fork // return fork_failed();
   if (!$pid) {
     setpgrp 0, 0;
     %ENV = ();
     for (@environment) { my ($name, $value) = split /=/, $_, 2; $ENV{$name} = $value }
-    open STDIN, '<', '/dev/null';
+    $stdin ? open STDIN, '<&', $stdin : open STDIN, '<', '/dev/null';
     open my $responses, '>&', \*STDOUT;
     open STDOUT, '>&', $stdout;
     open STDERR, '>&', $merge ? $stdout : $stderr;
@@ -297,35 +328,42 @@ respond('ready');
 for (;;) {
   reap();
   clean_up_and_exit() if $orphaned && !$busy;
-  kill_all() if $killing ||= $orphaned && time > $deadline;
+  kill_all() if $killing ||= $orphaned && (defined $unwritten || time > $deadline);
+  write_input() if $input;
   if (@signalled && !grep { kill 0, $_ } @signalled) {
     # The readers get some time to process the rest of their input.
     $deferred_at ||= time + 5;
     signal_next() if time > $deferred_at;
   }
-  my $read_set = '';
+  my ($read_set, $write_set) = ('', '');
   vec($read_set, 0, 1) = 1 unless $orphaned;
-  vec($read_set, fileno $_, 1) = 1 for values %output;
+  vec($read_set, fileno $_, 1) = 1 for $paused ? () : values %output;
+  vec($write_set, fileno $input, 1) = 1 if $input && length $unwritten;
   # A process that ends just before select begins does not interrupt it, so the first waits are
   # short.
   $poll_interval *= 2 if $poll_interval < 0.5;
-  next if select($read_set, undef, undef, $killing || $orphaned ? 0.02 : $busy ? $poll_interval : undef) <= 0;
+  next if select($read_set, $write_set, undef, $killing || $orphaned ? 0.02 : $busy ? $poll_interval : undef) <= 0;
   for (@streams) { relay($_) if $output{$_} && vec($read_set, fileno $output{$_}, 1) }
   next unless vec($read_set, 0, 1);
   my $length = sysread STDIN, $commands, 65536, length $commands;
   next unless defined $length;
   if ($length == 0) {
     ($orphaned, $deadline) = (1, time + $grace);
-    stop(15);
+    stop(15) unless defined $unwritten;
     next;
   }
   while ($commands =~ /^(\w+) ?(\d*)\n/) {
     my ($command, $number, $head) = ($1, $2, $+[0]);
-    if ($command eq 'run') {
+    if ($command eq 'run' || $command eq 'input') {
       last if length($commands) < $head + $number;
-      run(substr $commands, $head, $number);
+      my $bytes = substr $commands, $head, $number;
+      if ($command eq 'run') { run($bytes) }
+      else { $unwritten .= $bytes }
       $head += $number;
     }
+    elsif ($command eq 'open_input') { $unwritten = '' }
+    elsif ($command eq 'end_input') { $input_ended = 1 }
+    elsif ($command eq 'pause') { $paused = $number }
     elsif ($command eq 'stop') { stop($number) }
     elsif ($command eq 'signal_remaining') { signal_remaining() }
     elsif ($command eq 'kill') { $killing = $busy }

@@ -74,6 +74,7 @@ export class Supervisor implements ProcessLauncher {
   #finished = false;
   #notStarted = false;
   #onReady: () => void = () => {};
+  #onDrained: () => void = () => {};
 
   /** Rejects with a readable reason if this kind of supervisor does not work here. */
   static start(options: SupervisorOptions): Promise<Supervisor> {
@@ -156,6 +157,27 @@ export class Supervisor implements ProcessLauncher {
     this.#stdin.write(`run ${Buffer.byteLength(body)}\n${body}`);
   }
 
+  /** Gives the next program a pipe as stdin. The supervisor must not be reused afterwards. */
+  openInput(): void {
+    this.#stdin.write('open_input\n');
+  }
+
+  /** Must not be called again before `onDrained`, which never comes if the program reads no more. */
+  writeInput(bytes: Uint8Array, onDrained: () => void): void {
+    this.#onDrained = onDrained;
+    this.#stdin.write(`input ${bytes.length}\n`);
+    this.#stdin.write(bytes);
+  }
+
+  endInput(): void {
+    this.#stdin.write('end_input\n');
+  }
+
+  /** While it is paused, the output of the program is not read. */
+  setPaused(isPaused: boolean): void {
+    this.#stdin.write(`pause ${Number(isPaused)}\n`);
+  }
+
   stop(signal: number): void {
     this.#stdin.write(`stop ${signal}\n`);
   }
@@ -215,6 +237,9 @@ export class Supervisor implements ProcessLauncher {
         });
         break;
       }
+      case 'drained':
+        this.#onDrained();
+        break;
       case 'interrupted':
         this.#events?.onInterrupted();
         break;

@@ -52,7 +52,18 @@ function parseFiles(definition: ServiceDefinition): InstanceFile[] {
     };
     if (!TARGET.test(target) || (image !== undefined && !target.startsWith('/')))
       fail('expected the path of a file, without . and .., such as /etc/shop.toml', 'target');
-    const other = [...files.slice(0, index), ...mounts, ...(image ? volumes : [])]
+    const mounted = image === undefined ? [] : volumes;
+    const around = mounted.filter(
+      ({ target: path }) => path && isWithin(target, path) && !isWithin(path, target),
+    );
+    // The engine could not create the mount point.
+    if (around.some(({ readOnly }) => readOnly))
+      fail('it lies in a read-only volume: choose another path', 'target');
+    const other = [
+      ...files.slice(0, index),
+      ...mounts,
+      ...mounted.filter((each) => !around.includes(each)),
+    ]
       .flatMap((each) => each.target ?? [])
       .find((each) => isWithin(target, each) || isWithin(each, target));
     if (other !== undefined) fail(`it overlaps ${other}: choose another path`, 'target');

@@ -1,35 +1,25 @@
 import { findRollbackTarget } from '../../../../cluster/queries/services.js';
 import type { Command } from '../../../../model/command.js';
-import { findOutOfScope, inScope } from '../../../../model/scope.js';
-import {
-  findDefaultPort,
-  getVersion,
-  type Service,
-  toInstanceSpec,
-  toRule,
-} from '../../../../model/service.js';
+import { inScope } from '../../../../model/scope.js';
+import { findDefaultPort, getVersion, type Service, toRule } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { formatEndpoint } from '../../../shared/config.js';
 import { randomString } from '../../../../shared/random.js';
-import { type Caller, outOfScope } from '../../access/roles.js';
+import type { Caller } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
 import { applyManifest } from './apply.js';
-import { checkRoute } from './definition.js';
+import { checkVersionRights, requireVisibleService } from './rights.js';
 import { listEndpoints, toSummary, toView } from './views.js';
-import { serviceNotFound } from '../errors.js';
 
 const REQUEST_ID_LENGTH = 16;
 
 export function serviceHandlers(options: HandlersOptions) {
   const { replica, random, config } = options;
-  const requireService = (id: string, caller: Caller | null): Service => {
-    const service = replica.state.services.byId.get(id);
-    if (service === undefined || !inScope(caller?.queues, service.queue)) throw serviceNotFound(id);
-    return service;
-  };
+  const requireService = (id: string, caller: Caller | null): Service =>
+    requireVisibleService(replica, id, caller);
   const listVisible = (caller: Caller | null): Service[] =>
     [...replica.state.services.byId.values()]
       .filter(({ queue }) => inScope(caller?.queues, queue))
@@ -88,9 +78,7 @@ export function serviceHandlers(options: HandlersOptions) {
       if (service.requestIds.includes(requestId)) return toView(replica, service, caller);
       const version = body.version ?? requireRollbackTarget(service);
       const target = service.versions.find(({ number }) => number === version);
-      if (target?.settings.route != null) checkRoute(replica, target.settings.route, caller);
-      const foreign = target && findOutOfScope(caller?.queues, toInstanceSpec(service, target));
-      if (caller !== null && foreign) throw outOfScope(caller, foreign);
+      if (target !== undefined) checkVersionRights(replica, service, target, caller);
       return changeAndView({ type: 'rollbackService', id, version, requestId }, caller);
     },
 

@@ -32,7 +32,7 @@ import { diff, diffServices } from './diff.js';
 const toDate = ({ state }: Replica, at: number): number => toWallTime(state.clockSegments, at);
 
 /** Oldest first, in the same order on every manager. */
-const observeInOrder = ({ state }: Replica, id: string): ObservedInstance[] =>
+export const observeInOrder = ({ state }: Replica, id: string): ObservedInstance[] =>
   observeAll(state, id).sort(
     ({ instance: a }, { instance: b }) => a.createdAt - b.createdAt || (a.id < b.id ? -1 : 1),
   );

@@ -1,0 +1,73 @@
+import { constants } from 'node:os';
+import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
+import { QuorateError } from '../../protocol/errors.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { EXIT, ExitError, formatError } from '../lib/exit.js';
+import { resolveId } from '../lib/names.js';
+import { continueOnOutputError, printJson, printStderr } from '../lib/output.js';
+import { parseId, parseOptional } from '../lib/parse.js';
+
+interface Flags extends ClusterFlags {
+  readonly instance?: string;
+  readonly tty: boolean;
+}
+
+const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
+
+export const createExecCommand = (): Command =>
+  createClusterCommand(
+    'exec',
+    'Run a command in an instance, with this stdin, and exit with its code. Its worker needs --allow-service-exec.',
+  )
+    .argument('<name>', 'the service')
+    .argument('<command...>', 'the program and its arguments, after --')
+    .option('--instance <id>', 'default: the newest healthy one')
+    .option('-T, --no-tty', 'give a container no terminal, even if stdin and stdout are one')
+    .action((id: string, command: string[], flags: Flags) =>
+      withClient(flags, async (client) => {
+        process.exitCode = await exec(
+          client,
+          await resolveId(client, 'service', id),
+          command,
+          flags,
+        );
+      }),
+    );
+
+/** Returns the exit code. */
+async function exec(client: Client, id: string, command: string[], flags: Flags): Promise<number> {
+  const { stdin, stdout, stderr } = process;
+  const getSize = () => ({ columns: stdout.columns || 80, rows: stdout.rows || 24 });
+  const stop = new AbortController();
+  for (const name of SIGNALS)
+    process.once(name, () => stop.abort(new ExitError(128 + constants.signals[name])));
+  continueOnOutputError('the command is killed');
+  try {
+    const result = await client.services
+      .exec(id, command, {
+        instanceId: parseOptional(parseId, flags.instance, '--instance'),
+        stdin,
+        ...(!flags.json && { stdout, stderr }),
+        terminal: flags.tty && !flags.json && stdin.isTTY && stdout.isTTY ? getSize() : undefined,
+        onTerminal(resize) {
+          stdin.setRawMode(true);
+          stdout.on('resize', () => resize(getSize()));
+          // In raw mode the input ends only when the terminal is gone.
+          stdin.on('end', () => process.emit('SIGHUP'));
+        },
+        signal: stop.signal,
+      })
+      .finally(() => {
+        if (stdin.isRaw) stdin.setRawMode(false);
+        stdin.destroy();
+      });
+    if (flags.json) printJson(result);
+    return result.exitCode;
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).syscall === 'write') return EXIT.outputFailed;
+    if (!(error instanceof QuorateError && error.code === 'execInterrupted')) throw error;
+    printStderr(formatError(error));
+    return EXIT.lost;
+  }
+}

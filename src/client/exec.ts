@@ -1,0 +1,180 @@
+import { API_ERRORS, QuorateError } from '../protocol/errors.js';
+import { EXEC_CHUNK_BYTES, EXEC_WAIT_MS } from '../protocol/exec.js';
+import type { ExecProgress, ExecStep, TerminalSize } from '../protocol/schemas/exec.js';
+import type { Caller } from './caller.js';
+import { checkOptions } from './check-options.js';
+import { pause } from './retry.js';
+
+/** Where output goes, such as a stream of Node.js. The command waits for it, and never ends it. */
+export interface ExecWriter {
+  /** Must call `done` when it can take more, or with an error, which kills the command. */
+  write(bytes: Uint8Array, done: (error?: Error | null) => void): unknown;
+}
+
+/** The options of `services.exec`. */
+export interface ExecOptions {
+  /** Default: the newest healthy instance, or else one that runs. */
+  readonly instanceId?: string | undefined;
+  /** The input, such as a stream. If it throws, the command is killed. Default: an empty input. */
+  readonly stdin?: string | Uint8Array | AsyncIterable<string | Uint8Array> | undefined;
+  /** Default: it is returned as text, up to 16 MiB. */
+  readonly stdout?: ExecWriter | undefined;
+  /** Default: as for `stdout`. */
+  readonly stderr?: ExecWriter | undefined;
+  /** Gives a command in a container a terminal of this size. All its output is then stdout. */
+  readonly terminal?: TerminalSize | undefined;
+  /** Called before the start if the command gets a terminal, with a function that resizes it. */
+  readonly onTerminal?: ((resize: (size: TerminalSize) => void) => void) | undefined;
+  /** Kills the command. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** How a command in an instance has ended. */
+export interface ExecResult {
+  /** The instance in which it ran. */
+  readonly instanceId: string;
+  /** 128 + N after the signal N. 126 or 127 if the program could not be started. */
+  readonly exitCode: number;
+  /** The output as UTF-8. Empty if the option `stdout` has taken it. */
+  readonly stdout: string;
+  /** Like `stdout`. */
+  readonly stderr: string;
+}
+
+type Send = (step: ExecStep) => Promise<ExecProgress>;
+type Writers = Readonly<Record<'stdout' | 'stderr', ExecWriter>>;
+
+const MAX_COLLECTED_BYTES = 16 << 20;
+const CLOSE_LIMITS = { timeoutMs: 2 * EXEC_WAIT_MS, attemptMs: 2 * EXEC_WAIT_MS };
+
+/** Runs a command in an instance of a service: see `ServicesApi.exec`. */
+export async function runCommand(
+  caller: Caller,
+  service: string,
+  command: readonly string[],
+  options: ExecOptions,
+): Promise<ExecResult> {
+  checkOptions('exec', options, {
+    instanceId: true,
+    stdin: true,
+    stdout: true,
+    stderr: true,
+    terminal: true,
+    onTerminal: true,
+    signal: true,
+  });
+  const { stdin = '', terminal, instanceId: wanted } = options;
+  const stop = new AbortController();
+  const signal = options.signal ? AbortSignal.any([stop.signal, options.signal]) : stop.signal;
+  const fail = (error: unknown): void => stop.abort(error);
+  // A stream that fails before it is read, such as that of a missing file, must not go unhandled.
+  (stdin as Partial<NodeJS.EventEmitter>).on?.('error', fail);
+  const limits = { ...caller.limitsFor(EXEC_WAIT_MS), signal };
+  const body = {
+    command,
+    ...(wanted !== undefined && { instanceId: wanted }),
+    ...(terminal && { terminal }),
+  };
+  const created = await caller.request('createExec', { params: { id: service }, body }, limits);
+  const { id, instanceId } = created;
+  const toInput = (step: ExecStep) => ({ params: { id }, body: { instanceId, ...step } });
+  const send: Send = (step) => caller.request('continueExec', toInput(step), limits).catch(explain);
+  /** The other calls cease while the reader of the output is slow. */
+  const keepAlive = async (): Promise<void> => {
+    for (; ; await send({})) await pause(caller.context.clock, EXEC_WAIT_MS, signal);
+  };
+  const [stdout, stderr] = [new Collector('stdout'), new Collector('stderr')];
+  const writers = { stdout: options.stdout ?? stdout, stderr: options.stderr ?? stderr };
+  let resized: Promise<unknown> = Promise.resolve();
+  try {
+    if (created.hasTerminal)
+      options.onTerminal?.((size) => {
+        resized = resized.then(() => send({ terminal: size })).catch(fail);
+      });
+    const exitCode = await new Promise<number>((resolve, reject) => {
+      signal.addEventListener('abort', () => reject(signal.reason), { once: true });
+      copyOutput(send, writers).then(resolve, reject);
+      copyInput(send, stdin).catch(reject);
+      keepAlive().catch(reject);
+    });
+    return { instanceId, exitCode, stdout: stdout.text(), stderr: stderr.text() };
+  } finally {
+    stop.abort();
+    // If this fails too, the worker kills the command at the end of its lease.
+    await caller.request('continueExec', toInput({ close: true }), CLOSE_LIMITS).catch(() => {});
+  }
+}
+
+/** Errors that invite a retry would be wrong here, because a part of the command may have run. */
+function explain(cause: unknown): never {
+  if (!(cause instanceof QuorateError) || API_ERRORS[cause.code]?.status < 429) throw cause;
+  const detail = `the command was interrupted: its node could not be reached (${cause.code})`;
+  throw new QuorateError('execInterrupted', detail, null, { cause });
+}
+
+async function copyInput(send: Send, source: NonNullable<ExecOptions['stdin']>): Promise<void> {
+  const chunks = typeof source === 'string' || ArrayBuffer.isView(source) ? [source] : source;
+  let from = 0;
+  let unsent = Buffer.alloc(0);
+  let sending = Promise.resolve();
+  const sendAll = async (): Promise<void> => {
+    while (unsent.length > 0) {
+      const data = unsent.toString('base64', 0, EXEC_CHUNK_BYTES);
+      const { stdinBytes } = await send({ stdin: { from, data } });
+      unsent = unsent.subarray(stdinBytes - from);
+      from = stdinBytes;
+    }
+  };
+  // What is read during one call goes into the next, so small chunks do not cost a call each.
+  for await (const chunk of chunks) {
+    const isIdle = unsent.length === 0;
+    unsent = Buffer.concat([unsent, typeof chunk === 'string' ? Buffer.from(chunk) : chunk]);
+    if (isIdle) {
+      sending = sendAll();
+      sending.catch(() => {});
+    }
+    if (unsent.length >= EXEC_CHUNK_BYTES) await sending;
+  }
+  await sending;
+  await send({ stdin: { from, data: '', end: true } });
+}
+
+/** Returns the exit code. */
+async function copyOutput(send: Send, writers: Writers): Promise<number> {
+  for (let outputFrom = 0; ; ) {
+    const { output, exitCode } = await send({ outputFrom });
+    if (exitCode !== null) return exitCode;
+    for (const { stream, data } of output) {
+      const bytes = Buffer.from(data, 'base64');
+      outputFrom += bytes.length;
+      await new Promise<void>((resolve, reject) =>
+        writers[stream].write(bytes, (error) => (error ? reject(error) : resolve())),
+      );
+    }
+  }
+}
+
+class Collector implements ExecWriter {
+  readonly #name: string;
+  readonly #chunks: Uint8Array[] = [];
+  #bytes = 0;
+
+  constructor(name: string) {
+    this.#name = name;
+  }
+
+  write(bytes: Uint8Array, done: () => void): void {
+    this.#bytes += bytes.length;
+    if (this.#bytes > MAX_COLLECTED_BYTES)
+      throw new QuorateError(
+        'execInterrupted',
+        `the command was killed after ${MAX_COLLECTED_BYTES} bytes of output: pass a stream as the option ${this.#name}`,
+      );
+    this.#chunks.push(bytes);
+    done();
+  }
+
+  text(): string {
+    return Buffer.concat(this.#chunks).toString();
+  }
+}

@@ -1,0 +1,180 @@
+import { checkApplication } from '../../../../cluster/queries/applications.js';
+import { findTask } from '../../../../cluster/queries/views.js';
+import { type NodeId, taskId } from '../../../../model/ids.js';
+import { canSee, inScope } from '../../../../model/scope.js';
+import { getVersion, type Service } from '../../../../model/service.js';
+import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import { EXEC_LEASE_MS } from '../../../../protocol/exec.js';
+import type { ExecProgress, ExecRequest, ExecResponse } from '../../../../protocol/schemas/exec.js';
+import { sleep } from '../../../../shared/clock.js';
+import { randomString } from '../../../../shared/random.js';
+import { stoppingError } from '../../../replica/errors.js';
+import type { Replica } from '../../../replica/replica.js';
+import { type Caller, outOfScope } from '../../access/roles.js';
+import { implement } from '../../api.js';
+import { forward } from '../forward.js';
+import type { HandlersOptions } from '../options.js';
+import { COMMAND_BYTES, getActor } from '../outcomes.js';
+import { checkVersionRights, requireVisibleService } from './rights.js';
+import { observeInOrder } from './views.js';
+
+/** The audit keeps the whole command. */
+const MAX_COMMAND_BYTES = 16 << 10;
+const ID_LENGTH = 24;
+const TOKEN_CHECK_MS = 1000;
+const RETRY_MS = 100;
+
+/**
+ * Commands in instances. The worker holds all their state, so any manager can continue one
+ * (docs/decisions/services.md#commands-in-instances).
+ */
+export function execHandlers(options: HandlersOptions) {
+  const { replica, workerRequests, clock, random } = options;
+  /** When each command whose token is watched had its last call here. */
+  const lastCallAt = new Map<string, number>();
+
+  const ask = (nodeId: NodeId, request: ExecRequest) =>
+    workerRequests.exec(nodeId, request, replica.state.access.nodeOwners.get(nodeId)?.token.id);
+
+  const isValid = (tokenId: string): boolean => {
+    const token = replica.state.access.tokens.get(tokenId);
+    return token !== undefined && (token.expiresAt === null || token.expiresAt > replica.dateMs());
+  };
+
+  /** Kills a command when its token ends. Without that it would run to the end of its lease. */
+  const watchToken = async (nodeId: NodeId, id: string, tokenId: string): Promise<void> => {
+    const isWatched = lastCallAt.has(id);
+    lastCallAt.set(id, clock.nowMs());
+    if (isWatched) return;
+    while (!replica.isStopping && clock.nowMs() - (lastCallAt.get(id) as number) < EXEC_LEASE_MS) {
+      await sleep(clock, TOKEN_CHECK_MS);
+      if (replica.isReplacing || isValid(tokenId)) continue;
+      await ask(nodeId, { id, tokenId, step: { close: true } });
+      break;
+    }
+    lastCallAt.delete(id);
+  };
+
+  return implement({
+    createExec: async ({ params, body }, { caller = null }) => {
+      const detail = encodeCommand(body.command);
+      await replica.read();
+      const service = requireVisibleService(replica, params.id, caller);
+      checkRights(replica, service, service.version, caller);
+      const { task, instance } = chooseInstance(replica, service, body.instanceId);
+      checkRights(replica, service, instance.version, caller);
+      const nodeId = task.status.nodeId as NodeId;
+      const terminal = (task.run.type === 'container' && body.terminal) || null;
+      const id = randomString(random, ID_LENGTH);
+      const tokenId = caller?.token ?? '';
+      const create = { command: body.command, terminal, epoch: task.status.epoch };
+      const response = await ask(nodeId, { id, tokenId, create });
+      if (typeof response === 'string')
+        throw new QuorateError(
+          'execUnavailable',
+          `node ${nodeId} of instance ${task.id} does not respond to the leader: try again, or choose another instance`,
+        );
+      requireProgress(response);
+      // Only a call with the id starts the command, and nobody learns the id before this is stored.
+      const note = {
+        type: 'note',
+        action: 'exec',
+        kind: 'instance',
+        id: task.id,
+        actor: getActor(caller),
+        exec: { command: detail, queue: service.queue, nodeId },
+      } as const;
+      await replica.propose([note], COMMAND_BYTES + Buffer.byteLength(detail));
+      if (isValid(tokenId)) void watchToken(nodeId, id, tokenId);
+      return { id, instanceId: task.id, nodeId, hasTerminal: terminal !== null };
+    },
+
+    continueExec: async (input, context) => {
+      if (replica.isStopping) throw stoppingError();
+      const { id } = input.params;
+      const { instanceId, ...step } = input.body;
+      const tokenId = context.caller?.token ?? '';
+      const findNode = (): NodeId | null => {
+        const task = findTask(replica.state, taskId(instanceId), replica.finished);
+        return task !== null && canSee(context.caller?.queues, task) ? task.status.nodeId : null;
+      };
+      if (replica.isReplacing || findNode() === null) await replica.read();
+      const nodeId = findNode();
+      if (nodeId === null) throw interrupted(`instance ${instanceId} has ended`);
+      const hasToken = isValid(tokenId);
+      const response = await ask(nodeId, { id, tokenId, step });
+      if (hasToken && !replica.isReplacing && !isValid(tokenId))
+        throw new QuorateError(
+          'tokenInvalid',
+          `token ${tokenId} was revoked or has expired, so the command is killed`,
+        );
+      if (typeof response !== 'string') {
+        const progress = requireProgress(response);
+        if (hasToken) void watchToken(nodeId, id, tokenId);
+        return progress;
+      }
+      if (response === 'unconnected' && !replica.isLeader)
+        return forward(options, 'continueExec', input, context);
+      if ((replica.state.nodes.get(nodeId)?.state ?? 'lost') === 'lost')
+        throw interrupted(`node ${nodeId} is lost`);
+      throw new QuorateError(
+        'overloaded',
+        `node ${nodeId} does not respond now: repeat the call`,
+        RETRY_MS,
+      );
+    },
+  });
+}
+
+const interrupted = (reason: string): QuorateError =>
+  new QuorateError('execInterrupted', `the command was interrupted: ${reason}`);
+
+function requireProgress(response: ExecResponse): ExecProgress {
+  if ('progress' in response) return response.progress;
+  throw new QuorateError(response.code, response.detail);
+}
+
+/** Returns the command as JSON. Throws if it cannot be run, or is too long for the audit. */
+function encodeCommand(command: readonly string[]): string {
+  if (command[0] === '' || command.some((word) => word.includes('\0')))
+    throw fieldError(['command'], 'expected a program and its arguments, without NUL');
+  const text = JSON.stringify(command);
+  if (Buffer.byteLength(text) <= MAX_COMMAND_BYTES) return text;
+  throw fieldError(
+    ['command'],
+    `it may have ${MAX_COMMAND_BYTES} bytes: pass longer texts through stdin`,
+  );
+}
+
+/** Throws unless the caller could apply this version, with the services that it names. */
+function checkRights(replica: Replica, service: Service, number: number, caller: Caller | null) {
+  if (caller === null) return;
+  const { application } = service;
+  const denial = application && checkApplication(replica.state, caller.queues, application);
+  if (denial) throw outOfScope(caller, denial.subject);
+  const version = getVersion(service, number);
+  checkVersionRights(replica, service, version, caller);
+  const named = version.template.addresses?.map((address) => address.service) ?? [];
+  for (const id of [...named, ...(version.settings.dependsOn ?? [])]) {
+    const other = replica.state.services.byId.get(id);
+    if (other && !inScope(caller.queues, other.queue)) throw outOfScope(caller, `service ${id}`);
+  }
+}
+
+/** The named instance, else the newest healthy one, else the newest that runs at all. */
+function chooseInstance(replica: Replica, service: Service, wanted: string | undefined) {
+  const running = observeInOrder(replica, service.id).flatMap(({ instance, state }) => {
+    const task = replica.state.tasks.get(instance.id);
+    const matches = task?.status.state === 'running' && (wanted ?? task.id) === task.id;
+    return matches ? { instance, state, task } : [];
+  });
+  const chosen =
+    running.findLast(({ state }) => state === 'healthy') ??
+    running.findLast(({ state }) => state === 'starting' || state === 'unhealthy') ??
+    running.at(-1);
+  if (chosen !== undefined) return chosen;
+  throw new QuorateError(
+    'execUnavailable',
+    `service ${service.id} has no running instance${wanted ? ` ${wanted}` : ''}: see quorate services ${service.id}`,
+  );
+}

@@ -1,0 +1,81 @@
+import { type Static, Type } from 'typebox';
+import { EXEC_CHUNK_BYTES } from '../exec.js';
+import { Closed, Id } from './common.js';
+
+const Offset = (description: string) =>
+  Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description });
+const Base64 = Type.String({
+  maxLength: 4 * Math.ceil(EXEC_CHUNK_BYTES / 3),
+  description: 'Bytes in base64',
+});
+const Cells = Type.Integer({ minimum: 1, maximum: 65_535 });
+
+const TerminalSizeSchema = Closed({ columns: Cells, rows: Cells });
+/** The size of a terminal, in characters. */
+export type TerminalSize = Static<typeof TerminalSizeSchema>;
+
+export const CreateExecBodySchema = Closed({
+  command: Type.Unsafe<readonly string[]>(
+    Type.Array(Type.String(), {
+      minItems: 1,
+      description: 'The program and its arguments. No shell interprets them',
+    }),
+  ),
+  instanceId: Type.Optional(Id),
+  terminal: Type.Optional(TerminalSizeSchema),
+});
+
+export const CreatedExecSchema = Type.Object({
+  id: Type.String(),
+  instanceId: Type.String(),
+  nodeId: Type.String(),
+  hasTerminal: Type.Boolean({ description: 'Only a container gets the requested terminal' }),
+});
+export type CreatedExec = Static<typeof CreatedExecSchema>;
+
+export const ContinueExecBodySchema = Closed({
+  instanceId: Id,
+  stdin: Type.Optional(
+    Closed({
+      from: Offset('The number of bytes before these. What was accepted before is skipped'),
+      data: Base64,
+      end: Type.Optional(Type.Boolean({ description: 'Closes stdin after these bytes' })),
+    }),
+  ),
+  outputFrom: Type.Optional(Offset('Confirms this many bytes of output, and asks for the next')),
+  terminal: Type.Optional(TerminalSizeSchema),
+  close: Type.Optional(
+    Type.Boolean({ description: 'Kills the command if it still runs, and forgets it' }),
+  ),
+});
+export type ExecStep = Omit<Static<typeof ContinueExecBodySchema>, 'instanceId'>;
+
+export const ExecProgressSchema = Type.Object({
+  stdinBytes: Offset('How much input was accepted. Send the rest again'),
+  output: Type.Array(Type.Object({ stream: Type.Enum(['stdout', 'stderr']), data: Base64 })),
+  exitCode: Type.Union([Type.Integer(), Type.Null()], {
+    description: 'Set once the command has exited, and all its output is confirmed',
+  }),
+});
+export type ExecProgress = Static<typeof ExecProgressSchema>;
+
+/** What a command is started with. */
+export interface ExecSpec {
+  readonly command: readonly string[];
+  readonly terminal: TerminalSize | null;
+}
+
+/** The request of a manager to a worker. Only the token that created a command may continue it. */
+export type ExecRequest = { readonly id: string; readonly tokenId: string } & (
+  | { readonly create: ExecSpec & { readonly epoch: number } }
+  | { readonly step: ExecStep }
+);
+
+export const ExecResponseSchema = Type.Union([
+  Type.Object({ progress: ExecProgressSchema }),
+  Type.Object({
+    code: Type.Enum(['execNotAllowed', 'execUnavailable', 'execInterrupted', 'invalidRequest']),
+    detail: Type.String(),
+  }),
+]);
+export type ExecResponse = Static<typeof ExecResponseSchema>;

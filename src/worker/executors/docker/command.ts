@@ -1,0 +1,151 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { request } from 'node:http';
+import { connect, type Socket } from 'node:net';
+import { text } from 'node:stream/consumers';
+import { pause, waitAtMost } from '../../../client/retry.js';
+import type { ExecSpec, TerminalSize } from '../../../protocol/schemas/exec.js';
+import { type Clock, sleep } from '../../../shared/clock.js';
+import { randomString, systemRandom } from '../../../shared/random.js';
+import { readScript } from '../../shared/assets.js';
+import type { CommandOutput, RunningCommand } from '../command.js';
+import type { DockerClient } from './client.js';
+import { type OutputFrame, readFrames } from './log-frames.js';
+
+const EXIT_POLL_MS = 50;
+const SIGKILL_EXIT_CODE = 137;
+/** The end of a container kills its commands, and the engine reports it this much later. */
+const CONTAINER_EXIT_MS = 500;
+/** While the output is paused, how often the engine is asked, and how long it may take to respond. */
+const PAUSED_POLL_MS = 400;
+/** More than all buffers between a command and the worker hold. */
+const TAIL_BYTES = 4 << 20;
+const MAX_BUFFERED_BYTES = 32 << 20;
+/** Ctrl-D, which ends the input of a terminal. */
+const END_OF_TRANSMISSION = '\x04';
+
+/** Starts a command in a running container, from which it inherits its user and its limits. */
+export async function startContainerCommand(
+  docker: DockerClient,
+  containerId: string,
+  { command, terminal }: ExecSpec,
+  output: CommandOutput,
+  clock: Clock,
+): Promise<RunningCommand> {
+  const marker = `QUORATE_EXEC=${randomString(systemRandom, 16)}`;
+  const tty = terminal && { Tty: true, ConsoleSize: [terminal.rows, terminal.columns] };
+  const id = await docker.createExec(containerId, {
+    ...tty,
+    Cmd: command,
+    Env: [marker],
+    AttachStdin: true,
+    AttachStdout: true,
+    AttachStderr: true,
+  });
+  const socket = connect({ path: docker.socket, allowHalfOpen: true });
+  let kill = (): Promise<unknown> => Promise.resolve();
+  const close = (): Promise<unknown> => kill().then(() => socket.destroy());
+  try {
+    await once(socket, 'connect');
+    socket.on('error', () => {});
+    kill = await startGuard(socket, [docker.socket, containerId, id, marker]);
+    await attach(socket, id, { ...tty });
+  } catch (error) {
+    await close();
+    throw error;
+  }
+  const resize = (size: TerminalSize): void => void docker.resizeExec(id, size).catch(() => {});
+  // Older engines ignore ConsoleSize.
+  if (terminal !== null) resize(terminal);
+  let paused = new AbortController();
+
+  /**
+   * Docker drops the output that it could not pass on within two seconds of the command's exit, and
+   * does not respond about the command meanwhile. So a pause ends with the command. Returns how many
+   * bytes must be read before the next pause.
+   */
+  const waitForReader = async (): Promise<number> => {
+    paused = new AbortController();
+    for (;;) {
+      await pause(clock, PAUSED_POLL_MS, paused.signal);
+      if (paused.signal.aborted) return 0;
+      if (output.bufferedBytes > MAX_BUFFERED_BYTES) continue;
+      const state = docker.inspectExec(id);
+      const hasResponded = await waitAtMost(clock, PAUSED_POLL_MS, state);
+      if (!hasResponded || !(await state).Running) return TAIL_BYTES;
+    }
+  };
+
+  const runToEnd = async (): Promise<number> => {
+    const chunks = socket.iterator({ destroyOnReturn: false });
+    let owedBytes = 0;
+    for await (const { stream, bytes } of terminal ? asStdout(chunks) : readFrames(chunks)) {
+      owedBytes -= bytes.length;
+      if (!output.write(stream, bytes) && owedBytes <= 0) owedBytes = await waitForReader();
+    }
+    // The output can end before the engine has the exit code.
+    for (; ; await sleep(clock, EXIT_POLL_MS)) {
+      const { Running, ExitCode } = await docker.inspectExec(id);
+      if (Running) continue;
+      if (ExitCode !== SIGKILL_EXIT_CODE) return ExitCode ?? 126;
+      await sleep(clock, CONTAINER_EXIT_MS);
+      if ((await docker.inspect(containerId)).State.Status === 'running') return ExitCode;
+      throw new Error('its instance has ended');
+    }
+  };
+
+  return {
+    exited: runToEnd().finally(close),
+    write: (bytes, onDrained) => socket.write(bytes, onDrained),
+    // The engine would end the output of a terminal together with its input.
+    endInput: () => (terminal === null ? socket.end() : socket.write(END_OF_TRANSMISSION)),
+    resume: () => paused.abort(),
+    resize,
+    kill,
+  };
+}
+
+async function* asStdout(chunks: AsyncIterable<Buffer>): AsyncGenerator<OutputFrame> {
+  for await (const bytes of chunks) yield { stream: 'stdout', bytes };
+}
+
+/** Starts command-guard.pl. Returns a function that has it kill the command, and waits for that. */
+async function startGuard(socket: Socket, args: string[]): Promise<() => Promise<unknown>> {
+  const script = readScript('executors/docker/command-guard.pl');
+  const guard = spawn('perl', ['-e', script, '--', ...args], {
+    detached: true,
+    stdio: ['pipe', 'pipe', 'ignore', socket],
+  });
+  const ended = new Promise((resolve) => guard.on('exit', resolve));
+  await new Promise((resolve, reject) => {
+    const fail = (reason: string): void => reject(new Error(reason));
+    guard.stdout?.once('data', resolve);
+    guard.on('error', ({ message }) => fail(`the worker needs perl (${message})`));
+    guard.on('exit', () =>
+      fail("killing it would need sh in the image, or a worker that is root on the engine's host"),
+    );
+  });
+  guard.stdin?.on('error', () => {});
+  return () => {
+    guard.stdin?.end();
+    return ended;
+  };
+}
+
+/** Starts the command. From then on the socket carries its input and output. */
+function attach(socket: Socket, id: string, body: object): Promise<void> {
+  return new Promise((resolve, reject) => {
+    request({
+      createConnection: () => socket,
+      method: 'POST',
+      path: `/exec/${id}/start`,
+      headers: { 'content-type': 'application/json', connection: 'Upgrade', upgrade: 'tcp' },
+    })
+      // Node.js has paused the socket when it passed it to the guard.
+      .on('socket', () => socket.resume())
+      .on('upgrade', (_response, _socket, head) => resolve(socket.unshift(head)))
+      .on('response', (response) => text(response).then((why) => reject(new Error(why)), reject))
+      .on('error', reject)
+      .end(JSON.stringify(body));
+  });
+}

@@ -1,0 +1,89 @@
+/**
+ * A service's file whose target lies in a volume is kept beside the volume's data, and mounted over
+ * its target. A copy would replace the volume's own file, and leave a secret in its backups.
+ */
+import { chmod, lstat, mkdir, readdir, rm, writeFile } from 'node:fs/promises';
+import { dirname, join, relative } from 'node:path';
+import { isWithin } from '../../../cluster/queries/services.js';
+import type { Mount } from '../../../model/model.js';
+import type { ResolvedFile } from '../../resources/attempt-resources.js';
+import type { DockerClient } from './client.js';
+import { findUser } from './results-archive.js';
+
+export interface VolumeFile extends ResolvedFile {
+  /** Its path on this machine. */
+  readonly source: string;
+  readonly volume: Mount;
+}
+
+/** Has a directory for each attempt, named by its epoch. */
+const getFolder = (volumePath: string): string => join(dirname(volumePath), 'files');
+
+/** The files of an attempt that lie in one of its volumes. */
+export function findVolumeFiles(
+  files: readonly ResolvedFile[],
+  volumes: readonly Mount[],
+  epoch: number,
+): VolumeFile[] {
+  const innermostFirst = volumes.toSorted((a, b) => b.target.length - a.target.length);
+  return files.flatMap((file, index) => {
+    const volume = innermostFirst.find(({ target }) => isWithin(file.target, target));
+    if (volume === undefined) return [];
+    return { ...file, volume, source: join(getFolder(volume.source), `${epoch}`, `${index}`) };
+  });
+}
+
+/** Any user of the container can read them, and no other user of the machine. */
+export async function writeVolumeFiles(files: readonly VolumeFile[]): Promise<void> {
+  for (const { source, content } of files) {
+    await mkdir(dirname(source), { recursive: true, mode: 0o700 });
+    await writeFile(source, content);
+    await chmod(source, 0o644);
+  }
+}
+
+/**
+ * Gives the missing directories above the files to the user of a created container. The engine would
+ * create them for root. It does the writing here too, so that no link leads out of the container.
+ */
+export async function createParents(
+  docker: DockerClient,
+  id: string,
+  files: readonly VolumeFile[],
+): Promise<void> {
+  const missing = new Map<Mount, string[]>();
+  for (const { target, volume } of files) {
+    let path = '';
+    for (const name of relative(volume.target, target).split('/').slice(0, -1)) {
+      path = join(path, name);
+      const found = await lstat(join(volume.source, path)).then(
+        (stats) => (stats.isDirectory() ? 'directory' : 'other'),
+        ({ code }: NodeJS.ErrnoException) => code,
+      );
+      if (found === 'ENOENT') missing.set(volume, [...(missing.get(volume) ?? []), path]);
+      else if (found !== 'directory') break;
+    }
+  }
+  if (missing.size === 0) return;
+  const owner = await findUser(docker, id);
+  const { default: tar } = await import('tar-stream');
+  // Podman writes into a volume only if the archive is extracted there.
+  for (const [{ target }, paths] of missing) {
+    const archive = tar.pack();
+    for (const name of new Set(paths))
+      archive.entry({ name, type: 'directory', mode: 0o755, ...owner });
+    archive.finalize();
+    await docker.extract(id, archive, target);
+  }
+}
+
+/** Removes the files of ended attempts beside a volume. Never rejects. */
+export async function pruneVolumeFiles(
+  volumePath: string,
+  shouldKeep: (epoch: number) => boolean,
+): Promise<void> {
+  const folder = getFolder(volumePath);
+  for (const name of await readdir(folder).catch(() => []))
+    if (!shouldKeep(Number(name)))
+      await rm(join(folder, name), { recursive: true }).catch(() => {});
+}

@@ -1,0 +1,185 @@
+import { QuorateError } from '../../protocol/errors.js';
+import { EXEC_CHUNK_BYTES, EXEC_WAIT_MS } from '../../protocol/exec.js';
+import type { ExecProgress, ExecSpec, ExecStep } from '../../protocol/schemas/exec.js';
+import type { Clock } from '../../shared/clock.js';
+import type { CommandOutput, CommandStarter, RunningCommand } from '../executors/command.js';
+import type { OutputStream } from '../executors/exec/launcher.js';
+
+/** One run of an instance, in which commands can be started. */
+export interface ExecTarget {
+  readonly start: CommandStarter;
+  /** Aborts when that run is over. */
+  readonly ended: AbortSignal;
+}
+
+/** The command is paused while this much of its output is unconfirmed. */
+const MAX_OUTPUT_BYTES = 2 * EXEC_CHUNK_BYTES;
+const MAX_OUTPUT_PARTS = 4096;
+
+/** One command in an instance. Input and output have offsets, so a repeated step does no harm. */
+export class ExecSession implements CommandOutput {
+  bufferedBytes = 0;
+  readonly #spec: ExecSpec;
+  readonly #target: ExecTarget;
+  readonly #clock: Clock;
+  /** The unconfirmed output, which begins at `#confirmedBytes`. */
+  #output: { readonly stream: OutputStream; bytes: Buffer }[] = [];
+  #confirmedBytes = 0;
+  #stdinBytes = 0;
+  #isWriting = false;
+  #hasInputEnded = false;
+  #phase: 'created' | 'running' | 'ended' = 'created';
+  #command: RunningCommand | null = null;
+  #exitCode: number | null = null;
+  #failure: QuorateError | null = null;
+  readonly #waiters = new Set<() => void>();
+
+  constructor(spec: ExecSpec, target: ExecTarget, clock: Clock) {
+    this.#spec = spec;
+    this.#target = target;
+    this.#clock = clock;
+  }
+
+  /** The first step starts the command. Waits for at most EXEC_WAIT_MS. Throws QuorateError. */
+  async step({ stdin, outputFrom, terminal, close }: ExecStep): Promise<ExecProgress> {
+    if (close) {
+      this.kill('it was closed');
+      await this.#until(() => this.#phase !== 'running');
+      return this.#progress();
+    }
+    if (this.#phase === 'created') void this.#run();
+    if (outputFrom !== undefined) this.#confirm(outputFrom);
+    const canWrite = (): boolean => this.#command !== null && !this.#isWriting;
+    const canRead = (): boolean => this.bufferedBytes > 0 || this.#exitCode !== null;
+    await this.#until(() => {
+      if (this.#failure !== null || (outputFrom !== undefined && canRead())) return true;
+      return stdin === undefined ? outputFrom === undefined && this.#command !== null : canWrite();
+    });
+    if (this.#failure !== null) throw this.#failure;
+    if (terminal !== undefined) this.#command?.resize?.(terminal);
+    if (stdin !== undefined) this.#accept(stdin, canWrite());
+    return this.#progress(outputFrom);
+  }
+
+  /** Its stdin stays open until it is gone. */
+  kill(reason: string): void {
+    this.#failure ??= new QuorateError('execInterrupted', `the command was interrupted: ${reason}`);
+    this.#output = [];
+    this.bufferedBytes = 0;
+    this.#command?.kill();
+    this.#command?.resume();
+    this.#wake();
+  }
+
+  write(stream: OutputStream, bytes: Uint8Array): boolean {
+    if (this.#failure !== null) return true;
+    this.#output.push({ stream, bytes: Buffer.from(bytes) });
+    this.bufferedBytes += bytes.length;
+    this.#wake();
+    return this.#hasRoom;
+  }
+
+  get #hasRoom(): boolean {
+    return this.bufferedBytes < MAX_OUTPUT_BYTES && this.#output.length < MAX_OUTPUT_PARTS;
+  }
+
+  async #run(): Promise<void> {
+    const { start, ended } = this.#target;
+    const onEnded = (): void => this.kill('its instance has ended');
+    if (ended.aborted) return onEnded();
+    this.#phase = 'running';
+    ended.addEventListener('abort', onEnded);
+    try {
+      const command = await start(this.#spec, this);
+      this.#command = command;
+      if (this.#failure !== null) command.kill();
+      else if (this.#hasInputEnded) command.endInput();
+      this.#wake();
+      this.#exitCode = await command.exited;
+    } catch (error) {
+      const { message } = error as Error;
+      if (this.#command !== null) this.kill(message);
+      this.#failure ??= new QuorateError('execUnavailable', `the command cannot start: ${message}`);
+    }
+    ended.removeEventListener('abort', onEnded);
+    this.#phase = 'ended';
+    this.#wake();
+  }
+
+  #accept({ from, data, end }: NonNullable<ExecStep['stdin']>, hasRoom: boolean): void {
+    const bytes = Buffer.from(data, 'base64');
+    const fresh = bytes.subarray(this.#stdinBytes - from);
+    if (bytes.toString('base64') !== data) throw invalid('stdin.data: expected padded base64');
+    if (from > this.#stdinBytes) throw invalid(`stdin.from: expected at most ${this.#stdinBytes}`);
+    if (fresh.length > 0) {
+      if (this.#hasInputEnded) throw invalid('stdin: it is closed already');
+      if (!hasRoom) return;
+      this.#stdinBytes += fresh.length;
+      this.#isWriting = true;
+      this.#command?.write(fresh, () => {
+        this.#isWriting = false;
+        this.#wake();
+      });
+    }
+    if (!end || this.#hasInputEnded) return;
+    this.#hasInputEnded = true;
+    this.#command?.endInput();
+  }
+
+  #confirm(offset: number): void {
+    if (this.#failure !== null) return;
+    const end = this.#confirmedBytes + this.bufferedBytes;
+    if (offset < this.#confirmedBytes || offset > end)
+      throw invalid(`outputFrom: expected a number from ${this.#confirmedBytes} to ${end}`);
+    let count = offset - this.#confirmedBytes;
+    this.#confirmedBytes = offset;
+    this.bufferedBytes -= count;
+    for (const part of this.#output) {
+      const { length } = part.bytes;
+      part.bytes = part.bytes.subarray(count);
+      count -= length;
+      if (count <= 0) break;
+    }
+    this.#output = this.#output.filter(({ bytes }) => bytes.length > 0);
+    if (this.#hasRoom) this.#command?.resume();
+  }
+
+  #progress(outputFrom?: number): ExecProgress {
+    const runs: { readonly stream: OutputStream; readonly parts: Buffer[] }[] = [];
+    let room = outputFrom === this.#confirmedBytes ? EXEC_CHUNK_BYTES : 0;
+    for (const { stream, bytes } of this.#output) {
+      if (room <= 0 || runs.length >= MAX_OUTPUT_PARTS) break;
+      if (runs.at(-1)?.stream !== stream) runs.push({ stream, parts: [] });
+      runs.at(-1)?.parts.push(bytes.subarray(0, room));
+      room -= bytes.length;
+    }
+    return {
+      stdinBytes: this.#stdinBytes,
+      output: runs.map(({ stream, parts }) => ({
+        stream,
+        data: Buffer.concat(parts).toString('base64'),
+      })),
+      exitCode: this.bufferedBytes === 0 ? this.#exitCode : null,
+    };
+  }
+
+  #until(condition: () => boolean): Promise<void> {
+    return new Promise((resolve) => {
+      const finish = (): void => {
+        timer.cancel();
+        this.#waiters.delete(check);
+        resolve();
+      };
+      const check = (): void => void (condition() && finish());
+      const timer = this.#clock.after(EXEC_WAIT_MS, finish);
+      this.#waiters.add(check);
+      check();
+    });
+  }
+
+  #wake(): void {
+    for (const check of this.#waiters) check();
+  }
+}
+
+const invalid = (detail: string): QuorateError => new QuorateError('invalidRequest', detail);

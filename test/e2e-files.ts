@@ -30,6 +30,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/full-disk',
   'e2e/handler-faults',
   'e2e/identities',
+  'e2e/images',
   'e2e/instances',
   'e2e/leader-kills',
   'e2e/logs',

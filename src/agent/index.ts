@@ -91,6 +91,7 @@ const WORKER_OPTIONS = [
   'threads',
   'maxBlock',
   'maxLogSize',
+  'imageRetention',
 ] as const;
 const MANAGER_FLAGS = [
   ...['advertise', 'listenPeer', 'advertisePeer', 'allowHost', 'tls', 'tlsCert', 'tlsKey'],

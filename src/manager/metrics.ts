@@ -8,6 +8,7 @@ import { longestWaitSinceMs } from '../cluster/state/walk.js';
 import { createHistogram, MetricsPage, type Sample } from '../metrics/page.js';
 import type { HttpStats } from './api/http/server.js';
 import { addQueueMetrics, listHandlers } from './queue-metrics.js';
+import { addNodeMetrics } from './node-metrics.js';
 import { addServiceMetrics } from './service-metrics.js';
 import type { BackupSchedule } from './backup/schedule.js';
 import type { DiskWatch } from './disk-watch.js';
@@ -81,6 +82,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   addQueueMetrics(page, replica);
   addServiceMetrics(page, replica);
+  addNodeMetrics(page, replica);
   gauge('nodes', 'Nodes by state', ['state'], () => {
     if (lacksState()) return [];
     const counts = { ready: 0, draining: 0, lost: 0 };

@@ -1,4 +1,5 @@
 import type { FileOrigin, OwnedKind } from './application.js';
+import type { VolumeRef } from './volume.js';
 import type {
   InstanceStatus,
   InstanceTemplate,
@@ -96,6 +97,8 @@ type CommandBody =
       readonly nodeId: NodeId;
       readonly session: Session;
       readonly items: readonly ReportItem[];
+      /** The node's volumes whose generation has risen. */
+      readonly volumes?: readonly VolumeRef[];
     }
   /** Assigns tasks to nodes. Each pair may fail on its own. */
   | {
@@ -198,7 +201,12 @@ type CommandBody =
       readonly nodeId: NodeId;
       readonly isPinned: boolean;
     }
-  | { readonly type: 'moveVolume'; readonly id: string; readonly nodeId: NodeId }
+  | {
+      readonly type: 'moveVolume';
+      readonly id: string;
+      readonly nodeId: NodeId;
+      readonly allowOutdated?: boolean;
+    }
   | { readonly type: 'deleteVolume'; readonly id: string }
   | { readonly type: 'putToken'; readonly token: Token }
   | { readonly type: 'removeToken'; readonly id: string }
@@ -229,7 +237,11 @@ type CommandBody =
       readonly exec?: { readonly command: string; readonly queue: string; readonly nodeId: string };
     }
   /** Continues from an older state, without reusing the epochs and sessions issued since. */
-  | { readonly type: 'beginTimeline' }
+  | {
+      readonly type: 'beginTimeline';
+      /** The id of the backup's cluster, if this one has another. */
+      readonly restoredFrom?: string;
+    }
   /** Corrects the date (dates.ts). */
   | { readonly type: 'setClock'; readonly downtimeMs: number; readonly aheadMs: number }
   /** Plans a newer cluster version that all managers support. null cancels the plan. */

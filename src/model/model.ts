@@ -549,7 +549,9 @@ export const NODE_SPEC = {
   /** Names of its secrets, sorted. */
   secrets: [] as readonly string[],
   /** The volumes on its disk, whichever of them count; null if it cannot keep any. */
-  volumes: null as readonly { readonly name: string; readonly id: string }[] | null,
+  volumes: null as
+    | readonly { readonly name: string; readonly id: string; readonly generation?: number }[]
+    | null,
   /** Whether the node enforces the memory and CPU time of programs. */
   limits: false,
   /** Where others reach its instances, or null if it has not said so. */

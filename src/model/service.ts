@@ -153,6 +153,8 @@ export interface InstanceStatus {
   readonly restarts?: number;
   /** The repository digest of the image that it runs, if that has one: `sha256:...`. */
   readonly imageDigest?: string;
+  /** The paths of its image's VOLUME lines, once its container has started. */
+  readonly imageVolumes?: readonly string[];
 }
 
 /** Whether such an instance outlives its worker process, so that the next one can adopt it. */
@@ -255,6 +257,8 @@ export interface VersionHold {
 }
 
 export interface ServiceVersion {
+  /** The paths of its image's VOLUME lines. Missing until an instance has reported them. */
+  readonly imageVolumes?: readonly string[];
   readonly number: number;
   readonly template: InstanceTemplate;
   /** What a rollback to it restores. Its route never changes, and `scale` changes all versions. */
@@ -358,7 +362,8 @@ export interface InstancePlacement {
 }
 
 /** The last report about an instance. */
-export interface RecordedStatus extends Required<Omit<InstanceStatus, 'imageDigest'>> {
+export interface RecordedStatus
+  extends Required<Omit<InstanceStatus, 'imageDigest' | 'imageVolumes'>> {
   /** The attempt that it is about. */
   readonly epoch: Epoch;
   /** Since when `health` has held. */
@@ -500,10 +505,15 @@ export function toInstanceSpec(
 }
 
 /** The `beforeRollout` task of the desired version, which must have one. */
-export function toBeforeRolloutSpec(service: Service, id: TaskId): TaskSpec {
+export function toBeforeRolloutSpec(
+  service: Service,
+  id: TaskId,
+  pinnedNodeId: NodeId | null = null,
+): TaskSpec {
   const { template, tokenId } = getVersion(service);
   return withOptions(fromTemplate({ ...(template.beforeRollout as TaskTemplate), id }), {
     kind: 'rollout',
+    pinnedNodeId,
     application: service.application ?? '',
     serviceId: service.id,
     queue: service.queue === 'default' ? '' : service.queue,

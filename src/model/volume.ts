@@ -12,9 +12,25 @@ export type VolumeUse = TaskSpecOptions['volumes'][number];
 export interface VolumeRef {
   readonly name: string;
   readonly id: string;
+  /**
+   * Tells older data from newer. It rises to an odd number before a writer starts, and to an even
+   * one when the last writer has ended. Missing for 0. A `Volume` has the highest that is known.
+   */
+  readonly generation?: number;
 }
 
+/** A directory as its worker declares it. */
+export interface DeclaredVolume extends VolumeRef {
+  /** The `originId` of the cluster that it belongs to. Missing if it is unmarked. */
+  readonly cluster?: string;
+}
+
+/** Stands for the id of a directory that belongs to another cluster. No volume has it. */
+export const FOREIGN_ID = '-';
+
 export interface Volume extends VolumeRef {
+  /** A user has given up the data of other nodes up to this generation. */
+  readonly abandonedGeneration?: number;
   readonly nodeId: NodeId;
   /**
    * creating: its worker has not declared it yet, so nothing has run on it. created: it may have
@@ -36,6 +52,15 @@ export interface VolumeChanges {
 
 export const isSameVolume = (a: VolumeRef, b: VolumeRef | undefined): boolean =>
   a.name === b?.name && a.id === b.id;
+
+export const generationOf = ({ generation = 0 }: VolumeRef): number => generation;
+
+/** Whether a writer has started on the directory, and was not seen to end. */
+export const isOpen = (volume: VolumeRef): boolean => generationOf(volume) % 2 === 1;
+
+/** Leaves out all other fields. */
+export const toVolumeRef = ({ name, id, generation }: VolumeRef): VolumeRef =>
+  generation ? { name, id, generation } : { name, id };
 
 export const isSoleWriter = ({ readOnly, shared }: VolumeUse): boolean => !readOnly && !shared;
 

@@ -293,7 +293,7 @@ const ROWS = {
   listVolumes: { query: read, response: volumes.VolumesResponseSchema },
   getVolume: { query: read, response: volumes.VolumeViewSchema },
   createVolume: { body: volumes.VolumeNodeBodySchema, response: volumes.VolumeViewSchema },
-  moveVolume: { body: volumes.VolumeNodeBodySchema, response: volumes.VolumeViewSchema },
+  moveVolume: { body: volumes.MoveVolumeBodySchema, response: volumes.VolumeViewSchema },
   deleteVolume: { response: RevisionSchema },
   listEndpoints: { response: services.EndpointsResponseSchema },
   listServiceTargets: {

@@ -40,3 +40,16 @@ export function validateImageName(image: string): string | null {
     return `${shown} is not a valid image name: it must be lowercase`;
   return `${shown} is not a valid image name: expected one like alpine:3.20 or registry.example/team/app`;
 }
+
+/** The most names about which a worker asks in one report. */
+export const MAX_REPORTED_IMAGES = 1000;
+
+/** Docker leaves out what is the default in a name. Podman does not. */
+export const omitDefaultRegistry = (name: string): string =>
+  name.replace(/^((index\.)?docker\.io\/)?(library\/)?/, '');
+
+/** One spelling for all that mean the same: `REPOSITORY@DIGEST`, or else `REPOSITORY:TAG`. */
+export function normalizeImageName(image: string): string {
+  const { repository, tag, digest } = splitImageName(omitDefaultRegistry(image));
+  return digest === null ? `${repository}:${tag ?? 'latest'}` : `${repository}@${digest}`;
+}

@@ -1,18 +1,21 @@
 import { findEligibleNodes, getInstanceLoad } from '../cluster/queries/services.js';
-import { findCopy } from '../cluster/queries/volumes.js';
+import { findCopy, hasForeign } from '../cluster/queries/volumes.js';
 import type { NodeLoad, Requirements } from '../cluster/state/entries.js';
 import { addUsage, canPlace } from '../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { CommandOf } from '../model/command.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import { NO_VOLUMES, type StoredRun } from '../model/model.js';
+import { isLow, type NodeUsage } from '../model/node-usage.js';
 import { inScope } from '../model/scope.js';
 import { getDataNodeIds, getVersion, type Service, toInstanceSpec } from '../model/service.js';
 import { MAX_VOLUMES, volumesOf } from '../model/volume.js';
 import type { ServiceContext } from './services/spread.js';
 import { createSpec, withOptions } from '../model/spec.js';
 
-type Context = Pick<ServiceContext, 'state' | 'nowMs' | 'isConnected'>;
+type Context = Pick<ServiceContext, 'state' | 'nowMs' | 'isConnected'> & {
+  readonly usage: ReadonlyMap<NodeId, NodeUsage>;
+};
 
 /** A volume that its worker has not created by then is tried on another node. */
 const CREATE_TIMEOUT_MS = 10_000;
@@ -57,7 +60,8 @@ function listDemands({ services, queues }: ClusterState): Demand[] {
   const demands: Demand[] = [];
   for (const service of services.byId.values()) {
     const version = getVersion(service);
-    if (volumesOf(version.template.task).length > 0 && !service.isRemoving && service.replicas)
+    const hasWork = service.replicas || (version.hold && version.template.beforeRollout);
+    if (volumesOf(version.template.task).length > 0 && !service.isRemoving && hasWork)
       demands.push({ needed: toInstanceSpec(service, version), service });
   }
   for (const needed of queues.volumeClasses)
@@ -66,7 +70,7 @@ function listDemands({ services, queues }: ClusterState): Demand[] {
 }
 
 function chooseNode(
-  { state, isConnected }: Context,
+  { state, isConnected, usage }: Context,
   { needed, service }: Demand,
   names: readonly string[],
   demands: readonly Demand[],
@@ -93,11 +97,13 @@ function chooseNode(
     return load;
   };
   const canKeep = (node: NodeEntry, name: string): boolean =>
-    getHome(name) !== node.id && inScope(node.queues, name) && !findCopy(state, node, name);
+    getHome(name) !== node.id &&
+    inScope(node.queues, name) &&
+    !findCopy(state, node, name) &&
+    !hasForeign(node, name);
   const nodes = findEligibleNodes(state, rest).filter(
     (node) =>
       node.volumes !== null &&
-      isConnected(node.id) &&
       names.every((name) => canKeep(node, name)) &&
       others.every(({ name }) => getHome(name) === node.id) &&
       (dataNodeIds[0] ?? node.id) === node.id &&
@@ -108,6 +114,14 @@ function chooseNode(
   for (const { nodeId: id } of state.volumes.byName.values()) counts.set(id, count({ id }) + 1);
   const rank = (node: NodeEntry): number =>
     state.services.placesOn(node.id).has(service?.id ?? '') ? 0 : canPlace(node, rest) ? 1 : 2;
-  return nodes.sort((a, b) => rank(a) - rank(b) || count(a) - count(b) || a.session - b.session)[0]
-    ?.id;
+  // A nearly full disk is the last resort, so a better node is awaited while it reconnects.
+  const getDisk = ({ id }: NodeEntry) => usage.get(id)?.disks.volumes;
+  const roomy = nodes.filter((node) => !isLow(getDisk(node)));
+  const free = (node: NodeEntry): number => (roomy.length > 0 ? 0 : (getDisk(node)?.freeMiB ?? 0));
+  return (roomy.length > 0 ? roomy : nodes)
+    .filter(({ id }) => isConnected(id))
+    .sort(
+      (a, b) =>
+        free(b) - free(a) || rank(a) - rank(b) || count(a) - count(b) || a.session - b.session,
+    )[0]?.id;
 }

@@ -175,7 +175,7 @@ export function listAllowed({
 /** Returns null if tasks may not run containers here. */
 export function createContainerExecutor(
   options: WorkerOptions,
-  rest: Omit<ContainerExecutorOptions, 'socket' | 'policy' | 'limits'>,
+  rest: Omit<ContainerExecutorOptions, 'socket' | 'policy' | 'limits' | 'imageRetentionMs'>,
 ): ContainerExecutor | null {
   const { containers = options.exec !== false && runsProgramsByDefault(options), executors } =
     options;
@@ -188,6 +188,7 @@ export function createContainerExecutor(
   return new ContainerExecutor({
     ...rest,
     socket,
+    imageRetentionMs: parseDurationOption('imageRetention', options.imageRetention ?? '1h'),
     limits,
     policy: containers === true ? ALLOW_ALL : containers,
   });

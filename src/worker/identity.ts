@@ -19,6 +19,8 @@ export interface WorkerIdentity {
   readonly nodeId: string;
   /** The file of its certificate, or null if that is not stored. */
   readonly keysFile: string | null;
+  /** The file that lists the images that it has pulled. Missing if that is not stored. */
+  readonly imagesFile?: string;
   /** The directory for logs of tasks, or null if they are not stored. */
   readonly logsDir: string | null;
   /** The default directory for volumes, or null. Programs of other users must be able to reach it. */
@@ -32,6 +34,7 @@ export interface WorkerIdentity {
 const MAX_COPIES = 1000;
 const FILE = 'worker.json';
 const KEYS = 'keys.json';
+const IMAGES = 'images.json';
 const LOGS = 'logs';
 
 /** An identity that is not stored. */
@@ -145,6 +148,7 @@ export class StoredIdentity implements WorkerIdentity {
   readonly bootId = readBootId();
   nodeId: string;
   readonly keysFile: string;
+  readonly imagesFile: string;
   readonly logsDir: string;
   readonly volumesDir: string | null;
   readonly #directory: string;
@@ -160,6 +164,7 @@ export class StoredIdentity implements WorkerIdentity {
     this.volumesDir = volumesDir;
     this.#directory = directory;
     this.keysFile = join(directory, KEYS);
+    this.imagesFile = join(directory, IMAGES);
     this.logsDir = join(directory, LOGS);
     this.#lock = lock;
     const stored = read(join(directory, FILE));

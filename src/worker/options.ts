@@ -1,3 +1,4 @@
+import type { NodeUsage } from '../model/node-usage.js';
 import { isIP, isIPv6 } from 'node:net';
 import { checkOptions } from '../client/check-options.js';
 import type { Clock } from '../shared/clock.js';
@@ -113,6 +114,13 @@ export interface WorkerOptions {
    * GiB, or a tenth of the disk if that is less.
    */
   readonly maxLogSize?: number;
+  /**
+   * How long an image that this worker has pulled stays after its last use, if no kept version,
+   * unfinished task or schedule needs it. At most a minute on a nearly full disk. Default: `1h`.
+   */
+  readonly imageRetention?: number | string;
+  /** For tests: replaces the measurement of the machine. */
+  readonly measureUsage?: () => NodeUsage;
   /** For tests: replaces the identity under `dataDir`. */
   readonly identity?: WorkerIdentity;
   /** For tests: replaces the directory for volumes. */
@@ -168,6 +176,8 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     logger: true,
     dataDir: true,
     maxLogSize: true,
+    imageRetention: true,
+    measureUsage: true,
     identity: true,
     executors: true,
   });

@@ -25,6 +25,7 @@ import {
   MAX_REPORT_ITEMS,
 } from './task/report-sender.js';
 import type { Outbox } from './task/reports.js';
+import type { UsageReporter } from './usage.js';
 import type { Volumes } from './volumes/volumes.js';
 
 /** What the worker says about its node when it registers. */
@@ -34,7 +35,9 @@ type NodeSpec = Omit<BodyOf<'registerNode'>, 'id' | 'held'>;
 export interface SessionOptions {
   readonly nodeId: string;
   readonly getSpec: () => NodeSpec;
-  readonly volumes: Pick<Volumes, 'change'>;
+  readonly volumes: Pick<Volumes, 'change' | 'generations' | 'originId'>;
+  /** null if the worker measures nothing. */
+  readonly usage: UsageReporter | null;
   readonly connection: ConnectionPort;
   readonly attempts: Attempts;
   readonly outbox: Outbox;
@@ -306,6 +309,7 @@ export class WorkerSession {
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
       id: this.#options.nodeId,
       ...this.#options.getSpec(),
+      ...(this.#options.usage && { usage: this.#options.usage.measure() }),
       ...(this.#withoutCapacity ? { capacity: NO_CAPACITY } : {}),
       ...(this.#leaving || this.#stopping ? { stopping: true } : {}),
       ...(this.#restarting ? { restarting: true } : {}),
@@ -377,6 +381,7 @@ export class WorkerSession {
     this.#attempts.resultCache.clear();
     this.#heartbeatMs = response.heartbeatMs;
     this.#cluster = response.cluster;
+    this.#options.volumes.originId = response.originId ?? response.cluster.id;
     this.#connection.addManagers(response.managers, response.cluster);
     const keptEpochs = new Set(response.keep.map((attempt) => attempt.epoch));
     let stopped = 0;
@@ -428,6 +433,7 @@ export class WorkerSession {
     await Promise.all([
       this.#readAssignments(leader, registered, aborter.signal).then(end, crashed),
       this.#sender.run(leader, registered, aborter.signal).then(end, crashed),
+      this.#options.usage?.run(this.#connection, leader, registered, aborter.signal).catch(crashed),
       this.#attempts.leases
         .renew(this.#connection, leader, this.#options.nodeId, aborter.signal)
         .catch(crashed),

@@ -54,6 +54,8 @@ import { ReplacementWait } from './services/replacements.js';
 import { ExecSessions } from './services/exec-sessions.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
+import { createMeter } from './resources/meter.js';
+import { UsageReporter } from './usage.js';
 import { Volumes } from './volumes/volumes.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
 
@@ -260,6 +262,7 @@ export class Worker {
       options.handlers instanceof URL ? getThreadCount(options) : DEFAULT_SLOTS,
     );
     this.#session = new WorkerSession({
+      usage: this.#createUsageReporter(),
       get nodeId() {
         return worker.#identity.nodeId;
       },
@@ -302,6 +305,21 @@ export class Worker {
       },
       onFatal: (error) => this.#fatal(error),
     });
+  }
+
+  /** A worker on a simulated clock does not look at the real machine. */
+  #createUsageReporter(): UsageReporter | null {
+    const { measureUsage, volumes } = this.#options;
+    if (measureUsage === undefined && this.#clock !== systemClock) return null;
+    const getDirectories = () => ({
+      volumes: volumes ?? this.#identity.volumesDir,
+      images: this.#containers?.dataDir ?? null,
+    });
+    return new UsageReporter(
+      measureUsage ?? createMeter(getDirectories),
+      this.#containers?.images ?? null,
+      this.#clock,
+    );
   }
 
   /** Calls `listener` for attempts that end on this worker: see WorkerEvents. */
@@ -408,6 +426,7 @@ export class Worker {
       throw new Error(`the handler module ${cause.message}`, { cause });
     });
     await this.#openVolumes();
+    this.#containers?.images.open(this.#identity.imagesFile);
     await this.#containers?.open();
     await this.#refreshAddress();
     return true;

@@ -9,7 +9,7 @@ import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js'
 import { systemClock } from '../../src/shared/clock.js';
 import { DockerClient, findDockerSocket } from '../../src/worker/executors/docker/client.js';
 import { pullImage } from '../../src/worker/executors/docker/pull.js';
-import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import { ENGINE, IMAGE, PrivateEngine } from '../engine/private-engine.js';
 
 t.setTimeout(600_000);
 const missing = PrivateEngine.missing();
@@ -38,7 +38,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       '--drain-timeout',
       '0s',
       '--device',
-      'fpga=a',
+      'fpga=c',
       '--secrets',
       join(folder, 'secrets'),
     ],
@@ -194,7 +194,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
           secrets: ['TOKEN'],
         }),
         ({ result }) => result?.output,
-        'a\nknows it\n',
+        'c\nknows it\n',
       ],
       [
         task('absent', { image: 'absent:1', pull: 'never' }),
@@ -314,7 +314,9 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       engine.docker('push', `${image}:new`);
       engine.docker('rmi', `${image}:new`);
       await pullHere(`${image}:new`);
-      t.match(messages[1], /^pulling the image .*: [\d.]+ of [\d.]+ MiB$/);
+      // Podman names no sizes in so short a download.
+      if (ENGINE === 'podman') t.equal(messages[0], `pulling the image ${image}:new`);
+      else t.match(messages[1], /^pulling the image .*: [\d.]+ of [\d.]+ MiB$/);
 
       writeFileSync(
         join(folder, 'docker-credential-test'),
@@ -345,7 +347,9 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       }
       t.match(await pull('logged-out'), {
         state: 'failed',
-        result: { error: /no basic auth credentials/ },
+        result: {
+          error: ENGINE === 'docker' ? /no basic auth credentials/ : /authentication required/,
+        },
       });
       await noneLeft();
     },
@@ -406,13 +410,13 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   });
 
   await t.test(
-    'an engine restart ends its containers; their tasks run again without using up an attempt',
+    'a restart of the engine costs a task no attempt, even if it ends the container',
     async (t) => {
       // This program exits cleanly on SIGTERM without having done its work.
       await client.submit(
         sh(
           'again',
-          'trap "exit 0" TERM; [ -e /in/second ] && exit 0; sleep 100 & wait',
+          'trap "exit 0" TERM; until [ -e /in/second ]; do sleep 0.1; done',
           {},
           { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
         ),
@@ -433,7 +437,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       t.match(view, { state: 'succeeded', attempt: 1 });
       t.strictSame(
         view.attempts.map(({ outcome }) => outcome),
-        ['released', 'succeeded'],
+        // The containers of Podman do not depend on its service.
+        ENGINE === 'docker' ? ['released', 'succeeded'] : ['succeeded'],
       );
       t.match(await client.waitFor('waits', WAIT), { state: 'succeeded' });
     },
@@ -475,7 +480,9 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     await client.submit(
       sh(
         'crash',
-        '[ -e /in/third ] || sleep 1000',
+        ENGINE === 'docker'
+          ? '[ -e /in/third ] || sleep 1000'
+          : 'until [ -e /in/third ]; do sleep 0.1; done',
         {},
         { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
       ),

@@ -121,6 +121,39 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   );
 });
 
+t.test('an outdated copy needs a flag, on any node', { timeout: 0 }, async (t) => {
+  const { cluster, client, at, start, stop } = await startCluster(t);
+  const write = async (text: string) => {
+    const argv = ['sh', '-c', `cd $QUORATE_VOLUME_DB; echo ${text} >> log; cat log`];
+    const { id } = await client.submit({ run: { type: 'exec', argv }, volumes: [{ name: 'db' }] });
+    return (await client.waitFor(id, LIMIT)).result?.output;
+  };
+  await start('w1');
+  await write('old');
+  fs.mkdirSync(at('w2'));
+  spawnSync('cp', ['-a', at('w1', 'db'), at('w2')]);
+  await start('w2');
+  const { session } = await client.nodes.get('w1');
+  await write('new');
+  await t.rejects(client.volumes.move('db', 'w2'), {
+    code: 'volumeConflict',
+    message: /is outdated/,
+  });
+  t.match(await client.nodes.get('w1'), { session }, 'a writer costs no registration');
+  t.match(await cluster.cli('nodes'), { stdout: /CPU +MEM-USED +DISK-FREE.*\nw1 .* \d+% +[1-9]/ });
+
+  await stop('w1', 'SIGINT');
+  spawnSync('cp', ['-a', at('w2', 'db'), at('w1')]);
+  await start('w1');
+  t.match(await client.volumes.get('db'), { state: 'outdated' }, 'a disk that was set back');
+  t.match(await cluster.cli('volumes', 'move', 'db', 'w1', '--allow-outdated'), { code: 0 });
+  t.equal(await write('again'), 'old\nagain\n');
+
+  const beforeRollout = { command: ['sh', '-c', 'cd $QUORATE_VOLUME_DB'] };
+  await client.services.upsert('db', { ...DB, beforeRollout });
+  await t.rejects(client.services.waitFor('db', LIMIT), /beforeRollout failed/);
+});
+
 t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
   // A stopping worker would else wait for a replacement, which no other node can run.
   const args = ['--drain-timeout', '0s'];

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, realpathSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
@@ -34,10 +35,6 @@ conmon_path = ["${prefix}/bin/conmon"]
 helper_binaries_dir = ["${prefix}/lib/podman", "${prefix}/libexec/podman", "${prefix}/bin"]
 `,
   );
-  writeFileSync(
-    at('registries.conf'),
-    '[[registry]]\nlocation = "127.0.0.1:5000"\ninsecure = true\n',
-  );
   mkdirSync(at('.config/containers'), { recursive: true });
   writeFileSync(
     at('.config/containers/policy.json'),
@@ -53,10 +50,23 @@ helper_binaries_dir = ["${prefix}/lib/podman", "${prefix}/libexec/podman", "${pr
     `PATH=${prefix}/bin:${process.env['PATH']}`,
     `HOME=${folder}`,
     `CONTAINERS_CONF=${at('containers.conf')}`,
-    `CONTAINERS_REGISTRIES_CONF=${at('registries.conf')}`,
     // Or else it would find the logins of the tests by itself.
     `DOCKER_CONFIG=${at('no-logins')}`,
     ...[podman, '--root', at('data'), '--runroot', at('run')],
     ...['system', 'service', '--time', '0', `unix://${socket}`],
   ];
+}
+
+/** Podman's Docker API insists on TLS. Returns the `tls` of a registry that this Podman trusts. */
+export function trustRegistry(folder: string, address: string) {
+  const trusted = join(folder, '.config/containers/certs.d', address);
+  mkdirSync(trusted, { recursive: true });
+  const [certificate, key] = [join(trusted, 'ca.crt'), join(folder, 'registry.key')];
+  const request =
+    'req -x509 -nodes -newkey ed25519 -subj /CN=test -addext subjectAltName=IP:127.0.0.1';
+  if (!existsSync(key))
+    execFileSync('openssl', [...request.split(' '), '-out', certificate, '-keyout', key], {
+      stdio: 'ignore',
+    });
+  return { certificate, key };
 }

@@ -12,7 +12,7 @@ import {
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
-import { configurePodman, findPodman } from './podman.js';
+import { configurePodman, findPodman, trustRegistry } from './podman.js';
 
 /** The host programs that are copied into the test image, with their libraries. */
 const PROGRAMS = [
@@ -198,7 +198,10 @@ export class PrivateEngine {
     const config = {
       version: '0.1',
       storage: { inmemory: {} },
-      http: { addr: address },
+      http: {
+        addr: address,
+        ...(this.kind === 'podman' && { tls: trustRegistry(this.folder, address) }),
+      },
       auth: { htpasswd: { realm: 'test', path: at('htpasswd') } },
     };
     writeFileSync(at('registry.yml'), JSON.stringify(config));

@@ -42,6 +42,13 @@ const LARGE_DISKS: Part = {
   env: { DISK_MIB: '10240' },
 };
 
+const onPodman = (name: string, files: readonly string[]): Part => ({
+  name,
+  what: `tests of containers run on Podman: ${files.join(', ')}`,
+  args: [...TEST, '--test-concurrency=3', ...files.map((file) => `dist/test/e2e/${file}.test.js`)],
+  env: { TAP_TIMEOUT: '400', TEST_ENGINE: 'podman' },
+});
+
 /** These parts need a Docker engine, and build a Debian image for it. */
 const CONTAINERS: readonly Part[] = [
   {
@@ -111,6 +118,8 @@ export const PARTS: readonly Part[] = [
     args: [...TEST, '--test-concurrency=2', ...E2E_FILES.map((name) => `dist/${name}`)],
     env: { TAP_TIMEOUT: '400' },
   },
+  onPodman('podman', ['containers', 'instances', 'images']),
+  onPodman('podman-more', ['contract', 'exclusive', 'service-config', 'volumes']),
   {
     name: 'slow-cases',
     what: 'the slow tests, files and sizes that `make test` leaves out (test/slow.ts, test/slow-files.ts)',

@@ -501,7 +501,10 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
   },
   moveVolume: {
     weight: 0.5,
-    request: (_, { volume, node }) => ({ ...byId(volume()), body: { nodeId: node() } }),
+    request: (_, { volume, node, one }) => ({
+      ...byId(volume()),
+      body: { nodeId: node(), allowOutdated: one(true, true, false) },
+    }),
   },
   deleteVolume: { weight: 0.5, request: (_, { volume }) => byId(volume()) },
 
@@ -544,7 +547,12 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
         .filter(draw.flag)
         .flatMap((attempt) => draw.reports(attempt));
       draw.noteParents(items);
-      return { ...byId(id), body: { session, items } };
+      const volumes = (scene.disks.get(id) ?? []).map((each) => ({
+        ...each,
+        generation: (each.generation ?? 0) + 1,
+      }));
+      scene.disks.set(id, volumes);
+      return { ...byId(id), body: { session, items, volumes } };
     },
   },
   renewLeases: {

@@ -105,6 +105,8 @@ export function simulateServers(
         } catch (error) {
           world.scheduler.breakWith(error as SimFailure);
         }
+        if (assignment.volumes[0]?.generation)
+          world.oracle.rollouts.reopenedVolumes.add(id as string);
         volumeWriters++;
         void done.then(() => volumeWriters--);
       }

@@ -18,7 +18,7 @@ import type { World } from './world.js';
 import { isWorkflowId } from './checkers/workflows.js';
 import { checkResults } from './graphs.js';
 import { createStepHandlers } from './steps.js';
-import { SimVolumes } from './volumes.js';
+import { SimVolumes, USAGE } from './volumes.js';
 
 /**
  * A machine that serves one node: the real worker, with handlers that sleep, fail or hang, and
@@ -113,7 +113,7 @@ export class SimWorker {
         }),
         connection: world.lines(process, this.nodeId, this.#random.fork('lines')),
         identity: this.#identity,
-        ...(world.plan.services && { volumeStore: this.#volumes }),
+        ...(world.plan.services && { volumeStore: this.#volumes, measureUsage: () => USAGE }),
         clock: process.clock,
         random: this.#random.fork('worker'),
         logger: world.logger(process),

@@ -102,6 +102,7 @@ function formatChange(change: ApplyResult['changes'][number], file: DefinitionFi
         ? `    ${each.field}: ${formatValue(each.after)}`
         : `    ${formatDifference(each)}`,
     ),
+    ...(change.warnings ?? []).map(({ code, text }) => `    warning [${code}]: ${text}`),
     ...(fit === undefined ? [] : [`    ${fit.fits ? 'fits' : 'does not fit'}: ${fit.detail}`]),
   ];
 }

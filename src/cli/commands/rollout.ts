@@ -41,7 +41,10 @@ export async function followRollout(
     last = line;
   };
   try {
-    return await client.services.waitFor(id, { version, timeout, onProgress });
+    const service = await client.services.waitFor(id, { version, timeout, onProgress });
+    for (const { code, text } of service.warnings ?? [])
+      printStderr(sanitize(`${id}: warning [${code}]: ${text}`));
+    return service;
   } catch (error) {
     const failure = error instanceof RolloutError ? error.service.rollout.failure : null;
     if (failure?.output && failure.instanceId === (error as RolloutError).instanceId) {

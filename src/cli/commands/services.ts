@@ -158,6 +158,7 @@ function formatService(service: ServiceView): string {
     ['state', `${state}: ${counts.healthy} of ${counts.desired} healthy (${mode})`],
     ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
     ...(blocked === null ? [] : [['blocked', blocked] as const]),
+    ...(service.warnings ?? []).map(({ text }) => ['warning', text] as const),
     ...(taskId === undefined ? [] : [['beforeRollout', `quorate logs ${taskId}`] as const]),
     ...versions.flatMap((each) => [
       [

@@ -28,7 +28,12 @@ export const command = (): Command =>
       }),
     )
     .addCommand(place('create', 'Create an empty volume on a node of your choice.'))
-    .addCommand(place('move', 'Use the copy of a volume that you have put on a node.'))
+    .addCommand(
+      place('move', 'Use the copy of a volume that you have put on a node.').option(
+        '--allow-outdated',
+        'accept a copy that may lack the latest data',
+      ),
+    )
     .addCommand(
       createClusterCommand('delete', 'Delete volumes with their data, unless they are in use.')
         .argument('<name...>', 'the volumes')
@@ -47,10 +52,11 @@ const place = (verb: 'create' | 'move', description: string): Command =>
   createClusterCommand(verb, description)
     .argument('<name>', 'the volume')
     .argument('<node>', 'the node')
-    .action((name: string, node: string, flags: ClusterFlags) => {
+    .action((name: string, node: string, flags: ClusterFlags & { allowOutdated?: true }) => {
+      const { allowOutdated = false } = flags;
       const names = [parseId(name, 'volume'), parseId(node, 'node')] as const;
       return withClient(flags, async (client) =>
-        printResult(flags, await client.volumes[verb](...names), formatVolume),
+        printResult(flags, await client.volumes[verb](...names, { allowOutdated }), formatVolume),
       );
     });
 

@@ -47,6 +47,7 @@ export interface Flags extends ServiceFlags {
   volumes?: string;
   slots?: string;
   maxLogSize?: string;
+  imageRetention?: string;
   threads?: string;
   dataDir?: string;
   handlers?: string;
@@ -100,6 +101,10 @@ export function createCommand(): Command {
     .option(
       '--data-dir <directory>',
       'the directory for its identity and logs (default: /var/lib/quorate for root, else ~/.local/state/quorate)',
+    )
+    .option(
+      '--image-retention <duration>',
+      'remove an image that this worker has pulled this long after its last use, unless it is needed (default: 1h)',
     )
     .option(
       '--max-log-size <size>',
@@ -265,6 +270,11 @@ export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
       bindAddress: parseOptional(parseIp, flags.bindAddress, name('--bind-address')),
       portRange: parseOptional(parsePortRange, flags.portRange, name('--port-range')),
       dataDir: flags.dataDir,
+      imageRetention: parseOptional(
+        parseDurationFlag,
+        flags.imageRetention,
+        name('--image-retention'),
+      ),
       maxLogSize: parseOptional(parseSizeBytes, flags.maxLogSize, name('--max-log-size')),
       isolation: flags.isolation,
     }),

@@ -186,6 +186,18 @@ const formatNodeState = ({ state, paused, slowed, degraded, busyMs }: NodeView):
 const formatNodeMemory = ({ used, capacity }: NodeView): string =>
   `${formatMemory(used.memoryMiB)}/${formatMemory(capacity.memoryMiB)}`;
 
+/** What the machine uses, whereas the columns before them show what tasks have reserved. */
+const USAGE_COLUMNS: readonly ItemColumn<NodeView>[] = [
+  numberColumn('CPU', ({ usage }) =>
+    usage?.totalCpuMillis ? `${Math.round((100 * usage.cpuMillis) / usage.totalCpuMillis)}%` : '-',
+  ),
+  numberColumn('MEM-USED', ({ usage }) => (usage ? formatMemory(usage.memoryMiB) : '-')),
+  numberColumn('DISK-FREE', ({ usage }) => {
+    const free = Object.values(usage?.disks ?? {}).map(({ freeMiB }) => freeMiB);
+    return free.length === 0 ? '-' : formatMemory(Math.min(...free));
+  }),
+];
+
 export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): string {
   const anyDevices = nodes.some(({ devices }) => Object.keys(devices).length > 0);
   const anyFailures = nodes.some(({ recentFailures = 0 }) => recentFailures > 0);
@@ -202,6 +214,7 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
     ),
     numberColumn('MEMORY', formatNodeMemory),
     nodes.some(({ kept }) => kept) && column('KEPT', formatKept),
+    ...(nodes.some(({ usage }) => usage !== undefined) ? USAGE_COLUMNS : []),
     anyDevices && column('DEVICES', formatDevices),
     numberColumn('SINCE', (node) => formatDuration(wallMs - node.updatedAt)),
     anyTokens && column('TOKEN', (node) => node.joinToken?.name ?? '-'),

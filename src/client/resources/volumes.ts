@@ -1,3 +1,4 @@
+import { checkOptions } from '../check-options.js';
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
 import type { Caller } from '../caller.js';
 import type { List } from '../list.js';
@@ -32,11 +33,19 @@ export class VolumesApi {
   /**
    * Uses the copy of the volume that this node has. It copies no data. Needs the role execute.
    *
-   * @throws QuorateError volumeNotFound, nodeNotFound; volumeConflict if the node has no copy, or a
-   * task still runs on the volume.
+   * @throws QuorateError volumeNotFound, nodeNotFound; volumeConflict if the node has no copy, if a
+   * task still runs on the volume, or if the copy may lack data and `allowOutdated` is not set.
    */
-  move(name: string, nodeId: string): Promise<VolumeView> {
-    return this.#caller.request('moveVolume', { params: { id: name }, body: { nodeId } });
+  async move(
+    name: string,
+    nodeId: string,
+    options: { readonly allowOutdated?: boolean } = {},
+  ): Promise<VolumeView> {
+    checkOptions('volumes.move', options, { allowOutdated: true });
+    return this.#caller.request('moveVolume', {
+      params: { id: name },
+      body: { nodeId, ...options },
+    });
   }
 
   /**

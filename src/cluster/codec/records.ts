@@ -226,6 +226,8 @@ export interface Meta {
   readonly settings?: ClusterSettings;
   /** Absent if false. */
   readonly hasOldLeases?: boolean;
+  /** Absent if null. */
+  readonly originId?: string | null;
 }
 
 export function encodeMeta(meta: Meta): Uint8Array {
@@ -243,6 +245,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
     version: meta.version,
     ...(!hasDefaults(DEFAULT_SETTINGS, settings) && { settings }),
     ...(meta.hasOldLeases === true && { hasOldLeases: true }),
+    ...(meta.originId != null && { originId: meta.originId }),
   } satisfies Meta);
 }
 

@@ -100,8 +100,15 @@ function packCommand(command: Command): unknown {
         packRun(command.task.run),
         packOptions(command.task),
       ];
-    case 'report':
-      return [PACKED_TAGS.report, command.nodeId, command.session, command.items.map(packItem)];
+    case 'report': {
+      const packed = [
+        PACKED_TAGS.report,
+        command.nodeId,
+        command.session,
+        command.items.map(packItem),
+      ];
+      return command.volumes === undefined ? packed : [...packed, command.volumes];
+    }
     case 'assign': {
       const ids: string[] = [];
       for (const { taskId, nodeId } of command.pairs) ids.push(taskId, nodeId);
@@ -124,6 +131,7 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
           nodeId: packed[1],
           session: packed[2],
           items: packed[3].map(unpackItem),
+          ...(packed.length > 4 && { volumes: packed[4] }),
         };
       case PACKED_TAGS.assign:
         return { type: 'assign', pairs: unpackPairs(packed[1]) };

@@ -1,6 +1,15 @@
 import { getVolumeClaims } from '../queries/applications.js';
 import { inScope } from '../../model/scope.js';
-import { isSameVolume, MAX_VOLUMES, type Volume } from '../../model/volume.js';
+import {
+  FOREIGN_ID,
+  generationOf,
+  isSameVolume,
+  MAX_VOLUMES,
+  type Volume,
+  type VolumeRef,
+} from '../../model/volume.js';
+import { markNode } from '../state/dirty-set.js';
+import { nodeBytes } from '../state/sizes.js';
 import type { ApplyContext, NodeEntry } from '../state/state.js';
 
 /** Stores a volume, with an event. Its name stands for a queue, so that its team sees the event. */
@@ -23,10 +32,46 @@ export function applyDeclaredVolumes(context: ApplyContext, node: NodeEntry): vo
   }
   // A cluster that was restored from a backup learns of younger volumes in this way.
   for (const { name, id } of node.volumes ?? []) {
-    if (volumes.byName.has(name) || volumes.get({ name, id }) !== undefined) continue;
+    if (id === FOREIGN_ID || volumes.byName.has(name) || volumes.get({ name, id }) !== undefined)
+      continue;
     if (!inScope(node.queues, name) || volumes.byName.size >= MAX_VOLUMES) continue;
     const found = { name, id, nodeId: node.id, isPinned: false, createdAt: nowMs };
     putVolume(context, { ...found, state: 'created' });
   }
+  for (const declared of node.volumes ?? []) raiseGeneration(context, node, declared);
   volumes.updateNode(node);
+}
+
+/** Stores the generations that a worker has written to its volumes since it registered. */
+export function applyGenerations(
+  context: ApplyContext,
+  node: NodeEntry,
+  written: readonly VolumeRef[],
+): void {
+  const { state } = context;
+  const byName = new Map(written.map((each) => [each.name, each]));
+  state.usage.nodeBytes -= nodeBytes(node);
+  node.volumes &&= node.volumes.map((declared) => {
+    const now = byName.get(declared.name);
+    if (now?.id !== declared.id || generationOf(now) <= generationOf(declared)) return declared;
+    raiseGeneration(context, node, now);
+    return now;
+  });
+  state.usage.nodeBytes += nodeBytes(node);
+  state.volumes.updateNode(node);
+  markNode(state, node);
+}
+
+/** Newer data can also be on another node, if the state was restored to a time before a move. */
+function raiseGeneration({ state }: ApplyContext, node: NodeEntry, declared: VolumeRef): void {
+  const volume = state.volumes.get(declared);
+  const generation = generationOf(declared);
+  if (volume?.state !== 'created' || generation <= generationOf(volume)) return;
+  const isAbandoned = generation <= (volume.abandonedGeneration ?? 0);
+  if (volume.nodeId !== node.id && (isAbandoned || !inScope(node.queues, volume.name))) return;
+  state.volumes.put({ ...volume, generation });
+  const home = state.nodes.get(volume.nodeId);
+  if (home === undefined || home === node) return;
+  state.volumes.updateNode(home);
+  markNode(state, home);
 }

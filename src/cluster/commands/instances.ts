@@ -44,6 +44,11 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   const version = getVersion(service, instance.version);
   if (version.imageDigest === null && imageDigest !== null)
     service = { ...service, versions: withVersion(service, { ...version, imageDigest }) };
+  const { imageVolumes } = status;
+  if (imageVolumes !== undefined && imageVolumes.join() !== version.imageVolumes?.join()) {
+    const seen = { ...getVersion(service, instance.version), imageVolumes };
+    service = { ...service, versions: withVersion(service, seen) };
+  }
   if (wasHealthy && !last?.wasHealthy && instance.version === service.version)
     service = withProgress(service, nowMs + service.update.minHealthyTime);
   if (!last?.wasHealthy && last?.health !== health)

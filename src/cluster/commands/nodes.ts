@@ -1,4 +1,5 @@
 import { linkServices } from '../state/kept-room.js';
+import { toVolumeRef } from '../../model/volume.js';
 import { markNode, markNodeRemoved } from '../state/dirty-set.js';
 import { recountHandlers } from '../state/fit.js';
 import { advanceRates, removeRates } from './health.js';
@@ -111,7 +112,7 @@ function normalizeSpec(command: RegisterCommand): NodeSpec {
     ),
   );
   node.secrets = [...new Set(node.secrets)].sort();
-  node.volumes &&= node.volumes.map(({ name, id }) => ({ name, id }));
+  node.volumes &&= node.volumes.map(toVolumeRef);
   return node;
 }
 

@@ -1,3 +1,5 @@
+import type { VolumeRef } from '../../model/volume.js';
+import { applyGenerations } from './declared-volumes.js';
 import { isJob } from '../../model/kind.js';
 import { onInstanceReleased, reportInstance } from './instances.js';
 import { changeTask } from '../state/change-task.js';
@@ -62,11 +64,13 @@ export function report(
   nodeId: NodeId,
   session: Session,
   items: readonly ReportItem[],
+  volumes?: readonly VolumeRef[],
 ): Outcome {
   const node = context.state.nodes.get(nodeId);
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
   if (node.session !== session || node.state === 'lost')
     return { code: 'sessionSuperseded', nodeId };
+  if (volumes !== undefined) applyGenerations(context, node, volumes);
   const verdicts: ReportVerdict[] = [];
   const decisions: ReportDecision[] = [];
   const writes: WriteReceipt[] = [];

@@ -6,6 +6,7 @@ import type { NodeId, TaskId } from '../../model/ids.js';
 import {
   asRunning,
   getMaxReplicas,
+  getDataNodeIds,
   getVersion,
   type InstancePlacement,
   MAX_SERVICES,
@@ -428,7 +429,11 @@ function takeHoldAction(context: ApplyContext, service: Service): void {
     cancel(context, service.beforeRolloutTaskId as TaskId, 'its service does not need it any more');
   else if (action === 'submitTask') {
     const id = findFreeId(context, `${service.id}:before-rollout`);
-    addTask(context, toBeforeRolloutSpec(service, id), null);
+    // The directory of a writable mount may exist only where a replica has run.
+    const dataNodeId = getDataNodeIds(service, getVersion(service)).find(
+      (each) => state.nodes.get(each)?.state === 'ready',
+    );
+    addTask(context, toBeforeRolloutSpec(service, id, dataNodeId), null);
     const rollout = { ...service.rollout, progressAt: state.nowMs };
     const changed = { ...withAwaitedTask(service, id), rollout, beforeRolloutTaskId: id };
     putService(context, changed, false);

@@ -144,7 +144,8 @@ const COMMANDS: {
 
   registerNode: { apply: registerNode, subject: node, actor: () => WORKER_OF_NODE },
   report: {
-    apply: (context, command) => report(context, command.nodeId, command.session, command.items),
+    apply: (context, command) =>
+      report(context, command.nodeId, command.session, command.items, command.volumes),
     subject: node,
     actor: () => WORKER_OF_NODE,
   },
@@ -272,8 +273,12 @@ function note(context: ApplyContext, { kind, id, exec }: CommandOf<'note'>): Out
 /** Skips all epochs and sessions that may have been used after the state was saved. */
 const TIMELINE_GAP = 2 ** 40;
 
-function beginTimeline(context: ApplyContext): Outcome {
+function beginTimeline(
+  context: ApplyContext,
+  { restoredFrom }: CommandOf<'beginTimeline'>,
+): Outcome {
   const { state, index } = context;
+  state.originId ??= restoredFrom ?? null;
   distrustVolumes(context);
   state.epoch = epoch(state.epoch + TIMELINE_GAP);
   state.session = session(state.session + TIMELINE_GAP);

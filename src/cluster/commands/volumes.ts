@@ -2,8 +2,17 @@ import type { CommandOf, Outcome } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
 import type { Restrictions } from '../../model/permissions.js';
 import { canSee, inScope } from '../../model/scope.js';
-import { MAX_VOLUMES, type Volume } from '../../model/volume.js';
-import { findCopy, HIDDEN_USER, listVolumeUsers, mounts } from '../queries/volumes.js';
+import { generationOf, MAX_VOLUMES, type Volume } from '../../model/volume.js';
+import {
+  describeForeign,
+  findCopy,
+  findCopyDefect,
+  hasForeign,
+  HIDDEN_USER,
+  isHome,
+  listVolumeUsers,
+  mounts,
+} from '../queries/volumes.js';
 import type { ApplyContext, NodeEntry } from '../state/state.js';
 import { markChanged } from './nodes.js';
 import { putVolume } from './declared-volumes.js';
@@ -40,6 +49,7 @@ export function createVolume(
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
   if (node.volumes === null || !inScope(node.queues, name))
     return conflict(name, `the worker of node ${nodeId} cannot keep it: choose another node`);
+  if (hasForeign(node, name)) return conflict(name, describeForeign(node, name));
   if (findCopy(state, node, name) !== undefined)
     return conflict(name, `node ${nodeId} has a copy of it: restart its worker to use that`);
   if (existing === undefined && volumes.byName.size >= MAX_VOLUMES)
@@ -55,7 +65,7 @@ export function createVolume(
 /** Makes the copy that a node has declared the volume. It neither copies nor deletes data. */
 export function moveVolume(
   context: ApplyContext,
-  { id: name, nodeId, scope }: CommandOf<'moveVolume'> & Restrictions,
+  { id: name, nodeId, allowOutdated, scope }: CommandOf<'moveVolume'> & Restrictions,
 ): Outcome {
   const { state, index } = context;
   const volume = state.volumes.byName.get(name);
@@ -63,6 +73,7 @@ export function moveVolume(
   const node = state.nodes.get(nodeId);
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
   if (node.readyVolumes.includes(name)) return { code: 'ok', revision: index };
+  if (hasForeign(node, name)) return conflict(name, describeForeign(node, name));
   const copy = inScope(node.queues, name) ? findCopy(state, node, name) : undefined;
   if (copy === undefined)
     return conflict(name, `node ${nodeId} has no copy of it: copy its directory there first`);
@@ -73,8 +84,17 @@ export function moveVolume(
     .sort();
   if (user !== undefined)
     return conflict(name, `${user} still runs on it: stop that, and then copy the volume again`);
+  const defect = allowOutdated ? null : findCopyDefect(volume, copy);
+  if (defect !== null)
+    return conflict(
+      name,
+      `the copy on node ${nodeId} ${defect}: copy the volume again, or give up the newer data with --allow-outdated (allowOutdated)`,
+    );
   state.volumes.remove(volume);
-  putVolume(context, { ...volume, id: copy.id, nodeId, state: 'created' });
+  // The last writer may have ended without a report, which adds one.
+  const abandonedGeneration = Math.max(volume.abandonedGeneration ?? 0, generationOf(volume) + 1);
+  const data = { id: copy.id, generation: generationOf(copy), abandonedGeneration };
+  putVolume(context, { ...volume, ...data, nodeId, state: 'created' });
   updateNode(context, volume.nodeId);
   updateNode(context, nodeId);
   return { code: 'ok', revision: index };
@@ -91,7 +111,7 @@ export function deleteVolume(
   if (users.length > 0) return conflict(id, `it is in use: first remove ${users.join(', ')}`);
   // A copy would become the volume at its worker's next registration, with outdated data.
   const hasCopy = (node: NodeEntry): boolean =>
-    inScope(node.queues, id) && !node.readyVolumes.includes(id) && !!findCopy(state, node, id);
+    inScope(node.queues, id) && !isHome(node, volume) && !!findCopy(state, node, id);
   const [other] = [...state.nodes.values()]
     .filter(hasCopy)
     .map((node) => node.id)

@@ -3,6 +3,10 @@ import { queueOf } from '../../model/queue.js';
 import { canSee, inScope, partsOf, type Scope } from '../../model/scope.js';
 import { getVersion } from '../../model/service.js';
 import {
+  FOREIGN_ID,
+  generationOf,
+  isOpen,
+  isSameVolume,
   MAX_VOLUMES,
   type Volume,
   type VolumeChanges,
@@ -18,7 +22,31 @@ export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boo
 
 /** The directory of this name that a node has declared, unless it is being deleted. */
 export const findCopy = ({ volumes }: ClusterState, node: NodeEntry, name: string) =>
-  node.volumes?.find((each) => each.name === name && volumes.get(each)?.state !== 'deleting');
+  node.volumes?.find(
+    (each) =>
+      each.name === name && each.id !== FOREIGN_ID && volumes.get(each)?.state !== 'deleting',
+  );
+
+/** Whether this is the node of the volume, and has its directory in any generation. */
+export const isHome = (node: NodeEntry, volume: Volume): boolean =>
+  node.id === volume.nodeId && (node.volumes ?? []).some((each) => isSameVolume(each, volume));
+
+/** Whether the node's directory of this name belongs to another cluster. */
+export const hasForeign = (node: NodeEntry, name: string): boolean =>
+  (node.volumes ?? []).some((each) => each.name === name && each.id === FOREIGN_ID);
+
+export const describeForeign = ({ id }: NodeEntry, name: string): string =>
+  `the directory of volume ${name} on node ${id} belongs to another cluster: give the worker other --volumes, or hand the data over by deleting the file ${name}/cluster there`;
+
+/** Why the copy may lack data of the volume, as the rest of a sentence; or null. */
+export function findCopyDefect(volume: Volume, copy: VolumeRef): string | null {
+  if (volume.state === 'creating') return null;
+  if (copy.id !== volume.id) return 'is of another volume with the same name';
+  if (isOpen(copy)) return 'was made while a writer ran, or after its worker had crashed';
+  return generationOf(copy) < generationOf(volume)
+    ? 'is outdated, because a writer has run since'
+    : null;
+}
 
 /** What the node's worker must create or delete, or null. */
 export function getVolumeChanges({ volumes }: ClusterState, nodeId: NodeId): VolumeChanges | null {
@@ -62,13 +90,17 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
 }
 
 /** Why nothing can start on the volume, and what to do; or null. */
-export function findVolumeProblem(state: ClusterState, { name, nodeId, state: phase }: Volume) {
+export function findVolumeProblem(state: ClusterState, volume: Volume) {
+  const { name, nodeId, state: phase } = volume;
   const node = state.nodes.get(nodeId);
   if (phase === 'creating')
     return `volume ${name} is being created on node ${nodeId}: if that lasts, see its worker's log`;
   if (node?.state === 'ready' && node.readyVolumes.includes(name)) return null;
   if (node?.state !== 'ready')
     return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, or move a copy of the volume (quorate volumes move)`;
+  if (hasForeign(node, name)) return describeForeign(node, name);
+  if (isHome(node, volume))
+    return `volume ${name} on node ${nodeId} is an outdated copy: bring the newer data back, move the volume to the node that has it, or give that data up (quorate volumes move ${name} ${nodeId} --allow-outdated)`;
   return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, name its directory with --volumes, move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
 }
 
@@ -84,6 +116,10 @@ export function findVolumeObstacle(state: ClusterState, uses: readonly VolumeUse
   const use = unknown.find(({ readOnly }) => readOnly) ?? unknown[0];
   if (problem || use === undefined) return problem ?? null;
   const { name, readOnly } = use;
+  const [taken] = [...state.nodes.values()]
+    .filter((node) => hasForeign(node, name))
+    .sort((a, b) => a.session - b.session);
+  if (taken !== undefined) return describeForeign(taken, name);
   if (!state.settings.autoCreateVolumes)
     return `volume ${name} is unknown, and autoCreateVolumes is off, as after a restore: start the worker that has it, or create an empty one (quorate volumes create ${name} NODE)`;
   if (readOnly) return `there is no volume ${name}, and only a writer creates one`;

@@ -68,6 +68,8 @@ export interface ClusterState {
   readonly revoked: Set<TaskEntry>;
   /** Attempts of an earlier timeline, which this state may not know, can still have a lease. */
   hasOldLeases: boolean;
+  /** The id of the first cluster from which this one descends by restores, or null. It marks volumes. */
+  originId: string | null;
   readonly payloads: PayloadStore;
   readonly histories: Histories;
   readonly nodes: Map<NodeId, NodeEntry>;
@@ -212,6 +214,7 @@ export function createState(retention?: Retention): ClusterState {
     optionPool: new OptionPool(),
     revoked: new Set(),
     hasOldLeases: false,
+    originId: null,
     payloads: new PayloadStore(),
     histories: new Histories(),
     nodes: new Map(),

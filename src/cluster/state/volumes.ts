@@ -1,5 +1,5 @@
 import type { NodeId } from '../../model/ids.js';
-import { isSameVolume, type Volume, type VolumeRef } from '../../model/volume.js';
+import { generationOf, isSameVolume, type Volume, type VolumeRef } from '../../model/volume.js';
 import type { NodeEntry } from './entries.js';
 
 const toKey = ({ name, id }: VolumeRef): string => `${name}/${id}`;
@@ -39,7 +39,11 @@ export class Volumes {
   updateNode(node: NodeEntry): void {
     const isReady = (declared: VolumeRef): boolean => {
       const volume = this.get(declared);
-      return volume?.state === 'created' && volume.nodeId === node.id;
+      return (
+        volume?.state === 'created' &&
+        volume.nodeId === node.id &&
+        generationOf(declared) >= generationOf(volume)
+      );
     };
     node.readyVolumes = (node.volumes ?? []).filter(isReady).map(({ name }) => name);
   }

@@ -7,7 +7,7 @@ import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import type { DetailProps } from '../view-props.js';
 import { NodeActions } from './nodes/actions.js';
-import { Labels, listUsage, NodeState } from './nodes/facts.js';
+import { Labels, listMeasured, listUsage, NodeState, type Usage } from './nodes/facts.js';
 import { Notices } from './nodes/notices.js';
 import { LastFailures, RunningWork } from './nodes/work.js';
 import { can } from '../rights.js';
@@ -39,7 +39,10 @@ export function Node({ id, role, scope }: DetailProps) {
         <>
           <Notices node={node} />
           <div class="beside">
-            <Resources node={node} />
+            <div>
+              <Meters title="Resources" aside="reserved by its tasks" rows={listUsage(node)} />
+              {node.usage && <Meters title="Machine" aside="measured" rows={listMeasured(node)} />}
+            </div>
             <Worker node={node} />
           </div>
           <RunningWork node={node} />
@@ -51,10 +54,18 @@ export function Node({ id, role, scope }: DetailProps) {
   );
 }
 
-const Resources = ({ node }: { readonly node: NodeView }) => (
-  <Section title="Resources" aside="reserved by its tasks, not measured">
+const Meters = ({
+  title,
+  aside,
+  rows,
+}: {
+  readonly title: string;
+  readonly aside: string;
+  readonly rows: readonly Usage[];
+}) => (
+  <Section title={title} aside={aside}>
     <dl class="node-resources">
-      {listUsage(node).map(({ name, text, percent }) => (
+      {rows.map(({ name, text, percent }) => (
         <div key={name}>
           <dt>{name}</dt>
           <dd>

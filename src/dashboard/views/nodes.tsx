@@ -8,7 +8,7 @@ import { useQuery } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
-import { Labels, listUsage, NodeState } from './nodes/facts.js';
+import { Labels, listMeasured, listUsage, NodeState } from './nodes/facts.js';
 import { Form } from '../components/form.js';
 
 const PAGE_SIZE = 50;
@@ -138,6 +138,11 @@ function Row({ node }: { readonly node: NodeView }) {
             <small>of {scarcest.name.toLowerCase()}</small>
           </>
         )}
+        <small class="measured">
+          {listMeasured(node)
+            .map(({ name, percent }) => `${name} ${percent}%`)
+            .join(' · ')}
+        </small>
       </td>
       <Amount value={tasks} noun="task" />
       <Amount value={recentFailures} noun="failure" />

@@ -148,7 +148,11 @@ export async function restore(
   const managers = oldBook.managers.map((manager) => manager.name);
   const mapValue = (key: string, value: Uint8Array) => convertRecord(key, value, managers);
   const entries = () =>
-    createTimelineEntries({ after: meta.index, term: newTerm, self, book }, commands);
+    createTimelineEntries(
+      { after: meta.index, term: newTerm, self, book },
+      commands,
+      isIndependent ? originId : undefined,
+    );
   new PeerStore(directory).saveBook({ index: plus(meta.index, 1), text: book });
   await fillDirectory(
     {

@@ -110,6 +110,7 @@ export function createTimelineEntries(
     readonly book: string;
   },
   commands: readonly Command[],
+  restoredFrom?: string,
 ): Entry[] {
   return [
     {
@@ -124,7 +125,10 @@ export function createTimelineEntries(
       kind: 'command',
       data: encodeBatch({
         at: 0,
-        commands: [{ type: 'beginTimeline', actor: CONSOLE }, ...commands],
+        commands: [
+          { type: 'beginTimeline', actor: CONSOLE, ...(restoredFrom && { restoredFrom }) },
+          ...commands,
+        ],
       }),
     },
   ];

@@ -1,6 +1,7 @@
 import { getApplication } from '../../cluster/queries/applications.js';
 import { resolveReference } from '../../cluster/queries/addresses.js';
 import type { NodeId } from '../../model/ids.js';
+import { toVolumeRef } from '../../model/volume.js';
 import {
   getVersion,
   type Port,
@@ -72,7 +73,7 @@ const withVolumes = (assignment: Assignment, spec: TaskSpec, { volumes }: Reader
   ...assignment,
   volumes: spec.options.volumes.map((use) => ({
     ...use,
-    id: volumes.byName.get(use.name)?.id ?? '',
+    ...toVolumeRef(volumes.byName.get(use.name) ?? { name: use.name, id: '' }),
   })),
 });
 

@@ -1,3 +1,5 @@
+import type { NodeUsage } from '../../model/node-usage.js';
+import { NeededImages } from './needed-images.js';
 import { serviceController } from './controllers/services.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Term } from '../../../raft/ids.js';
@@ -91,6 +93,8 @@ export class Leadership implements ControllerContext {
   readonly handoffCache: HandoffCache;
   readonly bulkChanges = new BulkChanges();
   readonly busy = new BusyNodes();
+  readonly usage = new Map<NodeId, NodeUsage>();
+  readonly images: NeededImages;
   readonly handlerHistory = new HandlerHistory();
   readonly time: ClusterClock;
   readonly nodeFailures = new NodeFailures();
@@ -109,6 +113,7 @@ export class Leadership implements ControllerContext {
   constructor(host: LeadershipHost, term: Term, handoffCache: HandoffCache) {
     this.host = host;
     this.term = term;
+    this.images = new NeededImages(host);
     this.handoffCache = handoffCache;
     const { config, clock, state } = host;
     const nowMs = clock.nowMs();
@@ -196,6 +201,7 @@ export class Leadership implements ControllerContext {
         this.liveness.remove(event.nodeId);
         this.watches.clearUnconfirmed(event.nodeId);
         this.busy.remove(event.nodeId);
+        this.usage.delete(event.nodeId);
         this.handlerHistory.update(event.nodeId, undefined, this.host.state.nowMs);
         this.watches.endNode(event.nodeId, { type: 'end', reason: 'nodeRemoved', leader: null });
         return;
@@ -211,6 +217,7 @@ export class Leadership implements ControllerContext {
       this.liveness.remove(nodeId);
       this.watches.clearUnconfirmed(nodeId);
       this.busy.remove(nodeId);
+      this.usage.delete(nodeId);
     } else this.liveness.admit(nodeId, node.session, nowMs);
     const watch = this.watches.get(nodeId);
     if (

@@ -1,3 +1,4 @@
+import type { NodeUsage } from '../../model/node-usage.js';
 import { type Static, Type } from 'typebox';
 import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
 import { DeviceIds, Id, Nullable, QueuePatterns, ResourcesSchema, closed } from './common.js';
@@ -41,6 +42,31 @@ export const CapabilitiesSchema = Type.Object({
   ),
 });
 
+const Amount = (description: string) => Type.Integer({ minimum: 0, maximum: 2 ** 40, description });
+const Disk = (description: string) =>
+  Type.Optional(
+    Type.Object(
+      { freeMiB: Amount('Available'), totalMiB: Amount('Used or available') },
+      { description },
+    ),
+  );
+
+export const NodeUsageSchema = Type.Unsafe<NodeUsage>(
+  Type.Object(
+    {
+      cpuMillis: Amount('Busy thousandths of a core, on average since the last measurement'),
+      totalCpuMillis: Amount('1000 for each core'),
+      memoryMiB: Amount('In use, without caches that the kernel can drop'),
+      totalMemoryMiB: Amount('Installed'),
+      disks: Type.Object({
+        volumes: Disk('The disk of its volumes'),
+        images: Disk('The disk of its container engine'),
+      }),
+    },
+    { description: 'What the whole machine uses, as its worker has last measured' },
+  ),
+);
+
 export const NodeViewSchema = Type.Object({
   id: Type.String(),
   state: Type.Enum(['ready', 'draining', 'lost']),
@@ -51,6 +77,8 @@ export const NodeViewSchema = Type.Object({
   used: ResourcesSchema,
   /** The room beyond `used` that replicas of services have or wait for. Absent if there is none. */
   kept: Type.Optional(ResourcesSchema),
+  /** Measured, whereas `used` is reserved. Missing for a lost node, and in a follower's view. */
+  usage: Type.Optional(NodeUsageSchema),
   /** The ids of its devices, by kind, and how many of each are in use, with static ports as `tcp/80`. */
   devices: DeviceIds,
   usedDevices: Type.Record(Type.String(), Type.Integer()),

@@ -1,3 +1,4 @@
+import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../model/image-volumes.js';
 import { type Static, type TSchema, Type } from 'typebox';
 import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.js';
 import { ID_PATTERN } from '../../model/ids.js';
@@ -224,6 +225,12 @@ const Differences = (description: string) =>
     description: `${description}; null for an absent value. Durations are texts, and the values of \`env\` are hidden`,
   });
 
+const Warnings = Type.Optional(
+  Type.Array(Type.Object({ code: Type.Enum(['imageVolumeNotKept']), text: Type.String() }), {
+    description: 'What works, but probably not as intended. Missing if there is nothing',
+  }),
+);
+
 const ChangeSchema = Type.Object({
   kind: Type.Enum(['service', 'queue', 'schedule', 'volume']),
   id: Type.String(),
@@ -233,6 +240,7 @@ const ChangeSchema = Type.Object({
   }),
   fields: Differences('What differs'),
   replacesInstances: Type.Optional(Type.Boolean()),
+  warnings: Warnings,
   fit: Type.Optional(
     Type.Object(
       { fits: Type.Boolean(), detail: Type.String() },
@@ -255,6 +263,13 @@ export const InstanceStatusSchema = Type.Object({
   ports: Type.Record(PortName, PortNumber, { maxProperties: MAX_PORTS, ...closed }),
   restarts: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
   imageDigest: Type.Optional(Type.String({ pattern: '^sha256:[0-9a-f]{64}$' })),
+  imageVolumes: Type.Optional(
+    Type.Unsafe<readonly string[]>(
+      Type.Array(Type.String({ maxLength: MAX_IMAGE_VOLUME_CHARS }), {
+        maxItems: MAX_IMAGE_VOLUMES,
+      }),
+    ),
+  ),
 });
 
 const Ports = Type.Record(Type.String(), Type.Integer());
@@ -320,6 +335,7 @@ const ServiceSummarySchema = Type.Object({
   held: Type.Optional(
     Type.Literal(true, { description: 'The rollout waits for dependsOn or beforeRollout' }),
   ),
+  warnings: Warnings,
   beforeRolloutTaskId: Type.Optional(
     Type.String({ description: 'The latest beforeRollout task, which may have been purged' }),
   ),

@@ -1,4 +1,5 @@
 import type { InstanceOptions, PreflightOptions, RunConfig } from '../../model/service.js';
+import { MAX_IMAGE_CHARS, MAX_REPORTED_IMAGES } from '../image-name.js';
 import { InstanceStatusSchema } from './services.js';
 import type { DependencyTraces } from '../handlers.js';
 import { type Static, Type } from 'typebox';
@@ -12,7 +13,7 @@ import type {
   TaskSpecOptions,
 } from '../../model/model.js';
 import type { KeyedRateLimit } from '../../model/queue.js';
-import { CapabilitiesSchema } from './nodes.js';
+import { CapabilitiesSchema, NodeUsageSchema } from './nodes.js';
 import {
   AttemptResultSchema,
   CheckpointName,
@@ -24,7 +25,7 @@ import type { ApplicationHosts } from '../../model/addresses.js';
 import { ClusterRefSchema } from './cluster.js';
 import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
 import type { SerializedValue } from '../../model/payload.js';
-import type { VolumeChanges, VolumeRef, VolumeUse } from '../../model/volume.js';
+import type { DeclaredVolume, VolumeChanges, VolumeRef, VolumeUse } from '../../model/volume.js';
 import { VolumeRefSchema } from './volumes.js';
 import { PayloadSchema } from './run.js';
 import {
@@ -49,6 +50,10 @@ export const HeldAttemptSchema = Type.Object({
   epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
 });
 
+const DeclaredVolumes = Type.Unsafe<readonly DeclaredVolume[]>(
+  Type.Array(VolumeRefSchema, { maxItems: 10_000 }),
+);
+
 export const RegisterBodySchema = Type.Object({
   /** From the last registration. Managers of another cluster or an old timeline reject it. */
   cluster: Type.Optional(ClusterRefSchema),
@@ -64,9 +69,8 @@ export const RegisterBodySchema = Type.Object({
     Type.Unsafe<readonly string[]>(Type.Array(SecretName, { maxItems: 10_000 })),
   ),
   /** The volumes on its disk. Missing if it cannot keep any. */
-  volumes: Type.Optional(
-    Type.Unsafe<readonly VolumeRef[]>(Type.Array(VolumeRefSchema, { maxItems: 10_000 })),
-  ),
+  volumes: Type.Optional(DeclaredVolumes),
+  usage: Type.Optional(NodeUsageSchema),
   /** Whether programs are limited to the memory and CPU that they asked for. Default: false. */
   limits: Type.Optional(Type.Boolean()),
   /** The worker is shutting down. If it is killed now, that costs its tasks nothing. */
@@ -100,6 +104,8 @@ export const RegisterResponseSchema = Type.Object({
   id: Type.String(),
   /** The same as in the request, if the registration changed nothing. */
   session: Type.Integer(),
+  /** Marks the volumes of a restored cluster. Missing if that is `cluster.id`. */
+  originId: Type.Optional(Type.String()),
   heartbeatMs: Type.Integer(),
   leaseMs: Type.Integer(),
   /** The base URLs of all managers, such as http://127.0.0.1:7101. */
@@ -212,6 +218,14 @@ export const ReportItemSchema = Type.Union([
 export const ReportsBodySchema = Type.Object({
   session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
   items: Type.Array(ReportItemSchema, { maxItems: 10_000 }),
+  /** With items: the volumes whose generation has risen since the last acknowledged report. */
+  volumes: Type.Optional(DeclaredVolumes),
+  /** Without items: what the machine uses now. */
+  usage: Type.Optional(NodeUsageSchema),
+  /** With `usage`: names of images that the worker would like to remove. */
+  images: Type.Optional(
+    Type.Array(Type.String({ maxLength: MAX_IMAGE_CHARS }), { maxItems: MAX_REPORTED_IMAGES }),
+  ),
 });
 export type ReportsBody = Static<typeof ReportsBodySchema>;
 /** `verdicts[i]` belongs to `items[i]`. A report without items is a heartbeat. */
@@ -236,6 +250,10 @@ export const ReportsResponseSchema = Type.Object({
       Type.Object({ epoch: Type.Integer(), state: Type.Enum(['pending', 'failed', 'cancelled']) }),
     ),
   ),
+  /** For `usage`: how long the worker should wait before it sends the next. */
+  usageIntervalMs: Type.Optional(Type.Integer()),
+  /** Those of `images` that no kept version, unfinished task or schedule names. */
+  unneededImages: Type.Optional(Type.Array(Type.String())),
   revision: Type.Integer(),
 });
 export type ReportsResponse = Static<typeof ReportsResponseSchema>;

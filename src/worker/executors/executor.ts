@@ -96,6 +96,7 @@ export interface StartedContainer {
   readonly address: string | null;
   /** null if the image has no digest from its repository. */
   readonly imageDigest: string | null;
+  readonly imageVolumes?: readonly string[];
   /** The image's own check, or null. Failures within `startPeriod` (milliseconds) do not count. */
   readonly healthCheck: (HealthCheck & { readonly startPeriod: number }) | null;
 }

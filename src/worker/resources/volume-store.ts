@@ -6,18 +6,28 @@ import { promisify } from 'node:util';
 import { syncDirectorySync } from '../../../storage/files.js';
 import type { Logger } from '../../shared/logger.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import { VOLUME_ID_PATTERN, type VolumeRef } from '../../model/volume.js';
+import {
+  type DeclaredVolume,
+  generationOf,
+  toVolumeRef,
+  VOLUME_ID_PATTERN,
+  type VolumeRef,
+} from '../../model/volume.js';
 import { requireRootOwner } from '../shared/root-directory.js';
 import { withParents } from './directories.js';
 
 /** Where a worker keeps volumes. The methods that change something throw the system's errors. */
 export interface VolumeStore {
   /** Sorted by name. */
-  list(): VolumeRef[];
+  list(): DeclaredVolume[];
+  /** The volume of this name, or null. */
+  read(name: string): DeclaredVolume | null;
+  /** Durably stores the generation of a volume that is here, and its cluster unless it has one. */
+  mark(volume: DeclaredVolume): void;
   /** The directory with the volume's data, or null if it is not here. */
   find(volume: VolumeRef): string | null;
   /** It is durable when this returns. */
-  create(volume: VolumeRef): void;
+  create(volume: DeclaredVolume): void;
   delete(volume: VolumeRef): void;
 }
 
@@ -26,7 +36,12 @@ const ID = new RegExp(VOLUME_ID_PATTERN);
 /** Begins the name of a directory that is not a volume yet, or not any more. */
 const TEMPORARY = '.tmp-';
 
-/** Has `NAME/id` and `NAME/data` for each volume. A rename makes one appear or disappear. */
+const GENERATION_DIGITS = 16;
+
+/**
+ * Has a directory for each volume, with the files `id`, `cluster` and `generation`, and the
+ * directory `data`. A rename makes one appear or disappear.
+ */
 export class VolumeDirectory implements VolumeStore {
   readonly #path: string;
   readonly #logger: Logger;
@@ -39,24 +54,36 @@ export class VolumeDirectory implements VolumeStore {
       if (name.startsWith(TEMPORARY)) this.#remove(join(path, name));
   }
 
-  list(): VolumeRef[] {
+  list(): DeclaredVolume[] {
     const names = fs.existsSync(this.#path) ? fs.readdirSync(this.#path).sort() : [];
-    return names
-      .filter((name) => NAME.test(name))
-      .map((name) => ({ name, id: this.#readId(name) }))
-      .filter(({ id }) => ID.test(id));
+    return names.filter((name) => NAME.test(name)).flatMap((name) => this.read(name) ?? []);
+  }
+
+  read(name: string): DeclaredVolume | null {
+    const id = this.#readId(name);
+    if (!ID.test(id)) return null;
+    const cluster = readMark(join(this.#path, name, 'cluster'));
+    const number = Number(readMark(join(this.#path, name, 'generation')));
+    const generation = Number.isSafeInteger(number) && number > 0 ? number : 0;
+    return { ...toVolumeRef({ name, id, generation }), ...(cluster && { cluster }) };
+  }
+
+  mark(volume: DeclaredVolume): void {
+    writeMarks(join(this.#path, volume.name), volume);
   }
 
   find({ name, id }: VolumeRef): string | null {
     return this.#readId(name) === id ? join(this.#path, name, 'data') : null;
   }
 
-  create({ name, id }: VolumeRef): void {
+  create(volume: DeclaredVolume): void {
+    const { name, id } = volume;
     const temporary = fs.mkdtempSync(join(this.#path, TEMPORARY));
     try {
       fs.mkdirSync(join(temporary, 'data'));
       fs.chmodSync(join(temporary, 'data'), 0o755);
       fs.writeFileSync(join(temporary, 'id'), `${id}\n`, { flush: true });
+      writeMarks(temporary, volume);
       syncDirectorySync(temporary);
       // This fails if a directory with content has the name.
       fs.renameSync(temporary, join(this.#path, name));
@@ -88,6 +115,35 @@ export class VolumeDirectory implements VolumeStore {
       this.#logger.log('warn', `${path} could not be removed: remove it by hand`, { message }),
     );
   }
+}
+
+/** Empty if the file is missing. One that cannot be read matches no cluster and no generation. */
+function readMark(path: string): string {
+  try {
+    if (!fs.lstatSync(path).isFile()) return '?';
+    return fs.readFileSync(path, 'utf8').trim().slice(0, 256);
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'ENOENT' ? '' : '?';
+  }
+}
+
+/** The generation has a fixed length and is overwritten in place, which works on a full disk. */
+function writeMarks(directory: string, volume: DeclaredVolume): void {
+  const write = (name: string, text: string): void => {
+    const { O_WRONLY, O_CREAT, O_NOFOLLOW } = fs.constants;
+    const isNew = !fs.existsSync(join(directory, name));
+    const file = fs.openSync(join(directory, name), O_WRONLY | O_CREAT | O_NOFOLLOW, 0o644);
+    try {
+      fs.ftruncateSync(file, fs.writeSync(file, `${text}\n`));
+      fs.fdatasyncSync(file);
+    } finally {
+      fs.closeSync(file);
+    }
+    if (isNew) syncDirectorySync(directory);
+  };
+  write('generation', String(generationOf(volume)).padStart(GENERATION_DIGITS, '0'));
+  if (volume.cluster && readMark(join(directory, 'cluster')) === '')
+    write('cluster', volume.cluster);
 }
 
 /**

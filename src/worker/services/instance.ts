@@ -90,6 +90,7 @@ export class InstanceAttempt implements RunningAttempt {
   /** null before the first report of this process. */
   #health: InstanceStatus['health'] | null = null;
   #imageDigest: string | null;
+  #imageVolumes: readonly string[] | undefined;
   #restarts = 0;
   #hasStarted: boolean;
   #wasListed: boolean;
@@ -247,6 +248,7 @@ export class InstanceAttempt implements RunningAttempt {
       this.#running = new AbortController();
       setMaxListeners(0, this.#running.signal);
       this.#imageDigest ??= container?.imageDigest ?? null;
+      this.#imageVolumes = container?.imageVolumes;
       if (signal.aborted) return;
       // An adopted instance stays as it is listed until its checks have a verdict.
       if (!isAdopted) this.#setHealth('starting', null);
@@ -319,6 +321,7 @@ export class InstanceAttempt implements RunningAttempt {
       host: this.#address,
       ports: this.#ports,
       restarts: this.#restarts,
+      ...(this.#imageVolumes && { imageVolumes: this.#imageVolumes }),
       ...(this.#imageDigest !== null && { imageDigest: this.#imageDigest }),
     };
     this.#launch.report(status, onAccepted);

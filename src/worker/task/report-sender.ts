@@ -1,3 +1,4 @@
+import type { Volumes } from '../volumes/volumes.js';
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -16,6 +17,7 @@ export interface ReportSenderOptions {
   readonly connection: ConnectionPort;
   readonly attempts: Attempts;
   readonly outbox: Outbox;
+  readonly volumes: Pick<Volumes, 'generations'>;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -78,12 +80,16 @@ export class ReportSender {
       const items = outbox.take(this.#maxItems, MAX_REPORT_BYTES);
       this.#sentAt = clock.nowMs();
       const { nodeId, connection } = this.#options;
-      const input = { params: { id: nodeId }, query: {}, body: { session, items } };
+      const { generations } = this.#options.volumes;
+      const volumes = generations.listUnreported();
+      const body = volumes === undefined ? { session, items } : { session, items, volumes };
+      const input = { params: { id: nodeId }, query: {}, body };
       const result = await connection.call(leader, 'reportNode', input, {
         timeoutMs: CALL_TIMEOUT_MS,
         signal,
       });
       if (result.kind === 'ok' && result.response.verdicts.length === items.length) {
+        if (volumes !== undefined) generations.acknowledge(volumes);
         this.#onResponse(items, result.response);
         failures = 0;
         continue;

@@ -4,7 +4,12 @@ import { join } from 'node:path';
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import type { VolumeChanges, VolumeRef } from '../../model/volume.js';
+import {
+  type DeclaredVolume,
+  generationOf,
+  type VolumeChanges,
+  type VolumeRef,
+} from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ExecUser } from '../executors/exec/exec-user.js';
 import {
@@ -26,6 +31,7 @@ import {
   type VolumeStore,
 } from '../resources/volume-store.js';
 import { DirectoryLocks } from '../resources/directory-locks.js';
+import { Generations } from './generations.js';
 
 /** How often the worker looks for volumes that were copied here, or have disappeared. */
 const SCAN_MS = 5000;
@@ -44,7 +50,10 @@ export interface VolumesOptions {
 /** The volumes of a worker, and which attempts write to them. */
 export class Volumes {
   /** null if this worker keeps no volumes. */
-  declared: readonly VolumeRef[] | null = null;
+  declared: readonly DeclaredVolume[] | null = null;
+  /** The mark of this worker's cluster, or null before its first registration. */
+  originId: string | null = null;
+  readonly generations = new Generations((volume, expected) => this.#mark(volume, expected));
   readonly #options: VolumesOptions;
   readonly #writers = new DirectoryLocks();
   #store: VolumeStore | null = null;
@@ -115,7 +124,8 @@ export class Volumes {
     for (const action of ['delete', 'create'] as const)
       for (const volume of changes[action])
         try {
-          if ((store.find(volume) === null) === (action === 'create')) store[action](volume);
+          if ((this.#findOwn(volume) === null) === (action === 'create'))
+            store[action](this.#withCluster(volume));
         } catch (error) {
           hasFailed = true;
           const { message } = error as Error;
@@ -123,6 +133,34 @@ export class Volumes {
         }
     // A registration brings the same changes again, so after a failure it waits for the next scan.
     this.#scan(hasFailed);
+  }
+
+  /** What the disk has of this volume. null if it is not here, or belongs to another cluster. */
+  #findOwn({ name, id }: VolumeRef): DeclaredVolume | null {
+    const found = this.#store?.read(name);
+    if (found?.id !== id) return null;
+    return found.cluster && this.originId && found.cluster !== this.originId ? null : found;
+  }
+
+  #withCluster(volume: VolumeRef): DeclaredVolume {
+    return this.originId === null ? volume : { ...volume, cluster: this.originId };
+  }
+
+  /** A failure does not keep the writer from running, because it may be about to free the disk. */
+  #mark(volume: VolumeRef, expected: VolumeRef): boolean {
+    const found = this.#findOwn(volume);
+    if (found === null || generationOf(found) !== generationOf(expected)) return false;
+    try {
+      this.#store?.mark(this.#withCluster(volume));
+    } catch (error) {
+      const message = `cannot mark volume ${volume.name}, so its older copies pass for current ones`;
+      this.#options.logger.log('error', message, { error: (error as Error).message });
+      return false;
+    }
+    // Reports carry this change, which so costs no registration.
+    const marked = this.#findOwn(volume) ?? found;
+    this.declared &&= this.declared.map((each) => (each.name === marked.name ? marked : each));
+    return true;
   }
 
   #scan(registersNext: boolean, registers = false): void {
@@ -135,7 +173,9 @@ export class Volumes {
     }
     this.#timer?.cancel();
     this.#timer = clock.after(SCAN_MS, () => this.#scan(false, registersNext));
-    if (registers || JSON.stringify(before) !== JSON.stringify(this.declared)) onChange();
+    if (!registers && JSON.stringify(before) === JSON.stringify(this.declared)) return;
+    this.generations.forget();
+    onChange();
   }
 
   /** An executor for one attempt with volumes. With `isAdopted`, its first run has begun already. */
@@ -167,6 +207,7 @@ export class Volumes {
     const waiting = new AbortController();
     let run: RunningAttempt | null = null;
     let leftover: Promise<void> | null = null;
+    let closers: (() => void)[] = [];
     const runToEnd = async (): Promise<ExecutionOutcome> => {
       const { signal } = waiting;
       if (isRunning) this.#writers.keep(writer);
@@ -184,12 +225,18 @@ export class Volumes {
         }
       if (signal.aborted) return stoppedBeforeStart(signal.reason, assignment.timeout);
       if (typeof volumes === 'string') return codedFailure('volumeMissing', volumes);
+      closers = written.map((each) =>
+        this.generations.open(this.#findOwn(each) ?? each, assignment.epoch),
+      );
       run = executor.start(assignment, hooks, { ...resources, volumes });
       const outcome = await run.done;
       leftover = run.leftover?.() ?? null;
       return outcome;
     };
-    const release = (): void => this.#writers.release(writer);
+    const release = (): void => {
+      for (const close of closers) close();
+      this.#writers.release(writer);
+    };
     return {
       done: runToEnd()
         .catch(({ message }: Error) => codedFailure('volumeUnusable', message))
@@ -226,9 +273,10 @@ export class Volumes {
     const found = [];
     for (const volume of volumes) {
       const path = this.#store?.find(volume) ?? null;
-      if (path === null) {
+      const own = this.#findOwn(volume);
+      if (path === null || own === null || generationOf(own) < generationOf(volume)) {
         if (this.#store !== null) this.#scan(false);
-        return `volume ${volume.name} is not on this node any more`;
+        return `volume ${volume.name} ${own === null ? 'is not on this node any more' : 'was replaced by an outdated copy'}`;
       }
       if (this.#store instanceof VolumeDirectory) checkOwner(path);
       found.push({ ...volume, path, localName: toLocalName(application, volume.name) });

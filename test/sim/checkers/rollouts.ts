@@ -44,6 +44,8 @@ export class RolloutChecker {
   /** The directory in which a writer has run, by the id of the volume; and the ids that users deleted. */
   readonly #volumePaths = new Map<string, string>();
   readonly #deletedVolumes = new Set<string>();
+  /** The ids of the volumes on which a writer has started whose assignment had a generation. */
+  readonly reopenedVolumes = new Set<string>();
 
   /** Called after the batch has been applied. */
   batch(batch: CommandBatch, outcomes: readonly Outcome[], state: ClusterState): void {

@@ -74,7 +74,12 @@ t.test('the task has the image and environment, and no ports or writable mounts'
     queue: 'api',
     exclusive: true,
     timeout: 3_600_000,
-    run: { image: 'api:1', command: ['migrate'], env, mounts: [readOnly] },
+    run: {
+      image: 'api:1',
+      command: ['migrate'],
+      env,
+      mounts: [{ ...mounts[0], readOnly: true }, readOnly],
+    },
   });
   t.match(listJobs(c), [{ config: { files } }]);
   t.strictSame(

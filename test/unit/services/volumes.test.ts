@@ -253,3 +253,19 @@ t.test('a team neither rolls back to a foreign volume, nor learns who uses its o
     message: /: the work of another team still runs on it/,
   });
 });
+
+t.test('a cluster takes the volumes of its origin and unmarked ones, and no others', async (t) => {
+  const c = await ServiceCluster.open([]);
+  for (const restoredFrom of ['first', 'second'])
+    await c.sim.wait(c.sim.leader.replica.propose([{ type: 'beginTimeline', restoredFrom }], 1));
+  const volumes = [
+    { name: 'db', id: '1', cluster: 'other' },
+    { name: 'marked', id: '2', cluster: 'first' },
+    { name: 'plain', id: '3' },
+  ];
+  await c.join('w1', 'a', 10, { volumes });
+  t.strictSame(await list(c), ['marked w1 ready', 'plain w1 ready']);
+  await c.call('updateSettings', { body: { autoCreateVolumes: true } });
+  await c.apply('db', DB);
+  t.match(await blockedFor(c), /volume db on node w1 belongs to another cluster/);
+});

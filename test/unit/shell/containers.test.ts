@@ -230,6 +230,7 @@ t.test('a worker logs once that the container engine does not respond', async (t
     socket,
     policy: ALLOW_ALL,
     limits: { maxMemoryMiB: 1024, maxProcesses: 100 },
+    imageRetentionMs: 0,
     hasGpus: () => false,
     worker: { key: 'k', isStored: true, hostsDir: null, start: '1', nodeId: 'n', cluster: null },
     isNeeded: () => false,

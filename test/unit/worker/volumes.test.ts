@@ -84,3 +84,19 @@ t.test('without supervisors, a writer waits for a killed worker to be reaped', a
     t.strictSame(started, ['reader', 'writer']);
   }
 });
+
+t.test('a writer marks a volume, and another cluster neither uses nor deletes it', async (t) => {
+  const { volumes, started, start } = await open(t, folder(t));
+  volumes.originId = 'ours';
+  await start('reader', true);
+  t.same([volumes.declared, volumes.generations.listUnreported()], [[DB], undefined]);
+  await start('writer');
+  t.same(volumes.generations.listUnreported(), [{ ...DB, generation: 4 }]);
+  volumes.originId = 'theirs';
+  volumes.change({ create: [DB], delete: [DB] });
+  await start('stranger');
+  t.same(
+    [volumes.declared, started],
+    [[{ ...DB, generation: 4, cluster: 'ours' }], ['reader', 'writer']],
+  );
+});

@@ -55,6 +55,11 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
           {waiting !== undefined && <a href={linkTo(['tasks', waiting.id])}>Show why it waits</a>}
         </p>
       )}
+      {service.warnings?.map(({ text }) => (
+        <p key={text}>
+          <b>Warning:</b> {text}.
+        </p>
+      ))}
       {unchecked !== undefined && (
         <p>
           The health check of <TaskLink id={unchecked.id} /> fails: {unchecked.message}

@@ -11,18 +11,34 @@ export interface Usage {
   readonly percent: number;
 }
 
+const usage = (name: string, part: number, all: number, keptPart = 0, format = count): Usage[] =>
+  all === 0
+    ? []
+    : [
+        {
+          name,
+          text: `${format(part)} of ${format(all)}${keptPart > 0 ? `, ${format(keptPart)} kept for services` : ''}`,
+          percent: Math.round((100 * part) / all),
+        },
+      ];
+
+/** What the node's machine uses. Empty if that is unknown. */
+export function listMeasured({ usage: measured }: NodeView): Usage[] {
+  if (measured === undefined) return [];
+  return [
+    ...usage('CPU', Math.round(measured.cpuMillis / 100) / 10, measured.totalCpuMillis / 1000),
+    ...usage('Memory', measured.memoryMiB, measured.totalMemoryMiB, 0, memory),
+    ...Object.entries(measured.disks).flatMap(([use, { freeMiB, totalMiB }]) =>
+      usage(`Disk for ${use}`, totalMiB - freeMiB, totalMiB).map((each) => ({
+        ...each,
+        text: `${memory(freeMiB)} free`,
+      })),
+    ),
+  ];
+}
+
 /** What the node's tasks have reserved of each resource that it offers. */
 export function listUsage({ used, kept, capacity, devices, usedDevices }: NodeView): Usage[] {
-  const usage = (name: string, part: number, all: number, keptPart = 0, format = count): Usage[] =>
-    all === 0
-      ? []
-      : [
-          {
-            name,
-            text: `${format(part)} of ${format(all)}${keptPart > 0 ? `, ${format(keptPart)} kept for services` : ''}`,
-            percent: Math.round((100 * part) / all),
-          },
-        ];
   return [
     ...usage('Slots', used.slots, capacity.slots, kept?.slots),
     ...usage(

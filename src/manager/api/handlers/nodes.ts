@@ -26,10 +26,12 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
     const { leadership } = replica;
     const token = replica.state.access.nodeOwners.get(node.id)?.token;
     const recentFailures = countFailures(node);
+    const usage = leadership?.usage.get(node.id);
     return {
       ...nodeWithDates(nodeView(node), replica.state.clockSegments),
       ...(node.queues && { queues: node.queues }),
       ...(recentFailures !== undefined && { recentFailures }),
+      ...(usage && { usage }),
       failureRates: listFailureRates(replica, node),
       joinToken: token === undefined ? null : { id: token.id, name: token.name },
       busyMs:

@@ -46,6 +46,7 @@ export function splitReport(
         ports,
         restarts,
         ...(imageDigest && { imageDigest }),
+        ...(item.instance.imageVolumes && { imageVolumes: item.instance.imageVolumes }),
       };
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, instance };
       bytes += measureJson(instance, MAX_JSON_DEPTH);

@@ -1,4 +1,4 @@
-import { findVolumeProblem, listVolumeUsers } from '../../../cluster/queries/volumes.js';
+import { findVolumeProblem, isHome, listVolumeUsers } from '../../../cluster/queries/volumes.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { toWallTime } from '../../../model/dates.js';
 import { nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
@@ -16,7 +16,9 @@ import { untilConsistent } from './reads.js';
 function toVolumeView(state: ClusterState, volume: Volume): VolumeView {
   const { name, nodeId } = volume;
   const problem = findVolumeProblem(state, volume);
-  const unusable = state.nodes.get(nodeId)?.state === 'ready' ? 'missing' : 'unavailable';
+  const node = state.nodes.get(nodeId);
+  const unusable =
+    node?.state !== 'ready' ? 'unavailable' : isHome(node, volume) ? 'outdated' : 'missing';
   return {
     name,
     ...(volume.application && { application: volume.application }),
@@ -61,7 +63,8 @@ export function volumeHandlers({ replica }: HandlersOptions) {
 
     moveVolume: async ({ params: { id }, body }, { caller = null }) => {
       const nodeId = toNodeId(body.nodeId);
-      await proposeOrThrow(replica, { type: 'moveVolume', id, nodeId }, caller);
+      const { allowOutdated = false } = body;
+      await proposeOrThrow(replica, { type: 'moveVolume', id, nodeId, allowOutdated }, caller);
       return getView(id, caller);
     },
 

@@ -1,4 +1,6 @@
 import { getReplacementWait } from '../../../cluster/queries/start-deadlines.js';
+import { USAGE_INTERVAL_MS } from '../../../model/node-usage.js';
+import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
 import { formatWorkerActor } from '../../../model/event.js';
 import type {
   Command,
@@ -40,6 +42,8 @@ import { TaskIds } from './task-ids.js';
 import { prepareItems, usesHistory, type PreparedItem } from './workflows/history.js';
 import { readHistory } from '../../../cluster/queries/history.js';
 
+/** So the leader gets about 200 measurements a second at most. */
+const USAGE_MS_PER_NODE = 5;
 const HISTORY_PAGE_BYTES = 1 << 20;
 
 /** The limit for what a worker declares about its node. */
@@ -61,7 +65,16 @@ export function workerHandlers(options: HandlersOptions) {
         taskId: toTaskId(attempt.taskId),
         epoch: epoch(attempt.epoch),
       }));
+      // A manager that has only just been elected may not have applied the restore yet.
+      if (body.volumes?.length && replica.leadership === null) await replica.read('worker');
+      const originId = replica.state.originId ?? config.clusterId;
       const spec = pickFields(NODE_SPEC, body);
+      spec.volumes =
+        body.volumes?.map((each) =>
+          (each.cluster ?? originId) === originId
+            ? toVolumeRef(each)
+            : { name: each.name, id: FOREIGN_ID },
+        ) ?? null;
       requireSize(
         spec,
         MAX_NODE_BYTES,
@@ -115,7 +128,9 @@ export function workerHandlers(options: HandlersOptions) {
         ).at(-1);
       const outcome = requireSuccess(reply, { replica, command, caller });
       if (outcome.code !== 'registered') throw unexpected(outcome);
+      if (body.usage) replica.leadership?.usage.set(command.nodeId, body.usage);
       return {
+        ...(replica.state.originId !== null && { originId: replica.state.originId }),
         cluster: signTimeline(
           getClusterRef(replica),
           options.ring == null ? [] : getTrustedCas(replica, options.ring),
@@ -145,7 +160,18 @@ export function workerHandlers(options: HandlersOptions) {
       const leadership = requireLeadership(replica);
       const node = requireSession(replica, params.id, body.session, caller);
       leadership.recordHeartbeat(node.id, node.session);
-      if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
+      if (body.items.length === 0) {
+        const { revision, nodes } = replica.state;
+        if (body.usage === undefined) return { verdicts: [], revision };
+        leadership.usage.set(node.id, body.usage);
+        return {
+          verdicts: [],
+          usageIntervalMs: Math.max(USAGE_INTERVAL_MS, nodes.size * USAGE_MS_PER_NODE),
+          unneededImages: await leadership.images.selectUnneeded(body.images ?? []),
+          revision,
+        };
+      }
+      const written = body.volumes && { volumes: body.volumes.map(toVolumeRef) };
       const { prepared, refused } = body.items.some(usesHistory)
         ? await prepareItems(submitDeps, node, body.items)
         : { prepared: body.items as PreparedItem[], refused: [] };
@@ -153,7 +179,7 @@ export function workerHandlers(options: HandlersOptions) {
       const outcomes = await Promise.all(
         batches.map(async ({ items, bytes }) => {
           const session = toSession(body.session);
-          const command: Command = { type: 'report', nodeId: node.id, session, items };
+          const command: Command = { type: 'report', nodeId: node.id, session, items, ...written };
           const [outcome] = await replica.propose([command], bytes, 'worker');
           return requireSuccess(outcome, { replica, command, caller });
         }),

@@ -5,6 +5,7 @@ import type { VersionReport } from '../../../cluster/commands/versions.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import type { PayloadReader } from '../../../model/payload.js';
+import type { NodeUsage } from '../../../model/node-usage.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import type { Versions } from '../../../model/versions.js';
@@ -72,6 +73,8 @@ export interface ControllerContext {
   readonly time: ClusterClock;
   readonly liveness: Liveness;
   readonly watches: Watches;
+  /** The last measurement of each node that is not lost. Workers send one when they register. */
+  readonly usage: ReadonlyMap<NodeId, NodeUsage>;
   readonly handoffCache: HandoffCache;
   readonly stats: LeadershipStats;
   /** The level that the disks of most managers have reached. Set by the disk controller. */

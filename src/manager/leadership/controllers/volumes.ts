@@ -1,17 +1,48 @@
+import type { ClusterState } from '../../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../../model/alert.js';
+import { isLow } from '../../../model/node-usage.js';
 import { planVolumes } from '../../../scheduler/volumes.js';
 import type { Controller, ControllerContext } from './controller.js';
 
+const MAX_DISK_ALERTS = 5;
+
 /** Chooses the nodes of the volumes that services and tasks name for the first time. */
-export function volumeController({ watches }: ControllerContext): Controller {
+export function volumeController({ watches, usage, host }: ControllerContext): Controller {
   let pass = 0;
   return {
     intervalMs: 100,
+    alerts: () => computeDiskAlerts(host.state, usage),
     *reconcile(state, now) {
       const commands = planVolumes(
-        { state, nowMs: now.cluster, isConnected: (nodeId) => watches.get(nodeId) !== undefined },
+        {
+          state,
+          usage,
+          nowMs: now.cluster,
+          isConnected: (nodeId) => watches.get(nodeId) !== undefined,
+        },
         pass++,
       );
       if (commands.length > 0) yield { commands };
     },
   };
+}
+
+/** Names the nodes with the least space for the volumes or images that they have. */
+function computeDiskAlerts({ nodes }: ClusterState, usage: ControllerContext['usage']): Alert[] {
+  const low = [...usage].flatMap(([id, { disks }]) => {
+    const use = nodes.get(id)?.readyVolumes.length && isLow(disks.volumes) ? 'volumes' : 'images';
+    const disk = disks[use];
+    return disk !== undefined && isLow(disk) ? [{ id, use, ...disk }] : [];
+  });
+  return low
+    .sort((a, b) => a.freeMiB - b.freeMiB)
+    .slice(0, MAX_DISK_ALERTS)
+    .map(({ id, use, freeMiB, totalMiB }) =>
+      createAlert(
+        'nodeDiskLow',
+        id,
+        `Node ${id} has ${freeMiB} of ${totalMiB} MiB free on the disk of its ${use}: free some space, or enlarge the disk.`,
+        `nodes/${encodeURIComponent(id)}`,
+      ),
+    );
 }

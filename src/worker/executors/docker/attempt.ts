@@ -30,11 +30,12 @@ import {
   DockerUnavailableError,
 } from './client.js';
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
-import { findDigest, findHealthCheck, pinImage } from './image.js';
+import { findDigest, findHealthCheck, listImageVolumes, pinImage } from './image.js';
 import { NETWORK_LABEL, type NetworkMembership, refuseApplicationNetwork } from './networks.js';
 import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
 import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
+import type { PulledImages } from './pulled-images.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
 import { toWorkflowVariables, writeResults } from '../results.js';
 import { succeedWith } from '../value-file.js';
@@ -56,6 +57,7 @@ import { setOwnerOnce } from '../../resources/volume-store.js';
 /** What an attempt needs from its executor. */
 export interface AttemptContext {
   readonly docker: DockerClient;
+  readonly images: PulledImages;
   readonly policy: ContainerPolicy;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -335,6 +337,7 @@ export class ContainerAttempt implements RunningAttempt {
       exec: (argv, signal) => docker.exec(id, argv.map(this.#context.fill), signal),
       address: Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null,
       imageDigest: findDigest(this.#run.image, image),
+      imageVolumes: listImageVolumes(image),
       healthCheck: findHealthCheck(image),
     });
   }
@@ -386,8 +389,10 @@ export class ContainerAttempt implements RunningAttempt {
   async #tryCreate(run: ContainerRun, writes: readonly WriteAccess[]): Promise<string | null> {
     const { docker, containerName } = this.#context;
     try {
+      this.#context.images.use(run.image);
+      const image = await docker.toLocalName(run.image);
       await refuseApplicationNetwork(docker, run.network);
-      const request = this.#buildCreateRequest(await this.#joinNetwork(run), writes);
+      const request = this.#buildCreateRequest(await this.#joinNetwork({ ...run, image }), writes);
       return await this.#withNetwork(() => docker.create(containerName, request));
     } catch (error) {
       if (!(error instanceof DockerApiError)) throw error;
@@ -440,13 +445,15 @@ export class ContainerAttempt implements RunningAttempt {
   }
 
   async #pull(image: string): Promise<void> {
-    await pullImage(image, {
-      docker: this.#context.docker,
-      clock: this.#context.clock,
-      timeoutMs: this.#run.pullTimeout ?? CONTAINER_OPTIONS.pullTimeout,
-      signal: this.#preparing.signal,
-      progress: (fraction, message) => this.#hooks.progress(fraction, message),
-    });
+    await this.#context.images.track(image, () =>
+      pullImage(image, {
+        docker: this.#context.docker,
+        clock: this.#context.clock,
+        timeoutMs: this.#run.pullTimeout ?? CONTAINER_OPTIONS.pullTimeout,
+        signal: this.#preparing.signal,
+        progress: (fraction, message) => this.#hooks.progress(fraction, message),
+      }),
+    );
     this.#pulled = true;
   }
 

@@ -8,6 +8,7 @@ import type Docker from 'dockerode';
 import { sleep, systemClock, type Timer } from '../../../shared/clock.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
 import type { TerminalSize } from '../../../protocol/schemas/exec.js';
+import { splitImageName } from '../../../protocol/image-name.js';
 import type { CommandRunner } from '../executor.js';
 import { signalNumber } from '../signals.js';
 import { findContextHost, type RegistryLogin } from './docker-config.js';
@@ -41,6 +42,7 @@ export interface ContainerState {
   readonly OOMKilled: boolean;
   /** In the format of RFC 3339. */
   readonly FinishedAt: string;
+  readonly StartedAt: string;
 }
 export interface ContainerSummary {
   readonly Id: string;
@@ -55,6 +57,7 @@ export interface ContainerSummary {
 interface ContainerDetails {
   readonly Id: string;
   readonly State: ContainerState;
+  readonly LogPath: string;
   /** The id of its image. */
   readonly Image: string;
   readonly Config: {
@@ -75,10 +78,13 @@ interface ContainerDetails {
 
 export interface ImageDetails {
   readonly Id?: string;
+  readonly RepoTags?: readonly string[] | null;
   /** Each is REPOSITORY@DIGEST. */
   readonly RepoDigests?: readonly string[] | null;
   readonly Config?: {
     readonly Shell?: readonly string[];
+    /** The keys are the paths of its VOLUME lines. */
+    readonly Volumes?: object | null;
     /** Durations are nanoseconds. 0 stands for the default. */
     readonly Healthcheck?: {
       readonly Test?: readonly string[];
@@ -117,6 +123,8 @@ export interface PullEvent {
 const TIMEOUT_MS = 60_000;
 /** The prefix of Podman's own API, which it serves on the same socket. */
 const LIBPOD = '/v4.0.0/libpod';
+const UNMOUNT_MS = 5000;
+const UNMOUNT_POLL_MS = 50;
 const MAX_EXEC_CHARS = 65_536;
 const MAX_LINE_BYTES = 16 << 20;
 
@@ -248,6 +256,39 @@ export class DockerClient {
     return this.#isPodman;
   }
 
+  /** The directory in which the engine keeps images and containers. */
+  async getDataDir(): Promise<string> {
+    return (await this.#get<{ readonly DockerRootDir: string }>('/info')).DockerRootDir;
+  }
+
+  listImages(): Promise<ImageDetails[]> {
+    return this.#get('/images/json');
+  }
+
+  /** The ids of the images of all containers, in any state and of any owner. */
+  async listUsedImages(): Promise<string[]> {
+    const containers = await this.#get<{ readonly ImageID: string }[]>('/containers/json?all=1');
+    return containers.map(({ ImageID }) => ImageID);
+  }
+
+  /** Removes a name or an id. The image goes with its last name, unless a container has it. */
+  async removeImage(name: string): Promise<void> {
+    await this.#request((docker) => docker.getImage(name).remove({ noprune: true })).catch(
+      ignoreStatus(404),
+    );
+  }
+
+  /** Podman forgets REPOSITORY@DIGEST when the image's tag moves on, so that becomes its id. */
+  async toLocalName(image: string): Promise<string> {
+    const { digest } = splitImageName(image);
+    if (digest === null || !(await this.isPodman())) return image;
+    const filters = encodeURIComponent(JSON.stringify({ digest: [digest] }));
+    const [found] = await this.#get<ImageDetails[]>(
+      `${LIBPOD}/images/json?all=true&filters=${filters}`,
+    );
+    return found?.Id ?? image;
+  }
+
   #get<Response>(path: string): Promise<Response> {
     return this.#request(async (docker) =>
       JSON.parse(await text(await openStream(docker, 'GET', path))),
@@ -267,6 +308,13 @@ export class DockerClient {
       async (docker) => text(await openStream(docker, 'POST', `/containers/${id}/wait`)),
       null,
     );
+    if (!(await this.isPodman())) return;
+    // While Podman unmounts a container that has stopped, its files seem to be missing or empty.
+    for (let waitedMs = 0; waitedMs < UNMOUNT_MS; waitedMs += UNMOUNT_POLL_MS) {
+      const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
+      if (State.Status === 'exited') return;
+      await sleep(systemClock, UNMOUNT_POLL_MS);
+    }
   }
 
   /** Sends the stop signal, then SIGKILL after `graceS` seconds. Ignores a finished container. */
@@ -282,9 +330,10 @@ export class DockerClient {
     if (State.Status === 'exited') return true;
     if (HostConfig.Init !== true) return false;
     const bit = 1n << BigInt((signalNumber(Config.StopSignal || 'SIGTERM') ?? 9) - 1);
+    // Podman runs ps in the container, and does not select the processes for it.
+    const options = `${(await this.isPodman()) ? '-eo' : '-o'} pid,ppid,ignored`;
     const { Processes }: { readonly Processes: readonly string[][] } = await this.#request(
-      (docker, abortSignal) =>
-        docker.getContainer(id).top({ ps_args: '-o pid,ppid,ignored', abortSignal }),
+      (docker, abortSignal) => docker.getContainer(id).top({ ps_args: options, abortSignal }),
     );
     // The init process passes the signal to its child only.
     const pids = new Set(Processes.map(([pid]) => pid));

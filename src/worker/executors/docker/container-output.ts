@@ -1,3 +1,4 @@
+import { stat } from 'node:fs/promises';
 import type { Clock } from '../../../shared/clock.js';
 import type { WallTime } from '../../../model/time.js';
 import type { AttemptOutput } from '../output.js';
@@ -116,12 +117,21 @@ export class ContainerOutput {
     return this.#bridgeGap(id, "the worker restarted, and the engine's log is incomplete", signal);
   }
 
+  /** Podman replaces a full log by an empty file, which only the age of that file shows. */
+  async #hasNewLogFile(id: string): Promise<boolean> {
+    if (!(await this.#docker.isPodman())) return false;
+    const { LogPath, State } = await this.#docker.inspect(id);
+    const createdAt = (await stat(LogPath).catch(() => null))?.birthtimeMs;
+    return !createdAt || Math.floor(createdAt) > Date.parse(State.StartedAt);
+  }
+
   /** Skips what was copied before. Returns false as soon as the log may have been rotated. */
   async #readWholeLog(
     id: string,
     mode: 'check' | 'follow' | 'copy',
     signal: AbortSignal,
   ): Promise<boolean> {
+    if (await this.#hasNewLogFile(id)) return false;
     const offsets = { stdout: 0, stderr: 0 };
     let storedBytes = 0;
     const lines = this.#readLog(id, { follow: mode === 'follow' }, signal);

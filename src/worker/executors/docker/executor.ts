@@ -29,6 +29,7 @@ import { fetchValueFile } from './results-archive.js';
 import { toLocalName } from '../../../model/application.js';
 import { joinsNetwork } from '../../../model/addresses.js';
 import { ApplicationNetworks, type NetworkMembership } from './networks.js';
+import { PulledImages } from './pulled-images.js';
 import { ContainerReaper } from './reaper.js';
 import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
 import { pruneVolumeFiles } from './volume-files.js';
@@ -38,6 +39,7 @@ export interface ContainerExecutorOptions {
   /** The engine's unix socket. */
   readonly socket: string;
   readonly policy: ContainerPolicy;
+  readonly imageRetentionMs: number;
   readonly limits: AttemptContext['limits'];
   /** Whether this node has GPUs. If so, a container sees only those allocated to its task. */
   readonly hasGpus: () => boolean;
@@ -87,6 +89,9 @@ const REFUSED_STOP_SECONDS = 10;
  */
 export class ContainerExecutor implements Executor {
   readonly networks: ApplicationNetworks;
+  readonly images: PulledImages;
+  /** Where the engine keeps its images, or null until it has said so. */
+  dataDir: string | null = null;
   readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
   /** Containers of an earlier process of this worker, by epoch. */
@@ -111,6 +116,7 @@ export class ContainerExecutor implements Executor {
     this.#options = options;
     this.#docker = new DockerClient(options.socket);
     this.networks = new ApplicationNetworks(this.#docker, options.worker, options.logger);
+    this.images = new PulledImages(this.#docker, options);
   }
 
   /** Whether the engine responds. */
@@ -151,6 +157,7 @@ export class ContainerExecutor implements Executor {
       fill,
       files,
       docker: this.#docker,
+      images: this.images,
       policy,
       limits,
       clock,
@@ -299,10 +306,15 @@ export class ContainerExecutor implements Executor {
     if (isAvailable) for (const resolve of this.#engineWaiters.splice(0)) resolve();
     const wasAvailable = this.#engineAvailable === true;
     this.#engineAvailable = isAvailable;
+    if (isAvailable && !wasAvailable) void this.#findDataDir();
     if (isAvailable !== wasAvailable || hadFirewall !== this.networks.hasFirewall) onChange();
     if (isAvailable) await this.networks.sweep(retained);
     const soon = retained.some(({ State }) => State === 'exited') || this.#engineWaiters.length > 0;
     this.#sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
+  }
+
+  async #findDataDir(): Promise<void> {
+    this.dataDir = await this.#docker.getDataDir().catch(() => null);
   }
 
   async #adopt(listed: readonly ContainerSummary[]): Promise<void> {

@@ -1,5 +1,7 @@
+import { posix } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
-import { splitImageName } from '../../../protocol/image-name.js';
+import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../../model/image-volumes.js';
+import { omitDefaultRegistry, splitImageName } from '../../../protocol/image-name.js';
 import type { StartedContainer } from '../executor.js';
 import type { ImageDetails } from './client.js';
 
@@ -11,13 +13,14 @@ export function pinImage(run: ContainerRun, digest: string | null | undefined): 
   return { ...run, image, pull: run.pull === 'never' ? 'never' : 'missing' };
 }
 
-/** Docker leaves out what is the default in a name. Podman does not. */
-const toShortName = (name: string): string =>
-  splitImageName(name).repository.replace(/^((index\.)?docker\.io\/)?(library\/)?/, '');
+const toShortName = (name: string): string => omitDefaultRegistry(splitImageName(name).repository);
 
 /** The digest under which the repository of `name` has this image, or null if it was not pulled. */
 export function findDigest(name: string, { RepoDigests }: ImageDetails): string | null {
-  const pulled = RepoDigests?.find((each) => toShortName(each) === toShortName(name));
+  // Podman has a digest for what it has built too, under a name that no registry serves.
+  const pulled = RepoDigests?.find(
+    (each) => !each.startsWith('localhost/') && toShortName(each) === toShortName(name),
+  );
   const digest = splitImageName(name).digest ?? splitImageName(pulled ?? '').digest;
   return digest !== null && /^sha256:[0-9a-f]{64}$/.test(digest) ? digest : null;
 }
@@ -36,3 +39,10 @@ export function findHealthCheck({ Config }: ImageDetails): StartedContainer['hea
     startPeriod: StartPeriod / 1e6,
   };
 }
+
+/** The absolute paths of the image's VOLUME lines, sorted. */
+export const listImageVolumes = ({ Config }: ImageDetails): string[] =>
+  Object.keys(Config?.Volumes ?? {})
+    .map((path) => posix.resolve('/', path).slice(0, MAX_IMAGE_VOLUME_CHARS))
+    .sort()
+    .slice(0, MAX_IMAGE_VOLUMES);

@@ -1,5 +1,6 @@
 /** Copies files into and out of a container. A mount would need a shared file system. */
 import { type FileHandle, mkdtemp, open, rm } from 'node:fs/promises';
+import type { IncomingMessage } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -79,11 +80,24 @@ export async function fetchValueFile(
   const { default: tar } = await import('tar-stream');
   const readFirstEntry = (archive: Readable) =>
     new Promise<ValueFile>((resolve, reject) => {
+      if (isIrregular(archive)) return resolve(checkValueFile(false, 0) as ValueFile);
       const entries = tar.extract().on('entry', ({ type, size = 0 }, content) => {
         resolve(checkValueFile(type === 'file', size) ?? buffer(content));
       });
-      entries.on('error', reject).on('finish', () => resolve(NO_VALUE));
+      entries.on('error', reject).on('finish', () => reject(new Error(`it sent no ${path}`)));
       archive.on('error', (error) => entries.destroy(error)).pipe(entries);
     });
   return (await docker.readArchive(id, path, readFirstEntry)) ?? NO_VALUE;
+}
+
+/** The bits of a mode that Go's io/fs calls ModeType. A regular file has none of them. */
+const MODE_TYPE = 0x8f28_0000;
+
+/** Podman's archive has the target of a link, so only this header shows what the path is. */
+function isIrregular(archive: Readable): boolean {
+  const stat = (archive as IncomingMessage).headers['x-docker-container-path-stat'];
+  return (
+    typeof stat === 'string' &&
+    (JSON.parse(`${Buffer.from(stat, 'base64')}`).mode & MODE_TYPE) !== 0
+  );
 }

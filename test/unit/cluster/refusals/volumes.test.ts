@@ -1,7 +1,7 @@
 import t from '../../../exact-tap.js';
 import type { Command } from '../../../../src/model/command.js';
 import { epoch, nodeId } from '../../../../src/model/ids.js';
-import { MAX_VOLUMES } from '../../../../src/model/volume.js';
+import { FOREIGN_ID, MAX_VOLUMES } from '../../../../src/model/volume.js';
 import { slow } from '../../../slow.js';
 import { register, submit } from '../helpers.js';
 import {
@@ -136,4 +136,35 @@ t.test('a volume is not deleted while another node of its team has a copy', asyn
   c.accepts(withCopy('n'), withCopy('m'), ...ofOtherTeam(withCopy('o')));
   c.refuses(DELETE, conflict(/node m has a copy/));
   c.accepts(empty('m'), DELETE);
+});
+
+const at = (node: string, generation: number, id = '1') =>
+  register(node, { volumes: [{ name: 'v', id, generation }] });
+const force = (node: string) => ({ ...move(node), allowOutdated: true }) as Command;
+
+t.test('a volume moves to a copy that may lack data only if that is allowed', async () => {
+  const c = new Story();
+  c.accepts(at('n', 6), at('m', 4)).refuses(move('m'), conflict(/is outdated.*--allow-outdated/));
+  c.accepts(at('m', 5)).refuses(move('m'), conflict(/was made while a writer ran/));
+  c.accepts(at('m', 8, 'other')).refuses(move('m'), conflict(/of another volume/));
+  c.accepts(at('m', 6), move('m'), move('n'));
+  c.accepts(at('n', 2)).refuses(move('n'), conflict(/is outdated/));
+  c.accepts(force('n'), at('m', 6), move('n'));
+  // It has diverged, and the data of n was written later.
+  c.accepts(at('n', 10)).refuses(move('m'), conflict(/is outdated/));
+});
+
+t.test('a restored cluster does not return to the copy that a move has left', async () => {
+  const c = new Story();
+  c.accepts(at('n', 2), ...ofOtherTeam(at('o', 8)), move('n'));
+  c.accepts(at('m', 4)).refuses(move('n'), conflict(/is outdated/));
+  c.accepts(move('m'));
+});
+
+t.test('the volume of another cluster is not adopted, replaced or moved to', async () => {
+  const c = new Story();
+  c.accepts(at('m', 0, FOREIGN_ID)).refuses(DELETE, { code: 'volumeNotFound', id: 'v' });
+  c.refuses(create('m'), conflict(/belongs to another cluster/));
+  c.accepts(withCopy('n')).refuses(force('m'), conflict(/belongs to another cluster/));
+  c.accepts(DELETE);
 });

@@ -10,6 +10,7 @@ import { toSummary } from '../services/views.js';
 import { computeQueueAlerts } from './queue-alerts.js';
 import { computeScheduleAlerts } from './schedule-alerts.js';
 import { computeServiceAlerts } from './service-alerts.js';
+import { computeSpreadAlerts } from './spread-alerts.js';
 import { computeUnschedulableAlerts } from './unschedulable-alerts.js';
 import { computeWorkflowAlerts } from './workflow-alerts.js';
 
@@ -40,6 +41,7 @@ export function computeAlerts(
     ...computeScheduleAlerts(state, scope),
     ...computeWorkflowAlerts(state, replica.finished, scope, replica.clusterMs()),
     ...computeServiceAlerts(services, at),
+    ...computeSpreadAlerts(state, services),
     ...(cluster.nodes.ready > 0
       ? computeUnschedulableAlerts(state, scope)
       : computeNoNodeAlerts(cluster.tasks.pending)),

@@ -1,6 +1,7 @@
 import { withSingleNode } from './single-node.js';
 import { createPartCheck } from '../../../../cluster/commands/manifest.js';
 import { resolveSettings } from '../../../../cluster/commands/queues.js';
+import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
 import { checkApplication } from '../../../../cluster/queries/applications.js';
 import {
@@ -458,6 +459,7 @@ function planService(
   const isRetry = !replacesInstances && existing?.rollout.state === 'failed';
   const rollout = acceptsRollback ? 'complete' : isRetry && 'progressing';
   const rollouts = rollout ? [{ rollout: existing?.rollout.state }, { rollout }] : [];
+  const warnings = existing ? listImageVolumeWarnings(existing, parsed.template) : [];
   const isNew = current === undefined || existing?.isRemoving;
   const fields = isNew
     ? diff(null, keyFiles(definition), SERVICE_SHAPE)
@@ -475,6 +477,7 @@ function planService(
       action: isNew ? 'create' : replacesInstances || fields.length > 0 ? 'update' : 'none',
       fields,
       replacesInstances,
+      ...(warnings.length > 0 && { warnings }),
       fit: checkFit(state, parsed, replacesInstances, loads),
     },
     command,

@@ -1,3 +1,5 @@
+import { toVolumeVariable } from '../../../../model/volume.js';
+import { toLocalName } from '../../../../model/application.js';
 import { optionsOf } from '../../../../model/spec.js';
 import { requireSize } from '../../../shared/json-size.js';
 import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
@@ -363,19 +365,37 @@ function parseTask(
   };
 }
 
-/** It has what an instance has, except for what only one can hold, so that it runs beside them. */
+/** Nothing can be opened or created below this path. */
+const NO_VOLUME_PATH = '/dev/null/beforeRollout-has-no-writable-volumes';
+
+/**
+ * It has what an instance has, except for what only one can hold, so that it runs beside them. A
+ * write to their data must fail, or it would seem to succeed in the task's own files. So a container
+ * gets that data read-only. A program cannot be held to that, and gets an unusable path.
+ */
 function parseBeforeRollout(
   ...[replica, id, queue, definition, caller]: Parameters<typeof parseTask>
 ): InstanceTemplate['task'] | undefined {
   const { beforeRollout, mounts, volumes = [], devices: _, ...shared } = definition;
   if (beforeRollout === undefined) return undefined;
+  const withheld = volumes.filter(({ readOnly }) => !readOnly && shared.image === undefined);
+  // Only the id of an application's service has a dot.
+  const application = id.split('.').at(-2);
+  const paths = withheld.map(({ name }) => [
+    toVolumeVariable(toLocalName(application, name)),
+    NO_VOLUME_PATH,
+  ]);
   const own = {
     command: beforeRollout.command,
-    env: omitPortVariables(shared.env),
-    volumes: volumes.filter(({ readOnly }) => readOnly),
+    env: { ...omitPortVariables(shared.env), ...Object.fromEntries(paths) },
+    volumes: volumes
+      .filter((each) => !withheld.includes(each))
+      .map(({ shared: _, ...use }) => ({ ...use, readOnly: true })),
     exclusive: true,
     resources: { slots: 0 },
-    ...(mounts && { mounts: mounts.filter(({ readOnly }) => readOnly) }),
+    ...(mounts && {
+      mounts: mounts.map(({ shared: _, ...mount }) => ({ ...mount, readOnly: true })),
+    }),
   };
   try {
     return parseTask(replica, id, queue, { ...shared, ...own }, caller);

@@ -1,3 +1,4 @@
+import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import {
   countDesired,
   getRestartTime,
@@ -65,6 +66,7 @@ export function toSummary(
   const isIdle = service.replicas === 0 && !hasWork;
   const settled = isDegraded ? 'degraded' : 'ready';
   const { failure } = rollout;
+  const warnings = listImageVolumeWarnings(service, template);
   return {
     id,
     ...(service.application && { application: service.application }),
@@ -82,6 +84,7 @@ export function toSummary(
     },
     ...(hold && isUpdating && { held: true }),
     ...(beforeRolloutTaskId && { beforeRolloutTaskId }),
+    ...(warnings.length > 0 && { warnings }),
     failureCount,
     createdAt: toDate(replica, service.createdAt),
     revision,

@@ -1,0 +1,45 @@
+import { findEligibleNodes, observeAll } from '../../../../cluster/queries/services.js';
+import { getLabel } from '../../../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../../../model/alert.js';
+import { getVersion, type Service, toInstanceSpec } from '../../../../model/service.js';
+import type { ServiceSummary } from '../../../../protocol/schemas/services.js';
+
+const MAX_ALERTS = 5;
+
+/**
+ * Names the settled services that have at least two more instances in one zone than in another with
+ * a matching node. PERF: O(nodes) for each service with `spreadBy`.
+ */
+export function computeSpreadAlerts(
+  state: ClusterState,
+  summaries: readonly ServiceSummary[],
+): Alert[] {
+  return summaries
+    .filter(({ state: phase, counts }) => phase === 'ready' && counts.total === counts.desired)
+    .sort((a, b) => (a.id < b.id ? -1 : 1))
+    .flatMap(({ id }) => findSpreadAlert(state, state.services.byId.get(id) as Service) ?? [])
+    .slice(0, MAX_ALERTS);
+}
+
+function findSpreadAlert(state: ClusterState, service: Service): Alert | null {
+  const { id, spreadBy } = service;
+  if (spreadBy === null) return null;
+  const counts = new Map<string, number>();
+  const add = (node: NodeEntry, count: number): void => {
+    const zone = getLabel(node, spreadBy) ?? '';
+    if (zone !== '' || count > 0) counts.set(zone, (counts.get(zone) ?? 0) + count);
+  };
+  for (const node of findEligibleNodes(state, toInstanceSpec(service, getVersion(service))))
+    add(node, 0);
+  for (const { instance, state: health } of observeAll(state, id)) {
+    const nodeId = state.tasks.get(instance.id)?.status.nodeId;
+    const node = nodeId && state.nodes.get(nodeId);
+    if (node && health === 'healthy') add(node, 1);
+  }
+  const zones = [...counts].sort().sort(([, a], [, b]) => b - a);
+  const [most, least] = [zones[0], zones.at(-1)];
+  if (most === undefined || least === undefined || most[1] - least[1] < 2) return null;
+  const text = `Service ${id} has ${most[1]} instances in ${spreadBy}=${most[0]}, and ${least[1]} in ${spreadBy}=${least[0]}: make sure that there is room, then scale it up and down again.`;
+  return createAlert('spreadUneven', id, text, `services/${id}`);
+}

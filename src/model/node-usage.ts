@@ -1,0 +1,28 @@
+/** The space of one file system. Blocks that are reserved for root count as neither. */
+export interface DiskUsage {
+  /** What can still be written. */
+  readonly freeMiB: number;
+  /** What is used or free. */
+  readonly totalMiB: number;
+}
+
+/** What the whole machine of a node uses, as its worker has measured. It is not replicated. */
+export interface NodeUsage {
+  /** Busy thousandths of a core, on average since the measurement before. */
+  readonly cpuMillis: number;
+  /** 1000 for each core. */
+  readonly totalCpuMillis: number;
+  /** Memory in use, without caches that the kernel can drop. */
+  readonly memoryMiB: number;
+  /** Installed memory. */
+  readonly totalMemoryMiB: number;
+  /** The disks of its volumes and of its container engine, if it has them. They may be the same. */
+  readonly disks: { readonly volumes?: DiskUsage; readonly images?: DiskUsage };
+}
+
+/** How often a worker measures, unless the cluster is large. */
+export const USAGE_INTERVAL_MS = 5000;
+
+/** Whether less than a tenth of the disk is free. */
+export const isLow = (disk: DiskUsage | undefined): boolean =>
+  disk !== undefined && disk.freeMiB < disk.totalMiB / 10;

@@ -1,0 +1,47 @@
+import { pause } from '../client/retry.js';
+import { isLow, type NodeUsage, USAGE_INTERVAL_MS } from '../model/node-usage.js';
+import type { RegisterResponse } from '../protocol/schemas/workers.js';
+import type { Clock } from '../shared/clock.js';
+import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
+import type { PulledImages } from './executors/docker/pulled-images.js';
+
+/** Sends the leader what the machine uses, and asks which old images may be removed. */
+export class UsageReporter {
+  readonly measure: () => NodeUsage;
+  readonly #images: PulledImages | null;
+  readonly #clock: Clock;
+  #intervalMs = USAGE_INTERVAL_MS;
+
+  constructor(measure: () => NodeUsage, images: PulledImages | null, clock: Clock) {
+    this.measure = measure;
+    this.#images = images;
+    this.#clock = clock;
+  }
+
+  /** Runs until `signal` is aborted. A report that fails is not repeated. */
+  async run(
+    connection: ConnectionPort,
+    leader: string,
+    { id, session }: RegisterResponse,
+    signal: AbortSignal,
+  ): Promise<void> {
+    for (;;) {
+      await pause(this.#clock, this.#intervalMs, signal);
+      if (signal.aborted) return;
+      const usage = this.measure();
+      const report = async (images: string[]): Promise<readonly string[]> => {
+        const input = { params: { id }, query: {}, body: { session, items: [], usage, images } };
+        const result = await connection.call(leader, 'reportNode', input, {
+          timeoutMs: CALL_TIMEOUT_MS,
+          signal,
+        });
+        if (result.kind !== 'ok') return [];
+        this.#intervalMs = result.response.usageIntervalMs ?? this.#intervalMs;
+        return result.response.unneededImages ?? [];
+      };
+      await report([]);
+      // The end of a session must not wait for a slow engine.
+      void this.#images?.removeOld(isLow(usage.disks.images), report);
+    }
+  }
+}

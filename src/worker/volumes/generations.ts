@@ -1,0 +1,54 @@
+import { generationOf, toVolumeRef, type VolumeRef } from '../../model/volume.js';
+
+/**
+ * Raises the generation of a volume before its first writer starts, and after its last has ended.
+ * The cluster learns only of generations that are on the disk, so the real data is never outdated.
+ */
+export class Generations {
+  readonly #store: (volume: VolumeRef, expected: VolumeRef) => boolean;
+  /** The volumes that have writers, by name and id. */
+  readonly #open = new Map<string, { volume: VolumeRef; writers: number }>();
+  readonly #unreported = new Map<string, VolumeRef>();
+
+  /** `store` writes a generation if the directory is still as `expected`, and says whether it did. */
+  constructor(store: (volume: VolumeRef, expected: VolumeRef) => boolean) {
+    this.#store = store;
+  }
+
+  /** `found` is what the disk has now. Returns the function to call when the writer has ended. */
+  open(found: VolumeRef, epoch: number): () => void {
+    const key = `${found.name}/${found.id}`;
+    // With the epoch, the copy that was written last is the newer of two that have diverged.
+    const generation = 2 * Math.max(epoch, Math.ceil(generationOf(found) / 2)) + 1;
+    const entry = this.#open.get(key) ?? { volume: this.#raise(found, generation), writers: 0 };
+    this.#open.set(key, entry);
+    entry.writers++;
+    return () => {
+      if (--entry.writers > 0) return;
+      this.#open.delete(key);
+      this.#raise(entry.volume, 2 * Math.floor(generationOf(entry.volume) / 2) + 2);
+    };
+  }
+
+  /** What the next report must carry, if anything. */
+  listUnreported(): VolumeRef[] | undefined {
+    return this.#unreported.size === 0 ? undefined : [...this.#unreported.values()];
+  }
+
+  acknowledge(reported: readonly VolumeRef[]): void {
+    for (const volume of reported)
+      if (this.#unreported.get(volume.name) === volume) this.#unreported.delete(volume.name);
+  }
+
+  /** Call it if a directory was changed from outside. The next registration says what it has. */
+  forget(): void {
+    this.#unreported.clear();
+  }
+
+  #raise(before: VolumeRef, generation: number): VolumeRef {
+    const volume = toVolumeRef({ ...before, generation });
+    if (!this.#store(volume, before)) return before;
+    this.#unreported.set(volume.name, volume);
+    return volume;
+  }
+}

@@ -1,0 +1,116 @@
+/** What a worker does with the images of a real engine. */
+import { execSync } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Child } from '../../src/cli/lib/children.js';
+import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import t from '../exact-tap.js';
+import { temporary, TestCluster, WAIT_MS, waitFor } from './cluster.js';
+
+t.setTimeout(0);
+const LIMIT = { timeout: WAIT_MS };
+
+t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
+  const folder = temporary(t);
+  process.env['DOCKER_CONFIG'] = join(folder, 'docker');
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const registry = await engine.startRegistry({ a: 'secret' });
+  engine.docker('login', '-u', 'a', '-p', 'secret', registry);
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    workers: ['w1'],
+    workerArgs: ['--docker-host', engine.socket],
+  });
+  const { client, local } = cluster;
+  /** Returns the id of the image. */
+  const build = (name: string, change: string): string => {
+    execSync(
+      `tar -C ${engine.folder}/image -c . | docker import -c 'ENV PATH=/bin' -c '${change}' - ${name}`,
+      { env: engine.env },
+    );
+    return engine.docker('inspect', '-f', '{{.Id}}', name);
+  };
+  const idle = { network: 'none', command: ['sleep', '1000'], update: { minHealthyTime: 0 } };
+
+  await t.test('data that would be lost is named, and a migration cannot write', async (t) => {
+    build('database', 'VOLUME /data/ /lib/db');
+    const apply = (more: object, ...flags: string[]) => {
+      const db = {
+        ...idle,
+        image: 'database',
+        volumes: [{ name: 'db', target: '/data' }],
+        ...more,
+      };
+      writeFileSync(join(folder, 'file.json'), JSON.stringify({ services: { db } }));
+      return cluster.cli('apply', join(folder, 'file.json'), ...flags);
+    };
+    const { code, stderr } = await apply({
+      command: ['sh', '-c', 'echo rows > /data/file; sleep 1000'],
+      beforeRollout: { command: ['ls', '/data'] },
+    });
+    t.same(
+      [code, [...(stderr.match(/VOLUME at [^,]*/g) ?? [])]],
+      [0, ['VOLUME at /lib/db']],
+      stderr,
+    );
+    t.match(await apply({ image: 'database:2' }, '--dry-run'), { stdout: /VOLUME at \/lib\/db/ });
+    t.notMatch((await apply({ image: IMAGE }, '--dry-run')).stdout, /VOLUME/);
+    const command = ['sh', '-c', 'cat /data/file >&2; echo more >> /data/file'];
+    t.match(await apply({ beforeRollout: { command } }), {
+      code: 1,
+      stderr: /rows\n.*Read-only file system/,
+    });
+    await client.services.delete('db');
+  });
+
+  await t.test('a worker removes only what it has pulled, and nobody needs', async (t) => {
+    const ids = new Map<string, string>();
+    const publish = (name: string, tag = name): string => {
+      const image = `${registry}/app:${tag}`;
+      ids.set(name, build(image, `ENV NAME=${name}`));
+      engine.docker('push', image);
+      if (name !== 'foreign') engine.docker('rmi', image);
+      return image;
+    };
+    const toRun = (image: string) =>
+      ({ type: 'container', image, network: 'none', command: ['id'], pull: 'always' }) as const;
+    const run = async (image: string): Promise<void> => {
+      const { id } = await client.submit({ run: toRun(image), maxAttempts: 1 });
+      t.match(await client.waitFor(id, LIMIT), { result: { error: null } }, image);
+    };
+    await client.services.upsert('app', { ...idle, image: publish('pinned', 'latest') });
+    await client.services.waitFor('app', LIMIT);
+    await client.services.scale('app', 0);
+    await waitFor('the containers to go', () => engine.docker('ps', '-aq') === '');
+    for (const name of ['foreign', 'tagged', 'old', 'replaced']) await run(publish(name));
+    await run(publish('scheduled', 'replaced'));
+    engine.docker('tag', `${registry}/app:tagged`, 'mine');
+    engine.docker('tag', IMAGE, `${registry}/app:latest`);
+    await client.submit({ run: toRun(`${registry}/app:replaced`), delay: '1h' });
+
+    await local.stopOne(local.workers.get('w1') as Child);
+    await local.startWorker('w1', ['--image-retention', '0s']).ready;
+    const listLeft = (): string[] => {
+      const listed = engine.docker('images', '--all', '--quiet', '--no-trunc');
+      return [...ids].filter(([, id]) => listed.includes(id)).map(([name]) => name);
+    };
+    await waitFor(
+      'the removal',
+      () => !listLeft().includes('replaced'),
+      () => listLeft().join(),
+    );
+    await waitFor(
+      'its disk',
+      async () => (await client.nodes.get('w1')).usage?.disks.images !== undefined,
+    );
+    engine.docker('logout', registry);
+    await client.services.scale('app', 1);
+    t.match(
+      await client.services.waitFor('app', LIMIT),
+      { failureCount: 0 },
+      'without its registry',
+    );
+    t.same(listLeft(), ['pinned', 'foreign', 'tagged', 'scheduled']);
+  });
+});

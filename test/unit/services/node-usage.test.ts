@@ -1,0 +1,73 @@
+/** What the leader does with the measurements of nodes, and with their questions about images. */
+import t from '../../exact-tap.js';
+import { nodesOf, ServiceCluster } from './helpers.js';
+
+const withFree = (freeMiB: number) => ({
+  cpuMillis: 500,
+  totalCpuMillis: 2000,
+  memoryMiB: 300,
+  totalMemoryMiB: 1000,
+  disks: { volumes: { freeMiB, totalMiB: 1000 } },
+});
+const measure = (c: ServiceCluster, id: string, freeMiB: number, images: string[] = []) =>
+  c.call('reportNode', {
+    params: { id },
+    body: { session: c.workers.get(id)?.session, items: [], usage: withFree(freeMiB), images },
+  });
+const listAlerts = async (c: ServiceCluster): Promise<string[]> => {
+  await c.elapse(2000);
+  return (await c.call('getOverview')).alerts.map(({ code, subject }) => `${code} ${subject}`);
+};
+
+t.test('usage is shown without a write, until its node is lost', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const getUsage = async () => (await c.call('getNode', { params: { id: 'w1' } })).usage;
+  await c.elapse(500);
+  const { revision } = c.state;
+  await c.join('w1', 'a', 10, { usage: withFree(1), session: c.workers.get('w1')?.session });
+  t.same(await getUsage(), withFree(1));
+  await measure(c, 'w1', 2);
+  t.same([await getUsage(), c.state.revision], [withFree(2), revision]);
+  c.kill('w1');
+  await c.elapse(20_000);
+  t.equal(await getUsage(), undefined);
+});
+
+t.test('a nearly full disk gets a new volume only as the last resort', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b']);
+  const place = async (name: string) => nodesOf(await c.deploy(name, { volumes: [{ name }] }));
+  await measure(c, 'w1', 10);
+  await measure(c, 'w2', 500);
+  t.same([await place('a'), await place('b'), await listAlerts(c)], [['w2'], ['w2'], []]);
+  await measure(c, 'w2', 50);
+  t.same([await place('c'), await listAlerts(c)], [['w2'], ['nodeDiskLow w2']]);
+});
+
+t.test('an image is needed by kept versions, unfinished tasks and schedules', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  c.digest = `sha256:${'a'.repeat(64)}`;
+  for (const image of ['web:1', 'web:2']) await c.deploy('web', { image });
+  const task = (image: string) => ({ run: { type: 'container', image } });
+  await c.call('submitTask', { body: { id: 'later', ...task('job'), delay: '1h' } });
+  const array = { ...task(`tool:\${TAG}`), array: { matrix: { TAG: ['7'] } } };
+  await c.call('upsertSchedule', { body: { id: 's', every: '1h', task: array } });
+  const needed = ['web:1', 'web:2', `web@${c.digest}`, 'docker.io/library/job:latest', 'tool:7'];
+  const others = ['web:0', `web@sha256:${'b'.repeat(64)}`, 'job:1', 'tools:7'];
+  t.same((await measure(c, 'w1', 500, [...needed, ...others])).unneededImages, others);
+  await c.call('cancelTask', { params: { id: 'later' }, body: {} });
+  t.same((await measure(c, 'w1', 500, ['job'])).unneededImages, ['job']);
+});
+
+t.test('an uneven spread is an alert, whose advice ends it', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('web', { replicas: 3, spreadBy: 'zone' });
+  await c.deploy('plain', { replicas: 3 });
+  t.same(await listAlerts(c), []);
+  await c.join('w2', 'b');
+  t.same(await listAlerts(c), ['spreadUneven web']);
+  for (const replicas of [6, 3]) {
+    await c.scale('web', replicas);
+    await c.settle('web');
+  }
+  t.same(await listAlerts(c), []);
+});

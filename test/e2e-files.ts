@@ -8,6 +8,7 @@ export const E2E_FILES: readonly string[] = [
   'e2e/agent',
   'e2e/agent-directory',
   'e2e/agent-faults',
+  'e2e/agent-joining',
   'e2e/attempts',
   'e2e/backlog',
   'e2e/bulk',

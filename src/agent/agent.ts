@@ -1,13 +1,20 @@
 /** A manager in a thread and a worker beside it, for both `quorate agent` and `quorate/agent`. */
 import type { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient } from '../client/quorate-client.js';
-import { pause } from '../client/retry.js';
+import { pause, waitAtMost } from '../client/retry.js';
+import { QuorateError } from '../protocol/errors.js';
 import { systemClock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
 import type { WorkerCloseOptions } from '../worker/options.js';
-import type { ManagerInfo, ManagerMessage, ManagerSetup } from './messages.js';
 import { prepareThreadHeap } from '../manager/shared/heap-size.js';
+import type {
+  EmbeddedPorts,
+  ManagerInfo,
+  ManagerMessage,
+  ManagerSetup,
+  ThreadSetup,
+} from './messages.js';
 import { startManagerThread } from './start-thread.js';
 import { checkVolumesOption, prepareVolumesDir } from './volumes-dir.js';
 import type { AgentWorker, WorkerSetup } from './worker.js';
@@ -18,9 +25,13 @@ export const MANAGER_STOP_MS = 15_000;
 const MIN_RESTART_MS = 100;
 const MAX_RESTART_MS = 10_000;
 const STABLE_MS = 10_000;
+const METRICS_TIMEOUT_MS = 30_000;
 
 export interface AgentSetup<Worker extends AgentWorker> {
   readonly manager: ManagerSetup;
+  readonly embedded?: EmbeddedPorts;
+  /** Called when the agent begins to stop, also after a failure. */
+  readonly onClosing?: () => void;
   /** The directory for volumes, if the user has chosen one. */
   readonly volumes: string | undefined;
   readonly createWorker: (setup: WorkerSetup) => Worker;
@@ -34,9 +45,15 @@ export class RunningAgent<Worker extends AgentWorker> {
   readonly failed: Promise<Error>;
   /** Resolves when the manager accepts the agent's token. Rejects if the agent ends before. */
   readonly serving: Promise<ManagerInfo>;
+  /** Resolves when the manager is this agent's own: at the start, or with a takeover. */
+  readonly locked: Promise<void>;
+  /** Resolves when the thread has ended. */
+  readonly exited: Promise<unknown>;
   readonly #setup: AgentSetup<Worker>;
   readonly #thread: Thread;
-  readonly #exited: Promise<unknown>;
+  readonly #metricsWaiters = new Set<(text: string | null) => void>();
+  #isLocked = false;
+  #nodeNumber = 1;
   readonly #stopping = new AbortController();
   #token: string | undefined;
   #worker: Worker | null = null;
@@ -53,24 +70,35 @@ export class RunningAgent<Worker extends AgentWorker> {
     this.failed = new Promise((resolve) => {
       this.#settleFailed = resolve;
     });
+    let onLocked!: () => void;
+    this.locked = new Promise((resolve) => {
+      onLocked = resolve;
+    });
+    const { embedded = null } = setup;
     // The application's flags, such as a loader for TypeScript, are not meant for this file.
     const thread = startManagerThread({
-      workerData: setup.manager,
+      workerData: { ...setup.manager, embedded } satisfies ThreadSetup,
+      transferList: embedded === null ? [] : [embedded.calls, embedded.connections.port],
       execArgv: [],
       name: 'quorate-manager',
       resourceLimits: prepareThreadHeap(),
     });
     this.#thread = thread.on('error', (error) => this.#fail(error));
-    this.#exited = new Promise((resolve) => thread.once('exit', resolve));
+    this.exited = new Promise((resolve) => thread.once('exit', resolve));
     this.serving = new Promise((resolve, reject) => {
       thread.on('message', (message: ManagerMessage) => {
         if (message.type === 'log') setup.logger.log(...message.record);
-        else if (message.type === 'ready') {
+        else if (message.type === 'metrics') this.#onMetrics(message.text);
+        else if (message.type === 'locked') {
+          this.#isLocked = true;
+          onLocked();
+        } else if (message.type === 'ready') {
+          this.#nodeNumber = message.nodeNumber;
           this.#setToken(message.info.token);
           resolve(message.info);
         } else this.#fail(Object.assign(message.error, { code: message.code }));
       });
-      void this.#exited.then(() => reject(this.#whyEnded));
+      void this.exited.then(() => reject(this.#whyEnded));
     });
   }
 
@@ -79,13 +107,48 @@ export class RunningAgent<Worker extends AgentWorker> {
     return this.#worker;
   }
 
+  /** Call it only after `locked`. */
+  async findVolumesDir(): Promise<string> {
+    const { volumes, logger } = this.#setup;
+    return volumes ?? prepareVolumesDir((await this.serving).directory, logger);
+  }
+
+  /** The manager's metrics as text. Rejects with `shuttingDown`, or after a while with `noLeader`. */
+  async metrics(): Promise<string> {
+    let waiter!: (text: string | null) => void;
+    const response = new Promise<string | null>((resolve) => {
+      waiter = resolve;
+    });
+    this.#metricsWaiters.add(waiter);
+    if (this.#closing === null) this.#thread.postMessage('metrics');
+    else waiter(null);
+    const isInTime = await waitAtMost(systemClock, METRICS_TIMEOUT_MS, response);
+    this.#metricsWaiters.delete(waiter);
+    if (!isInTime)
+      throw new QuorateError(
+        'noLeader',
+        `the manager sent no metrics within ${METRICS_TIMEOUT_MS} ms`,
+      );
+    const text = await response;
+    if (text === null) throw new QuorateError('shuttingDown', 'the agent is closed');
+    return text;
+  }
+
+  #onMetrics(text: string | null): void {
+    for (const waiter of this.#metricsWaiters) waiter(text);
+  }
+
   /** Resolves when a new worker is registered. Rejects if it fails first, or if the agent closes. */
   async startWorker(): Promise<Worker> {
     const info = await this.serving;
-    const { volumes, createWorker, logger } = this.#setup;
-    const volumesDir = volumes ?? (await prepareVolumesDir(info.directory, logger));
+    const volumesDir = this.#isLocked ? await this.findVolumesDir() : null;
     if (this.#stopping.signal.aborted) throw this.#whyEnded;
-    const worker = createWorker({ ...info, token: this.#token, volumesDir });
+    const worker = this.#setup.createWorker({
+      ...info,
+      token: this.#token,
+      volumesDir,
+      nodeNumber: this.#nodeNumber,
+    });
     this.#worker = worker;
     try {
       await worker.start();
@@ -157,6 +220,7 @@ export class RunningAgent<Worker extends AgentWorker> {
   /** Stops the worker as `Worker.close` does, then the manager, and frees the directory. */
   async close(options?: WorkerCloseOptions): Promise<void> {
     this.#stopping.abort();
+    this.#setup.onClosing?.();
     await this.#worker?.close(options);
     this.#closing ??= this.#stopManager();
     await this.#closing;
@@ -165,8 +229,9 @@ export class RunningAgent<Worker extends AgentWorker> {
   async #stopManager(): Promise<void> {
     this.#thread.postMessage('stop');
     const timer = systemClock.after(MANAGER_STOP_MS, () => void this.#thread.terminate());
-    await this.#exited;
+    await this.exited;
     timer.cancel();
+    this.#onMetrics(null);
   }
 
   get #whyEnded(): Error {

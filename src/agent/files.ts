@@ -1,6 +1,6 @@
 /** What an agent keeps beside its manager's data. Short commands load this, so it imports little. */
-import { existsSync, readFileSync, readlinkSync, rmSync, symlinkSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, readFileSync, readlinkSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
+import { basename, dirname, join, resolve } from 'node:path';
 import { replaceFileSync } from '../../storage/files.js';
 
 /**
@@ -8,6 +8,16 @@ import { replaceFileSync } from '../../storage/files.js';
  * the Unix socket, and a file for each field of `AgentAccess`. storage/directory.ts ignores it.
  */
 export const getAgentFolder = (dataDir: string): string => join(dataDir, 'agent');
+
+/** The folder with the identity and logs of a worker. Each process on the directory has a number. */
+export const getNodeFolder = (dataDir: string, number: number): string =>
+  number === 1 ? getAgentFolder(dataDir) : join(getAgentFolder(dataDir), 'nodes', String(number));
+
+/** The absolute path without links, as far as it exists. */
+export function toRealPath(location: string): string {
+  const path = resolve(location);
+  return existsSync(path) ? realpathSync(path) : join(toRealPath(dirname(path)), basename(path));
+}
 
 /** The command that starts this data directory. */
 export const getStartCommand = (dataDir: string): 'agent' | 'manager' =>

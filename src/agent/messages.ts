@@ -1,4 +1,7 @@
 /** What an agent and the thread of its manager send to each other. */
+import type { MessagePort } from 'node:worker_threads';
+import { StorageError } from '../../storage/storage.js';
+import type { ThreadData } from '../worker/connection/thread.js';
 import type { LogLevel } from '../shared/logger.js';
 import type { ManagerOptions } from '../manager/options.js';
 import type { AgentAccess } from './files.js';
@@ -13,17 +16,43 @@ export interface ManagerSetup {
   readonly logsDebug: boolean;
 }
 
+/** The thread's ends of the channels for an embedded agent's client and worker. */
+export interface EmbeddedPorts {
+  readonly calls: MessagePort;
+  readonly connections: ThreadData;
+}
+
+export interface ThreadSetup extends ManagerSetup {
+  /** Null for `quorate agent`, which neither joins another agent nor can be joined. */
+  readonly embedded: EmbeddedPorts | null;
+}
+
 export interface ManagerInfo extends AgentAccess {
   readonly name: string;
   readonly directory: string;
   /** Whether the cluster has other managers, which may need this one's vote. */
   readonly hasPeers: boolean;
+  /** Whether it cannot get peers without a restart. */
+  readonly isAlone: boolean;
 }
 
-/** The only message in the other direction tells the thread to stop. */
+/** An agent that took the manager over at another address would cut the others off. */
+export const differentAgent = ({ directory, name, address }: ManagerInfo): StorageError =>
+  new StorageError(
+    'storageLocked',
+    `The data directory ${directory} is in use by the agent ${name} at ${address}. To join it, give the same name, listen and initialCluster. To change them, stop it first.`,
+  );
+
+/** A message to the thread. */
+export type AgentMessage = 'stop' | 'metrics';
+
+/** A message from the thread. */
 export type ManagerMessage =
   | { readonly type: 'log'; readonly record: [LogLevel, string, Record<string, unknown>] }
-  /** Sent again with each new token. */
-  | { readonly type: 'ready'; readonly info: ManagerInfo }
+  /** Sent again with each new token, and after each takeover. */
+  | { readonly type: 'ready'; readonly info: ManagerInfo; readonly nodeNumber: number }
+  /** The thread holds the directory's lock, and starts the manager. */
+  | { readonly type: 'locked' }
+  | { readonly type: 'metrics'; readonly text: string }
   /** Cloning an error drops its `code`. */
   | { readonly type: 'failed'; readonly error: Error; readonly code: unknown };

@@ -6,12 +6,15 @@ import { systemRandom } from '../shared/random.js';
 import { StoredIdentity } from '../worker/identity.js';
 import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';
 import { Worker } from '../worker/worker.js';
-import { getAgentFolder } from './files.js';
+import { getNodeFolder } from './files.js';
 import type { ManagerInfo } from './messages.js';
 
 /** What a worker needs from its agent. It can be sent to another process as JSON. */
 export interface WorkerSetup extends ManagerInfo {
-  readonly volumesDir: string;
+  /** Null while another agent has the manager, and with it the volumes. */
+  readonly volumesDir: string | null;
+  /** 1, unless another process serves that node of the directory. */
+  readonly nodeNumber: number;
 }
 
 /** A worker in this process or in another. */
@@ -36,11 +39,11 @@ export class InProcessWorker implements AgentWorker {
   setToken!: (token: string) => void;
 
   constructor(
-    { name, directory, address, token, volumesDir }: WorkerSetup,
+    { name, directory, address, token, volumesDir, nodeNumber }: WorkerSetup,
     options: Omit<WorkerOptions, 'managers' | 'token' | 'dataDir' | 'logger'>,
     logger: Logger,
   ) {
-    const { nodeId = name } = options;
+    const { nodeId = nodeNumber === 1 ? name : `${name}-${nodeNumber}` } = options;
     this.worker = new Worker({
       ...(getSocketPath(address) === null ? {} : { advertise: '127.0.0.1' }),
       ...options,
@@ -52,7 +55,7 @@ export class InProcessWorker implements AgentWorker {
       },
       // Not one for each address, as other workers have: the node must survive a move to TLS.
       identity: new StoredIdentity(
-        getAgentFolder(directory),
+        getNodeFolder(directory, nodeNumber),
         null,
         nodeId,
         systemRandom,

@@ -20,15 +20,21 @@ import { newestCaFingerprint } from './api/handlers/certificates.js';
 import { syncCas } from './bootstrap/keyring.js';
 import type { Keyring } from './keys/keyring.js';
 import { createHandlers } from './api/handlers/handlers.js';
-import { createHttpServer, type HttpServer } from './api/http/server.js';
+import { LocalServer } from './api/local.js';
+import { BodyBudget } from './api/http/body-budget.js';
+import { serveOnDemand } from './api/http/on-demand.js';
+import { Replies } from './api/http/replies.js';
+import type { HttpServer } from './api/http/server.js';
 import { HostCheck } from './api/http/host-check.js';
 import { WorkerGateway } from './api/workers/gateway.js';
 import type { Health } from './api/http/operations.js';
 import { WorkerRequests } from './api/workers/requests.js';
 import { createGatewaySource } from './api/workers/relay.js';
-import { acceptWorkerConnections } from './api/workers/websocket.js';
-import { createMetrics, createWriteHistogram, timedStorage } from './metrics.js';
 import { trimHeapAtRest } from './heap-trim.js';
+import { openLocalSocket } from './api/workers/local-socket.js';
+import type { MetricsPage } from '../metrics/page.js';
+import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
+import { createWriteHistogram, timedStorage } from './timed-storage.js';
 import { DiskWatch } from './disk-watch.js';
 import { startDiscovery } from './bootstrap/discovery.js';
 import { commitInitialAccess } from './bootstrap/initial-access.js';
@@ -60,6 +66,12 @@ export interface RunningManager {
    * to show the leader, and needs `adminToken`. Rejects with a QuorateError.
    */
   createAgentToken(secret: string, adminToken: string | undefined): Promise<string>;
+  /** Serves clients in this process. */
+  readonly local: LocalServer;
+  /** Connects a worker whose connections run in this thread. */
+  dial(authorization: string | undefined, events: SocketEvents): Socket;
+  /** The page of /metrics, which the first call loads. */
+  metrics(): Promise<MetricsPage>;
   /** Hands leadership over, ends calls, persists the state and closes everything. Idempotent. */
   stop(): Promise<void>;
   /** Resolves if the manager stops itself on a disk failure or broken invariant. Never rejects. */
@@ -133,6 +145,9 @@ export async function startManager(
   };
 
   try {
+    const socketPath = getSocketPath(config.at.api);
+    // Loading takes too long for a manager that already takes part in elections.
+    if (socketPath === null) await Promise.all([importHttp(), import('./metrics.js')]);
     const book = new PeerStore(config.directory, ({ message }) =>
       logger.log('error', `the boots of the other managers could not be synced: ${message}`),
     );
@@ -286,16 +301,26 @@ export async function startManager(
         ? null
         : scheduleBackups({ replica, clock, version, logger }, config.backups);
     closers.push(() => backups?.stop());
-    const metrics = createMetrics({
-      replica,
-      transport,
-      backups,
-      http: () => http?.stats ?? null,
-      writeSeconds,
-      disk,
-      version,
-      clock,
-    });
+    const { work } = replica;
+    const replies = new Replies(logger, clock, work, config.limits.maxBodyBytes);
+    let page: MetricsPage | null = null;
+    const metrics = async (): Promise<MetricsPage> => {
+      const { createMetrics } = await import('./metrics.js');
+      if (page !== null) return page;
+      page = createMetrics({
+        responses: replies.counts,
+        replica,
+        transport,
+        backups,
+        http: () => http?.stats ?? null,
+        writeSeconds,
+        disk,
+        version,
+        clock,
+      });
+      page.register(replies.seconds);
+      return page;
+    };
     const workerRequests = new WorkerRequests(clock);
     const handlers = createHandlers({
       replica,
@@ -331,27 +356,6 @@ export async function startManager(
         handlers.recordCertificate({ params: {}, query: {}, body: { serial } }, context);
       closers.push(syncCas(keyring, { replica, record, clock, logger }));
     }
-    const hostCheck = new HostCheck(members, config.allowHosts);
-    const server = await createHttpServer({
-      handlers,
-      work: replica.work,
-      hostCheck,
-      authorizer,
-      tls:
-        keyring === null
-          ? null
-          : { ring: keyring, own: config.apiCertificate ?? null, address: config.at.api },
-      limits: config.limits,
-      listen: getSocketPath(config.at.api) ?? listen.api,
-      health: createHealth(new Readiness(replica, clock), () => fatal),
-      metrics,
-      logger,
-      clock,
-      version,
-      dateMs: () => replica.dateMs(),
-    });
-    metrics.register(server.stats.seconds);
-    http = server;
     const gateway = new WorkerGateway({
       handlers,
       ...createGatewaySource(replica, call, { retire, ring: keyring }),
@@ -360,17 +364,55 @@ export async function startManager(
       clock,
       logger,
     });
-    acceptWorkerConnections(server.app.server, gateway, {
-      hostCheck,
-      authorizer,
-      work: replica.work,
-      maxMessageBytes: config.limits.maxBodyBytes,
-    });
-    closers.push(() => server.close());
-    closers.push(() => gateway.close());
-    const apiAddress = await server.listen().catch((error: unknown) => {
+    const bodies = new BodyBudget(config.limits.maxBodyBytes);
+    const api = { handlers, work, authorizer, bodies, replies, clock };
+    const local = new LocalServer(api);
+    const loadHttp = async (): Promise<HttpServer> => {
+      const [{ createHttpServer }, { acceptWorkerConnections }] = await importHttp();
+      const hostCheck = new HostCheck(members, config.allowHosts);
+      http = await createHttpServer({
+        ...api,
+        hostCheck,
+        tls:
+          keyring === null
+            ? null
+            : { ring: keyring, own: config.apiCertificate ?? null, address: config.at.api },
+        limits: config.limits,
+        listen: listen.api,
+        health: createHealth(new Readiness(replica, clock), () => fatal),
+        metrics,
+        logger,
+        version,
+        dateMs: () => replica.dateMs(),
+      });
+      acceptWorkerConnections(http.app.server, gateway, {
+        hostCheck,
+        authorizer,
+        work,
+        maxMessageBytes: config.limits.maxBodyBytes,
+      });
+      return http;
+    };
+    const cannotListen = (error: unknown): never => {
       throw listenError(error, 'the API', listen.api, '--listen');
-    });
+    };
+    let apiAddress = config.at.api;
+    try {
+      if (socketPath !== null)
+        closers.push(await serveOnDemand(socketPath, loadHttp, logger).catch(cannotListen));
+      else {
+        const server = await loadHttp();
+        closers.push(() => server.close());
+        await metrics();
+        apiAddress = await server.listen().catch(cannotListen);
+      }
+    } finally {
+      // These close before the server, which waits for the connections of workers.
+      closers.push(
+        () => gateway.close(),
+        () => local.close(),
+      );
+    }
     if (authorizer !== null) {
       const write = (): void =>
         console.write(
@@ -399,7 +441,18 @@ export async function startManager(
       version,
       server: config.serverId,
     });
-    return { apiAddress, replica, config, keyring, createAgentToken, stop, failed };
+    return {
+      apiAddress,
+      replica,
+      config,
+      keyring,
+      createAgentToken,
+      local,
+      dial: (authorization, events) => openLocalSocket(gateway, api, authorization, events),
+      metrics,
+      stop,
+      failed,
+    };
   } catch (error) {
     await stop().catch(() => undefined);
     throw (error as NodeJS.ErrnoException).code === 'ENOSPC'
@@ -407,6 +460,9 @@ export async function startManager(
       : error;
   }
 }
+
+const importHttp = () =>
+  Promise.all([import('./api/http/server.js'), import('./api/workers/websocket.js')]);
 
 /** Closes in reverse order, and continues after an error. Rejects with the first error. */
 async function closeAll(closers: (() => Promise<void> | void)[]): Promise<void> {

@@ -1,11 +1,11 @@
 import { X509Certificate } from 'node:crypto';
 import { findDegradedNodes, findSlowedNodes, findStuckTasks } from '../cluster/queries/trouble.js';
 import { statfs } from 'node:fs/promises';
-import type { Histogram } from 'prom-client';
-import type { Storage } from '../../storage/storage.js';
+import type { Histogram } from '../metrics/histogram.js';
+import type { Replies } from './api/http/replies.js';
 import type { Clock } from '../shared/clock.js';
 import { longestWaitSinceMs } from '../cluster/state/walk.js';
-import { createHistogram, MetricsPage, type Sample } from '../metrics/page.js';
+import { MetricsPage, type Sample } from '../metrics/page.js';
 import type { HttpStats } from './api/http/server.js';
 import { addQueueMetrics, listHandlers } from './queue-metrics.js';
 import { addNodeMetrics } from './node-metrics.js';
@@ -20,33 +20,11 @@ import { getStateLimit } from '../model/settings.js';
 
 const MAX_NAMED_SCHEDULES = 50;
 
-/** The storage with its synced writes timed. */
-export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram): Storage {
-  return {
-    recovered: storage.recovered,
-    write(batch) {
-      const startedAt = clock.nowMs();
-      return storage.write(batch).then(() => seconds.observe((clock.nowMs() - startedAt) / 1000));
-    },
-    readEntries: (from, to, maxBytes) => storage.readEntries(from, to, maxBytes),
-    getState: (key) => storage.getState(key),
-    scanState: (range) => storage.scanState(range),
-    openSnapshot: (options) => storage.openSnapshot(options),
-    stageSnapshot: (meta) => storage.stageSnapshot(meta),
-    close: () => storage.close(),
-  };
-}
-
-export const createWriteHistogram = (): Histogram =>
-  createHistogram(
-    'storage_write_duration_seconds',
-    'Synced writes to the data directory',
-    [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10],
-  );
-
 export interface MetricsSources {
   readonly replica: Replica;
   readonly transport: TcpTransport;
+  readonly responses: Replies['counts'];
+  /** Null until the HTTP server is loaded. */
   readonly http: () => HttpStats | null;
   readonly writeSeconds: Histogram;
   /** Null if this manager makes no backups by itself. */
@@ -457,16 +435,15 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
 
   counter('http_requests_total', 'Responses by route and status class', ['route', 'class'], () =>
-    Object.entries(http()?.responses ?? {}).flatMap(
-      ([route, { ok, rejected, failed }]): Sample[] =>
-        // Most routes are never called on most managers.
-        ok + rejected + failed === 0
-          ? []
-          : [
-              [{ route, class: '2xx' }, ok],
-              [{ route, class: '4xx' }, rejected],
-              [{ route, class: '5xx' }, failed],
-            ],
+    Object.entries(sources.responses).flatMap(([route, { ok, rejected, failed }]): Sample[] =>
+      // Most routes are never called on most managers.
+      ok + rejected + failed === 0
+        ? []
+        : [
+            [{ route, class: '2xx' }, ok],
+            [{ route, class: '4xx' }, rejected],
+            [{ route, class: '5xx' }, failed],
+          ],
     ),
   );
   gauge(

@@ -1,23 +1,11 @@
-import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client';
+import { Counter, collectDefaultMetrics, Gauge, type Metric, Registry } from 'prom-client';
+import type { Histogram } from './histogram.js';
 
 export type Sample = readonly [labels: { readonly [name: string]: string }, value: number];
 /** Reads a metric without or with labels. An empty list exports no sample. */
 type Source =
   | [read: () => number | [] | Promise<number>]
   | [labelNames: readonly string[], read: () => readonly Sample[]];
-
-/** The buckets for how long a task waits or runs, in seconds. */
-export const TASK_BUCKETS = [0.01, 0.1, 0.5, 2, 10, 60, 300, 1800, 7200, 43_200];
-
-/** Creates the histogram `quorate_NAME`. It is exported once it is registered with a page. */
-export function createHistogram(
-  name: string,
-  help: string,
-  buckets: number[],
-  labelNames: readonly string[] = [],
-): Histogram {
-  return new Histogram({ name: `quorate_${name}`, help, buckets, labelNames, registers: [] });
-}
 
 /** The `process_*` and `nodejs_*` metrics. All pages share them: their monitors cannot stop. */
 let processRegistry: Registry | null = null;
@@ -62,11 +50,23 @@ export class MetricsPage {
       : this.#registry.metrics();
   }
 
+  /** The text without the metrics of the process, which an application may export itself. */
+  async scrapeOwn(): Promise<string> {
+    const names = this.#registry.getMetricsAsArray().map(({ name }) => name);
+    const own = names.filter((name) => name.startsWith('quorate_'));
+    return `${(await Promise.all(own.map((name) => this.scrape(name)))).join('\n\n')}\n`;
+  }
+
   readonly counter = (name: string, help: string, ...source: Source): Counter =>
     new Counter(this.#configure(name, help, source));
   readonly gauge = (name: string, help: string, ...source: Source): Gauge =>
     new Gauge(this.#configure(name, help, source));
-  readonly register = (histogram: Histogram): void => this.#registry.registerMetric(histogram);
+  readonly register = (histogram: Histogram): void => {
+    const { name, help, labelNames } = histogram;
+    const definition = { name, help, labelNames, type: 'histogram' };
+    const get = () => ({ ...definition, values: [...histogram.samples()] });
+    this.#registry.registerMetric({ ...definition, get } as unknown as Metric);
+  };
 
   #configure(name: string, help: string, source: Source) {
     const [labelNames, read] = source.length === 1 ? [[], source[0]] : source;

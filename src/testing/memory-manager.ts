@@ -4,7 +4,9 @@ import { DEFAULT_OPTIONS } from '../../raft/raft-types.js';
 import { openStorage } from '../../storage/engine.js';
 import type { Clock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
-import type { ApiHandlers } from '../manager/api/api.js';
+import { BodyBudget } from '../manager/api/http/body-budget.js';
+import { Replies } from '../manager/api/http/replies.js';
+import { LocalServer } from '../manager/api/local.js';
 import { createHandlers } from '../manager/api/handlers/handlers.js';
 import { WorkerRequests } from '../manager/api/workers/requests.js';
 import { encodeAddressBook } from '../manager/members/address-book.js';
@@ -48,7 +50,7 @@ const unreachable = async () => ({ kind: 'unreachable', sent: false, reason: 'no
 
 export interface MemoryManager {
   readonly replica: Replica;
-  readonly handlers: ApiHandlers;
+  readonly local: LocalServer;
   readonly workerRequests: WorkerRequests;
 }
 
@@ -87,5 +89,15 @@ export async function startMemoryManager(clock: Clock, logger: Logger): Promise<
     workerRequests,
     version: packageVersion(),
   });
-  return { replica, handlers, workerRequests };
+  const { work } = replica;
+  const { maxBodyBytes } = CONFIG.limits;
+  const local = new LocalServer({
+    handlers,
+    work,
+    authorizer: null,
+    bodies: new BodyBudget(maxBodyBytes),
+    replies: new Replies(logger, clock, work, maxBodyBytes),
+    clock,
+  });
+  return { replica, local, workerRequests };
 }

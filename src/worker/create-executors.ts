@@ -21,7 +21,7 @@ import { openLimits } from './executors/exec/limits.js';
 import { SharedMemoryLimit } from './executors/exec/shared-memory-limit.js';
 import { createHandlerThreads } from './executors/handler/threads.js';
 import { findOwnInstance } from './own-instance.js';
-import { parseDurationOption, type WorkerOptions } from './options.js';
+import { type HandlerOptions, parseDurationOption, type WorkerOptions } from './options.js';
 
 /** The executors of a worker, and what they can do. */
 export interface ExecutorSet {
@@ -115,8 +115,8 @@ function resolveExecUser(
   return user;
 }
 
-function createHandlers(
-  options: WorkerOptions,
+export function createHandlers(
+  options: HandlerOptions,
   clock: Clock,
   logger: Logger,
 ): { readonly handler: Executor } & Pick<ExecutorSet, 'handlers' | 'close'> {
@@ -142,7 +142,7 @@ function createHandlers(
   };
 }
 
-export function getThreadCount({ threads = availableParallelism() }: WorkerOptions): number {
+export function getThreadCount({ threads = availableParallelism() }: HandlerOptions): number {
   if (!Number.isInteger(threads) || threads < 1)
     throw new RangeError(`threads: expected a whole number from 1, got ${threads}`);
   return threads;

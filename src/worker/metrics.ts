@@ -3,7 +3,8 @@ import { createServer, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { hostname } from 'node:os';
 import type { Endpoint } from '../shared/endpoint.js';
-import { createHistogram, MetricsPage, type Sample, TASK_BUCKETS } from '../metrics/page.js';
+import { Histogram, TASK_BUCKETS } from '../metrics/histogram.js';
+import { MetricsPage, type Sample } from '../metrics/page.js';
 import { problem } from '../protocol/errors.js';
 import { packageVersion } from '../shared/package.js';
 import type { Attempts } from './task/attempts.js';
@@ -113,7 +114,7 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
       );
     },
   );
-  attempts.runSeconds = createHistogram(
+  attempts.runSeconds = new Histogram(
     'worker_run_duration_seconds',
     'How long attempts of jobs ran here',
     TASK_BUCKETS,

@@ -11,6 +11,7 @@ import type { Executors } from './task/launch.js';
 import type { ContainerPolicy } from './executors/docker/policy.js';
 import type { Isolation } from './executors/exec/launcher.js';
 import type { WorkerIdentity } from './identity.js';
+import type { WorkerCredentials } from './connection/keys.js';
 import type { ConnectionPort } from './connection/port.js';
 import type { Resources } from '../model/model.js';
 import type { VolumeStore } from './resources/volume-store.js';
@@ -88,7 +89,7 @@ export interface WorkerOptions {
    * Leaves the process to the application, as `startAgent` does: the worker listens to no signal,
    * sets no exit code, and calls `onBlocked` instead of ending the process after `maxBlock`.
    */
-  readonly embedded?: { readonly onBlocked: (error: Error) => void };
+  readonly embedded?: Embedding;
   /**
    * For agents, which replace a revoked token: receives a function to call with each new token. A
    * worker that the managers reject then waits for one instead of stopping.
@@ -127,6 +128,33 @@ export interface WorkerOptions {
   readonly volumeStore?: VolumeStore;
   /** For tests: replaces the built-in executors. */
   readonly executors?: Executors;
+}
+
+/** How a worker cooperates with the application around it. */
+export interface Embedding {
+  /** Called in the middle of a handler that blocks the event loop for too long. */
+  readonly onBlocked: (error: Error) => void;
+  /** For agents: opens the connections in the agent's thread, so that they need none of their own. */
+  readonly connect?: (
+    managers: readonly string[],
+    credentials: WorkerCredentials,
+  ) => ConnectionPort;
+  /** For agents: called when the worker has loaded its handlers. */
+  readonly onControls?: (controls: WorkerControls) => void;
+}
+
+export type HandlerOptions = Pick<WorkerOptions, 'handlers' | 'threads' | 'maxBlock'>;
+/** Does for the attempts of some handlers what `Worker.close` does for all. */
+export type RemoveHandlers = (options: WorkerCloseOptions) => Promise<void>;
+
+/** What an agent can change in its started worker. */
+export interface WorkerControls {
+  /** Adds handlers, which replace those of the same names until they are removed. */
+  addHandlers(options: HandlerOptions): Promise<RemoveHandlers>;
+  /** Removes the handlers that the worker was created with. */
+  readonly removeHandlers: RemoveHandlers;
+  /** Gives volumes to a worker that has none. `isGiven` is true if the user has chosen `path`. */
+  openVolumes(path: string, isGiven: boolean): Promise<void>;
 }
 
 /** Whether it is a name or an IP address, without a port or brackets. */
@@ -219,4 +247,18 @@ export function parseDurationOption(name: string, value: number | string): numbe
   const ms = typeof value === 'number' ? value : parseDurationMs(value);
   if (ms >= 0) return ms;
   throw new RangeError(`${name}: expected milliseconds or a duration such as '30s', got ${value}`);
+}
+
+/** Throws if an option is unknown or invalid. */
+export function parseCloseOptions(options: WorkerCloseOptions) {
+  checkOptions('close', options, {
+    timeout: true,
+    stopTimeout: true,
+    keepContainers: true,
+    isLastNode: true,
+  });
+  return {
+    drainMs: parseDurationOption('timeout', options.timeout ?? 0),
+    graceMs: parseDurationOption('stopTimeout', options.stopTimeout ?? Number.POSITIVE_INFINITY),
+  };
 }

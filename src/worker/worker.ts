@@ -1,5 +1,6 @@
 import { resolve } from 'node:path';
-import { checkOptions } from '../client/check-options.js';
+import { type HandlerSet, HandlerSets } from './executors/handler/sets.js';
+import type { Executor } from './executors/executor.js';
 import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
 import { checkAddresses } from '../client/managers.js';
 import { waitAtMost } from '../client/retry.js';
@@ -21,6 +22,7 @@ import { Devices } from './resources/devices.js';
 import {
   createContainerExecutor,
   createExecutors,
+  createHandlers,
   getThreadCount,
   listAllowed,
 } from './create-executors.js';
@@ -41,7 +43,9 @@ import { openConnections } from './connection/thread.js';
 import type { MetricsServer } from './metrics.js';
 import {
   checkWorkerOptions,
-  parseDurationOption,
+  type HandlerOptions,
+  parseCloseOptions,
+  type RemoveHandlers,
   type WorkerCloseOptions,
   type WorkerOptions,
 } from './options.js';
@@ -56,6 +60,7 @@ import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
 import { createMeter } from './resources/meter.js';
 import { UsageReporter } from './usage.js';
+import type { VolumeStore } from './resources/volume-store.js';
 import { Volumes } from './volumes/volumes.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
 
@@ -195,18 +200,34 @@ export class Worker {
       clock: this.#clock,
       logger: this.#logger,
     });
-    const executors: Executors =
-      this.#containers === null ? others : { ...others, container: this.#containers };
+    const sets =
+      options.embedded?.onControls &&
+      new HandlerSets(createHandlers({}, this.#clock, this.#logger).handler);
+    const executors: Executors = {
+      ...others,
+      ...(this.#containers && { container: this.#containers }),
+      ...(sets && { handler: sets }),
+    };
     this.#runsInstances =
       options.executors === undefined && (executors.exec ?? executors.container) !== undefined;
     this.isolation = isolation;
     this.execUser = execUser;
     this.handlers = handlers.then((info) => {
       this.#handlerCapabilities = toCapabilities(info, options);
+      if (sets !== undefined)
+        this.#offerControls(sets, {
+          executor: others.handler as Executor,
+          info,
+          running: new Map(),
+          close,
+        });
       return info.names;
     });
     this.handlers.catch(() => {});
-    this.#closeExecutors = close;
+    this.#closeExecutors = () => {
+      close();
+      sets?.close();
+    };
     this.#events = new WorkerEmitter(this.#logger);
     this.#logs = new TaskLogs(this.#clock, this.#logger);
     this.#volumes = new Volumes({
@@ -390,6 +411,58 @@ export class Worker {
     if (this.#running !== null) await this.#session.updateSpec();
   }
 
+  #offerControls(sets: HandlerSets, first: HandlerSet): void {
+    sets.add(first);
+    this.#options.embedded?.onControls?.({
+      addHandlers: (options) => this.#addHandlers(sets, options),
+      removeHandlers: (options) => this.#removeHandlers(sets, first, options),
+      openVolumes: async (path, isGiven) => {
+        if (this.#stopping !== null) return;
+        const opening = this.#openVolumes(path, isGiven);
+        // A worker that stops meanwhile must wait, to free the directory.
+        this.#running = Promise.allSettled([this.#running, opening]).then(() => {});
+        await opening;
+        this.#session.reregister();
+      },
+    });
+  }
+
+  async #addHandlers(sets: HandlerSets, options: HandlerOptions): Promise<RemoveHandlers> {
+    const { handler, handlers, close } = createHandlers(options, this.#clock, this.#logger);
+    const info = await handlers.catch((cause: Error) => {
+      close();
+      const message = `the handler module ${cause.message}`;
+      throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
+    });
+    const set = { executor: handler, info, running: new Map(), close };
+    if (this.#stopping !== null) {
+      close();
+      throw new QuorateError(
+        'shuttingDown',
+        'the worker of this agent has stopped: close the agent, and start it again',
+      );
+    }
+    sets.add(set);
+    this.#handlerCapabilities = toCapabilities(sets.info, this.#options);
+    this.#session.reregister();
+    return (closeOptions) => this.#removeHandlers(sets, set, closeOptions);
+  }
+
+  async #removeHandlers(
+    sets: HandlerSets,
+    set: HandlerSet,
+    options: WorkerCloseOptions,
+  ): Promise<void> {
+    const { drainMs, graceMs } = parseCloseOptions(options);
+    sets.withdraw(set);
+    this.#handlerCapabilities = toCapabilities(sets.info, this.#options);
+    await waitAtMost(this.#clock, LAST_ASSIGNMENTS_MS, this.#updateSpec());
+    await waitAtMost(this.#clock, drainMs, Promise.all(set.running.values()));
+    for (const epoch of set.running.keys()) this.#attempts.stop(epoch, 'shutdown', graceMs);
+    await Promise.all(set.running.values());
+    sets.remove(set);
+  }
+
   async #run(): Promise<void> {
     this.#prepared = this.#prepare();
     if (await this.#prepared) await this.#session.run();
@@ -425,7 +498,9 @@ export class Worker {
     await this.handlers.catch((cause: Error) => {
       throw new Error(`the handler module ${cause.message}`, { cause });
     });
-    await this.#openVolumes();
+    const { volumeStore, volumes } = this.#options;
+    const source = volumeStore ?? volumes ?? this.#identity.volumesDir;
+    if (source !== null) await this.#openVolumes(source, volumes !== undefined);
     this.#containers?.images.open(this.#identity.imagesFile);
     await this.#containers?.open();
     await this.#refreshAddress();
@@ -446,23 +521,21 @@ export class Worker {
   }
 
   /** Without volumes it can still run all other tasks, so only a given directory must work. */
-  async #openVolumes(): Promise<void> {
-    const { volumeStore, volumes, embedded } = this.#options;
-    const source = volumeStore ?? volumes ?? this.#identity.volumesDir;
-    if (source === null) return;
+  async #openVolumes(source: string | VolumeStore, isGiven: boolean): Promise<void> {
+    const { embedded } = this.#options;
     const isolation = await this.isolation.catch(() => null);
     try {
       const open = async (): Promise<void> => {
         await this.#volumes.open(source, isolation !== 'group');
-        if (volumes === undefined && typeof source === 'string') ignoreInGit(source);
+        if (!isGiven && typeof source === 'string') ignoreInGit(source);
       };
       // Most applications have no volumes, and should not find a directory for them in their project.
-      if (embedded !== undefined && volumes === undefined && typeof source === 'string')
+      if (embedded !== undefined && !isGiven && typeof source === 'string')
         await this.#volumes.openOnDemand(source, open);
       else await open();
     } catch (cause) {
       const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
-      if (volumes === undefined) this.#logger.log('warn', message);
+      if (!isGiven) this.#logger.log('warn', message);
       else throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
     }
   }
@@ -480,10 +553,9 @@ export class Worker {
 
   #openConnections(managers: readonly string[]): ConnectionPort {
     const { nodeId, keysFile } = this.#identity;
-    const connection = openConnections(
-      managers,
-      { token: this.#token, nodeId, file: keysFile },
-      (error) => this.#fatal(error),
+    const open: typeof openConnections = this.#options.embedded?.connect ?? openConnections;
+    const connection = open(managers, { token: this.#token, nodeId, file: keysFile }, (error) =>
+      this.#fatal(error),
     );
     this.#serveRequests(connection);
     return connection;
@@ -584,17 +656,8 @@ export class Worker {
    * elsewhere without losing an attempt. Rejects, and keeps running, if an option is invalid.
    */
   async close(options: WorkerCloseOptions = {}): Promise<void> {
-    checkOptions('close', options, {
-      timeout: true,
-      stopTimeout: true,
-      keepContainers: true,
-      isLastNode: true,
-    });
-    this.#stopping ??= this.#shutDown(
-      parseDurationOption('timeout', options.timeout ?? 0),
-      parseDurationOption('stopTimeout', options.stopTimeout ?? Number.POSITIVE_INFINITY),
-      options,
-    );
+    const { drainMs, graceMs } = parseCloseOptions(options);
+    this.#stopping ??= this.#shutDown(drainMs, graceMs, options);
     return this.#stopping;
   }
 

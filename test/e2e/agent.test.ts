@@ -15,6 +15,7 @@ import t, { type Test } from '../exact-tap.js';
 import { type AgentAccess, readAccess } from '../../src/agent/files.js';
 import { type AgentOptions, startAgent } from '../../src/agent/index.js';
 import { freePort } from '../../src/cli/lib/children.js';
+import { getSocketPath } from '../../src/client/unix-socket.js';
 import { QuorateClient, type TaskRequest, Worker } from '../../src/index.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
@@ -171,7 +172,6 @@ t.test('every end of an embedded agent frees its directory', async (t) => {
 
   const { client, close, token } = await startAgent(options);
   t.equal(await client.run('double', 21, { id: 'kept' }), 42);
-  await t.rejects(startAgent(options), { code: 'storageLocked' });
   await Promise.all([close(), close()]);
   await close();
   await t.rejects(client.getTask('kept'), { code: 'shuttingDown' });
@@ -185,6 +185,39 @@ t.test('every end of an embedded agent frees its directory', async (t) => {
   t.teardown(() => renewed.close());
   t.notOk([token, other.token].includes(renewed.token), 'a revoked token is replaced');
   t.equal(await renewed.client.run('double', 1), 2);
+});
+
+t.test('an embedded agent works without HTTP until another process calls it', async (t) => {
+  const threads: unknown[] = [];
+  const onThread = (thread: unknown) => threads.push(thread);
+  process.on('worker', onThread);
+  t.teardown(() => process.off('worker', onThread));
+  const leaseMs = 1500;
+  const agent = await startAgent({
+    dataDir: temporary(t),
+    logger: silentLogger,
+    manager: { lease: `${leaseMs}ms`, workerHeartbeat: '200ms' },
+    handlers: {
+      blocks: (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms),
+    },
+  });
+  t.teardown(() => agent.close());
+  const { client, token } = agent;
+  // The HTTP server replaces the socket when it starts.
+  const readSocket = () => statSync(getSocketPath(agent.address) as string).ino;
+  const socket = readSocket();
+  await client.run('blocks', 2 * leaseMs);
+  await client.tokens.revoke(token.split('_')[3] as string);
+  await waitFor('a new token', () => agent.token !== token);
+  await client.run('blocks', 0);
+  const metrics = await agent.metrics();
+  t.match(metrics, /^quorate_nodes_lost_total 0$/m, 'a blocked handler loses no node');
+  t.match(metrics, /^quorate_task_run_duration_seconds_count 2$/m);
+  t.match(metrics, /^quorate_http_connections 0$/m);
+  t.notOk(/^(process|nodejs)_/m.test(metrics), "the metrics of the process are the application's");
+  t.same([threads.length, readSocket()], [1, socket]);
+  t.equal((await connect(t, agent).nodes.list()).length, 1);
+  t.not(readSocket(), socket);
 });
 
 t.test('an agent bootstraps no cluster where it may not be meant to', async (t) => {
@@ -237,12 +270,12 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
   app.child.stdin.write('\n');
   t.equal((await client.waitFor((await unanswered).id)).state, 'succeeded');
 
-  t.comment('a second process, and a restart after each way to die');
-  const second = startApp(t, options);
+  t.comment('the command does not join, and a restart after each way to die');
   const { pid } = app.child;
   await client.submit('steps', null, { id: 'stepped' });
   await waitFor('the wait', async () => (await client.listCheckpoints('stepped')).length === 2);
-  await second.printed(/is in use by another agent/);
+  const command = 'quorate agent --data-dir data --allow handlers';
+  await t.rejects(terminal.run(command), /is in use by another agent/);
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     const begun = join(terminal.home, signal);
     const { id } = await client.submit('hangs', begun, { backoff: { delay: 0 } });

@@ -29,6 +29,14 @@ export function ownsNode(
   return owner?.key === key && owner.token.id === tokenId;
 }
 
+/** The nodes of an agent are NAME, and NAME-2 and so on for further processes on its directory. */
+function isAgentNode({ access }: ClusterState, nodeId: NodeId, agent: string | undefined): boolean {
+  if (agent === undefined) return false;
+  const owner = access.nodeOwners.get(nodeId);
+  if (owner !== undefined) return access.tokens.get(owner.token.id)?.manager === agent;
+  return nodeId === agent || nodeId.replace(/-\d+$/, '') === agent;
+}
+
 /** Returns why `claimant` cannot have the name at the cluster time `at`, or null if it can. */
 export function checkClaim(
   state: ClusterState,
@@ -41,9 +49,7 @@ export function checkClaim(
   if (token === undefined) return { code: 'credentialRevoked', nodeId };
   const owner = state.access.nodeOwners.get(nodeId);
   // An agent with a new token gets its node back at once, and with it its attempts and volumes.
-  const agent = owner === undefined ? nodeId : state.access.tokens.get(owner.token.id)?.manager;
-  if (token.manager !== undefined && token.manager === agent && owner?.token.id !== token.id)
-    return null;
+  if (isAgentNode(state, nodeId, token.manager) && owner?.token.id !== token.id) return null;
   if (wasUsed(owner) && owner?.token.id !== claimant.tokenId)
     return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
   const isAlive = (state.nodes.get(nodeId)?.state ?? 'lost') !== 'lost';

@@ -25,7 +25,6 @@ import {
 import type { Transport } from '../../protocol/transport.js';
 import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import { createJoinIntent } from './join-intent.js';
-import { serveBootstrap } from './bootstrap-server.js';
 import { ignoreInGit } from '../../shared/git-ignore.js';
 
 export interface EnterResult {
@@ -136,9 +135,11 @@ export async function enterCluster(
   const closeServer =
     settings.tls === true || settings.isAlone === true
       ? () => Promise.resolve()
-      : await serveBootstrap(bootstrapper, settings.listen.api).catch((error: unknown) => {
-          throw listenError(error, 'the API', settings.listen.api, '--listen');
-        });
+      : await (await import('./bootstrap-server.js'))
+          .serveBootstrap(bootstrapper, settings.listen.api)
+          .catch((error: unknown) => {
+            throw listenError(error, 'the API', settings.listen.api, '--listen');
+          });
   void options.stop.then(() => bootstrapper.close());
   try {
     const identity = await bootstrapper.acquireIdentity();

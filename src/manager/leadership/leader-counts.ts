@@ -1,5 +1,5 @@
 import { OutcomeCounts } from '../../metrics/counts.js';
-import { createHistogram, TASK_BUCKETS } from '../../metrics/page.js';
+import { Histogram, TASK_BUCKETS } from '../../metrics/histogram.js';
 import { SKIP_REASONS, type SkipReason } from '../../model/schedule.js';
 import type { ClusterEvent } from '../../cluster/state/state.js';
 
@@ -12,12 +12,12 @@ type Finished = Extract<ClusterEvent, { type: 'finished' }>;
  */
 export class LeaderCounts {
   readonly ends = new OutcomeCounts({ succeeded: 0, failed: 0, cancelled: 0 });
-  readonly waitSeconds = createHistogram(
+  readonly waitSeconds = new Histogram(
     'task_wait_duration_seconds',
     'Time from when a task could run until it was assigned to a node, for each attempt',
     TASK_BUCKETS,
   );
-  readonly runSeconds = createHistogram(
+  readonly runSeconds = new Histogram(
     'task_run_duration_seconds',
     'How long attempts ran that finished their task',
     TASK_BUCKETS,

@@ -82,6 +82,12 @@ export class ConnectionClient implements ConnectionPort {
     }
   }
 
+  /** Fails the open calls. No leader is found any more. */
+  onThreadEnded(): void {
+    this.#target = null;
+    for (const listener of [...this.#pending.values()]) listener.onError(true, 'closed');
+  }
+
   findLeader(timeoutMs: number): Promise<string | null> {
     if (this.#closed || this.#target !== null)
       return Promise.resolve(this.#closed ? null : this.#target);

@@ -33,22 +33,27 @@ export type CredentialsCommand =
 /** A message with the number of its worker in this process. */
 export type Envelope<Message> = readonly [worker: number, message: Message];
 
-/** The main thread's handle to the connection thread, which all workers of a process share. */
-interface SharedThread {
-  readonly counts: Int32Array;
-  readonly thread: Thread;
+/** The main thread's end of the channel to a thread that holds connections (host.ts). */
+interface Channel {
   readonly port: MessagePort;
   readonly clients: Map<number, ConnectionClient>;
   /** PERF: all messages of one iteration of the event loop are posted as one. */
   commands: Envelope<ConnectionCommand | CredentialsCommand>[];
-  ticker: Timer | null;
+}
+/** The connection thread, which all workers of a process share. */
+interface SharedThread {
+  readonly thread: Thread;
+  readonly channel: Channel;
 }
 let shared: SharedThread | null = null;
 let lastWorker = 0;
+const counts = new Int32Array(new SharedArrayBuffer(8));
+/** The main loop ticks while any worker has connections. */
+let openWorkers = 0;
+let ticker: Timer | null = null;
 
-/** When the main loop ticked last, or -1 without a connection thread. */
-export const getLastTick = (): number =>
-  shared === null ? -1 : Atomics.load(shared.counts, LAST_TICK);
+/** When the main loop ticked last, or -1 if no worker has connections. */
+export const getLastTick = (): number => (openWorkers === 0 ? -1 : Atomics.load(counts, LAST_TICK));
 
 /**
  * Opens the connections of one worker in the connection thread. That thread responds to the
@@ -62,7 +67,6 @@ export function openConnections(
 ): ConnectionPort {
   shared ??= start();
   const state = shared;
-  const worker = ++lastWorker;
   const onError = (error: Error): void =>
     onCrash(
       new Error(`the connection thread crashed: ${error.message}`, {
@@ -70,6 +74,30 @@ export function openConnections(
       }),
     );
   state.thread.on('error', onError);
+  return connect(state.channel, managers, credentials, () => {
+    state.thread.off('error', onError);
+    if (state.channel.clients.size === 0) stop(state);
+  });
+}
+
+/** For a thread that exists anyway: it passes `data` to `hostConnections`, and workers call `open`. */
+export function createConnectionChannel() {
+  const { channel, data } = createChannel();
+  // The thread keeps the process running, and it may never be started.
+  channel.port.unref();
+  const open = (managers: readonly string[], credentials: WorkerCredentials): ConnectionPort =>
+    connect(channel, managers, credentials, () => {});
+  return { data, open };
+}
+
+function connect(
+  state: Channel,
+  managers: readonly string[],
+  credentials: WorkerCredentials,
+  onClose: () => void,
+): ConnectionPort {
+  const worker = ++lastWorker;
+  if (openWorkers++ === 0) tick();
   post(state, worker, { type: 'open', credentials });
   const client = new ConnectionClient({
     managers,
@@ -77,9 +105,9 @@ export function openConnections(
     post: (command) => post(state, worker, command),
     receive: (timeoutMs) => receive(state, worker, timeoutMs),
     onClose: () => {
-      state.thread.off('error', onError);
       state.clients.delete(worker);
-      if (state.clients.size === 0) stop(state);
+      if (--openWorkers === 0) ticker?.cancel();
+      onClose();
     },
   });
   state.clients.set(worker, client);
@@ -89,35 +117,31 @@ export function openConnections(
 }
 
 function post(
-  state: SharedThread,
+  state: Channel,
   worker: number,
   command: ConnectionCommand | CredentialsCommand,
 ): void {
   if (state.commands.push([worker, command]) === 1) systemClock.soon(() => flush(state));
 }
 
-function flush(state: SharedThread): void {
+function flush(state: Channel): void {
   if (state.commands.length > 0) state.port.postMessage(state.commands);
   state.commands = [];
 }
 
-function dispatch(state: SharedThread, events: readonly Envelope<ConnectionEvent>[]): void {
+function dispatch(state: Channel, events: readonly Envelope<ConnectionEvent>[]): void {
   for (const [worker, event] of events) state.clients.get(worker)?.onMessage(event);
 }
 
 /** Blocks until messages arrive. Returns those for this worker, and dispatches the rest. */
-function receive(
-  state: SharedThread,
-  worker: number,
-  timeoutMs: number,
-): readonly ConnectionEvent[] {
+function receive(state: Channel, worker: number, timeoutMs: number): readonly ConnectionEvent[] {
   flush(state);
-  const messageCount = Atomics.load(state.counts, MESSAGE_COUNT);
+  const messageCount = Atomics.load(counts, MESSAGE_COUNT);
   const next = (): readonly Envelope<ConnectionEvent>[] | undefined =>
     receiveMessageOnPort(state.port)?.message as readonly Envelope<ConnectionEvent>[] | undefined;
   let events = next();
   if (events === undefined) {
-    Atomics.wait(state.counts, MESSAGE_COUNT, messageCount, timeoutMs);
+    Atomics.wait(counts, MESSAGE_COUNT, messageCount, timeoutMs);
     events = next() ?? [];
   }
   dispatch(
@@ -127,40 +151,40 @@ function receive(
   return events.filter(([to]) => to === worker).map(([, event]) => event);
 }
 
-function start(): SharedThread {
-  const counts = new Int32Array(new SharedArrayBuffer(8));
+function createChannel(): { readonly channel: Channel; readonly data: ThreadData } {
   const { port1: port, port2: threadPort } = new MessageChannel();
+  const channel: Channel = { port, clients: new Map(), commands: [] };
+  port.on('message', (events: readonly Envelope<ConnectionEvent>[]) => dispatch(channel, events));
+  // If the thread has crashed, nothing else would end the open calls: their timeouts ran there.
+  port.on('close', () => {
+    for (const client of channel.clients.values()) client.onThreadEnded();
+  });
+  return { channel, data: { counts, port: threadPort } };
+}
+
+function start(): SharedThread {
+  const { channel, data } = createChannel();
   // Flags of the main program, such as --input-type, would break this file.
   const thread = startThread('connection/connection-thread.js', {
-    workerData: { counts, port: threadPort } satisfies ThreadData,
-    transferList: [threadPort],
+    workerData: data,
+    transferList: [data.port],
     execArgv: [],
     name: 'quorate-connections',
   });
-  const state: SharedThread = {
-    counts,
-    thread,
-    port,
-    clients: new Map(),
-    commands: [],
-    ticker: null,
-  };
-  tick(state);
+  const state = { thread, channel };
   thread.setMaxListeners(0);
   thread.on('error', () => stop(state));
-  port.on('message', (events: readonly Envelope<ConnectionEvent>[]) => dispatch(state, events));
   return state;
 }
 
-function tick(state: SharedThread): void {
+function tick(): void {
   // A block begins at any time before the next tick. The middle is the best guess.
-  Atomics.store(state.counts, LAST_TICK, getSharedMs() + TICK_INTERVAL_MS / 2);
-  state.ticker = systemClock.after(TICK_INTERVAL_MS, () => tick(state));
+  Atomics.store(counts, LAST_TICK, getSharedMs() + TICK_INTERVAL_MS / 2);
+  ticker = systemClock.after(TICK_INTERVAL_MS, tick);
 }
 
 function stop(state: SharedThread): void {
   if (shared === state) shared = null;
-  state.ticker?.cancel();
-  state.port.close();
+  state.channel.port.close();
   void state.thread.terminate();
 }

@@ -9,7 +9,9 @@ import {
   type Socket,
   type SocketEvents,
 } from '../../protocol/worker-messages.js';
-import type { WorkerKeys } from './keys.js';
+import { systemClock } from '../../shared/clock.js';
+import type { OpenDialer } from './host.js';
+import { WorkerKeys } from './keys.js';
 import { bearer } from '../../protocol/token.js';
 
 /** Assignment updates are split at a few megabytes, but a single task can be larger. */
@@ -44,6 +46,15 @@ function reportFailure(events: DialEvents, error: Error, address: string): void 
   if (permanentError === null) events.onClosed(errorMessage(error));
   else reportRejection(events, permanentError);
 }
+
+export const openDialer: OpenDialer = (credentials) => {
+  const keys = new WorkerKeys(credentials, systemClock);
+  return {
+    dial: createDialer(keys),
+    setToken: (token) => keys.setToken(token),
+    close: () => keys.close(),
+  };
+};
 
 /** Connects to managers with the worker's certificate, its token, or neither. */
 export const createDialer =

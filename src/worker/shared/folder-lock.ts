@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { lstatSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
-import { connect, createServer } from 'node:net';
+import { connect, createServer, type Socket } from 'node:net';
 import { basename, dirname, join } from 'node:path';
-import { openShortPath } from '../../client/unix-socket.js';
+import { connectToSocket, openShortPath } from '../../client/unix-socket.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import { createOwnDirectory } from './root-directory.js';
 
@@ -17,8 +17,12 @@ export interface FolderLock {
  * its own socket to `path`. That is atomic, and fails unless `path` is empty.
  *
  * Resolves to null if the folder is locked, also by this process. Rejects if it cannot be used.
+ * `accept` receives the connections to the socket, also those with which contenders test it.
  */
-export async function lockFolder(path: string): Promise<FolderLock | null> {
+export async function lockFolder(
+  path: string,
+  accept = (socket: Socket): void => void socket.destroy(),
+): Promise<FolderLock | null> {
   // Other users may pass the parents, as programs do to reach a volume, but not list them.
   createOwnDirectory(dirname(path), 0o711);
   createOwnDirectory(path, 0o711);
@@ -28,7 +32,7 @@ export async function lockFolder(path: string): Promise<FolderLock | null> {
   const parent = openShortPath(dirname(path));
   const lock = join(parent.path, basename(path));
   const own = `${lock}.${name}`;
-  const server = createServer((socket) => socket.destroy()).unref();
+  const server = createServer((socket) => accept(socket.on('error', () => {}))).unref();
   const release = async (): Promise<void> => {
     server.close();
     rmSync(join(path, name), { force: true });
@@ -50,6 +54,19 @@ export async function lockFolder(path: string): Promise<FolderLock | null> {
     throw error;
   } finally {
     parent.close();
+  }
+}
+
+/** Connects to the holder of a lock. Resolves to null if there is none, or it cannot be reached. */
+export async function connectToHolder(path: string): Promise<Socket | null> {
+  try {
+    const [name] = readdirSync(path);
+    if (name === undefined) return null;
+    const socket = connectToSocket(join(path, name)).on('error', () => {});
+    await once(socket, 'connect');
+    return socket;
+  } catch {
+    return null;
   }
 }
 

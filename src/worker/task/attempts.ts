@@ -1,4 +1,4 @@
-import type { Histogram } from 'prom-client';
+import type { Histogram } from '../../metrics/histogram.js';
 import { pickHints } from '../../model/attempts.js';
 import { waitAtMost } from '../../client/retry.js';
 import type { Clock } from '../../shared/clock.js';
@@ -196,7 +196,7 @@ export class Attempts {
     this.stop(earlier.assignment.epoch, 'superseded');
   }
 
-  stop(epoch: number, cause: StopReason | 'drain'): void {
+  stop(epoch: number, cause: StopReason | 'drain', maxGraceMs = this.#maxGraceMs): void {
     const reason = toStopReason(cause);
     const attempt = this.#byEpoch.get(epoch);
     if (attempt === undefined) return;
@@ -210,7 +210,7 @@ export class Attempts {
       attempt.stopWaiting?.();
     }
     if (run !== null) {
-      const graceMs = Math.min(assignment.stopTimeout, this.#maxGraceMs);
+      const graceMs = Math.min(assignment.stopTimeout, maxGraceMs);
       if (run instanceof InstanceAttempt) run.unlistAndStop(reason, graceMs, this.#maxDelayMs);
       else run.stop(reason, graceMs);
       attempt.reading?.abort();

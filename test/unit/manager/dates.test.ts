@@ -10,7 +10,8 @@ import { taskView } from '../../../src/cluster/queries/views.js';
 import { Cluster } from '../cluster/helpers.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
-import { createMetrics, createWriteHistogram } from '../../../src/manager/metrics.js';
+import { createWriteHistogram } from '../../../src/manager/timed-storage.js';
+import { createMetrics } from '../../../src/manager/metrics.js';
 import { readInline } from '../cluster/helpers.js';
 
 const DAY_MS = 86_400_000;

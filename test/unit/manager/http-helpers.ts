@@ -72,7 +72,7 @@ export async function serve(
     limits: DEFAULT_LIMITS,
     listen: { host: '127.0.0.1', port: 0 },
     health: { alive: () => null, ready: () => null },
-    metrics: { contentType: 'text/plain', scrape: async () => 'quorate_up 1\n' },
+    metrics: async () => ({ contentType: 'text/plain', scrape: async () => 'quorate_up 1\n' }),
     logger,
     clock: systemClock,
     version: '1.2.3',

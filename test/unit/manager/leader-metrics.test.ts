@@ -1,14 +1,14 @@
-import type { Histogram } from 'prom-client';
 /** The metrics of a leader. Uses virtual time. */
 import t from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { LeaderCounts } from '../../../src/manager/leadership/leader-counts.js';
 import { ReplicationLag } from '../../../src/manager/replica/lag.js';
+import type { Histogram } from '../../../src/metrics/histogram.js';
 import { VirtualCluster, succeeded } from './helpers.js';
 
-const read = async (histogram: Histogram, part: 'sum' | 'count'): Promise<number> =>
-  (await histogram.get()).values.find(({ metricName }) => metricName?.endsWith(part))?.value ?? 0;
+const read = (histogram: Histogram, part: 'sum' | 'count'): number =>
+  [...histogram.samples()].find(({ metricName }) => metricName.endsWith(part))?.value ?? 0;
 
 t.test(
   'a finished task is counted by the leader only, not by managers that replicate or catch up',
@@ -46,14 +46,14 @@ t.test(
       [...leader.replica.role.counts.ends.byHandler.values()],
       [{ succeeded: 1, failed: 0, cancelled: 0 }],
     );
-    t.ok((await read(leader.replica.role.counts.runSeconds, 'sum')) >= 5, 'the run time');
+    t.ok(read(leader.replica.role.counts.runSeconds, 'sum') >= 5, 'the run time');
     for (const { replica } of others) t.equal(replica.role.counts.ends.byHandler.size, 0);
     await sim.until(
       () => leader.replica.state.counts.pending === 0,
       'the next one is given to the node',
     );
-    t.equal(await read(leader.replica.role.counts.waitSeconds, 'count'), 2);
-    t.ok((await read(leader.replica.role.counts.waitSeconds, 'sum')) >= 2, 'the wait time of both');
+    t.equal(read(leader.replica.role.counts.waitSeconds, 'count'), 2);
+    t.ok(read(leader.replica.role.counts.waitSeconds, 'sum') >= 2, 'the wait time of both');
     t.equal(longestWaitSinceMs(state.queues, state.paused), null);
 
     const lags = () =>

@@ -16,7 +16,7 @@ async function closed(t: Test, maxConnections: number) {
     knows: (socket) => known.has(socket),
     admit: (_need, authorization, socket) => {
       if (authorization === undefined) throw new QuorateError('tokenMissing', 'a token is needed');
-      known.add(socket);
+      known.add(socket as Socket);
       return ANONYMOUS;
     },
   };

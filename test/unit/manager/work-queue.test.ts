@@ -150,7 +150,7 @@ t.test('only one scrape at a time goes before other requests', async (t) => {
   const scrape = () => new Promise<string>((resolve) => scrapes.push(resolve));
   const { server, base } = await serve(
     {},
-    { work, metrics: { contentType: 'text/plain', scrape } },
+    { work, metrics: async () => ({ contentType: 'text/plain', scrape }) },
   );
   t.teardown(() => server.close());
   for (const round of ['first', 'second']) {

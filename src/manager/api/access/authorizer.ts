@@ -68,16 +68,19 @@ export class Authorizer {
     return this.#known.has(socket);
   }
 
-  /** Returns the caller. Throws a QuorateError, or rejects with it after reading the latest state. */
+  /**
+   * Returns the caller. Throws a QuorateError, or rejects with it after reading the latest state.
+   * `socket` is null for a call within the process.
+   */
   admit(
     rule: AccessRule,
     authorization: string | undefined,
-    socket: Socket,
+    socket: Socket | null,
   ): Caller | Promise<Caller> {
     if (rule.role === 'anybody') return ANONYMOUS;
     const caller = this.#authenticate(rule.role, authorization, socket);
     const accept = (known: Caller): Caller => {
-      this.#known.add(socket);
+      if (socket !== null) this.#known.add(socket);
       if (known.queues !== undefined && rule.scoped === 'deny')
         throw outOfScope(known, `${rule.method} ${rule.path}`);
       return known;
@@ -88,7 +91,7 @@ export class Authorizer {
   #authenticate(
     requiredRole: RequiredRole,
     authorization: string | undefined,
-    socket: Socket,
+    socket: Socket | null,
   ): Caller | Promise<Caller> {
     const { ring: keyring } = this.#options;
     const certified = this.#certificates.authenticate(

@@ -48,7 +48,7 @@ export class CertificateVerifier {
    * time.
    */
   authenticate(
-    socket: Socket,
+    socket: Socket | null,
     authorization: string | undefined,
     isRenewal: boolean,
   ): Caller | Promise<Caller> | null {

@@ -1,10 +1,9 @@
 import type { FastifyInstance } from 'fastify';
 import { isUtf8 } from 'node:buffer';
-import type { IncomingHttpHeaders, ServerResponse } from 'node:http';
+import type { IncomingHttpHeaders } from 'node:http';
 import { QuorateError } from '../../../protocol/errors.js';
-import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
-import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from './parse-budget.js';
+import { MIN_COUNTED_BYTES, type ParseBudget, scanJson } from './parse-budget.js';
 import { parseDocument } from '../../../model/json-numbers.js';
 
 const BYTE_ORDER_MARK = '\ufeff';
@@ -12,6 +11,12 @@ const BYTE_ORDER_MARK = '\ufeff';
 export const MIN_SCANNED_LENGTH = 256 << 10;
 /** Parsing this much takes about one slice of the work queue. */
 export const PART_BYTES = 512 << 10;
+
+/** The response that a body waits for, over HTTP or within the process. */
+export interface OpenResponse {
+  readonly destroyed: boolean;
+  once(event: 'close', listener: () => void): unknown;
+}
 
 /** A JSON body that is not parsed yet (queueing.ts). */
 export class JsonBody {
@@ -28,7 +33,7 @@ export class JsonBody {
   }
 
   /** Holds heap of the budget until `response` has ended. Throws a QuorateError. */
-  parse(response: ServerResponse): unknown {
+  parse(response: OpenResponse): unknown {
     const bytes = this.#bytes;
     const scan = bytes.length >= MIN_SCANNED_LENGTH ? scanJson(bytes) : null;
     if (scan !== null && scan.depth > MAX_TEXT_DEPTH) throw tooDeep();
@@ -37,7 +42,7 @@ export class JsonBody {
   }
 
   /** Like `parse`, but an array is parsed in parts, with a `pause` after each. */
-  async parseInParts(response: ServerResponse, pause: () => Promise<void>): Promise<unknown> {
+  async parseInParts(response: OpenResponse, pause: () => Promise<void>): Promise<unknown> {
     const parts: Buffer[] = [];
     let heapBytes = 0;
     for (let start = 0; start <= this.#bytes.length; ) {
@@ -66,7 +71,7 @@ export class JsonBody {
     return items;
   }
 
-  #reserve(response: ServerResponse, heapBytes?: number): void {
+  #reserve(response: OpenResponse, heapBytes?: number): void {
     const budget = this.#budget;
     const reserved = budget.reserve(this.#bytes, heapBytes);
     if (typeof reserved !== 'number') throw reserved;
@@ -92,8 +97,7 @@ function parseText(whole: string, where: string): unknown {
   }
 }
 
-export function registerBodies(app: FastifyInstance): void {
-  const budget = new ParseBudget(getOldSpaceBytes() / 4);
+export function registerBodies(app: FastifyInstance, budget: ParseBudget): void {
   app.removeAllContentTypeParsers();
   app.addContentTypeParser('application/json', { parseAs: 'buffer' }, (request, body, done) => {
     done(unsupportedBody(request.headers), new JsonBody(body as Buffer, budget));

@@ -1,41 +1,64 @@
 import { Transform } from 'node:stream';
 import type { FastifyInstance } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
+import { getOldSpaceBytes } from '../../shared/heap-size.js';
+import { ParseBudget } from './parse-budget.js';
 
 /** How many of the largest bodies can be in memory at once. */
 export const MAX_FULL_SIZE_BODIES = 8;
-/** PERF: bodies under 10,000 bytes skip the budget. They add up to at most 200 MB. */
-const MAX_UNCOUNTED_DIGITS = 4;
+/** PERF: smaller bodies skip the budget. They add up to at most 200 MB. */
+export const MIN_HELD_BYTES = 10_000;
 const RETRY_MS = 500;
 
-/** Limits the memory for bodies. A request that exceeds it gets 429 before its body is read. */
-export function limitBodies(app: FastifyInstance, maxBodyBytes: number): void {
-  let left = MAX_FULL_SIZE_BODIES * maxBodyBytes;
+/** Limits the memory for the bodies of all requests, as they were received and parsed. */
+export class BodyBudget {
+  readonly maxBodyBytes: number;
+  readonly parsed = new ParseBudget(getOldSpaceBytes() / 4);
+  #left: number;
+
+  constructor(maxBodyBytes: number) {
+    this.maxBodyBytes = maxBodyBytes;
+    this.#left = MAX_FULL_SIZE_BODIES * maxBodyBytes;
+  }
+
+  /** Returns `overloaded`, or null if the bytes fit. The caller must release them then. */
+  hold(bytes: number): QuorateError | null {
+    if (bytes > this.#left)
+      return new QuorateError(
+        'overloaded',
+        `this manager has too many large bodies in memory: ${this.#left} bytes are left`,
+        RETRY_MS,
+      );
+    this.#left -= bytes;
+    return null;
+  }
+
+  release(bytes: number): void {
+    this.#left += bytes;
+  }
+}
+
+/** A request that exceeds the budget gets 429 before its body is read. */
+export function limitBodies(app: FastifyInstance, budget: BodyBudget): void {
   app.addHook('preParsing', (request, reply, payload, done) => {
     const length = request.headers['content-length'];
     const chunked = request.headers['transfer-encoding'] !== undefined;
-    if (!chunked && (length === undefined || length.length <= MAX_UNCOUNTED_DIGITS))
+    if (!chunked && (length === undefined || Number(length) < MIN_HELD_BYTES))
       return done(null, payload);
     let held = 0;
     const hold = (bytes: number): QuorateError | null => {
-      if (bytes > left)
-        return new QuorateError(
-          'overloaded',
-          `this manager has too many large bodies in memory: ${left} bytes are left`,
-          RETRY_MS,
-        );
-      left -= bytes;
-      held += bytes;
-      return null;
+      const rejection = budget.hold(bytes);
+      if (rejection === null) held += bytes;
+      return rejection;
     };
     reply.raw.once('close', () => {
-      left += held;
+      budget.release(held);
       held = 0;
     });
     if (!chunked) {
       const bytes = Number(length);
       // fastify rejects a body that is larger than maxBodyBytes.
-      const rejection = bytes > maxBodyBytes ? null : hold(bytes);
+      const rejection = bytes > budget.maxBodyBytes ? null : hold(bytes);
       return rejection === null ? done(null, payload) : done(rejection);
     }
     const counted = new Transform({

@@ -17,6 +17,12 @@ const BY_FASTIFY_CODE: { readonly [code: string]: ErrorCode } = {
   FST_ERR_CTP_INVALID_TYPE: 'unsupportedMediaType',
 };
 
+export const bodyTooLarge = (maxBodyBytes: number): QuorateError =>
+  new QuorateError(
+    'bodyTooLarge',
+    `the body is larger than ${maxBodyBytes} bytes: send fewer tasks at once, or raise --max-body-bytes`,
+  );
+
 /** The problem document for an error, or null for a bug, which must be logged. */
 export function toProblem(error: unknown, maxBodyBytes: number): Problem | null {
   if (error instanceof QuorateError) return errorToProblem(error);
@@ -26,11 +32,7 @@ export function toProblem(error: unknown, maxBodyBytes: number): Problem | null 
     message?: unknown;
   };
   const known = typeof code === 'string' ? BY_FASTIFY_CODE[code] : undefined;
-  if (known === 'bodyTooLarge')
-    return problem(
-      known,
-      `the body is larger than ${maxBodyBytes} bytes: send fewer tasks at once, or raise --max-body-bytes`,
-    );
+  if (known === 'bodyTooLarge') return errorToProblem(bodyTooLarge(maxBodyBytes));
   if (known === 'unsupportedMediaType')
     return problem(known, 'send content-type: application/json');
   if (typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500)

@@ -14,8 +14,8 @@ export interface Health {
 export interface OperationsOptions {
   readonly health: Health;
   readonly version: string;
-  /** The text of /metrics. */
-  readonly metrics: { readonly contentType: string; scrape(): Promise<string> };
+  /** Loads the page of /metrics. */
+  readonly metrics: () => Promise<{ readonly contentType: string; scrape(): Promise<string> }>;
 }
 
 /** Serves health, metrics and OpenAPI. They are never forwarded, so they are not in the route table. */
@@ -54,8 +54,9 @@ export function registerOperations(
     return failure === null ? null : problem('notReady', failure, 1000);
   });
   serve('/metrics', 'metrics', async (reply) => {
-    reply.header('content-type', metrics.contentType);
-    const text = await metrics.scrape();
+    const page = await metrics();
+    reply.header('content-type', page.contentType);
+    const text = await page.scrape();
     count('other', 200);
     return text;
   });

@@ -2,7 +2,7 @@ import type { FastifyInstance, FastifyRequest } from 'fastify';
 import type { Route } from '../../../protocol/routes/route.js';
 import { type RouteName, routes } from '../../../protocol/routes.js';
 import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
-import { JsonBody } from './bodies.js';
+import { JsonBody, type OpenResponse } from './bodies.js';
 import { getRouteName } from './replies.js';
 
 /** Requests wait for their turn before they are parsed, so that rejecting one is cheap. */
@@ -20,33 +20,44 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue): void {
         isScraping = false;
       });
     }
-    const run = (): void => {
-      // The caller has given up.
-      if (reply.raw.destroyed) return;
-      const { body } = request;
-      if (body instanceof JsonBody && body.isLarge) {
-        body
-          .parseInParts(reply.raw, () => work.resume(workClass ?? 'worker'))
-          .then((parsed) => {
-            request.body = parsed;
-            if (!reply.raw.destroyed) done();
-          }, done);
-        return;
-      }
-      try {
-        if (body instanceof JsonBody) request.body = body.parse(reply.raw);
-      } catch (error) {
-        done(error as Error);
-        return;
-      }
-      done();
-    };
-    if (workClass !== null) work.add(workClass, run, workClass === 'worker' ? null : done);
-    else {
-      work.serveConsensus();
-      run();
-    }
+    parseInTurn(work, workClass, request, reply.raw, done);
   });
+}
+
+/** Replaces a JsonBody by its value when it is the request's turn. A closed response gets no `done`. */
+export function parseInTurn(
+  work: WorkQueue,
+  workClass: WorkClass | null,
+  request: { body: unknown },
+  response: OpenResponse,
+  done: (error?: Error) => void,
+): void {
+  const run = (): void => {
+    // The caller has given up.
+    if (response.destroyed) return;
+    const { body } = request;
+    if (body instanceof JsonBody && body.isLarge) {
+      body
+        .parseInParts(response, () => work.resume(workClass ?? 'worker'))
+        .then((parsed) => {
+          request.body = parsed;
+          if (!response.destroyed) done();
+        }, done);
+      return;
+    }
+    try {
+      if (body instanceof JsonBody) request.body = body.parse(response);
+    } catch (error) {
+      done(error as Error);
+      return;
+    }
+    done();
+  };
+  if (workClass !== null) work.add(workClass, run, workClass === 'worker' ? null : done);
+  else {
+    work.serveConsensus();
+    run();
+  }
 }
 
 /**
@@ -55,8 +66,13 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue): void {
  */
 function classify(request: FastifyRequest): WorkClass | null {
   const route: Route | undefined = routes[getRouteName(request) as RouteName];
-  if (route?.admission !== undefined) return route.admission === 'submit' ? 'submit' : null;
-  if (route?.role === 'worker' || route?.role === 'manager') return 'worker';
+  if (route !== undefined) return classifyRoute(route);
   const { url } = request.routeOptions;
   return url === '/healthz' || url === '/readyz' ? null : 'request';
+}
+
+export function classifyRoute(route: Route): WorkClass | null {
+  if (route.admission !== undefined) return route.admission === 'submit' ? 'submit' : null;
+  if (route.role === 'worker' || route.role === 'manager') return 'worker';
+  return 'request';
 }

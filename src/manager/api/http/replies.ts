@@ -1,9 +1,9 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import { problem } from '../../../protocol/errors.js';
+import { type Problem, problem } from '../../../protocol/errors.js';
 import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.js';
-import { createHistogram } from '../../../metrics/page.js';
+import { Histogram } from '../../../metrics/histogram.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
 import { toProblem, sendProblem } from './errors.js';
@@ -33,11 +33,11 @@ export class Replies {
   readonly counts: { readonly [route: string]: ResponseCounts } = Object.fromEntries(
     [...Object.keys(routes), 'other'].map((name) => [name, { ok: 0, rejected: 0, failed: 0 }]),
   );
-  readonly seconds = createHistogram(
+  readonly seconds = new Histogram(
     'http_request_duration_seconds',
     'Time to the response by route, including long polls but not streams',
     REQUEST_BOUNDS_S,
-    ['route'],
+    'route',
   );
   readonly log: LimitedLog;
   readonly #clock: Clock;
@@ -80,21 +80,25 @@ export class Replies {
         if (reply.sent) return;
         this.count(name, 200);
         reply.code(200).header('content-type', JSON_TYPE).send(serializeResponse(name, value));
-        this.#observeDuration(name, startedAt);
+        this.observeDuration(name, startedAt);
       })
       .catch((error: unknown) => {
         if (reply.sent) return;
         this.fail(error, request, reply);
-        this.#observeDuration(name, startedAt);
+        this.observeDuration(name, startedAt);
       });
   }
 
-  #observeDuration(name: string, startedAt: number): void {
-    this.seconds.observe({ route: name }, (this.#clock.nowMs() - startedAt) / 1000);
+  observeDuration(name: string, startedAt: number): void {
+    this.seconds.observe((this.#clock.nowMs() - startedAt) / 1000, name);
   }
 
   fail(error: unknown, request: FastifyRequest, reply: FastifyReply): void {
-    const name = getRouteName(request);
+    sendProblem(reply, this.reject(getRouteName(request), error));
+  }
+
+  /** Counts a failed call of this route, and returns its response. */
+  reject(name: string, error: unknown): Problem {
     let response = toProblem(error, this.#maxBodyBytes);
     if (response === null) {
       this.log.log(
@@ -109,7 +113,7 @@ export class Replies {
       );
     }
     this.count(name, response.status);
-    sendProblem(reply, response);
+    return response;
   }
 
   /** Like `fail`, for a stream of `what`. One that has begun can only be cut off. */

@@ -27,7 +27,6 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
   const { handlers, replies, assignments, events, inFlight, clock } = options;
   for (const name of Object.keys(routes) as RouteName[]) {
     const route: Route = routes[name];
-    const parseInput = getInputParser(name);
     const coerceQuery = queryCoercion(contracts[name].query);
     const handle = handlers[name] as (input: unknown, context: CallContext) => Promise<unknown>;
     app.route({
@@ -44,7 +43,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         );
         const { params, query, body } = request;
         coerceQuery(query as { [name: string]: unknown });
-        const input = parseInput({ params, query, body });
+        const input = getInputParser(name)({ params, query, body });
         if (name === 'watchAssignments')
           void assignments.serve(
             request,

@@ -1,16 +1,12 @@
 import fastify, { type FastifyInstance } from 'fastify';
-import { rmSync } from 'node:fs';
 import type { Socket } from 'node:net';
-import { basename, dirname } from 'node:path';
 import type { Server as TlsServer } from 'node:tls';
-import { openShortPath, toSocketAddress } from '../../../client/unix-socket.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { type Endpoint, formatEndpoint, type Limits } from '../../shared/config.js';
 import type { Authorizer } from '../access/authorizer.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
-import type { Histogram } from 'prom-client';
 import type { ApiHandlers } from '../api.js';
 import { admitRequests, reauthorize } from './admission.js';
 import { rejectPlainHttp, watchCertificates, type ServerTls, tlsOptions } from './tls.js';
@@ -18,7 +14,7 @@ import { AssignmentStreams } from './assignments.js';
 import { registerBodies } from './bodies.js';
 import { EventStreams } from './events.js';
 import type { WallTime } from '../../../model/time.js';
-import { limitBodies } from './body-budget.js';
+import { BodyBudget, limitBodies } from './body-budget.js';
 import { Connections } from './connections.js';
 import type { RequestContext } from './context.js';
 import { registerDashboard } from './dashboard.js';
@@ -38,8 +34,10 @@ export interface HttpOptions extends OperationsOptions {
   /** Missing or null for plain HTTP. */
   readonly tls?: ServerTls | null;
   readonly hostCheck: HostCheck;
-  /** A port, or the path of a Unix socket that no other process uses. */
-  readonly listen: Endpoint | string;
+  readonly listen: Endpoint;
+  /** Shared with the calls within the process. By default the server has its own. */
+  readonly replies?: Replies;
+  readonly bodies?: BodyBudget;
   readonly limits: Pick<Limits, 'maxBodyBytes' | 'maxConnections' | 'maxWorkers'>;
   readonly logger: Logger;
   readonly clock: Clock;
@@ -50,7 +48,6 @@ export interface HttpOptions extends OperationsOptions {
 /** Numbers for metrics. */
 export interface HttpStats {
   readonly responses: { readonly [route: string]: ResponseCounts };
-  readonly seconds: Histogram;
   readonly watchers: number;
   /** Open streams of events. */
   readonly readers: number;
@@ -72,7 +69,8 @@ export interface HttpServer {
 /** Serves the API: host check, authorizer, body budget, work queue, parser, validation, handler. */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { handlers, limits, logger, clock } = options;
-  const replies = new Replies(logger, clock, options.work, limits.maxBodyBytes);
+  const bodies = options.bodies ?? new BodyBudget(limits.maxBodyBytes);
+  const replies = options.replies ?? new Replies(logger, clock, options.work, limits.maxBodyBytes);
   const count = (name: string, status: number): void => replies.count(name, status);
   const connections = new Connections(count);
   const assignments = new AssignmentStreams(handlers.watchAssignments, replies, limits.maxWorkers);
@@ -137,8 +135,8 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     else done();
   });
   admitRequests(app, authorizer);
-  limitBodies(app, limits.maxBodyBytes);
-  registerBodies(app);
+  limitBodies(app, bodies);
+  registerBodies(app, bodies.parsed);
   queueRequests(app, options.work);
   registerRoutes(app, {
     handlers,
@@ -164,7 +162,6 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     app,
     stats: {
       responses: replies.counts,
-      seconds: replies.seconds,
       get watchers() {
         return assignments.open;
       },
@@ -181,15 +178,6 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     },
     async listen(): Promise<string> {
       const { listen } = options;
-      if (typeof listen === 'string') {
-        // A process that was killed has left its socket behind.
-        rmSync(listen, { force: true });
-        const folder = openShortPath(dirname(listen));
-        // The server removes the socket by this path when it closes.
-        app.server.once('close', folder.close);
-        await app.listen({ path: `${folder.path}/${basename(listen)}`, backlog: 1024 });
-        return toSocketAddress(listen);
-      }
       await app.listen({ ...listen, backlog: 1024 });
       const address = app.server.address();
       const port = typeof address === 'object' && address !== null ? address.port : listen.port;

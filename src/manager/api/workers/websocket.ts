@@ -2,27 +2,15 @@ import { type IncomingMessage, type Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { WebSocketServer } from 'ws';
-import { type Problem, QuorateError, errorToProblem, problem } from '../../../protocol/errors.js';
+import { type Problem, QuorateError, problem } from '../../../protocol/errors.js';
 import { WORKER_CONNECT_PATH } from '../../../protocol/worker-messages.js';
-import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
-import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from '../http/parse-budget.js';
-import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
-import { MIN_SCANNED_LENGTH } from '../http/bodies.js';
+import { createInbox, createMessageBudget } from './inbox.js';
 import { writeProblem } from '../http/errors.js';
 import type { AccessRule, Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import type { HostCheck } from '../http/host-check.js';
 import { ANONYMOUS_PEER, CONNECT_RULE, type WorkerGateway, type RemotePeer } from './gateway.js';
-
-/** Enough for any result of 1 MiB. */
-const MIN_BUDGET_BYTES = 40 << 20;
-const CALL_PREFIX = /^\{\s*"id":\s*(\d+),/;
-/** Heartbeats and hellos never wait, so that a busy manager is not taken for a dead one. */
-const KEEPALIVE_PREFIX = /^\{\s*"(heartbeat|hello)"/;
-const MAX_KEEPALIVE_BYTES = 2048;
-/** A connection is not read while this many of its messages wait. */
-const MAX_QUEUED_MESSAGES = 16;
 
 export interface UpgradeOptions {
   readonly hostCheck: HostCheck;
@@ -37,8 +25,7 @@ export function acceptWorkerConnections(
   gateway: WorkerGateway,
   { hostCheck, authorizer, work, maxMessageBytes }: UpgradeOptions,
 ): void {
-  // Separate from the budget of HTTP requests, so that submits cannot block reports.
-  const budget = new ParseBudget(Math.max(MIN_BUDGET_BYTES, getOldSpaceBytes() / 8));
+  const budget = createMessageBudget();
   const sockets = new WebSocketServer({
     noServer: true,
     perMessageDeflate: false,
@@ -108,33 +95,10 @@ export function acceptWorkerConnections(
         },
         peer,
       );
-      let queued = 0;
-      const enqueue = (data: Buffer, onHandled?: () => void): void => {
-        if (++queued === MAX_QUEUED_MESSAGES) accepted.pause();
-        work.add('worker', () => {
-          if (queued-- === MAX_QUEUED_MESSAGES) accepted.resume();
-          connection.onMessage(data.toString(), onHandled);
-        });
-      };
-      accepted.on('message', (data: Buffer, isBinary) => {
-        if (isBinary) return accepted.close(1003, 'texts only');
-        const text = data.length <= MAX_KEEPALIVE_BYTES ? data.toString() : '';
-        if (KEEPALIVE_PREFIX.test(text)) {
-          work.serveConsensus();
-          return connection.onMessage(text);
-        }
-        if (data.length < MIN_COUNTED_BYTES) return enqueue(data);
-        const scan = data.length >= MIN_SCANNED_LENGTH ? scanJson(data) : null;
-        const reserved =
-          scan !== null && scan.depth > MAX_TEXT_DEPTH
-            ? tooDeep()
-            : budget.reserve(data, scan?.heapBytes);
-        if (typeof reserved === 'number') return enqueue(data, () => budget.release(reserved));
-        // A long message without an id is a part of some output, whose request then times out.
-        const id = CALL_PREFIX.exec(data.toString('latin1', 0, 32))?.[1];
-        if (id !== undefined)
-          accepted.send(JSON.stringify({ id: Number(id), problem: errorToProblem(reserved) }));
-      });
+      const receive = createInbox(connection, accepted, work, budget);
+      accepted.on('message', (data: Buffer, isBinary) =>
+        isBinary ? accepted.close(1003, 'texts only') : receive(data),
+      );
       accepted.on('error', () => accepted.terminate());
       accepted.on('close', () => work.add('worker', connection.closed));
     });

@@ -59,6 +59,8 @@ function onUncaught(error: unknown): void {
 
 let blockedError: Error | null = null;
 let exiting = false;
+/** Identifies the last block that was reported, because several threads may watch the main loop. */
+let reportedTick: number | null = null;
 
 /**
  * Called in the middle of the code that has blocked the main loop for `blockedMs`, since its tick
@@ -68,9 +70,10 @@ let exiting = false;
  */
 function onLoopBlocked(blockedMs: number, tick: number): number {
   const owner = getCurrentOwner();
-  if (owner === null || tick !== getLastTick()) return 0;
+  if (owner === null || tick !== getLastTick() || tick === reportedTick) return 0;
   const remainingMs = owner.remainingBlockMs(blockedMs);
   if (remainingMs > 0) return remainingMs;
+  reportedTick = tick;
   blockedError = new Error(
     `the handler blocked the worker's main loop for ${(blockedMs / 1000).toFixed(1)} s, longer than allowed: await now and then, or compute in a thread`,
   );

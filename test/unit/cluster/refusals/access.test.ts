@@ -103,3 +103,16 @@ t.test('a limited token obtains certificates only for workers', async () => {
   );
   c.accepts(forManager, putToken('a'), { ...issue('a', 'k'), scope: ['work'] });
 });
+
+t.test(
+  'the new token of an agent gets the nodes of its processes at once, and no others',
+  async () => {
+    const c = new Story();
+    const claim = (node: string, tokenId: string) =>
+      ({ ...register(node, {}), credential: { tokenId, key: null } }) as Command;
+    const agent = { role: 'admin', manager: 'm' } as const;
+    c.accepts(putToken('a', agent), claim('m', 'a'), claim('m-2', 'a'), claim('m-x', 'a'));
+    c.accepts(removeToken('a'), putToken('b', agent), claim('m', 'b'), claim('m-2', 'b'));
+    c.refuses(claim('m-x', 'b'), { code: 'nodeOwned', reason: 'inUse' });
+  },
+);

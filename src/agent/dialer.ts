@@ -1,0 +1,55 @@
+import type { RunningManager } from '../manager/manager.js';
+import { bearer } from '../protocol/token.js';
+import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
+import type { OpenDialer } from '../worker/connection/host.js';
+
+/** Connects an agent's worker by a WebSocket while another agent has the manager, and then directly. */
+export class AgentDialer {
+  #openRemote: OpenDialer | null = null;
+  #manager: Promise<RunningManager> | null = null;
+
+  async loadWebSockets(): Promise<void> {
+    this.#openRemote = (await import('../worker/connection/websocket.js')).openDialer;
+  }
+
+  /** From now on, connections wait for the manager that the returned function receives. */
+  expectManager(): (manager: RunningManager) => void {
+    let onStarted!: (manager: RunningManager) => void;
+    this.#manager = new Promise((resolve) => {
+      onStarted = resolve;
+    });
+    return onStarted;
+  }
+
+  /** One of the other methods must have been called before. */
+  readonly open: OpenDialer = (credentials) => {
+    const remote = this.#openRemote?.(credentials);
+    let token = credentials.token ?? '';
+    return {
+      dial: (address, events, cluster) =>
+        this.#manager === null
+          ? (remote?.dial(address, events, cluster) as Socket)
+          : dialWhenStarted(this.#manager, token, events),
+      setToken(latest) {
+        token = latest;
+        remote?.setToken(latest);
+      },
+      close: () => remote?.close(),
+    };
+  };
+}
+
+function dialWhenStarted(
+  started: Promise<RunningManager>,
+  token: string,
+  events: SocketEvents,
+): Socket {
+  let socket: Socket | null = null;
+  const dialing = started.then((manager) => {
+    socket = manager.dial(bearer(token), events);
+  });
+  return {
+    send: (text, onWritten) => socket?.send(text, onWritten),
+    close: () => void dialing.then(() => socket?.close()),
+  };
+}

@@ -1,0 +1,253 @@
+/** What all calls of `startAgent` for one directory share within a process. */
+import { MessageChannel } from 'node:worker_threads';
+import { createHttpTransport } from '../client/http-call.js';
+import { LocalTransport } from '../client/local-transport.js';
+import { createTrust } from '../client/trust.js';
+import { ConfigError } from '../manager/shared/config.js';
+import type { UnaryTransport } from '../protocol/transport.js';
+import { systemClock } from '../shared/clock.js';
+import { type Logger, toLogger } from '../shared/logger.js';
+import { packageVersion } from '../shared/package.js';
+import { createConnectionChannel } from '../worker/connection/thread.js';
+import {
+  parseCloseOptions,
+  type RemoveHandlers,
+  type WorkerCloseOptions,
+  type WorkerControls,
+} from '../worker/options.js';
+import type { Worker } from '../worker/worker.js';
+import { RunningAgent } from './agent.js';
+import { toRealPath } from './files.js';
+import { differentAgent } from './messages.js';
+import type { AgentOptions } from './options.js';
+import { InProcessWorker, type WorkerSetup } from './worker.js';
+
+/** One call's share of an agent. */
+export interface Share {
+  readonly agent: EmbeddedAgent;
+  /** Removes the call's handlers. The last share stops the agent. Idempotent. */
+  readonly close: (options?: WorkerCloseOptions) => Promise<void>;
+}
+
+/** By the real path of their directory. A development server may load this module many times. */
+function getOpenAgents(): Map<string, EmbeddedAgent> {
+  const globals = globalThis as Record<symbol, Map<string, EmbeddedAgent>>;
+  const key = Symbol.for(`quorate.agents.${packageVersion()}`);
+  globals[key] ??= new Map();
+  return globals[key];
+}
+
+/** Starts the agent of a directory, unless this process has one. Rejects like `startAgent`. */
+export async function shareAgent(options: AgentOptions): Promise<Share> {
+  const { dataDir, signal } = options;
+  if (typeof dataDir !== 'string' || dataDir === '')
+    throw new ConfigError('dataDir is missing: give the directory for the data of this agent');
+  const path = toRealPath(dataDir);
+  const agents = getOpenAgents();
+  for (let open = agents.get(path); open !== undefined; open = agents.get(path)) {
+    // The options or the signal of an earlier call may be the reason why it fails.
+    await unlessAborted(Promise.allSettled([open.started]), signal);
+    if (agents.get(path) === open) return open.share(options);
+  }
+  const agent: EmbeddedAgent = new EmbeddedAgent(options, () => {
+    if (agents.get(path) === agent) agents.delete(path);
+  });
+  agents.set(path, agent);
+  return agent.started;
+}
+
+export class EmbeddedAgent {
+  /** The share of the first call. If it rejects, the directory is free. */
+  readonly started: Promise<Share>;
+  readonly running: RunningAgent<InProcessWorker>;
+  /** Uses HTTP while another process has the manager. */
+  readonly transport: UnaryTransport;
+  token = '';
+  readonly #options: AgentOptions;
+  readonly #logger: Logger;
+  readonly #connections = createConnectionChannel();
+  readonly #onClosing: () => void;
+  /** The options of the open shares, oldest first. */
+  readonly #shares = new Set<AgentOptions>();
+  readonly #removals = new Set<Promise<void>>();
+  #controls!: WorkerControls;
+
+  /** `onClosing` is called when the agent takes no more shares. */
+  constructor(options: AgentOptions, onClosing: () => void) {
+    const { dataDir, name, listen, initialCluster } = options;
+    this.#options = options;
+    this.#onClosing = onClosing;
+    this.#logger = toLogger(options.logger);
+    let trust = createTrust(undefined);
+    const http = createHttpTransport({ trust: (address) => trust(address) });
+    const { port1: port, port2: calls } = new MessageChannel();
+    const local = new LocalTransport((request) => port.postMessage(request), systemClock);
+    this.running = new RunningAgent({
+      manager: {
+        flags: { ...options.manager, dataDir, name, listen, initialCluster },
+        token: options.token?.trim(),
+        usesSocket: listen === undefined && initialCluster === undefined,
+        logsDebug: false,
+      },
+      embedded: { calls, connections: this.#connections.data },
+      volumes: options.worker?.volumes,
+      createWorker: (setup) => this.#createWorker(setup),
+      onToken: (token) => {
+        this.token = token;
+        trust = createTrust(token);
+        http.setToken(token);
+        local.setToken(token);
+      },
+      onClosing,
+      logger: this.#logger,
+    });
+    port.on('message', (response) => local.onResponse(response));
+    let current: typeof http | LocalTransport = http;
+    void Promise.all([this.running.serving, this.running.locked]).then(
+      ([{ isAlone }]) => {
+        if (isAlone) current = local;
+      },
+      () => {},
+    );
+    this.transport = {
+      call: (...call) => current.call(...call),
+      follow: (...call) => current.follow(...call),
+      close: async () => void (await Promise.all([http.close(), local.close()])),
+    };
+    void this.running.exited.then(this.transport.close);
+    this.started = this.#start();
+  }
+
+  /** Valid once `started` has resolved. */
+  get worker(): Worker {
+    return (this.running.worker as InProcessWorker).worker;
+  }
+
+  /** Adds the handlers of a later call, which replace older ones of their names. */
+  async share(options: AgentOptions): Promise<Share> {
+    const adding = this.#adopt(options);
+    const share = this.#addShare(options, async (closeOptions) =>
+      (await adding.catch(() => null))?.(closeOptions),
+    );
+    try {
+      await adding;
+      const { slots = this.worker.slots } = options.worker?.capacity ?? {};
+      // This also waits until the cluster knows the new handlers.
+      await unlessAborted(this.worker.setSlots(slots), options.signal);
+      return share;
+    } catch (error) {
+      await share.close();
+      throw error;
+    }
+  }
+
+  async #adopt(options: AgentOptions): Promise<RemoveHandlers> {
+    const info = await this.running.serving;
+    const differs = (read: (options: AgentOptions) => unknown): boolean =>
+      JSON.stringify(read(options)) !== JSON.stringify(read(this.#options));
+    if (
+      (options.name ?? info.name) !== info.name ||
+      differs(({ listen, initialCluster }) => [listen, String(initialCluster)])
+    )
+      throw differentAgent(info);
+    if (differs(listFixedOptions))
+      toLogger(options.logger).log(
+        'warn',
+        `an agent of this process already uses ${info.directory} with other options for its manager or worker. Those stay until the process is restarted`,
+      );
+    return this.#controls.addHandlers({ ...options.worker, handlers: options.handlers ?? {} });
+  }
+
+  async #start(): Promise<Share> {
+    const { signal } = this.#options;
+    const share = this.#addShare(this.#options, (options) =>
+      this.#controls.removeHandlers(options),
+    );
+    try {
+      const { failed } = await unlessAborted(this.running.startWorker(), signal);
+      void failed.then(this.#onClosing);
+      return share;
+    } catch (error) {
+      await share.close();
+      throw error;
+    }
+  }
+
+  #createWorker(setup: WorkerSetup): InProcessWorker {
+    const { handlers, worker: { volumes, ...worker } = {} } = this.#options;
+    const hasJoined = setup.volumesDir === null;
+    if (hasJoined)
+      void Promise.all([this.started, this.running.locked])
+        .then(async () => {
+          const path = await this.running.findVolumesDir();
+          await this.#controls.openVolumes(path, volumes !== undefined);
+        })
+        .catch(({ message }: Error) => this.#shares.size > 0 && this.#logger.log('error', message));
+    return new InProcessWorker(
+      setup,
+      {
+        ...worker,
+        ...(volumes === undefined || hasJoined ? {} : { volumes }),
+        ...(handlers === undefined ? {} : { handlers }),
+        exec: false,
+        containers: false,
+        devices: { gpu: [] },
+        embedded: {
+          onBlocked: (error) =>
+            ([...this.#shares].findLast((each) => each.onBlocked) ?? this.#options).onBlocked?.(
+              error,
+            ),
+          ...(setup.isAlone && { connect: this.#connections.open }),
+          onControls: (controls) => {
+            this.#controls = controls;
+          },
+        },
+      },
+      this.#logger,
+    );
+  }
+
+  #addShare(given: AgentOptions, removeHandlers: RemoveHandlers): Share {
+    // Two calls may pass the same object.
+    const options = { ...given };
+    this.#shares.add(options);
+    const leave = async (closeOptions: WorkerCloseOptions): Promise<void> => {
+      this.#shares.delete(options);
+      const isLast = this.#shares.size === 0;
+      if (isLast) this.#onClosing();
+      if (!isLast || this.#removals.size > 0) {
+        const removal = removeHandlers(closeOptions);
+        this.#removals.add(removal);
+        // The last share must not cut short the time that an earlier one gave its tasks.
+        await (isLast ? Promise.all(this.#removals) : removal);
+        this.#removals.delete(removal);
+      }
+      if (isLast) await this.running.close(closeOptions);
+    };
+    let leaving: Promise<void> | null = null;
+    return {
+      agent: this,
+      async close(closeOptions = {}) {
+        parseCloseOptions(closeOptions);
+        leaving ??= leave(closeOptions);
+        return leaving;
+      },
+    };
+  }
+}
+
+/** The options that a later call in the same process cannot change. */
+function listFixedOptions({ manager = {}, worker = {} }: AgentOptions): unknown[] {
+  const { labels, secrets, volumes, maxLogSize, capacity } = worker;
+  return [manager, labels, secrets, volumes, maxLogSize, capacity?.cpuMillis, capacity?.memoryMiB];
+}
+
+/** Rejects with the reason of `signal` if it aborts before `promise` settles. */
+function unlessAborted<Value>(promise: Promise<Value>, signal?: AbortSignal): Promise<Value> {
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(signal?.reason);
+    if (signal?.aborted === true) abort();
+    signal?.addEventListener('abort', abort);
+    void promise.then(resolve, reject).then(() => signal?.removeEventListener('abort', abort));
+  });
+}

@@ -1,0 +1,117 @@
+/**
+ * The agent that holds the lock of a directory runs its manager. Embedded agents that find it locked
+ * stay connected to the lock's socket: the holder tells them how to reach the manager, and the end of
+ * the connection tells them to try the lock again. Only the directory's owner can reach that socket.
+ */
+import { statSync } from 'node:fs';
+import type { Socket } from 'node:net';
+import { join } from 'node:path';
+import { createDirectory, openFailed } from '../../storage/directory.js';
+import { readIdentity } from '../../storage/peek.js';
+import { StorageError } from '../../storage/storage.js';
+import { releaseReserveForStartup } from '../manager/disk-watch.js';
+import { LineSplitter } from '../protocol/ndjson.js';
+import { sleep, systemClock } from '../shared/clock.js';
+import { ignoreInGit } from '../shared/git-ignore.js';
+import { connectToHolder, lockFolder } from '../worker/shared/folder-lock.js';
+import { createOwnDirectory } from '../worker/shared/root-directory.js';
+import { getAgentFolder, getNodeFolder, toRealPath } from './files.js';
+import type { ManagerInfo } from './messages.js';
+
+/** A file watcher may start the next process while the previous one is still ending. */
+const LOCK_WAIT_MS = 2000;
+const RETRY_MS = 100;
+const MAX_LINE_BYTES = 64 << 20;
+
+/** A line from the holder. Any byte in the other direction requests `metrics`. */
+export type HolderMessage =
+  /** Sent when the manager serves, and again with each new token. */
+  | { readonly type: 'ready'; readonly info: ManagerInfo }
+  | { readonly type: 'metrics'; readonly text: string };
+
+export interface Sharing {
+  /** Receives each agent that joins, once this one holds the lock. */
+  accept(joiner: Socket): void;
+  /** Receives the messages of each holder until then. A rejection ends the wait for the lock. */
+  onMessage(message: HolderMessage, holder: Socket): Promise<void>;
+}
+
+export const sendToJoiner = (joiner: Socket, message: HolderMessage): void =>
+  void joiner.write(`${JSON.stringify(message)}\n`);
+
+/**
+ * Resolves when this thread holds the lock, which ends with the thread. With `sharing`, it waits for
+ * as long as another embedded agent holds it. Rejects with a StorageError if this is not a data
+ * directory, or if it is in use and cannot be shared.
+ */
+export async function lockDirectory(directory: string, sharing: Sharing | null): Promise<void> {
+  const realPath = toRealPath(directory);
+  const path = join(getAgentFolder(realPath), 'lock');
+  let hasJoined = false;
+  for (let waitedMs = 0; hasJoined || waitedMs < LOCK_WAIT_MS; waitedMs += RETRY_MS) {
+    const holder = sharing === null ? null : await connectToHolder(path);
+    if (holder !== null) {
+      requireOwner(realPath);
+      for await (const message of readMessages(holder)) {
+        hasJoined = true;
+        await sharing?.onMessage(message, holder);
+      }
+    }
+    if (!hasJoined) await prepareFolder(directory);
+    const lock = await lockFolder(path, sharing?.accept).catch((error: unknown) => {
+      throw openFailed(directory, error);
+    });
+    if (lock !== null) return;
+    await sleep(systemClock, RETRY_MS);
+  }
+  throw new StorageError(
+    'storageLocked',
+    `The data directory ${directory} is in use by another agent. Stop that one first, or give this one a directory of its own.`,
+  );
+}
+
+/** Locks the first node of the directory that no process serves, and returns its number. */
+export async function lockNode(directory: string): Promise<number> {
+  try {
+    for (let number = 1; ; number++)
+      if ((await lockFolder(join(getNodeFolder(directory, number), 'node-lock'))) !== null)
+        return number;
+  } catch (error) {
+    throw openFailed(directory, error);
+  }
+}
+
+async function prepareFolder(directory: string): Promise<void> {
+  // First, so that nothing is created among another program's files.
+  await readIdentity(directory);
+  try {
+    await createDirectory(directory);
+    createOwnDirectory(directory, 0o700);
+    // The lock needs a block of the disk.
+    await releaseReserveForStartup(directory);
+    ignoreInGit(directory);
+    createOwnDirectory(getAgentFolder(directory), 0o700);
+  } catch (error) {
+    throw openFailed(directory, error);
+  }
+}
+
+/** Root passes the folder's permissions, but would leave files that the owner cannot use. */
+function requireOwner(directory: string): void {
+  const { uid } = statSync(getAgentFolder(directory));
+  if (uid !== (process.geteuid?.() ?? uid))
+    throw new StorageError(
+      'storageLocked',
+      `The data directory ${directory} is in use by an agent of user ${uid}, and only that user can join it.`,
+    );
+}
+
+async function* readMessages(holder: Socket): AsyncGenerator<HolderMessage> {
+  const splitter = new LineSplitter(MAX_LINE_BYTES);
+  try {
+    for await (const chunk of holder)
+      for (const { text } of splitter.push(chunk)) yield JSON.parse(text ?? '');
+  } catch {
+    // The holder was killed.
+  }
+}

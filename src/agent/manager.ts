@@ -1,0 +1,90 @@
+/** The manager of the agent that holds the directory's lock. */
+import { readJoinToken } from '../manager/bootstrap/enter.js';
+import type { RunningManager } from '../manager/manager.js';
+import { openManager } from '../manager/open.js';
+import type { ManagerOptions } from '../manager/options.js';
+import { sleep, systemClock } from '../shared/clock.js';
+import type { Logger } from '../shared/logger.js';
+import { markServing, writeAccess } from './files.js';
+import { inheritVolumes } from './inherit-volumes.js';
+import type { ManagerInfo } from './messages.js';
+import { prepareEmptyDirectory } from './prepare.js';
+import { watchOwnToken } from './token.js';
+
+const RETRY_MS = 250;
+
+export interface AgentManagerOptions {
+  readonly flags: ManagerOptions;
+  readonly directory: string;
+  /** Whether the flags name other managers. */
+  readonly hasPeers: boolean;
+  readonly token: string | undefined;
+  readonly nodeNumber: number;
+  /** Whether this agent had joined another. */
+  readonly isTakeover: boolean;
+  readonly stop: Promise<null>;
+  readonly logger: Logger;
+  /** Called when the manager accepts the agent's token, and with each new one. */
+  readonly onReady: (info: ManagerInfo) => void;
+  readonly onFailed: (error: Error) => void;
+}
+
+/** Resolves with null if `stop` settles first. Rejects like `openManager`. */
+export async function startAgentManager(
+  options: AgentManagerOptions,
+): Promise<RunningManager | null> {
+  const { directory, onFailed } = options;
+  const joinToken = options.token ?? readJoinToken(directory);
+  await prepareEmptyDirectory(directory, options.hasPeers, joinToken);
+  const manager = await openWhenFree(options, joinToken);
+  if (manager === null) return null;
+  void manager.failed.then(onFailed);
+  publishAccess(manager, joinToken, options).catch(onFailed);
+  inheritVolumes(manager, options.nodeNumber).catch(onFailed);
+  return manager;
+}
+
+/** The storage has a lock of its own, which an ending process may free after the directory's. */
+async function openWhenFree(
+  { flags, logger, stop, isTakeover }: AgentManagerOptions,
+  joinToken: string | undefined,
+): Promise<RunningManager | null> {
+  for (let isFirst = true; ; isFirst = false) {
+    try {
+      return await openManager(flags, {
+        logger: (name) => logger.child({ manager: name }),
+        stop,
+        token: () => joinToken,
+      });
+    } catch (error) {
+      const { code, message } = error as NodeJS.ErrnoException;
+      if (!isTakeover || code !== 'storageLocked') throw error;
+      if (isFirst) logger.log('warn', `this agent waits to take the manager over: ${message}`);
+    }
+    if ((await Promise.race([stop, sleep(systemClock, RETRY_MS)])) === null) return null;
+  }
+}
+
+async function publishAccess(
+  manager: RunningManager,
+  joinToken: string | undefined,
+  options: AgentManagerOptions,
+): Promise<void> {
+  const { name, at, tokens, directory, isAlone = false } = manager.config;
+  const logger = options.logger.child({ manager: name });
+  const latestTokens = tokens === true ? watchOwnToken(manager, joinToken, logger) : [undefined];
+  for await (const token of latestTokens) {
+    const access = { address: at.api, token };
+    try {
+      writeAccess(directory, access);
+      markServing(directory);
+    } catch (error) {
+      logger.log(
+        'error',
+        `commands cannot find this agent until it is restarted: ${(error as Error).message}`,
+      );
+    }
+    const hasPeers = manager.replica.members.managers.length > 1;
+    options.onReady({ ...access, name, directory, hasPeers, isAlone });
+  }
+}

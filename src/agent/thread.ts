@@ -1,0 +1,186 @@
+import type { Socket } from 'node:net';
+import { join, resolve } from 'node:path';
+import type { MessagePort } from 'node:worker_threads';
+import type { RunningManager } from '../manager/manager.js';
+import { type ManagerOptions, parseManagerOptions } from '../manager/options.js';
+import { ConfigError } from '../manager/shared/config.js';
+import type { Logger } from '../shared/logger.js';
+import { hostConnections } from '../worker/connection/host.js';
+import { AgentDialer } from './dialer.js';
+import { getAgentFolder, toRealPath, unmarkServing } from './files.js';
+import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './lock.js';
+import { differentAgent } from './messages.js';
+import type { AgentMessage, ManagerInfo, ManagerMessage, ThreadSetup } from './messages.js';
+import { toAgentFlags } from './settings.js';
+
+/** What an agent's thread does: join the holder of the lock, if there is one, and then succeed it. */
+export class AgentThread {
+  readonly #setup: ThreadSetup;
+  readonly #port: MessagePort;
+  readonly #stop: Promise<null>;
+  readonly #dialer = new AgentDialer();
+  readonly #joiners = new Set<Socket>();
+  /** The connection to the agent that this one has joined last. */
+  #holder: Socket | null = null;
+  #manager: RunningManager | null = null;
+  /** Null until this thread's own manager serves. */
+  #info: ManagerInfo | null = null;
+  #nodeNumber: number | null = null;
+  /** Whether the application waits for metrics. The request is repeated after a takeover. */
+  #wantsMetrics = false;
+
+  constructor(setup: ThreadSetup, port: MessagePort) {
+    this.#setup = setup;
+    this.#port = port;
+    this.#stop = new Promise((resolve) =>
+      port.on('message', (message: AgentMessage) => {
+        if (message === 'stop') return resolve(null);
+        this.#wantsMetrics = true;
+        this.#requestMetrics();
+      }),
+    );
+  }
+
+  /** Resolves only after the message `stop`, because the worker needs this thread until then. */
+  async run(): Promise<void> {
+    await this.#serve().catch(this.#fail);
+    await this.#stop;
+  }
+
+  async #serve(): Promise<void> {
+    const { flags, settings, hasPeers } = this.#parseFlags();
+    const { directory } = settings;
+    // Until a takeover, the working directory may change, and a deployment may remove a link.
+    const realPath = toRealPath(directory);
+    const { embedded, token } = this.#setup;
+    // The heartbeats to another leader must not wait for this manager, so those keep their thread.
+    const local = flags.isAlone === true ? embedded : null;
+    if (local !== null) hostConnections(local.connections, this.#dialer.open);
+    const sharing = embedded && {
+      accept: (joiner: Socket) => this.#accept(joiner),
+      onMessage: (message: HolderMessage, holder: Socket) =>
+        this.#onHolderMessage(message, holder, settings.at.api, directory),
+    };
+    if ((await Promise.race([lockDirectory(directory, sharing), this.#stop])) === null) return;
+    const isTakeover = this.#holder !== null;
+    const dataDir = isTakeover ? realPath : directory;
+    const onStarted = this.#dialer.expectManager();
+    this.#post({ type: 'locked' });
+    this.#nodeNumber ??= await lockNode(directory);
+    const nodeNumber = this.#nodeNumber;
+    // A process that has only joined does not load the manager.
+    const { startAgentManager } = await import('./manager.js');
+    const manager = await startAgentManager({
+      flags: { ...flags, dataDir },
+      directory: dataDir,
+      hasPeers,
+      token,
+      nodeNumber,
+      isTakeover,
+      stop: this.#stop,
+      logger: this.#createLogger({}),
+      onFailed: this.#fail,
+      onReady: (info) => {
+        this.#info = info;
+        this.#post({ type: 'ready', info, nodeNumber });
+        for (const joiner of this.#joiners) sendToJoiner(joiner, { type: 'ready', info });
+      },
+    });
+    if (manager === null) return;
+    this.#manager = manager;
+    onStarted(manager);
+    embedded?.calls.on(
+      'message',
+      manager.local.connect((response) => embedded.calls.postMessage(response)),
+    );
+    this.#requestMetrics();
+    await this.#stop;
+    try {
+      unmarkServing(directory);
+    } finally {
+      await manager.stop();
+    }
+  }
+
+  #parseFlags() {
+    let flags: ManagerOptions = toAgentFlags(this.#setup.flags);
+    for (const name of ['backupTo', 'tlsCert', 'tlsKey'] as const)
+      if (flags[name]) flags = { ...flags, [name]: resolve(flags[name]) };
+    if (this.#setup.usesSocket) {
+      // All agents of a directory need the same address, whichever link leads them there.
+      const directory = toRealPath(flags.dataDir as string);
+      flags = { ...flags, socket: join(getAgentFolder(directory), 'api.sock') };
+    }
+    const { settings, expected } = parseManagerOptions(flags);
+    if (settings.listen.api.port === 0)
+      throw new ConfigError('--listen: an agent needs a fixed port, not 0');
+    return { flags, settings, hasPeers: expected.length > 1 };
+  }
+
+  async #onHolderMessage(
+    message: HolderMessage,
+    holder: Socket,
+    address: string,
+    directory: string,
+  ): Promise<void> {
+    if (message.type === 'metrics') return this.#sendMetrics(message.text);
+    const { info } = message;
+    const { name = info.name } = this.#setup.flags;
+    if (info.address !== address || info.name !== name) throw differentAgent(info);
+    this.#holder = holder;
+    this.#nodeNumber ??= await lockNode(directory);
+    if (info.isAlone) await this.#dialer.loadWebSockets();
+    this.#post({
+      type: 'ready',
+      info: { ...info, directory: toRealPath(directory) },
+      nodeNumber: this.#nodeNumber,
+    });
+    this.#requestMetrics();
+  }
+
+  #accept(joiner: Socket): void {
+    this.#joiners.add(joiner);
+    joiner.on('close', () => this.#joiners.delete(joiner));
+    joiner.on('data', () =>
+      this.#scrape((text) => sendToJoiner(joiner, { type: 'metrics', text })),
+    );
+    if (this.#info !== null) sendToJoiner(joiner, { type: 'ready', info: this.#info });
+  }
+
+  #requestMetrics(): void {
+    if (!this.#wantsMetrics) return;
+    if (this.#manager !== null) this.#scrape((text) => this.#sendMetrics(text));
+    else if (this.#holder?.writable === true) this.#holder.write('\n');
+  }
+
+  #scrape(send: (text: string) => void): void {
+    this.#manager
+      ?.metrics()
+      .then((page) => page.scrapeOwn())
+      .then(send, ({ message }: Error) =>
+        this.#createLogger({}).log('error', `the metrics cannot be read: ${message}`),
+      );
+  }
+
+  #sendMetrics(text: string): void {
+    this.#wantsMetrics = false;
+    this.#post({ type: 'metrics', text });
+  }
+
+  #post(message: ManagerMessage): void {
+    this.#port.postMessage(message);
+  }
+
+  readonly #fail = (error: Error): void =>
+    this.#post({ type: 'failed', error, code: (error as NodeJS.ErrnoException).code });
+
+  #createLogger(fields: Record<string, unknown>): Logger {
+    return {
+      log: (level, message, more) => {
+        if (level !== 'debug' || this.#setup.logsDebug)
+          this.#post({ type: 'log', record: [level, message, { ...fields, ...more }] });
+      },
+      child: (more) => this.#createLogger({ ...fields, ...more }),
+    };
+  }
+}

@@ -1,0 +1,160 @@
+import type { EventLine } from '../protocol/events.js';
+import type { RequestInput } from '../protocol/http.js';
+import type { LocalRequest, LocalResponse } from '../protocol/local-messages.js';
+import { type RouteName, routes } from '../protocol/routes.js';
+import type { AssignmentUpdate } from '../protocol/schemas/workers.js';
+import { bearer } from '../protocol/token.js';
+import type {
+  RequestOptions,
+  RequestResult,
+  StreamResult,
+  Transport,
+  WatchOptions,
+} from '../protocol/transport.js';
+import type { Clock } from '../shared/clock.js';
+import { decodeToValues } from '../shared/payload.js';
+import { encodeRequest } from './request.js';
+import { unreachable } from './response.js';
+
+type Result = RequestResult<RouteName>;
+
+/** Calls a manager in this process (src/manager/api/local.ts), whatever the address is. */
+export class LocalTransport implements Transport {
+  readonly #post: (request: LocalRequest) => void;
+  readonly #clock: Clock | null;
+  readonly #pending = new Map<number, (result: Result) => void>();
+  #authorization: string | undefined;
+  #lastId = 0;
+  #isClosed = false;
+
+  /** Without a clock, no call times out. */
+  constructor(post: (request: LocalRequest) => void, clock: Clock | null) {
+    this.#post = post;
+    this.#clock = clock;
+  }
+
+  /** Replaces the token for later calls. */
+  setToken(token: string): void {
+    this.#authorization = bearer(token);
+  }
+
+  onResponse(response: LocalResponse): void {
+    this.#pending.get(response.id)?.(
+      'text' in response
+        ? { kind: 'ok', response: JSON.parse(response.text) as never }
+        : { kind: 'rejected', problem: response.problem },
+    );
+  }
+
+  async call<Name extends RouteName>(
+    _address: string,
+    route: Name,
+    input: RequestInput<Name>,
+    options: RequestOptions,
+  ): Promise<RequestResult<Name>> {
+    const result = await this.#open(++this.#lastId, route, input, options);
+    // A worker decodes results and histories where the attempt runs.
+    if (result.kind === 'ok' && routes[route].role !== 'worker') decodeToValues(result.response);
+    return result as RequestResult<Name>;
+  }
+
+  watch(
+    _address: string,
+    input: RequestInput<'watchAssignments'>,
+    options: WatchOptions,
+  ): Promise<StreamResult<AssignmentUpdate>> {
+    return this.#stream('watchAssignments', input, options);
+  }
+
+  follow(
+    _address: string,
+    input: RequestInput<'watchEvents'>,
+    options: WatchOptions,
+  ): Promise<StreamResult<EventLine>> {
+    return this.#stream('watchEvents', input, options);
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    for (const settle of this.#pending.values()) settle(unreachable(true, 'closed'));
+  }
+
+  async #stream<Name extends RouteName, Line>(
+    route: Name,
+    input: RequestInput<Name>,
+    { silenceMs, signal }: WatchOptions,
+  ): Promise<StreamResult<Line>> {
+    const id = ++this.#lastId;
+    const options = { timeoutMs: silenceMs, signal };
+    const opened = await this.#open(id, route, input, options);
+    return opened.kind === 'ok' ? { kind: 'ok', lines: this.#readLines(id, options) } : opened;
+  }
+
+  async *#readLines<Line>(id: number, options: RequestOptions): AsyncGenerator<Line> {
+    const cancel = (): void => this.#post({ type: 'cancel', id });
+    options.signal?.addEventListener('abort', cancel);
+    try {
+      for (;;) {
+        const result = await this.#exchange({ type: 'next', id }, options);
+        if (result.kind !== 'ok') return;
+        yield* result.response as unknown as Line[];
+      }
+    } finally {
+      options.signal?.removeEventListener('abort', cancel);
+      cancel();
+    }
+  }
+
+  #open<Name extends RouteName>(
+    id: number,
+    route: Name,
+    input: RequestInput<Name>,
+    options: RequestOptions,
+  ): Result | Promise<Result> {
+    const encoded = encodeRequest(route, input);
+    if (encoded.kind === 'rejected') return encoded;
+    return this.#exchange(
+      {
+        type: 'call',
+        id,
+        route,
+        params: toTexts(input.params),
+        query: toTexts(input.query),
+        body: encoded.body,
+        authorization: this.#authorization,
+      },
+      options,
+    );
+  }
+
+  #exchange(request: LocalRequest, options: RequestOptions): Result | Promise<Result> {
+    const { id } = request;
+    const { signal, timeoutMs } = options;
+    if (this.#isClosed) return unreachable(false, 'closed');
+    if (signal?.aborted === true) return unreachable(false, 'aborted');
+    return new Promise((resolve) => {
+      const settle = (result: Result): void => {
+        this.#pending.delete(id);
+        timer?.cancel();
+        signal?.removeEventListener('abort', onAbort);
+        if (result.kind === 'unreachable') this.#post({ type: 'cancel', id });
+        resolve(result);
+      };
+      const onAbort = (): void => settle(unreachable(true, 'aborted'));
+      const timer = this.#clock?.after(timeoutMs, () =>
+        settle(unreachable(true, `no response within ${Math.round(timeoutMs)} ms`)),
+      );
+      signal?.addEventListener('abort', onAbort);
+      this.#pending.set(id, settle);
+      this.#post(request);
+    });
+  }
+}
+
+/** The values as a URL would carry them. */
+function toTexts(values: unknown): Record<string, string> {
+  const texts: Record<string, string> = {};
+  for (const [name, value] of Object.entries(values as object))
+    if (value !== undefined) texts[name] = String(value);
+  return texts;
+}

@@ -1,0 +1,203 @@
+import { EventEmitter } from 'node:events';
+import { problem, QuorateError } from '../../protocol/errors.js';
+import { contracts } from '../../protocol/http.js';
+import type { LocalCall, LocalRequest, LocalResponse } from '../../protocol/local-messages.js';
+import { routes } from '../../protocol/routes.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { WorkQueue } from '../shared/work-queue.js';
+import type { Authorizer } from './access/authorizer.js';
+import { reauthorizePeriodically } from './access/reauthorize.js';
+import type { Caller } from './access/roles.js';
+import type { ApiHandlers, CallContext } from './api.js';
+import { JsonBody } from './http/bodies.js';
+import { type BodyBudget, MIN_HELD_BYTES } from './http/body-budget.js';
+import { ENDED } from './http/context.js';
+import { bodyTooLarge } from './http/errors.js';
+import { getInputParser } from './http/input.js';
+import { classifyRoute, parseInTurn } from './http/queueing.js';
+import type { Replies } from './http/replies.js';
+import { serializeResponse } from './http/result-text.js';
+import { queryCoercion } from './http/validate.js';
+
+/** The manager shares all of these with its HTTP server. */
+export interface LocalServerOptions {
+  readonly handlers: ApiHandlers;
+  readonly work: WorkQueue;
+  /** Null if all callers are allowed. */
+  readonly authorizer: Authorizer | null;
+  readonly bodies: BodyBudget;
+  readonly replies: Replies;
+  readonly clock: Clock;
+}
+
+const STREAM_ENDED = problem('shuttingDown', 'the stream has ended');
+
+/** A call until its last response. Like an HTTP response, it emits `close` then. */
+class OpenCall extends EventEmitter implements CallContext {
+  readonly forwarded = false;
+  readonly request: LocalCall;
+  readonly respond: (response: LocalResponse) => void;
+  caller: Caller | null = null;
+  destroyed = false;
+  stream: AsyncIterator<unknown> | null = null;
+  #controller: AbortController | null = null;
+
+  constructor(request: LocalCall, respond: OpenCall['respond']) {
+    super();
+    this.request = request;
+    this.respond = respond;
+  }
+
+  /** Whether it is a long poll or a stream. Only those use the signal. */
+  get isLongLived(): boolean {
+    return this.#controller !== null;
+  }
+
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController();
+    if (this.destroyed) this.#controller.abort(ENDED);
+    return this.#controller.signal;
+  }
+
+  /** Only the first call has an effect. */
+  end(response: LocalResponse | null): void {
+    if (this.destroyed) return;
+    this.destroyed = true;
+    if (response !== null) this.respond(response);
+    this.#controller?.abort(ENDED);
+    this.stream?.return?.().catch(() => {});
+    this.emit('close');
+  }
+}
+
+/**
+ * Serves the API to callers in this process (src/client/local-transport.ts), in the steps of the
+ * HTTP server: authorizer, body budget, work queue, parser, validation, handler.
+ */
+export class LocalServer {
+  readonly #options: LocalServerOptions;
+  readonly #open = new Set<OpenCall>();
+  #reauthorization: Timer | null = null;
+  #isClosed = false;
+
+  constructor(options: LocalServerOptions) {
+    this.#options = options;
+  }
+
+  /** Returns the function that takes the requests of one transport. It never throws. */
+  connect(respond: (response: LocalResponse) => void): (request: LocalRequest) => void {
+    const { authorizer, clock } = this.#options;
+    if (authorizer !== null)
+      this.#reauthorization ??= reauthorizePeriodically(clock, this.#open, (call) =>
+        this.#reauthorize(call),
+      );
+    const calls = new Map<number, OpenCall>();
+    return (request) => {
+      const { id } = request;
+      if (request.type === 'call') {
+        const call = new OpenCall(request, respond);
+        calls.set(id, call);
+        this.#open.add(call);
+        call.on('close', () => {
+          calls.delete(id);
+          this.#open.delete(call);
+        });
+        void this.#admit(call);
+        return;
+      }
+      const call = calls.get(id);
+      if (request.type === 'cancel') call?.end(null);
+      else if (call === undefined) respond({ id, problem: STREAM_ENDED });
+      else void this.#sendLines(call);
+    };
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#reauthorization?.cancel();
+    for (const call of this.#open)
+      this.#fail(call, new QuorateError('outcomeUnknown', 'the manager stopped during the call'));
+  }
+
+  #authorize({ request }: OpenCall): Caller | Promise<Caller> | null {
+    const { route, authorization } = request;
+    return this.#options.authorizer?.admit(routes[route], authorization, null) ?? null;
+  }
+
+  async #reauthorize(call: OpenCall): Promise<void> {
+    try {
+      if (call.isLongLived) await this.#authorize(call);
+    } catch (error) {
+      this.#fail(call, error);
+    }
+  }
+
+  async #admit(call: OpenCall): Promise<void> {
+    try {
+      if (this.#isClosed)
+        throw new QuorateError('shuttingDown', 'this manager is shutting down', 1000);
+      const admitted = this.#authorize(call);
+      call.caller = admitted instanceof Promise ? await admitted : admitted;
+      if (call.destroyed) return;
+      const request = { body: this.#holdBody(call) as unknown };
+      const workClass = classifyRoute(routes[call.request.route]);
+      parseInTurn(this.#options.work, workClass, request, call, (error) => {
+        if (error === undefined) void this.#handle(call, request.body);
+        else this.#fail(call, error);
+      });
+    } catch (error) {
+      this.#fail(call, error);
+    }
+  }
+
+  #holdBody(call: OpenCall): JsonBody | undefined {
+    if (call.request.body === null) return undefined;
+    const { bodies } = this.#options;
+    const bytes = Buffer.from(call.request.body);
+    const { length } = bytes;
+    if (length > bodies.maxBodyBytes) throw bodyTooLarge(bodies.maxBodyBytes);
+    if (length >= MIN_HELD_BYTES) {
+      const rejection = bodies.hold(length);
+      if (rejection !== null) throw rejection;
+      call.on('close', () => bodies.release(length));
+    }
+    return new JsonBody(bytes, bodies.parsed);
+  }
+
+  async #handle(call: OpenCall, body: unknown): Promise<void> {
+    const { handlers, replies, clock } = this.#options;
+    const { id, route, params, query } = call.request;
+    const handle = handlers[route] as (input: unknown, context: CallContext) => Promise<unknown>;
+    const startedAt = clock.nowMs();
+    try {
+      queryCoercion(contracts[route].query)(query);
+      const response = await handle(getInputParser(route)({ params, query, body }), call);
+      replies.count(route, 200);
+      if (route === 'watchEvents' || route === 'watchAssignments') {
+        call.stream = (response as AsyncIterable<unknown>)[Symbol.asyncIterator]();
+        call.respond({ id, text: '[]' });
+        return;
+      }
+      call.end({ id, text: serializeResponse(route, response) });
+    } catch (error) {
+      this.#fail(call, error);
+    }
+    replies.observeDuration(route, startedAt);
+  }
+
+  async #sendLines(call: OpenCall): Promise<void> {
+    const { id } = call.request;
+    try {
+      const { done, value } = await (call.stream as AsyncIterator<unknown>).next();
+      if (done === true) call.end({ id, problem: STREAM_ENDED });
+      else if (!call.destroyed) call.respond({ id, text: JSON.stringify([value].flat()) });
+    } catch (error) {
+      this.#fail(call, error);
+    }
+  }
+
+  #fail(call: OpenCall, error: unknown): void {
+    const { id, route } = call.request;
+    if (!call.destroyed) call.end({ id, problem: this.#options.replies.reject(route, error) });
+  }
+}

@@ -1,0 +1,55 @@
+import { errorToProblem } from '../../../protocol/errors.js';
+import { getOldSpaceBytes } from '../../shared/heap-size.js';
+import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
+import type { WorkQueue } from '../../shared/work-queue.js';
+import { MIN_SCANNED_LENGTH } from '../http/bodies.js';
+import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from '../http/parse-budget.js';
+import type { AcceptedConnection } from './gateway.js';
+
+/** Enough for any result of 1 MiB. */
+const MIN_BUDGET_BYTES = 40 << 20;
+const CALL_PREFIX = /^\{\s*"id":\s*(\d+),/;
+/** Heartbeats and hellos never wait, so that a busy manager is not taken for a dead one. */
+const KEEPALIVE_PREFIX = /^\{\s*"(heartbeat|hello)"/;
+const MAX_KEEPALIVE_BYTES = 2048;
+/** A connection is not read while this many of its messages wait. */
+const MAX_QUEUED_MESSAGES = 16;
+
+/** Separate from the budget of requests, so that submits cannot block reports. */
+export const createMessageBudget = (): ParseBudget =>
+  new ParseBudget(Math.max(MIN_BUDGET_BYTES, getOldSpaceBytes() / 8));
+
+/** Returns the function that passes a worker's messages through the budget and the work queue. */
+export function createInbox(
+  connection: AcceptedConnection,
+  socket: { send(text: string): void; pause?(): void; resume?(): void },
+  work: WorkQueue,
+  budget: ParseBudget,
+): (data: Buffer) => void {
+  let queued = 0;
+  const enqueue = (data: Buffer, onHandled?: () => void): void => {
+    if (++queued === MAX_QUEUED_MESSAGES) socket.pause?.();
+    work.add('worker', () => {
+      if (queued-- === MAX_QUEUED_MESSAGES) socket.resume?.();
+      connection.onMessage(data.toString(), onHandled);
+    });
+  };
+  return (data) => {
+    const text = data.length <= MAX_KEEPALIVE_BYTES ? data.toString() : '';
+    if (KEEPALIVE_PREFIX.test(text)) {
+      work.serveConsensus();
+      return connection.onMessage(text);
+    }
+    if (data.length < MIN_COUNTED_BYTES) return enqueue(data);
+    const scan = data.length >= MIN_SCANNED_LENGTH ? scanJson(data) : null;
+    const reserved =
+      scan !== null && scan.depth > MAX_TEXT_DEPTH
+        ? tooDeep()
+        : budget.reserve(data, scan?.heapBytes);
+    if (typeof reserved === 'number') return enqueue(data, () => budget.release(reserved));
+    // A long message without an id is a part of some output, whose request then times out.
+    const id = CALL_PREFIX.exec(data.toString('latin1', 0, 32))?.[1];
+    if (id !== undefined)
+      socket.send(JSON.stringify({ id: Number(id), problem: errorToProblem(reserved) }));
+  };
+}

@@ -1,0 +1,24 @@
+/** Calls of the API within one process. Bodies and responses are JSON text, as over HTTP. */
+import type { Problem } from './errors.js';
+import type { RouteName } from './routes.js';
+
+export interface LocalCall {
+  readonly type: 'call';
+  readonly id: number;
+  readonly route: RouteName;
+  readonly params: Record<string, string>;
+  readonly query: Record<string, string>;
+  readonly body: string | null;
+  readonly authorization: string | undefined;
+}
+
+/** `next` requests the next lines of a stream, so a slow reader is sent nothing in advance. */
+export type LocalRequest = LocalCall | { readonly type: 'next' | 'cancel'; readonly id: number };
+
+/**
+ * Each `call` and `next` gets one response. For a stream, `text` is an array of lines, which is
+ * empty in the response to `call`. A problem in response to `next` ends the stream.
+ */
+export type LocalResponse =
+  | { readonly id: number; readonly text: string }
+  | { readonly id: number; readonly problem: Problem };

@@ -1,0 +1,117 @@
+/** The other side of thread.ts: holds the connections of workers, and watches their main loop. */
+import type { Dial } from '../../protocol/worker-messages.js';
+import { systemClock } from '../../shared/clock.js';
+import { systemRandom } from '../../shared/random.js';
+import { inspectMainThread } from './inspect-main.js';
+import type { WorkerCredentials } from './keys.js';
+import {
+  ManagerConnections,
+  type ConnectionCommand,
+  type ConnectionEvent,
+} from './manager-connections.js';
+import {
+  getSharedMs,
+  type CredentialsCommand,
+  MESSAGE_COUNT,
+  type ThreadData,
+  type Envelope,
+  LAST_TICK,
+} from './thread.js';
+
+/** Creates what opens the sockets of one worker. */
+export type OpenDialer = (credentials: WorkerCredentials) => {
+  readonly dial: Dial;
+  setToken(token: string): void;
+  close(): void;
+};
+
+/** How often a blocked main loop is checked. */
+const CHECK_INTERVAL_MS = 100;
+/** Shorter pauses of the main loop are normal, and are not reported. */
+const MIN_BLOCKED_MS = 1000;
+
+/** Returns a function that tells for how long the main loop has been blocked. */
+function watchMainLoop(counts: Int32Array): () => number {
+  let lastTick = -1;
+  /** The main loop is not blamed for a block that began before it was watched. */
+  const startedAt = systemClock.nowMs();
+
+  /** How long code has blocked the main loop. A SIGSTOP counts as at most MIN_BLOCKED_MS. */
+  let busyMs = 0;
+  /** The value of `busyMs` at which the main thread is asked whose code blocks it. */
+  let inspectAfterMs = MIN_BLOCKED_MS;
+  let lastCheckAt = startedAt;
+
+  const getSilentMs = (tick: number): number =>
+    Math.min((getSharedMs() - tick) | 0, systemClock.nowMs() - startedAt);
+
+  /** Checks whether the main loop has ticked, and sleeps until it could count as blocked. */
+  function checkMainLoop(): void {
+    const tick = Atomics.load(counts, LAST_TICK);
+    const nowMs = systemClock.nowMs();
+    if (tick !== lastTick) {
+      lastTick = tick;
+      // If the whole process was stopped, the main loop gets a moment to tick again.
+      busyMs = Math.min(getSilentMs(tick), MIN_BLOCKED_MS - CHECK_INTERVAL_MS);
+      inspectAfterMs = MIN_BLOCKED_MS;
+    } else busyMs += Math.min(nowMs - lastCheckAt, MIN_BLOCKED_MS);
+    lastCheckAt = nowMs;
+    if (busyMs >= inspectAfterMs) {
+      inspectAfterMs = Number.POSITIVE_INFINITY;
+      inspectMainThread(busyMs, tick, (recheckMs) => {
+        if (tick === lastTick) inspectAfterMs = busyMs + Math.max(recheckMs, MIN_BLOCKED_MS);
+      });
+    }
+    systemClock.after(Math.max(CHECK_INTERVAL_MS, MIN_BLOCKED_MS - busyMs), checkMainLoop);
+  }
+  checkMainLoop();
+
+  return () => {
+    const ms = getSilentMs(Atomics.load(counts, LAST_TICK));
+    return ms < MIN_BLOCKED_MS ? 0 : ms;
+  };
+}
+
+/** Serves the workers at the other end of the port, until this thread ends. */
+export function hostConnections({ counts, port }: ThreadData, openDialer: OpenDialer): void {
+  let blockedMs: (() => number) | null = null;
+  /** PERF: all messages of one iteration of the event loop are posted as one. */
+  let events: Envelope<ConnectionEvent>[] = [];
+
+  function emit(worker: number, event: ConnectionEvent): void {
+    if (events.push([worker, event]) > 1) return;
+    systemClock.soon(() => {
+      port.postMessage(events);
+      events = [];
+      // Wakes a main thread that waits in callSync().
+      Atomics.add(counts, MESSAGE_COUNT, 1);
+      Atomics.notify(counts, MESSAGE_COUNT);
+    });
+  }
+
+  const workers = new Map<
+    number,
+    { readonly connections: ManagerConnections; readonly dialer: ReturnType<OpenDialer> }
+  >();
+
+  port.on('message', (commands: readonly Envelope<ConnectionCommand | CredentialsCommand>[]) => {
+    for (const [worker, command] of commands) {
+      if (command.type === 'open') {
+        blockedMs ??= watchMainLoop(counts);
+        const dialer = openDialer(command.credentials);
+        const options = {
+          dial: dialer.dial,
+          clock: systemClock,
+          random: systemRandom,
+          blockedMs,
+          emit: (event: ConnectionEvent) => emit(worker, event),
+        };
+        workers.set(worker, { connections: new ManagerConnections(options), dialer });
+      } else if (command.type === 'token') workers.get(worker)?.dialer.setToken(command.token);
+      else workers.get(worker)?.connections.handle(command);
+      if (command.type !== 'close') continue;
+      workers.get(worker)?.dialer.close();
+      workers.delete(worker);
+    }
+  });
+}

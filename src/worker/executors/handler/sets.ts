@@ -1,0 +1,82 @@
+import type { Executor } from '../executor.js';
+import type { HandlerInfo } from './describe.js';
+
+/** The handlers of one `startAgent`. */
+export interface HandlerSet {
+  readonly executor: Executor;
+  readonly info: HandlerInfo;
+  /** The ends of its running attempts, by epoch. */
+  readonly running: Map<number, Promise<unknown>>;
+  readonly close: () => void;
+}
+
+/** Runs each attempt in the newest set that has its handler. */
+export class HandlerSets implements Executor {
+  /** Oldest first. */
+  #offered: HandlerSet[] = [];
+  /** Sets that are being removed. They still run what was assigned before the cluster knew. */
+  #withdrawn: HandlerSet[] = [];
+  #byName = new Map<string, HandlerSet>();
+  readonly #fallback: Executor;
+
+  /** `fallback` gets the attempts whose handler is in no set. */
+  constructor(fallback: Executor) {
+    this.#fallback = fallback;
+  }
+
+  readonly start: Executor['start'] = (assignment, hooks, resources) => {
+    const { run, epoch } = assignment;
+    const set = run.type === 'handler' ? this.#byName.get(run.name) : undefined;
+    const attempt = (set?.executor ?? this.#fallback).start(assignment, hooks, resources);
+    set?.running.set(
+      epoch,
+      attempt.done.then(() => set.running.delete(epoch)),
+    );
+    return attempt;
+  };
+
+  /** Describes the handlers that are offered to the cluster. */
+  get info(): HandlerInfo {
+    const newest = [...indexByName(this.#offered)];
+    const collect = <Value>(read: (info: HandlerInfo) => Record<string, Value>) =>
+      Object.fromEntries(
+        newest
+          .filter(([name, { info }]) => Object.hasOwn(read(info), name))
+          .map(([name, { info }]) => [name, read(info)[name] as Value]),
+      );
+    return {
+      names: newest.map(([name]) => name),
+      concurrency: collect((info) => info.concurrency),
+      schemas: collect((info) => info.schemas),
+    };
+  }
+
+  add(set: HandlerSet): void {
+    this.#offered.push(set);
+    this.#index();
+  }
+
+  withdraw(set: HandlerSet): void {
+    this.#offered = this.#offered.filter((each) => each !== set);
+    this.#withdrawn.push(set);
+    this.#index();
+  }
+
+  /** Closes a set that was withdrawn. */
+  remove(set: HandlerSet): void {
+    this.#withdrawn = this.#withdrawn.filter((each) => each !== set);
+    this.#index();
+    set.close();
+  }
+
+  close(): void {
+    for (const set of [...this.#withdrawn, ...this.#offered]) set.close();
+  }
+
+  #index(): void {
+    this.#byName = indexByName([...this.#withdrawn, ...this.#offered]);
+  }
+}
+
+const indexByName = (sets: readonly HandlerSet[]): Map<string, HandlerSet> =>
+  new Map(sets.flatMap((set) => set.info.names.map((name) => [name, set] as const)));

@@ -1,6 +1,7 @@
 /**
  * examples/shop with a real PostgreSQL and Traefik, as programs and as containers. Orders are placed
  * all the time. None that was acknowledged may be lost, and no two servers may share the volume.
+ * Jobs that never end wait for every free slot, so a replica that lost its room would stay down.
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import {
@@ -30,6 +31,8 @@ const EXAMPLE = join(packageRoot(), 'examples/shop');
 /** The test mounts a file system over it, which must not hide the package. */
 const ROOT = packageRoot().startsWith('/srv/') ? '/mnt' : '/srv';
 const SERVICES = ['db', 'api', 'receipts', 'traefik'];
+const SLOTS = 4;
+const BACKLOG = 20;
 const POLL_MS = 200;
 const PASSWORD = 'correct-horse';
 const TRAEFIK = spawnSync('sh', ['-c', 'command -v traefik'], { encoding: 'utf8' }).stdout.trim();
@@ -38,6 +41,7 @@ const TRAEFIK = spawnSync('sh', ['-c', 'command -v traefik'], { encoding: 'utf8'
 const WATCHED_POSTGRES = `#!/bin/sh
 exec 9>> starts
 if flock -n 9; then echo alone; else echo BESIDE ANOTHER; fi >> starts
+if [ -e slow ]; then sleep 6; fi
 exec ${POSTGRES}/postgres "$@"
 `;
 
@@ -82,8 +86,10 @@ async function writeSecrets(t: Test, cluster: TestCluster): Promise<string> {
 /** Places orders until the test ends. */
 function startCustomers(t: Test, host: string) {
   const acknowledged: string[] = [];
+  const failures: { readonly number: number; readonly answer: string }[] = [];
   let [count, isRunning, lastAnswer] = [0, true, 'none'];
-  const place = async (id: string): Promise<boolean> => {
+  const place = async (number: number): Promise<boolean> => {
+    const id = `order-${number}`;
     const request = { method: 'PUT', signal: AbortSignal.timeout(5000) };
     lastAnswer = await fetch(`http://${host}/orders/${id}`, request).then(
       async (response) => `${response.status} ${await response.text()}`.trim(),
@@ -91,10 +97,11 @@ function startCustomers(t: Test, host: string) {
     );
     const isStored = lastAnswer === '201';
     if (isStored) acknowledged.push(id);
+    else failures.push({ number, answer: lastAnswer });
     return isStored;
   };
   const customers = [1, 2].map(async () => {
-    for (; isRunning; await sleep(systemClock, 500)) await place(`order-${++count}`);
+    for (; isRunning; await sleep(systemClock, 500)) await place(++count);
   });
   const stop = async (): Promise<void> => {
     isRunning = false;
@@ -110,7 +117,17 @@ function startCustomers(t: Test, host: string) {
     );
     t.comment(`${process.uptime().toFixed()} s, ${acknowledged.length} of ${count}: ${event}`);
   };
-  return { acknowledged, stop, untilServed };
+  const requireNoFailure = async (event: string, cause: () => Promise<void>): Promise<void> => {
+    const before = count;
+    await cause();
+    await untilServed(`after ${event}`);
+    t.strictSame(
+      failures.filter(({ number }) => number > before),
+      [],
+      `no request fails in ${event}`,
+    );
+  };
+  return { acknowledged, stop, untilServed, requireNoFailure };
 }
 
 async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
@@ -125,7 +142,16 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   chmodSync(volumes, 0o755);
   const common = [
     ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
-    ...['--config', devNull, '--data-dir', temporary(t), '--log-level', 'error', '--slots', '20'],
+    ...[
+      '--config',
+      devNull,
+      '--data-dir',
+      temporary(t),
+      '--log-level',
+      'error',
+      '--slots',
+      `${SLOTS}`,
+    ],
     ...['--exec-user', 'nobody', '--allow-port', '80', '--secrets', await writeSecrets(t, cluster)],
   ];
   const [dbNode, webNode] = [await startNode(), await startNode()];
@@ -137,7 +163,13 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   cpSync(EXAMPLE, folder, { recursive: true });
   const read = (name: string): string => readFileSync(join(EXAMPLE, name), 'utf8');
   const file = read('shop.yaml').replaceAll('/srv/', `${ROOT}/`);
-  writeFileSync(join(folder, 'shop.yaml'), hasContainers ? toContainers(file) : file);
+  /** Writes the example with the first match replaced. The database comes first in it. */
+  const setFile = (from = '', to = ''): void =>
+    writeFileSync(
+      join(folder, 'shop.yaml'),
+      (hasContainers ? toContainers(file) : file).replace(from, to),
+    );
+  setFile();
   const setMigration = (sql: string): void =>
     writeFileSync(join(folder, 'schema.sql'), read('schema.sql') + sql);
   const env: Record<string, string> = {
@@ -159,7 +191,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
     execFileSync(
       `${POSTGRES}/psql`,
       [`postgres://shop:${PASSWORD}@${dbNode.address}/postgres`, '-qAtXc', sql],
-      { encoding: 'utf8', timeout: 60_000 },
+      { encoding: 'utf8', timeout: 60_000, stdio: 'pipe' },
     ).match(/.+/g) ?? [];
   const listInstances = async (id: string): Promise<string[]> =>
     (await client.services.get(`shop.${id}`)).instances.map((each) => each.id);
@@ -180,19 +212,71 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   };
 
   await requireApplied();
-  const { acknowledged, stop, untilServed } = startCustomers(t, webNode.address);
+  const { acknowledged, stop, untilServed, requireNoFailure } = startCustomers(t, webNode.address);
   await untilServed('after the first start');
+
+  const jobs = Array.from({ length: BACKLOG }, (_, index) => `job-${index}`);
+  for (const id of jobs)
+    await client.submit({ id, run: { type: 'exec', argv: ['sleep', '1h'] }, priority: 1000 });
+  const listRunningJobs = async (): Promise<string[]> =>
+    (await Promise.all(jobs.map((id) => client.getTask(id)))).flatMap(({ id, nodeId, state }) =>
+      state === 'running' || state === 'assigned' ? `${id} on ${nodeId}` : [],
+    );
+  const isFull = async ({ name }: NetworkNode) =>
+    (await client.nodes.get(name)).used.slots === SLOTS;
+  for (const node of [dbNode, webNode])
+    await waitFor(
+      'full nodes',
+      () => isFull(node),
+      () => node.name,
+    );
+  const running = await listRunningJobs();
+
+  /** Runs a command in the database's data directory, also inside a container. */
+  const runInServer = (command: string) =>
+    query(`copy (select where false) to program '${command}'`);
+  const crashServer = async (): Promise<void> => {
+    const before = await client.services.get('shop.db');
+    // SIGQUIT ends the server without a checkpoint, so the next one must recover.
+    t.throws(() => runInServer('kill -QUIT $(head -n 1 postmaster.pid); sleep 60'));
+    await until('db', 'to crash', ({ failureCount }) => failureCount > before.failureCount);
+    await settle();
+    t.equal((await client.services.get('shop.db')).failureCount, before.failureCount + 1);
+  };
+  await crashServer();
+  await untilServed('after a crash of the database');
 
   env['MAX_CONNECTIONS'] = '50';
   await requireApplied();
   t.strictSame(query('show max_connections'), ['50']);
   await untilServed('after an update of the database');
 
-  const serving = await listInstances('api');
-  setMigration('delete from orders; select * from missing;');
-  t.match(await apply(), { code: 1, stderr: /relation "missing" does not exist.*rolled back/s });
-  t.strictSame(await listInstances('api'), serving, 'a failed migration touches no instance');
-  await untilServed('after a failed migration');
+  const listAll = () => Promise.all(SERVICES.map(listInstances));
+  const serving = await listAll();
+  await requireNoFailure('a misspelt tag or program', async () => {
+    if (hasContainers) setFile(`image: \${IMAGE}`, `image: ${IMAGE}-misspelt`);
+    else setFile('run: [sh,', 'run: [misspelt,');
+    t.match(await apply(), { code: 1, stderr: /misspelt.*rolled back/s });
+  });
+  await requireNoFailure('a failed migration', async () => {
+    // The workers get a new release too, which must wait for the migration.
+    setFile('dependsOn: [api]', 'dependsOn: [api]\n    labels: { release: second }');
+    setMigration('delete from orders; select * from missing;');
+    t.match(await apply(), { code: 1, stderr: /relation "missing" does not exist.*rolled back/s });
+    await until('receipts', 'to fail too', ({ rollout }) => rollout.state === 'rolledBack');
+  });
+  t.strictSame(await listAll(), serving, 'neither touches an instance');
+
+  setMigration('');
+  setFile('&update {', '&update { healthyDeadline: 2s,');
+  await requireApplied();
+  runInServer('touch ../slow');
+  await crashServer();
+  runInServer('rm ../slow');
+  await untilServed('after a recovery that outlasts healthyDeadline');
+  t.strictSame(await listRunningJobs(), running, 'no job has started or stopped meanwhile');
+  setFile();
+  await requireApplied();
 
   const server = await listInstances('db');
   dbNode.setCutOff(true);
@@ -222,9 +306,15 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   await cluster.killLeader();
   await untilServed('after the death of the leader');
   query('insert into gate default values');
+  await until('api', 'to lack room', ({ blocked }) => /^no room/.test(blocked ?? ''));
+  // The surge gets the slot of this job, and keeps it for the second replica.
+  await client.cancel((await listRunningJobs())[0]?.split(' ')[0] as string);
   await requireApplied(applying);
   await untilServed('after a migration');
   await stop();
+  for (const id of jobs.toReversed())
+    if (['pending', 'assigned', 'running'].includes((await client.getTask(id)).state))
+      await client.cancel(id);
 
   const findMissing = (stored: readonly string[]): string[] =>
     acknowledged.filter((id) => !stored.includes(id));
@@ -242,7 +332,10 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   t.strictSame(findMissing(readAll(/\d\.sql$/)), [], 'the dump has every order');
   const starts = readAll(/starts$/);
   t.strictSame([...new Set(starts)], ['alone'], 'two servers never run on the volume');
-  t.ok(starts.length >= 3, 'servers have started at first, after the update and after the reboot');
+  t.ok(
+    starts.length >= 5,
+    'servers have started at first, and after two crashes, an update and a reboot',
+  );
 }
 
 const skip =

@@ -8,6 +8,15 @@ const SIMULATION = unit('services keep their limits');
 /** Bugs that let an update drop requests. */
 export const SERVICES: readonly Mutant[] = [
   mutant(
+    'room-not-kept',
+    'a job takes the room of a replica between two of its instances',
+    'src/cluster/commands/tasks.ts',
+    "=== 'instance') updateKeptRoom(",
+    "=== 'workflow') updateKeptRoom(",
+    unit('never waits for a job'),
+    SIMULATION,
+  ),
+  mutant(
     'surge-not-limited',
     'an update starts one instance more than maxSurge allows',
     REPLICATED,

@@ -19,6 +19,7 @@ import {
 import { changeService, checkService, isServiceStored, storeService } from './services.js';
 
 type Manifest = CommandOf<'applyManifest'>;
+type Upsert = CommandOf<'upsertQueue' | 'upsertService' | 'upsertSchedule'>;
 /** `checkPermission` of table.ts, which imports this file. */
 type Permit = (context: CheckContext, part: ManifestPart) => Rejection | null;
 
@@ -34,7 +35,10 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
   const nodeId = state.services.applicationNodes.get(application) ?? null;
   for (const part of parts) {
     state.recorder.beginCommand(part);
-    if (!isStored(context, part)) store(context, part);
+    // A removal of what is gone already changes nothing.
+    if (part.type === 'removeService') changeService(context, part);
+    else if (part.type === 'removeSchedule') removeSchedule(context, part);
+    else if (!isStored(context, part)) store(context, part);
     for (const name of application === '' ? [] : listVolumes(part)) {
       const volume = state.volumes.byName.get(name);
       if (volume && !volume.application) putVolume(context, { ...volume, application });
@@ -59,11 +63,13 @@ export function createPartCheck(
   return (part) =>
     permit(context, part) ??
     checkOwners(context.state, command, part, volumeOwners) ??
-    (isStored(context, part) ? null : (checkChange(context, command, part) as Rejection | null));
+    (isRemoval(part) || isStored(context, part) ? null : (checkChange(context, command, part) as Rejection | null));
 }
 
+const isRemoval = (part: ManifestPart): part is Exclude<ManifestPart, Upsert> => 'id' in part;
+
 /** Whether the part would change nothing. */
-function isStored(context: CheckContext, part: ManifestPart): boolean {
+function isStored(context: CheckContext, part: Upsert): boolean {
   const { state } = context;
   switch (part.type) {
     case 'upsertQueue':
@@ -72,17 +78,12 @@ function isStored(context: CheckContext, part: ManifestPart): boolean {
       return isServiceStored(state, part);
     case 'upsertSchedule':
       return isScheduleStored(context, part.schedule);
-    case 'removeService':
-      return !state.services.byId.has(part.id);
-    case 'removeSchedule':
-      return state.schedules.get(part.id) === undefined;
   }
 }
 
-function checkChange(context: CheckContext, command: Manifest, part: ManifestPart): Outcome | null {
+function checkChange(context: CheckContext, command: Manifest, part: Upsert): Outcome | null {
   if (part.type === 'upsertQueue') return checkQueueSettings(context, part);
   if (part.type === 'upsertSchedule') return checkScheduleUpsert(context, part);
-  if (part.type !== 'upsertService') return null;
   const existing = context.state.services.byId.get(part.settings.id);
   const isGuarded = existing !== undefined && !existing.application && !command.replace;
   if (isGuarded && isFromAnotherFile(existing, command, part)) {
@@ -93,11 +94,9 @@ function checkChange(context: CheckContext, command: Manifest, part: ManifestPar
   return checkService(context, part);
 }
 
-function store(context: ApplyContext, part: ManifestPart): void {
+function store(context: ApplyContext, part: Upsert): void {
   if (part.type === 'upsertService') storeService(context, part);
   else if (part.type === 'upsertSchedule') storeSchedule(context, part);
-  else if (part.type === 'removeService') changeService(context, part);
-  else if (part.type === 'removeSchedule') removeSchedule(context, part);
   else {
     storeQueue(context.state, part);
     context.state.recorder.endCommand({ kind: 'queue', id: part.name });
@@ -114,12 +113,12 @@ export function listVolumes(part: ManifestPart): string[] {
 function findTarget({ services, schedules }: ClusterState, part: ManifestPart) {
   if (part.type === 'upsertQueue') return undefined;
   if (part.type === 'upsertService' || part.type === 'removeService') {
-    const service = services.byId.get('id' in part ? part.id : part.settings.id);
+    const service = services.byId.get(isRemoval(part) ? part.id : part.settings.id);
     if (service === undefined) return undefined;
     const volumes = listServiceVolumes(getVersion(service).template);
     return { kind: 'service', id: service.id, owner: service.application ?? '', volumes } as const;
   }
-  const schedule = schedules.get('id' in part ? part.id : part.schedule.id);
+  const schedule = schedules.get(isRemoval(part) ? part.id : part.schedule.id);
   if (schedule === undefined) return undefined;
   const { id, task } = schedule;
   const owner = task.options.application;

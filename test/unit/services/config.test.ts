@@ -162,7 +162,7 @@ t.test('a reference waits for the address, and follows it without an update', as
   const common = { command: ['serve'], update: { minHealthyTime: 0 } };
   const apply = async (db: ServiceDefinition) => {
     const services = { api: { ...common, ...API }, db: { ...common, ...DB, ...db } };
-    const { changes } = await c.call('apply', { body: { services } });
+    const { changes } = await c.call('apply', { body: { services }, query: { source: '/a.yaml' } });
     return [changes[0]?.action, ...(changes[0]?.fields.map(formatDifference) ?? [])];
   };
   const on = (id: string): ServiceDefinition => ({

@@ -98,3 +98,46 @@ t.test('a service with a volume is changed only by its file', async () => {
   c.accepts(file('', [db('/b')], { replace: true }), { type: 'removeService', id: 'db' });
   c.accepts(file('', [db('/c')]));
 });
+
+t.test('only a schedule that differs needs room', async () => {
+  const c = new Story();
+  c.accepts(QUEUE, putSchedule()).fill().accepts(file('', [QUEUE, putSchedule()]));
+  const task = withOptions(putSchedule().schedule.task, { headers: { a: 'b'.repeat(1000) } });
+  const changes: Parameters<typeof putSchedule>[0][] = [
+    {},
+    { overlap: 'skip' },
+    { catchUp: 'latest' },
+    { startWithin: 5000 },
+    { trigger: { type: 'every', everyMs: 2000 } },
+    { task: withOptions(task, SHOP) },
+    { task: withOptions(task, { explicitMask: 1 }) },
+    { task: withOptions(task, { priority: 1 }) },
+    { task: { ...task, input: '"other"' } },
+  ];
+  for (const change of changes) {
+    const part = putSchedule({ task, ...change });
+    c.refuses(part, STATE_FULL);
+    c.refuses(file('', [part]), at(0, STATE_FULL));
+  }
+  const scoped = (...scope: string[]) =>
+    putSchedule({ task: withOptions(task, { links: { dependsOn: [], scope } }) });
+  c.fill(9).accepts({ ...scoped('a'), dueAt: null }).fill();
+  c.refuses(scoped('a', 'b'.repeat(100)), STATE_FULL);
+  c.refuses(file('', [scoped('a', 'b'.repeat(100))]), at(0, STATE_FULL));
+});
+
+t.test('a service is checked in every state of its rollout', async () => {
+  const c = new Story();
+  const refuse = (id: string, template = {}): void => {
+    const part = putService(id, { queue: 'other' }, template);
+    c.refuses(part, { code: 'serviceConflict' });
+    c.refuses(file('', [part]), at(0, { code: 'serviceConflict' }));
+  };
+  c.accepts(putService('failed'), putService('back'), putService('gone'));
+  refuse('back', { shutdownDelay: 1 });
+  c.accepts(c.reconcileOf('failed', { failure: 'late' }), { type: 'removeService', id: 'gone' });
+  c.accepts(c.reconcileOf('back', { isDone: true }), putService('back', {}, { shutdownDelay: 1 }));
+  c.accepts(c.reconcileOf('back', { failure: 'late' }));
+  c.accepts(c.reconcileOf('back', { isDone: true }));
+  for (const id of ['failed', 'back', 'gone']) refuse(id);
+});

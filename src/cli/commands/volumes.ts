@@ -54,10 +54,11 @@ const place = (verb: 'create' | 'move', description: string): Command =>
     .argument('<node>', 'the node')
     .action((name: string, node: string, flags: ClusterFlags & { allowOutdated?: true }) => {
       const { allowOutdated = false } = flags;
-      const names = [parseId(name, 'volume'), parseId(node, 'node')] as const;
-      return withClient(flags, async (client) =>
-        printResult(flags, await client.volumes[verb](...names, { allowOutdated }), formatVolume),
-      );
+      const [given, nodeId] = [parseId(name, 'volume'), parseId(node, 'node')];
+      return withClient(flags, async (client) => {
+        const id = verb === 'move' ? await resolveId(client, 'volume', given) : given;
+        printResult(flags, await client.volumes[verb](id, nodeId, { allowOutdated }), formatVolume);
+      });
     });
 
 const formatVolumes = (volumes: readonly VolumeView[]): string =>

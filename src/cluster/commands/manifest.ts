@@ -63,7 +63,9 @@ export function createPartCheck(
   return (part) =>
     permit(context, part) ??
     checkOwners(context.state, command, part, volumeOwners) ??
-    (isRemoval(part) || isStored(context, part) ? null : (checkChange(context, command, part) as Rejection | null));
+    (isRemoval(part) || isStored(context, part)
+      ? null
+      : (checkChange(context, command, part) as Rejection | null));
 }
 
 const isRemoval = (part: ManifestPart): part is Exclude<ManifestPart, Upsert> => 'id' in part;

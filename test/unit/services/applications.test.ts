@@ -249,3 +249,13 @@ t.test('updates cannot grow the state without bounds', async (t) => {
   await t.rejects(update(), { code: 'stateFull' });
   t.ok(stateBytes(c.state) <= 1.05 * limit);
 });
+
+t.test('on one node, two writers of a mount must share it', async (t) => {
+  const { apply } = await open();
+  const file = (shared: boolean) => {
+    const service = { image: 'a', mounts: [{ source: '/srv/media', target: '/media', shared }] };
+    return { name: 'shop', singleNode: true, services: { web: service, jobs: service } };
+  };
+  await t.rejects(apply(file(false)), { message: /jobs.mounts: service shop.web writes to/ });
+  await apply(file(true));
+});

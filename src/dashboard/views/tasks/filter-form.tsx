@@ -84,6 +84,7 @@ const KIND_TITLES: { readonly [Name in KindFilter]: string } = {
   job: 'jobs',
   workflow: 'workflows and arrays',
   instance: 'instances of services',
+  rollout: 'tasks of rollouts',
   all: 'all',
 };
 const STATE_TITLES = {

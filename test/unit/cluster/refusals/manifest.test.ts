@@ -101,7 +101,9 @@ t.test('a service with a volume is changed only by its file', async () => {
 
 t.test('only a schedule that differs needs room', async () => {
   const c = new Story();
-  c.accepts(QUEUE, putSchedule()).fill().accepts(file('', [QUEUE, putSchedule()]));
+  c.accepts(QUEUE, putSchedule())
+    .fill()
+    .accepts(file('', [QUEUE, putSchedule()]));
   const task = withOptions(putSchedule().schedule.task, { headers: { a: 'b'.repeat(1000) } });
   const changes: Parameters<typeof putSchedule>[0][] = [
     {},
@@ -120,8 +122,12 @@ t.test('only a schedule that differs needs room', async () => {
     c.refuses(file('', [part]), at(0, STATE_FULL));
   }
   const scoped = (...scope: string[]) =>
-    putSchedule({ task: withOptions(task, { links: { dependsOn: [], scope } }) });
-  c.fill(9).accepts({ ...scoped('a'), dueAt: null }).fill();
+    putSchedule({
+      task: withOptions(task, { links: { dependsOn: [], scope }, headers: { a: scope.join() } }),
+    });
+  c.fill(9)
+    .accepts({ ...scoped('a'), dueAt: null })
+    .fill();
   c.refuses(scoped('a', 'b'.repeat(100)), STATE_FULL);
   c.refuses(file('', [scoped('a', 'b'.repeat(100))]), at(0, STATE_FULL));
 });

@@ -4,6 +4,7 @@ import {
   listFittingNodes,
 } from '../../../../cluster/queries/application-node.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
+import { toLocalName } from '../../../../model/application.js';
 import type { CommandOf } from '../../../../model/command.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { ApplyResult } from '../../../../protocol/schemas/services.js';
@@ -53,6 +54,7 @@ function findMisfit(
     else if (part.type === 'removeSchedule') parts.tasks.delete(part.id);
   if (parts.services.size === 0)
     throw refuse('it needs a service: give the schedules a constraint on node.id instead');
+  checkMountWriters(command);
   const [home, other] = listDataNodes(state, parts);
   if (other !== undefined)
     throw refuse(
@@ -67,4 +69,23 @@ function findMisfit(
   )
     throw refuse(misfit);
   return misfit;
+}
+
+/** Throws for a service that would wait for ever, because another one writes to its mount. */
+function checkMountWriters({ application, parts }: CommandOf<'applyManifest'>): void {
+  const writers = new Map<string, { readonly id: string; readonly shared: boolean }>();
+  for (const part of parts) {
+    if (part.type !== 'upsertService' || part.settings.replicas === 0) continue;
+    const [{ id }, { run }] = [part.settings, part.template.task];
+    const mounts = run.type === 'container' ? (run.mounts ?? []) : [];
+    for (const { source, shared = false } of mounts.filter(({ readOnly }) => !readOnly)) {
+      const rival = writers.get(source);
+      if (rival !== undefined && rival.id !== id && !(shared && rival.shared))
+        throw fieldError(
+          ['services', toLocalName(application, id), 'mounts'],
+          `service ${rival.id} writes to ${source} too: give one readOnly: true, or both shared: true`,
+        );
+      writers.set(source, { id, shared });
+    }
+  }
 }

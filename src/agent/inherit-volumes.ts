@@ -34,9 +34,15 @@ export async function inheritVolumes(manager: RunningManager, nodeNumber: number
     if (left.length === 0) return;
     const declared = [...replica.state.nodes.values()].find(({ id }) => id === node)?.volumes ?? [];
     transport.setToken(readAccess(config.directory)?.token ?? '');
-    for (const { name, id } of left) {
-      if (!declared.some((copy) => copy.name === name && copy.id === id)) continue;
-      const input = { params: { id: name }, query: {}, body: { nodeId: node } };
+    for (const { name, id, generation = 0 } of left) {
+      const copy = declared.find((each) => each.name === name && each.id === id);
+      if (copy === undefined || (copy.generation ?? 0) < generation) continue;
+      // After a crash of its writer, the volume itself looks like a copy that was made too early.
+      const input = {
+        params: { id: name },
+        query: {},
+        body: { nodeId: node, allowOutdated: true },
+      };
       await transport.call(config.at.api, 'moveVolume', input, { timeoutMs: TIMEOUT_MS });
     }
   }

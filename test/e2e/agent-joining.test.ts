@@ -70,17 +70,19 @@ t.test('processes that share a directory succeed each other under load', async (
   await progress();
 
   t.comment('kill -9, and the other two race');
-  await takeHolder().kill();
+  const { exited } = takeHolder();
+  const interrupted = append('!');
+  await exited;
   for (const text of await askAll('metrics')) t.match(text, /^quorate_tasks\{state="succeeded"\}/m);
   await progress();
-  t.equal(await append('b'), 'ab', 'the volumes follow the manager');
+  t.equal(await interrupted, 'a!!', 'the volumes follow the manager');
 
   t.comment('an orderly end');
   const leaving = takeHolder();
   await leaving.ask('stopLoad');
   await leaving.ask('close');
   await progress();
-  t.equal(await append('c'), 'abc');
+  t.equal(await append('c'), 'a!!c');
   await askAll('stopLoad');
 
   const tasks = await Promise.all([...acknowledged].map((id) => client.waitFor(id)));

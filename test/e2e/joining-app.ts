@@ -9,10 +9,13 @@ import { defineHandlers } from '../../src/worker/index.js';
 
 const handlers = defineHandlers({
   echo: (input: unknown) => input,
+  /** The text `!` kills the process while it has the volume, but only once. */
   append(text: string, { volumes }) {
     const path = join(volumes['notes'] as string, 'file');
     appendFileSync(path, text);
-    return readFileSync(path, 'utf8');
+    const all = readFileSync(path, 'utf8');
+    if (/^\w*!$/.test(all)) process.kill(process.pid, 'SIGKILL');
+    return all;
   },
 });
 const starting = startAgent({ ...JSON.parse(process.argv[2] as string), handlers });

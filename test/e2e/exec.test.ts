@@ -262,7 +262,7 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
   await checkLimits(t, cluster);
 
   // Some of these commands exit while the last of their output is still in the engine.
-  const sizes = Array.from({ length: 14 }, (_, index) => 600_000 + 120_000 * index);
+  const sizes = Array.from({ length: 14 }, (_, index) => 1_400_000 + 100_000 * index);
   const readLate = async (size: number): Promise<number> => {
     let total = 0;
     const stdout = onOutput(async ({ length }) => {

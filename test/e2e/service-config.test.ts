@@ -184,20 +184,22 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
       secrets,
       '--volumes',
       volumes,
+      '--drain-timeout',
+      '0s',
       '--allow-ulimit',
-      'nofile=900',
+      'cpu=900',
     ],
   });
   const { client, local } = cluster;
   const port = await findStaticPort();
   const greedy = await client.apply(
-    { services: { b: { image: IMAGE, ulimits: { nofile: 901 } } } },
+    { services: { b: { image: IMAGE, ulimits: { cpu: 901 } } } },
     { dryRun: true },
   );
-  t.match(greedy.changes[0]?.fit, { fits: false, detail: /--allow-ulimit nofile=901/ });
+  t.match(greedy.changes[0]?.fit, { fits: false, detail: /--allow-ulimit cpu=901/ });
   await client.services.upsert('a', {
     image: IMAGE,
-    ulimits: { nofile: { soft: 800, hard: 900 } },
+    ulimits: { cpu: { soft: 800, hard: 900 } },
     volumes: [{ name: 'v', target: '/data' }],
     user: '1000',
     command: ['sh', '-c', 'while :; do sleep 0.1; done', '${ports.http}'],
@@ -225,7 +227,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
       findContainer(),
       'sh',
       '-c',
-      'ulimit -Sn; ulimit -Hn; touch /data/app/a /data/app/conf/a && cat /data/app/conf/key /run/secrets/key /etc/new/a.conf; echo ,$PASSWORD,$DB,$KEY,$KEPT',
+      'ulimit -St; ulimit -Ht; touch /data/app/a /data/app/conf/a && cat /data/app/conf/key /run/secrets/key /etc/new/a.conf; echo ,$PASSWORD,$DB,$KEY,$KEPT',
     );
   const expected = `800\n900\nprivate-key\nprivate-key\nlisten ${port},db-password,,,\${ports.http}`;
   t.equal(look(), expected);
@@ -257,6 +259,6 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   const hasKey = (path: string): boolean =>
     spawnSync('grep', ['-rq', 'private-key', join(volumes, path)]).status === 0;
   t.same(['v', 'v/data'].map(hasKey), [true, false], 'a file stays out of its volume');
-  await client.services.delete('a');
-  await waitFor('the removal of the file', () => !hasKey('v'));
+  await local.stopOne(local.workers.get('w1') as Child, 120_000, 'SIGINT');
+  t.notOk(hasKey('v'), 'and is removed with its container');
 });

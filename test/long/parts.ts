@@ -8,6 +8,7 @@ import type { Part } from './run.js';
 const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeout=900000'];
 
 const ETCD_TEST = 'dist/test/e2e/etcd.long.js';
+const GITEA_TEST = 'dist/test/e2e/gitea.long.js';
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
 const SHOP_TEST = 'dist/test/e2e/shop.long.js';
@@ -136,6 +137,11 @@ export const PARTS: readonly Part[] = [
     name: 'etcd',
     what: 'a real etcd on three nodes finds its members by name, and keeps its quorum through an update',
     args: [...TEST, ETCD_TEST],
+  },
+  {
+    name: 'gitea',
+    what: 'two copies of a real Gitea with PostgreSQL share one agent; a user is made and a dump restored through exec',
+    args: [...TEST, GITEA_TEST],
   },
   {
     name: 'traefik',
@@ -269,5 +275,5 @@ function findFiles(ending: string, folder = 'dist/test'): string[] {
 
 function hasOwnPart(file: string): boolean {
   const files = [ETCD_TEST, DASHBOARD_TEST, TRAEFIK_TEST, SHOP_TEST, README_TEST, TUTORIAL_TEST];
-  return [...files, ...RANDOM_CALL_TESTS].includes(file);
+  return [...files, GITEA_TEST, ...RANDOM_CALL_TESTS].includes(file);
 }

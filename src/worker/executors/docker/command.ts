@@ -61,8 +61,8 @@ export async function startContainerCommand(
 
   /**
    * Docker drops the output that it could not pass on within two seconds of the command's exit, and
-   * does not respond about the command meanwhile. So a pause ends with the command. Returns how many
-   * bytes must be read before the next pause.
+   * does not respond about the command meanwhile. So a pause ends with the command
+   * (findings/docker-exec-slow-reader.sh). Returns how many bytes must be read before the next pause.
    */
   const waitForReader = async (): Promise<number> => {
     paused = new AbortController();

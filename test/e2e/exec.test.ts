@@ -214,9 +214,9 @@ async function checkFollower(t: Test, cluster: TestCluster): Promise<void> {
   t.same(await waitFor('output', read), { stream: 'stdout', data: btoa('hi') }, 'via a follower');
 }
 
-function openFolder(t: Test): string {
+function openFolder(t: Test, mode = 0o777): string {
   const folder = temporary(t);
-  chmodSync(folder, 0o777);
+  chmodSync(folder, mode);
   return folder;
 }
 
@@ -228,9 +228,15 @@ t.test(
     const folder = openFolder(t);
     const cluster = await TestCluster.start(t, {
       workers: ['w1'],
-      workerArgs: ['--allow-service-exec', '--exec-user', String(uid)],
+      workerArgs: [
+        '--allow-service-exec',
+        '--exec-user',
+        String(uid),
+        '--volumes',
+        openFolder(t, 0o755),
+      ],
     });
-    await cluster.client.services.upsert('a', SERVICE);
+    await cluster.client.services.upsert('a', { ...SERVICE, volumes: [{ name: 'a' }] });
     await checkFollower(t, cluster);
     await checkCommands(t, cluster, folder, uid);
     await checkLimits(t, cluster);
@@ -252,6 +258,7 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
     ...SERVICE,
     image: IMAGE,
     user: '1000',
+    volumes: [{ name: 'a', target: '/data' }],
     ulimits: { nofile: 900 },
     mounts: [
       { source: folder, target: folder, shared: true },
@@ -302,4 +309,8 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
 
   await checkOtherWorkers(t, engine, folder);
   await checkWorkerDeath(t, cluster, folder);
+  const adopted = await waitFor('the adopted container', () =>
+    client.services.exec('a', ['id', '-u']).catch(() => null),
+  );
+  t.equal(adopted.stdout, '1000\n');
 });

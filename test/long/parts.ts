@@ -120,7 +120,7 @@ export const PARTS: readonly Part[] = [
     env: { TAP_TIMEOUT: '400' },
   },
   onPodman('podman', ['containers', 'instances', 'images']),
-  onPodman('podman-more', ['contract', 'exclusive', 'service-config', 'volumes']),
+  onPodman('podman-more', ['contract', 'exclusive', 'exec', 'service-config', 'volumes']),
   {
     name: 'slow-cases',
     what: 'the slow tests, files and sizes that `make test` leaves out (test/slow.ts, test/slow-files.ts)',

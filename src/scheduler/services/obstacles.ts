@@ -91,7 +91,14 @@ export function findObstacle(
   const placed = all.filter(({ state }) => state !== 'pending' && state !== 'failed');
   const current = placed.filter(({ instance }) => instance.version === version);
   const serving = current.filter(({ state }) => state === 'healthy');
-  if (lacksVolume !== null && serving.length < (replicas ?? 1)) return lacksVolume;
+  if (lacksVolume !== null && serving.length < (replicas ?? 1)) {
+    // Nobody creates a volume for a service that no node can run.
+    const plain = withOptions(spec, { volumes: NO_VOLUMES });
+    const isNew = spec.options.volumes.every(({ name }) => !state.volumes.byName.has(name));
+    return isNew && state.nodes.size > 0 && findEligibleNodes(state, plain).length === 0
+      ? `no ready node can run it: ${describeMisfit(state.nodes.values(), plain, queue)}. Also, ${lacksVolume}`
+      : lacksVolume;
+  }
   const mount = replicas === null ? undefined : findSingleWriterMount(spec);
   const bound = mount === undefined ? [] : dataNodeIds.slice(0, replicas as number);
   for (const nodeId of bound) {

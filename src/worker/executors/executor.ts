@@ -51,7 +51,7 @@ export interface RunningAttempt {
   /** Stops watching an adoptable attempt, and leaves it running. `done` may never settle. */
   detach?(): void;
   /** Starts a command in it. Called only after `onStarted`. */
-  readonly startCommand?: CommandStarter;
+  readonly startCommand?: CommandStarter | undefined;
 }
 
 /** An attempt whose container an earlier process of this worker has started. */

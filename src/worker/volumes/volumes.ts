@@ -244,6 +244,9 @@ export class Volumes {
       stop: (reason, graceMs) => (run === null ? waiting.abort(reason) : run.stop(reason, graceMs)),
       leftover: () => leftover,
       detach: () => (run === null ? waiting.abort('shutdown') : run.detach?.()),
+      get startCommand() {
+        return run?.startCommand?.bind(run);
+      },
       get isAdoptable() {
         return run?.isAdoptable === true;
       },

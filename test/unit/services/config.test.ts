@@ -283,3 +283,13 @@ t.test('a wrong port, file or reference names its field', async (t) => {
     });
   t.equal(c.state.services.byId.size, 0);
 });
+
+t.test('a service with a new volume names the flag that its ulimits need', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const capabilities = { programs: true, containers: true, handlers: [], allows: { ulimits: {} } };
+  await c.join('w1', 'a', 10, { capabilities });
+  const volumes = [{ name: 'v', target: '/v' }];
+  await c.apply('db', { image: 'x', ulimits: { nofile: 9 }, volumes });
+  await c.elapse(500);
+  t.match(await c.get('db'), { blocked: /its worker needs --allow-ulimit nofile=9/ });
+});

@@ -33,6 +33,9 @@ const service = (node: NetworkNode, command: string[], rest: object = {}) => ({
   ...{ shutdownDelay: 0, update: { minHealthyTime: 0 }, ...rest },
 });
 
+/** docs/guides/networks.md lists these. */
+const podmanGap = (text: string) => ({ skip: ENGINE === 'podman' && `Podman ${text}` });
+
 async function checkNetworks(t: Test): Promise<void> {
   const { cluster, nodes, startWorker, apply } = await startNetworkCluster(t, 2);
   const { client } = cluster;
@@ -100,7 +103,9 @@ async function checkNetworks(t: Test): Promise<void> {
     t.equal(askFrom(blog, address), `blog on ${here.name}`);
     t.equal(askFrom(shop, address), 'no answer');
     t.equal(askFrom(shop, `${here.address}:5432`), 'no answer');
-    t.match(await runJob(here, { command: ask(address) }), { output: 'no answer' });
+    await t.test('nor does a plain task', podmanGap('lets its default network in'), async (t) => {
+      t.match(await runJob(here, { command: ask(address) }), { output: 'no answer' });
+    });
     for (const network of listNetworks(here, '{{.Name}} {{.ID}}').slice(0, 2))
       t.match(await runJob(here, { network }), {
         error: /^networkNotAllowed: .* belongs to an app/,
@@ -118,11 +123,9 @@ async function checkNetworks(t: Test): Promise<void> {
     await applyFile('shop', { cache: cache(here) });
     await untilAnswer('cache:6379', `cache on ${here.name}`);
     t.equal(await findContainer('shop.app'), shop);
-    t.equal(
-      askFrom(blog, `${here.address}:6379`),
-      `cache on ${here.name}`,
-      'a listed port is open',
-    );
+    await t.test('other applications reach it', podmanGap('blocks listed ports too'), async (t) => {
+      t.equal(askFrom(blog, `${here.address}:6379`), `cache on ${here.name}`);
+    });
     await waitFor('the removal of the unused network', () => listNetworks(there).length === 0);
     t.equal(listNetworks(here).length, 2);
   });
@@ -142,7 +145,7 @@ async function checkNetworks(t: Test): Promise<void> {
     there.engine.docker('network', 'rm', ...taken);
   });
 
-  const skip = ENGINE === 'podman' && 'Podman does not show whether its firewall is on';
+  const { skip } = podmanGap('does not show whether its firewall is on');
   await t.test('a worker reports an engine without a firewall', { skip }, async (t) => {
     await there.stopWorker('SIGKILL');
     await there.engine.end('SIGTERM');

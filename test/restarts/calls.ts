@@ -516,6 +516,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       return {
         body: {
           id,
+          address: isRestart ? '10.0.0.2' : '10.0.0.1',
           incarnation: isRestart ? draw.newId() : 'first',
           held: isRestart ? [] : held(scene, id),
           capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: draw.one(2, 4, 8) },

@@ -226,7 +226,7 @@ const Differences = (description: string) =>
   });
 
 const Warnings = Type.Optional(
-  Type.Array(Type.Object({ code: Type.Enum(['imageVolumeNotKept']), text: Type.String() }), {
+  Type.Array(Type.Object({ code: Type.Enum(['hostNameLocal', 'imageVolumeNotKept']), text: Type.String() }), {
     description: 'What works, but probably not as intended. Missing if there is nothing',
   }),
 );

@@ -74,7 +74,9 @@ t.test('a reference gives host and port, and waits only for placement', async (t
   await c.settle('shop.api');
   t.same(referencesOf(c, 'shop.api'), ['[fd00::2]:5432', 'fd00::2', '5432']);
   for (const db of [{ ...DB, replicas: 2 }, { ...DB, mode: 'global' as const }, { ports: ['sql'] }])
-    await t.rejects(apply(c, { api: USER, db }), { message: /needs one replica and a static port/ });
+    await t.rejects(apply(c, { api: USER, db }), {
+      message: /needs one replica and a static port/,
+    });
 });
 
 t.test('on a loopback address, a container gets the name, and a program the node', async (t) => {
@@ -185,7 +187,10 @@ t.test('a version that breaks one member reaches no other, and can be repaired',
 t.test('an update group ends at its application, and can be left', async (t) => {
   const c = await ServiceCluster.open(['a']);
   const group = { updateGroup: 'members' };
-  await t.rejects(c.apply('a', group), { code: 'invalidRequest', path: ['services', 'a', 'updateGroup'] });
+  await t.rejects(c.apply('a', group), {
+    code: 'invalidRequest',
+    path: ['services', 'a', 'updateGroup'],
+  });
   await apply(c, { down: { ...group, image: 'slow' } }, 'blog');
   await apply(c, { down: { ...group, image: 'slow' } });
   await apply(c, { down: { image: 'slow' } });
@@ -211,4 +216,21 @@ t.test('only a container with its own network has private ports to check', async
     await t.rejects(c.apply('a', { ...each, healthCheck }), { message: /has private ports/ });
   await c.apply('a', { image: 'x', healthCheck });
   t.match((await c.get('a')).definition, { healthCheck });
+});
+
+t.test('apply warns of a name and port that would work only on some nodes', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const warns = async (db: ServiceDefinition, rest = {}, URL = 'pg://me@db:5432/shop') => {
+    const services = { api: { image: 'x', env: { URL } }, db: { image: 'x', ...db } };
+    const body = { name: 'shop', services, ...rest };
+    const { changes } = await c.call('apply', { body, query: { dryRun: true } });
+    return changes.some(({ warnings }) => warnings?.[0]?.code === 'hostNameLocal');
+  };
+  t.equal(await warns({}), false);
+  await c.join('w2', 'b');
+  const ports = [{ name: 'sql', static: 15_432, containerPort: 5432 }];
+  for (const db of [{}, { ports }, { ...DB, replicas: 2 }]) t.equal(await warns(db), true);
+  t.equal(await warns(DB), false);
+  t.equal(await warns({}, { singleNode: true }), false);
+  t.equal(await warns({}, {}, 'pg://other.db:5432'), false);
 });

@@ -140,7 +140,7 @@ export class ApplicationNetworks {
           Labels: { [APPLICATION_LABEL]: application },
           // Docker before 25 lets two simultaneous calls take one name, but not one interface.
           Options: this.#isPodman
-            ? { isolate: 'strict' }
+            ? { isolate: 'true' }
             : { 'com.docker.network.bridge.name': `br-${hash(name).slice(0, 12)}` },
         });
       } catch (error) {

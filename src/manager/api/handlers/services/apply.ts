@@ -44,6 +44,7 @@ import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedules.j
 import { type ParsedService, parseService } from './definition.js';
 import { checkDependencies, createServiceFinder } from './dependencies.js';
 import { listVolumeChanges, planScheduleRemovals, planServiceRemovals } from './membership.js';
+import { withHostWarnings } from './host-names.js';
 import { FileNames } from './names.js';
 import type { FoundService, ServiceFinder } from './run-config.js';
 import { diff, diffServices, keyFiles, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
@@ -119,7 +120,11 @@ export async function applyManifest(
     ...withSingleNode(
       replica.state,
       command,
-      all.map(({ change }) => change),
+      withHostWarnings(
+        replica.state,
+        manifest,
+        all.map(({ change }) => change),
+      ),
     ),
     ...listVolumeChanges(replica.state, application, command.parts, written, caller?.queues),
   ];

@@ -1,0 +1,49 @@
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import { toLocalName } from '../../../../model/application.js';
+import type {
+  ApplyResult,
+  Manifest,
+  ServiceDefinition,
+} from '../../../../protocol/schemas/services.js';
+
+type Change = ApplyResult['changes'][number];
+
+const NAME_AND_PORT = /(?<![\w.-])([A-Za-z0-9-]{1,63}):(\d{1,5})(?![\w.@])/g;
+
+const worksOnEveryNode = ({ replicas = 1, mode, ports = [] }: ServiceDefinition, number: number) =>
+  mode === 'global' ||
+  (replicas <= 1 &&
+    ports.some(
+      (each) =>
+        typeof each !== 'string' &&
+        each.static === number &&
+        (each.containerPort ?? number) === number,
+    ));
+
+/**
+ * Warns of an address such as `db:5432` that would work or not depending on placement. It is no
+ * error, because the text may mean something else, and constraints may keep the services together.
+ */
+export function withHostWarnings(
+  { nodes }: ClusterState,
+  manifest: Manifest,
+  changes: Change[],
+): Change[] {
+  if (manifest.name === undefined || manifest.singleNode) return changes;
+  if ([...nodes.values()].filter((each) => each.capabilities?.containers).length < 2)
+    return changes;
+  const services = new Map(Object.entries(manifest.services ?? {}));
+  return changes.map((change) => {
+    const own = change.kind === 'service' && services.get(toLocalName(manifest.name, change.id));
+    if (!own) return change;
+    const texts = JSON.stringify([own.command, own.env, own.files, own.beforeRollout]);
+    for (const [address, name = '', port] of texts.matchAll(NAME_AND_PORT)) {
+      const other = services.get(name);
+      if (other === undefined || other === own || worksOnEveryNode(other, Number(port))) continue;
+      const text = `whether it reaches ${address} depends on their nodes: set singleNode: true, or give ${name} one replica and the static port ${port} with no other containerPort`;
+      const warning = { code: 'hostNameLocal', text } as const;
+      return { ...change, warnings: [...(change.warnings ?? []), warning] };
+    }
+    return change;
+  });
+}

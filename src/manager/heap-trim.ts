@@ -1,19 +1,27 @@
-/** Returns the heap that a load has left behind to the system (docs/decisions/state.md#memory). */
-import { getHeapStatistics } from 'node:v8';
-import { type Clock, systemClock } from '../shared/clock.js';
+/** Keeps the heap of a manager without peers near what it uses (docs/decisions/state.md#memory). */
+import { getHeapSpaceStatistics, getHeapStatistics } from 'node:v8';
+import vm from 'node:vm';
+import { atNextPeriod, type Clock, systemClock } from '../shared/clock.js';
 
+const CHECK_MS = 250;
+/** V8 would let garbage grow to three times the live objects, and buffers by 64 MiB. */
+const MAX_GARBAGE_BYTES = 32 << 20;
 const PERIOD_MS = 5000;
 /** A manager is at rest if it has applied no more commands than this in a period. */
 const MAX_COMMANDS_AT_REST = 50;
 const MIN_GROWTH_BYTES = 16 << 20;
-/** A collection blocks for a time that grows with the live objects, so a large state gets none. */
+/** The cost of a collection grows with the live objects, so a large state gets none. */
 const MAX_LIVE_BYTES = 48 << 20;
 
 export interface Heap {
   /** The memory that the heap and its buffers take. */
   sizeBytes(): number;
-  /** Collects all garbage, and shrinks the heap. */
-  collect(): Promise<void>;
+  /** The size of the old objects and all buffers, dead or alive. */
+  oldBytes(): number;
+  /** Collects garbage in small steps, beside other work. */
+  collect(): Promise<unknown>;
+  /** Blocks the thread to collect all garbage, and returns the free pages to the system. */
+  shrink(): Promise<void>;
 }
 
 export interface HeapUser {
@@ -30,7 +38,21 @@ export const ownHeap: Heap = {
     const { total_physical_size, external_memory } = getHeapStatistics();
     return total_physical_size + external_memory;
   },
+  oldBytes: () =>
+    getHeapSpaceStatistics()
+      .filter(({ space_name }) => !space_name.startsWith('new_'))
+      .reduce((sum, space) => sum + space.space_used_size, getHeapStatistics().external_memory),
   async collect() {
+    // No other API starts an incremental collection. Users cannot act on its experimental warning.
+    const { emitWarning } = process;
+    process.emitWarning = () => {};
+    try {
+      return vm.measureMemory({ execution: 'eager' });
+    } finally {
+      process.emitWarning = emitWarning;
+    }
+  },
+  async shrink() {
     const { Session } = await import('node:inspector');
     const session = new Session();
     session.connect();
@@ -42,27 +64,40 @@ export const ownHeap: Heap = {
   },
 };
 
-/** Collects when the manager is at rest and its heap has grown. Returns a function that ends this. */
-export function trimHeapAtRest(user: HeapUser, clock: Clock, heap = ownHeap): () => void {
-  let applied = user.commandsApplied();
-  let trimmedBytes = 0;
-  const check = (): void => {
-    timer = clock.after(PERIOD_MS, check);
-    const before = applied;
-    applied = user.commandsApplied();
-    if (applied - before > MAX_COMMANDS_AT_REST) return;
-    if (user.hasPeers() || user.liveBytes() > MAX_LIVE_BYTES) return;
-    const bytes = heap.sizeBytes();
-    trimmedBytes = Math.min(trimmedBytes, bytes);
-    if (bytes < trimmedBytes + MIN_GROWTH_BYTES) return;
-    heap.collect().then(
-      () => {
-        trimmedBytes = heap.sizeBytes();
-      },
-      // Node.js may lack the inspector, or forbid it. The heap is then left to V8.
-      () => timer.cancel(),
-    );
+/** Collects early under load, and shrinks the heap at rest. Returns a function that ends this. */
+export function trimHeap(user: HeapUser, clock: Clock, heap = ownHeap): () => void {
+  let period = { startedAt: clock.nowMs(), applied: user.commandsApplied() };
+  /** The lowest `oldBytes` since the last collection, and `sizeBytes` since the last shrinking. */
+  let leastOldBytes = Number.POSITIVE_INFINITY;
+  let leastSizeBytes = 0;
+  let isTrimming = false;
+
+  const hasRested = (): boolean => {
+    if (clock.nowMs() - period.startedAt < PERIOD_MS) return false;
+    const before = period.applied;
+    period = { startedAt: clock.nowMs(), applied: user.commandsApplied() };
+    return period.applied - before <= MAX_COMMANDS_AT_REST;
   };
-  let timer = clock.after(PERIOD_MS, check);
+  const trim = async (): Promise<void> => {
+    isTrimming = true;
+    const [oldBytes, sizeBytes] = [heap.oldBytes(), heap.sizeBytes()];
+    leastOldBytes = Math.min(leastOldBytes, oldBytes);
+    leastSizeBytes = Math.min(leastSizeBytes, sizeBytes);
+    if (hasRested() && sizeBytes > leastSizeBytes + MIN_GROWTH_BYTES) {
+      await heap.shrink();
+      leastSizeBytes = heap.sizeBytes();
+    } else if (oldBytes > leastOldBytes + MAX_GARBAGE_BYTES) {
+      await heap.collect();
+      leastOldBytes = heap.oldBytes();
+    }
+    isTrimming = false;
+  };
+  const check = (): void => {
+    timer = atNextPeriod(clock, CHECK_MS, check);
+    if (isTrimming || user.hasPeers() || user.liveBytes() > MAX_LIVE_BYTES) return;
+    // Node.js may lack either API, or forbid it. The heap is then left to V8.
+    trim().catch(() => timer.cancel());
+  };
+  let timer = atNextPeriod(clock, CHECK_MS, check);
   return () => timer.cancel();
 }

@@ -30,7 +30,7 @@ import { WorkerGateway } from './api/workers/gateway.js';
 import type { Health } from './api/http/operations.js';
 import { WorkerRequests } from './api/workers/requests.js';
 import { createGatewaySource } from './api/workers/relay.js';
-import { trimHeapAtRest } from './heap-trim.js';
+import { trimHeap } from './heap-trim.js';
 import { openLocalSocket } from './api/workers/local-socket.js';
 import type { MetricsPage } from '../metrics/page.js';
 import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
@@ -250,7 +250,7 @@ export async function startManager(
     running = true;
     closers.push(() => replica.stop());
     closers.push(
-      trimHeapAtRest(
+      trimHeap(
         {
           commandsApplied: () => replica.stats.commandsApplied,
           liveBytes: () => stateBytes(replica.state) + replica.state.finished.headBytes,

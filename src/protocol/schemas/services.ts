@@ -226,9 +226,12 @@ const Differences = (description: string) =>
   });
 
 const Warnings = Type.Optional(
-  Type.Array(Type.Object({ code: Type.Enum(['hostNameLocal', 'imageVolumeNotKept']), text: Type.String() }), {
-    description: 'What works, but probably not as intended. Missing if there is nothing',
-  }),
+  Type.Array(
+    Type.Object({ code: Type.Enum(['hostNameLocal', 'imageVolumeNotKept']), text: Type.String() }),
+    {
+      description: 'What works, but probably not as intended. Missing if there is nothing',
+    },
+  ),
 );
 
 const ChangeSchema = Type.Object({

@@ -180,7 +180,7 @@ export class DockerClient {
     );
   }
 
-  async createNetwork(options: Docker.NetworkCreateOptions): Promise<void> {
+  async createNetwork(options: { Name: string; [field: string]: unknown }): Promise<void> {
     await this.#request((docker, abortSignal) => docker.createNetwork({ ...options, abortSignal }));
   }
 

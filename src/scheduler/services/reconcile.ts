@@ -33,7 +33,7 @@ import type { ServiceContext } from './spread.js';
  * O(nodes) for a global service, an update or a start.
  */
 export function planService(context: ServiceContext, service: Service): ServiceChange | null {
-  const applicationNodeId = findApplicationMove(context.state, service, context.isConnected);
+  const applicationNodeId = planApplicationMove(context, service);
   if (applicationNodeId !== null) return { ...NO_CHANGE, applicationNodeId };
   const { hold } = getVersion(service);
   const hasHoldAction =
@@ -54,6 +54,13 @@ export function planService(context: ServiceContext, service: Service): ServiceC
     ...(newPlaces.length > 0 && { newPlaces }),
     ...(hasHoldAction && { hasHoldAction }),
   };
+}
+
+/** The node of an application gets its volumes, so a nearly full disk is the last resort. */
+function planApplicationMove({ state, isConnected, hasLowDisk }: ServiceContext, service: Service) {
+  const best = findApplicationMove(state, service, isConnected);
+  if (best === null || !hasLowDisk?.(best)) return best;
+  return findApplicationMove(state, service, (id) => isConnected(id) && !hasLowDisk(id)) ?? best;
 }
 
 const NO_CHANGE: ServiceChange = {

@@ -26,6 +26,8 @@ export interface ServiceContext {
   readonly outageEndedAt: number;
   readonly pausedAt: number;
   isConnected(nodeId: NodeId): boolean;
+  /** Whether the disk of its volumes is nearly full. */
+  hasLowDisk?(nodeId: NodeId): boolean;
   /** The loads of the nodes that this pass has chosen so far. */
   readonly loads: Map<NodeEntry, NodeLoad>;
 }

@@ -1,4 +1,6 @@
 /** `singleNode` keeps the services, migrations, schedules and volumes of an application together. */
+import type { Service } from '../../../src/model/service.js';
+import { planService } from '../../../src/scheduler/services/reconcile.js';
 import t from '../../exact-tap.js';
 import { nodesOf, ServiceCluster } from './helpers.js';
 
@@ -98,4 +100,17 @@ t.test('it is refused without a name or a service, and with data on two nodes', 
   await apply(c, services, { singleNode: false });
   await listBusy(c);
   await t.rejects(apply(c, services), { message: /its data is on the nodes w1 and w2/ });
+});
+
+t.test('a nearly full disk is the last resort', async (t) => {
+  const c = await ServiceCluster.open(['a', 'a']);
+  await apply(c, { db });
+  const { state } = c;
+  const context = { state, nowMs: state.nowMs, outageEndedAt: 0, pausedAt: 0, loads: new Map() };
+  const choose = (...low: string[]) =>
+    planService(
+      { ...context, isConnected: () => true, hasLowDisk: (id) => low.includes(id) },
+      state.services.byId.get('app.db') as Service,
+    )?.applicationNodeId;
+  t.same([choose(), choose('w1'), choose('w1', 'w2')], ['w1', 'w2', 'w1']);
 });

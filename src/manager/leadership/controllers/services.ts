@@ -1,3 +1,4 @@
+import { isLow } from '../../../model/node-usage.js';
 import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import type { Command } from '../../../model/command.js';
 import { isRollingOut, type Service } from '../../../model/service.js';
@@ -11,7 +12,7 @@ const BYTES_PER_CHANGE = 128;
 const INTERVAL_MS = 100;
 
 /** Starts and stops the instances of services. It writes nothing while all are as they should be. */
-export function serviceController({ watches, handoffCache }: ControllerContext): Controller {
+export function serviceController({ watches, usage, handoffCache }: ControllerContext): Controller {
   let cursor: Iterator<Service> | null = null;
   let pausedAt = 0;
   return {
@@ -27,6 +28,7 @@ export function serviceController({ watches, handoffCache }: ControllerContext):
         outageEndedAt: handoffCache.outageEndedAt(now.monotonic, now.cluster),
         pausedAt,
         isConnected: (nodeId) => watches.get(nodeId) !== undefined,
+        hasLowDisk: (nodeId) => isLow(usage.get(nodeId)?.disks.volumes),
         loads: new Map(),
       };
       const commands: Command[] = [];

@@ -1,5 +1,5 @@
 /** Calls within a process pass the same checks as those over HTTP. */
-import t from '../../exact-tap.js';
+import t, { type Test } from '../../exact-tap.js';
 import { LocalTransport } from '../../../src/client/local-transport.js';
 import type { Authorizer } from '../../../src/manager/api/access/authorizer.js';
 import type { CallContext } from '../../../src/manager/api/api.js';
@@ -15,7 +15,7 @@ const MAX_BODY_BYTES = 20_000;
 const TIMEOUT_MS = 60_000;
 
 /** A server whose submits never end, and whose stream of events has no end either. */
-function open() {
+function open(t: Test) {
   const clock = new VirtualClock(0);
   t.teardown(() => clock.close());
   const state = { signals: [] as AbortSignal[], lines: 0, isRevoked: false, isBusy: false };
@@ -58,7 +58,7 @@ function open() {
 }
 
 t.test('a call is validated, and a revoked token also ends a long poll', async (t) => {
-  const { clock, state, submit } = open();
+  const { clock, state, submit } = open(t);
   t.equal(await submit(0, { unknown: 1 }), 'invalidRequest');
   const waiting = submit();
   state.isRevoked = true;
@@ -68,7 +68,7 @@ t.test('a call is validated, and a revoked token also ends a long poll', async (
 });
 
 t.test('bodies have a limit and a budget, which a timeout frees', async (t) => {
-  const { clock, server, submit } = open();
+  const { clock, server, submit } = open(t);
   t.equal(await submit(MAX_BODY_BYTES), 'bodyTooLarge');
   const held = Array.from({ length: MAX_FULL_SIZE_BODIES }, () => submit(19_000));
   t.equal(await submit(19_000), 'overloaded');
@@ -80,7 +80,7 @@ t.test('bodies have a limit and a budget, which a timeout frees', async (t) => {
 });
 
 t.test('a submit that waits too long for its turn is shed', async (t) => {
-  const { clock, state, submit } = open();
+  const { clock, state, submit } = open(t);
   state.isBusy = true;
   const waiting = submit();
   clock.move(BURST_MS + 1);
@@ -88,7 +88,7 @@ t.test('a submit that waits too long for its turn is shed', async (t) => {
 });
 
 t.test('a stream is read no faster than its reader, and ends with it', async (t) => {
-  const { clock, state, transport } = open();
+  const { clock, state, transport } = open(t);
   const options = { silenceMs: TIMEOUT_MS, signal: new AbortController().signal };
   const opened = await transport.follow('', { params: {}, query: {}, body: null }, options);
   for await (const line of opened.kind === 'ok' ? opened.lines : []) {

@@ -238,7 +238,9 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   const crashServer = async (): Promise<void> => {
     const before = await client.services.get('shop.db');
     // SIGQUIT ends the server without a checkpoint, so the next one must recover.
-    t.throws(() => runInServer('kill -QUIT $(head -n 1 postmaster.pid); sleep 60'));
+    t.throws(() => runInServer('kill -QUIT $(head -n 1 postmaster.pid); sleep 60'), {
+      message: /Command failed/,
+    });
     await until('db', 'to crash', ({ failureCount }) => failureCount > before.failureCount);
     await settle();
     t.equal((await client.services.get('shop.db')).failureCount, before.failureCount + 1);

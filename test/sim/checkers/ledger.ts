@@ -124,6 +124,8 @@ export class Ledger {
   readonly #finished = new Map<number, Account>();
   #epoch = 0;
   #session = 0;
+  readonly #diedAt = new WeakMap<Account, number>();
+  #hasServices = false;
   #atMs = 0;
   /** A setClock command has corrected the date. */
   #corrected = false;
@@ -151,6 +153,7 @@ export class Ledger {
   }
 
   #command(command: Command, outcome: Outcome, index: number): void {
+    this.#hasServices ||= command.type === 'reconcileService';
     switch (command.type) {
       case 'submit': {
         this.#submit(command, outcome, index);
@@ -335,6 +338,9 @@ export class Ledger {
 
   /** Checks that a task that was running when its worker died next runs alone, for at least 5 s. */
   #checkIsolation(account: Account, nodeId: string, index: number): void {
+    // A node with instances never empties, so a suspect may wait out its quarantine of a minute.
+    const waitedMs = this.#atMs - (this.#diedAt.get(account) ?? 0);
+    if (this.#hasServices && waitedMs + 5000 > 60_000) account.died = false;
     for (const other of this.#open) {
       if (other.nodeId !== nodeId) continue;
       if (account.died)
@@ -374,6 +380,7 @@ export class Ledger {
       if (state === 'lost') this.stats.losses++;
       if (account.lostInARow < suspectAfter) continue;
       account.died = true;
+      this.#diedAt.set(account, this.#atMs);
       account.deaths++;
     }
   }

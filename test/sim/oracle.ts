@@ -59,6 +59,8 @@ export class Oracle {
   readonly queues = new QueueChecker();
   readonly workflows = new WorkflowChecker();
   readonly steps = new StepChecker();
+  /** What each event has added to the digest of all records, oldest first. */
+  readonly eventShares: (EventPosition & { share: ReturnType<typeof getShare> })[] = [];
   readonly places = new PlaceChecker();
   readonly services = new ServiceChecker();
   readonly versions = new VersionChecker();
@@ -136,7 +138,9 @@ export class Oracle {
       const touched = getTasks(block, outcomes);
       while (!this.#tail.atEnd) {
         for (const change of this.#tail.next(1000)) {
-          this.#all.add(...changeRecord(change));
+          const share = getShare(...changeRecord(change));
+          this.#all.put(share);
+          this.eventShares.push({ revision: change.revision, index: change.index, share });
           if (change.actor === 'team' && (change.queue ?? 'work') !== 'work')
             throw new SimFailure('scopes', `a scoped caller has changed ${change.id}`);
           this.events.committed(change);
@@ -301,6 +305,14 @@ export function finishedLines(
 export class DiskDigest {
   readonly #digest = new RecordDigest();
 
+  /** Adds the events that the disk's log has dropped, as after a downtime beyond their retention. */
+  addExpired(logRecord: Uint8Array, { eventShares }: Oracle): void {
+    const { begin } = (JSON.parse(getText(logRecord).slice(1)) as { all: { begin: EventPosition } })
+      .all;
+    for (const { revision, index, share } of eventShares)
+      if ((revision - begin.revision || index - begin.index) < 0) this.#digest.put(share);
+  }
+
   add(key: string, value: Uint8Array): void {
     if (isHistory(key)) {
       if (key.startsWith(ALL_EVENTS_PREFIX))
@@ -331,4 +343,9 @@ function getTasks(block: CommandBatch, outcomes: readonly Outcome[]): Set<string
     if (outcome?.code === 'scheduleRun') for (const { id } of outcome.submitted) ids.add(id);
   }
   return ids;
+}
+
+interface EventPosition {
+  readonly revision: number;
+  readonly index: number;
 }

@@ -1,3 +1,4 @@
+import { EVENT_LOG_KEY } from '../../../src/cluster/codec/records.js';
 import type { Replica } from '../../../src/manager/replica/replica.js';
 import type { StateDigest } from '../../../src/manager/peers/transport.js';
 import type { Storage } from '../../../storage/storage.js';
@@ -44,8 +45,10 @@ export async function checkDisk(
     lt: '~',
     limit: 0x7fff_ffff,
     reverse: true,
-  }))
+  })) {
     digest.add(key, value);
+    if (key === EVENT_LOG_KEY) digest.addExpired(value, oracle);
+  }
   stats.diskDigests++;
   if (digest.text !== expected.all)
     fail(

@@ -338,12 +338,14 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         [{ auths: { '127.0.0.1': right } }, false],
       ] as const) {
         writeFileSync(join(folder, 'docker', 'config.json'), JSON.stringify(config));
-        const docker = spawnSync('docker', ['pull', image], { env: engine.env }).status === 0;
         const worker = await pullHere(image).then(
           () => true,
           () => false,
         );
-        t.same({ docker, worker }, { docker: expected, worker: expected }, JSON.stringify(config));
+        t.equal(worker, expected, JSON.stringify(config));
+        // After Podman's refusal, the docker command would ask for a password.
+        if (ENGINE === 'docker' || expected)
+          t.equal(spawnSync('docker', ['pull', image], { env: engine.env }).status === 0, expected);
       }
       t.match(await pull('logged-out'), {
         state: 'failed',

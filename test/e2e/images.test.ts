@@ -39,7 +39,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       const db = {
         ...idle,
         image: 'database',
-        volumes: [{ name: 'db', target: '/data' }],
+        volumes: [{ name: 'db', target: '/data' }, { name: 'wal', target: '/data/wal' }],
         ...more,
       };
       writeFileSync(join(folder, 'file.json'), JSON.stringify({ services: { db } }));
@@ -47,7 +47,8 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     };
     const { code, stderr } = await apply({
       command: ['sh', '-c', 'echo rows > /data/file; sleep 1000'],
-      beforeRollout: { command: ['ls', '/data'] },
+      files: [{ target: '/data/conf/db.ini', content: 'exit 0' }],
+beforeRollout: { command: ['sh', '-c', '. /data/conf/db.ini; exit 1'] },
     });
     t.same(
       [code, [...(stderr.match(/VOLUME at [^,]*/g) ?? [])]],

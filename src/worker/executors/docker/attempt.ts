@@ -33,6 +33,7 @@ import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-ou
 import { findDigest, findHealthCheck, listImageVolumes, pinImage } from './image.js';
 import { NETWORK_LABEL, type NetworkMembership, refuseApplicationNetwork } from './networks.js';
 import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
+import { createMountPoints } from './mount-points.js';
 import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
 import type { PulledImages } from './pulled-images.js';
@@ -310,6 +311,7 @@ export class ContainerAttempt implements RunningAttempt {
       this.#id ??= await this.#create();
       const id = this.#id;
       if (id === null) return;
+      await this.#createMountPoints(id);
       // This comes first, because any access to the container's files creates its mount points.
       await createParents(this.#context.docker, id, this.#volumeFiles);
       for (const { source, readOnly } of this.#context.volumes)
@@ -325,6 +327,27 @@ export class ContainerAttempt implements RunningAttempt {
     } finally {
       await results?.close();
     }
+  }
+
+  /** Only for a `beforeRollout`, which is the one task with a service's config that starts. */
+  async #createMountPoints(id: string): Promise<void> {
+    const { config, instance, preflight, epoch } = this.#assignment;
+    if (config === undefined || instance !== undefined || preflight) return;
+    const { docker, volumes, labels } = this.#context;
+    const mounts = [...volumes, ...(this.#run.mounts ?? []), ...this.#volumeFiles];
+    for (const volume of volumes)
+      await createMountPoints(docker, volume, mounts, async () => {
+        const { Image, Config } = await docker.inspect(id);
+        const name = `quorate-${epoch}.${id.slice(0, 12)}.mount-points`;
+        await docker.remove(name);
+        return docker.create(name, {
+          Image,
+          User: Config.User,
+          Cmd: ['unused'],
+          Labels: { ...labels, [WRITES_LABEL]: '[]' },
+          HostConfig: { NetworkMode: 'none', Mounts: [{ Type: 'bind', Source: volume.source, Target: volume.target }] },
+        });
+      });
   }
 
   async #reportStart(id: string): Promise<void> {

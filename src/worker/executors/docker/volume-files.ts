@@ -49,7 +49,7 @@ export async function writeVolumeFiles(files: readonly VolumeFile[]): Promise<vo
 export async function createParents(
   docker: DockerClient,
   id: string,
-  files: readonly VolumeFile[],
+  files: readonly Pick<VolumeFile, 'target' | 'volume'>[],
 ): Promise<void> {
   const missing = new Map<Mount, string[]>();
   for (const { target, volume } of files) {

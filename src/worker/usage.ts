@@ -3,16 +3,23 @@ import { isLow, type NodeUsage, USAGE_INTERVAL_MS } from '../model/node-usage.js
 import type { RegisterResponse } from '../protocol/schemas/workers.js';
 import type { Clock } from '../shared/clock.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
-import type { PulledImages } from './executors/docker/pulled-images.js';
+
+/** A part of `PulledImages`, whose own type would make the public types depend on dockerode. */
+interface OldImages {
+  removeOld(
+    isDiskLow: boolean,
+    selectUnneeded: (names: string[]) => Promise<readonly string[]>,
+  ): Promise<void>;
+}
 
 /** Sends the leader what the machine uses, and asks which old images may be removed. */
 export class UsageReporter {
   readonly measure: () => NodeUsage;
-  readonly #images: PulledImages | null;
+  readonly #images: OldImages | null;
   readonly #clock: Clock;
   #intervalMs = USAGE_INTERVAL_MS;
 
-  constructor(measure: () => NodeUsage, images: PulledImages | null, clock: Clock) {
+  constructor(measure: () => NodeUsage, images: OldImages | null, clock: Clock) {
     this.measure = measure;
     this.#images = images;
     this.#clock = clock;

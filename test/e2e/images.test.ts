@@ -39,7 +39,10 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       const db = {
         ...idle,
         image: 'database',
-        volumes: [{ name: 'db', target: '/data' }, { name: 'wal', target: '/data/wal' }],
+        volumes: [
+          { name: 'db', target: '/data' },
+          { name: 'wal', target: '/data/wal' },
+        ],
         ...more,
       };
       writeFileSync(join(folder, 'file.json'), JSON.stringify({ services: { db } }));
@@ -48,7 +51,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     const { code, stderr } = await apply({
       command: ['sh', '-c', 'echo rows > /data/file; sleep 1000'],
       files: [{ target: '/data/conf/db.ini', content: 'exit 0' }],
-beforeRollout: { command: ['sh', '-c', '. /data/conf/db.ini; exit 1'] },
+      beforeRollout: { command: ['sh', '-c', '. /data/conf/db.ini; exit 1'] },
     });
     t.same(
       [code, [...(stderr.match(/VOLUME at [^,]*/g) ?? [])]],
@@ -111,6 +114,10 @@ beforeRollout: { command: ['sh', '-c', '. /data/conf/db.ini; exit 1'] },
       await client.services.waitFor('app', LIMIT),
       { failureCount: 0 },
       'without its registry',
+    );
+    t.equal(
+      engine.docker('inspect', '-f', '{{.Image}}', engine.docker('ps', '-q')),
+      ids.get('pinned'),
     );
     t.same(listLeft(), ['pinned', 'foreign', 'tagged', 'scheduled']);
   });

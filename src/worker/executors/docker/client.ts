@@ -267,7 +267,9 @@ export class DockerClient {
 
   /** The ids of the images of all containers, in any state and of any owner. */
   async listUsedImages(): Promise<string[]> {
-    const containers = await this.#get<{ readonly ImageID: string }[]>('/containers/json?all=1');
+    const containers = await this.#get<{ readonly ImageID: string }[]>('/containers/json', {
+      all: true,
+    });
     return containers.map(({ ImageID }) => ImageID);
   }
 
@@ -282,16 +284,18 @@ export class DockerClient {
   async toLocalName(image: string): Promise<string> {
     const { digest } = splitImageName(image);
     if (digest === null || !(await this.isPodman())) return image;
-    const filters = encodeURIComponent(JSON.stringify({ digest: [digest] }));
-    const [found] = await this.#get<ImageDetails[]>(
-      `${LIBPOD}/images/json?all=true&filters=${filters}`,
-    );
+    const filters = JSON.stringify({ digest: [digest] });
+    const [found] = await this.#get<ImageDetails[]>(`${LIBPOD}/images/json`, {
+      all: true,
+      filters,
+    });
     return found?.Id ?? image;
   }
 
-  #get<Response>(path: string): Promise<Response> {
+  /** `path` must have no query of its own, whose last character docker-modem would cut off. */
+  #get<Response>(path: string, query: object = {}): Promise<Response> {
     return this.#request(async (docker) =>
-      JSON.parse(await text(await openStream(docker, 'GET', path))),
+      JSON.parse(await text(await openStream(docker, 'GET', `${path}?`, query))),
     );
   }
 

@@ -85,9 +85,13 @@ function hasEnded(service: ServiceView, version: number): boolean {
       service.instances.some((each) => each.state === 'failed' && each.version === service.version);
     if (rollout.state === 'rollingBack' && !isStuck) return false;
     const isTask = failure.instanceId === service.beforeRolloutTaskId;
+    const hasOnlyWaited =
+      failure.instanceId === null &&
+      Boolean(service.definition.dependsOn?.length) &&
+      service.instances.every((each) => each.version !== version);
     const isPreflight = isPreflightId(failure.instanceId);
     const stays =
-      isTask || isPreflight
+      isTask || isPreflight || hasOnlyWaited
         ? 'applying it again retries it'
         : `the cluster keeps starting it${version === 1 ? '' : ': no earlier version has served, or it may have changed the data of one'}`;
     const outcome =

@@ -6,6 +6,8 @@ import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { mock } from 'node:test';
+import { serviceManager } from '../../src/cli/lib/sd-notify.js';
 import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../package-root.js';
 import { startCli } from '../e2e/cluster.js';
@@ -118,3 +120,14 @@ for (const verb of ['manager', 'worker', 'agent'])
       await output(/^STOPPING=1$/);
     },
   );
+
+const skip = missing('systemd-notify') ?? false;
+t.test('a long stop extends the time limit of its unit', { skip }, async (t) => {
+  const { socket, messages } = await listen(t);
+  mock.timers.enable({ apis: ['setInterval'] });
+  serviceManager({ PATH: process.env['PATH'], NOTIFY_SOCKET: socket }).stopping();
+  mock.timers.tick(60_000);
+  mock.timers.reset();
+  await until(() => messages.length === 2, 'two messages');
+  t.strictSame(messages.sort(), ['EXTEND_TIMEOUT_USEC=180000000', 'STOPPING=1']);
+});

@@ -284,3 +284,16 @@ for (const [name, response, expected] of [
     const { signal } = new AbortController();
     t.equal(await checkHttp({ host: '127.0.0.1', port }, { path: '/' }, signal), expected);
   });
+
+t.test('an instance that was healthy has ten minutes after a restart in place', async (t) => {
+  const { start, elapse } = createWorker();
+  const timing = { interval: 5000, timeout: 1000, failureThreshold: 3 };
+  const healthCheck = { type: 'command', argv: ['check'], ...timing } as const;
+  const instance = await start({ instance: { ...OPTIONS, healthCheck } });
+  instance.isPassing = false;
+  instance.exit(failure('exit code 3'));
+  await elapse(590_000);
+  t.match(instance.last, { health: 'starting', restarts: 1 });
+  await elapse(20_000);
+  t.match(instance.last, { health: 'unhealthy' });
+});

@@ -67,6 +67,9 @@ export function toSummary(
   const settled = isDegraded ? 'degraded' : 'ready';
   const { failure } = rollout;
   const warnings = listImageVolumeWarnings(service, template);
+  const awaitsPreflight = service.preflights?.some(
+    (each) => each.state === 'unfinished' && each.restarts === 0 && each.version === version,
+  );
   return {
     id,
     ...(service.application && { application: service.application }),
@@ -82,7 +85,7 @@ export function toSummary(
       startedAt: toDate(replica, rollout.startedAt),
       failure: failure && failureView(replica, failure),
     },
-    ...(hold && isUpdating && { held: true }),
+    ...(((hold && isUpdating) || awaitsPreflight) && { held: true }),
     ...(beforeRolloutTaskId && { beforeRolloutTaskId }),
     ...(warnings.length > 0 && { warnings }),
     failureCount,

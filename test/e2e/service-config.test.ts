@@ -21,7 +21,10 @@ const takenPorts = new Set<number>();
 const findStaticPort = (min = 2000, max = 5000): Promise<number> =>
   waitFor(`a free port from ${min} to ${max}`, async () => {
     const port = randomInt(min, max);
-    return (await freePort(takenPorts, port)) === port && port;
+    if ((await freePort(takenPorts, port)) !== port) return false;
+    // fetch refuses the ports of some other protocols, such as 993.
+    const cause = await get(port).catch((error: Error) => error.cause);
+    return (cause as Error | undefined)?.message !== 'bad port' && port;
   });
 
 const get = (port: number): Promise<Response> =>

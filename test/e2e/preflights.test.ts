@@ -70,7 +70,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
       [{ image: `${registry}/db:l` }, /image(NotFound|PullFailed): image \S+db:l /],
       [{ command: ['postgress'] }, /has no executable postgress/],
       [{ healthCheck: { command: ['/bin'] } }, /has no executable \/bin$/],
-      [{ user: 'postgress' }, /user postgress/],
+      [{ user: 'postgress' }, /user "?postgress/],
       [{ network: 'nowhere' }, /network.* nowhere/],
       [{ mounts: [{ source: at('absent'), target: '/a' }] }, /mountMissing/],
       [{ mounts, update: { ...update, healthyDeadline: 100 } }, /waits for other:\d+/],

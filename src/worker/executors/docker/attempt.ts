@@ -345,7 +345,10 @@ export class ContainerAttempt implements RunningAttempt {
           User: Config.User,
           Cmd: ['unused'],
           Labels: { ...labels, [WRITES_LABEL]: '[]' },
-          HostConfig: { NetworkMode: 'none', Mounts: [{ Type: 'bind', Source: volume.source, Target: volume.target }] },
+          HostConfig: {
+            NetworkMode: 'none',
+            Mounts: [{ Type: 'bind', Source: volume.source, Target: volume.target }],
+          },
         });
       });
   }

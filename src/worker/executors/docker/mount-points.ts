@@ -20,7 +20,10 @@ export async function createMountPoints(
   for (const { source, target } of mounts) {
     if (!isWithin(target, volume.target)) continue;
     const name = relative(volume.target, target);
-    const code = await lstat(join(volume.source, name)).then(() => null, (error: NodeJS.ErrnoException) => error.code);
+    const code = await lstat(join(volume.source, name)).then(
+      () => null,
+      (error: NodeJS.ErrnoException) => error.code,
+    );
     if (code !== 'ENOENT') continue;
     const type = (await stat(source)).isDirectory() ? 'directory' : 'file';
     const id = await createWriter();

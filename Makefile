@@ -5,7 +5,7 @@ NODE_MODULES := node_modules/.package-lock.json
 DIST := dist/.built
 DASHBOARD := dist/src/dashboard/index.html
 PERL_SOURCES := $(shell find src -name '*.pl')
-SOURCES := $(PERL_SOURCES) src/build/prom-client.cjs $(shell find raft storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
+SOURCES := $(PERL_SOURCES) src/build/prom-client.cjs $(shell find raft system storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
 DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) $(shell find src/protocol src/model -type f 2>/dev/null) package.json
 
 SEEDS ?= 1..300
@@ -71,8 +71,8 @@ docs: build ## regenerate the reference pages in docs/
 	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/docs/*.test.js
 
 coverage: build ## run the quick tests under c8, and write .out/coverage/index.html (FILES= selects files)
-	npx --no-install c8 --all --src raft --src storage --src src --exclude-after-remap --merge-async \
-		--include '{raft,storage,src}/**/*.ts' --exclude 'src/dashboard/**' --reports-dir .out/coverage \
+	npx --no-install c8 --all --src raft --src system --src storage --src src --exclude-after-remap --merge-async \
+		--include '{raft,system,storage,src}/**/*.ts' --exclude 'src/dashboard/**' --reports-dir .out/coverage \
 		--reporter text-summary --reporter html $(MAKE) --no-print-directory test
 
 test-times: build ## rank the quick tests by CPU time (FILES='dist/test/unit/raft/*.test.js' selects files)

@@ -1,7 +1,8 @@
 import * as fs from 'node:fs';
 import { dirname } from 'node:path';
 import { crc32 } from 'node:zlib';
-import { replaceFileSync, syncDirectorySync } from './files.js';
+import { syncDirectorySync } from '../system/sync.js';
+import { replaceFileSync } from './files.js';
 
 /**
  * A small file with a checksum and one JSON value. Synchronous, because callers must not continue

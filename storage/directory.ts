@@ -1,6 +1,7 @@
 import * as fsp from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import { getNextPath, syncPath, writeFileDurably } from './files.js';
+import { syncPath } from '../system/sync.js';
+import { getNextPath, writeFileDurably } from './files.js';
 import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
 import { StorageError } from './storage.js';
 

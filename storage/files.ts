@@ -4,11 +4,13 @@
  * either its old or its new content. A path must have one writer at a time.
  *
  * All functions throw the errors of the file system. Workers and short commands load this module,
- * so it imports nothing else of the project.
+ * so it imports nothing else of storage/.
  */
 import * as fs from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { renameOverSync } from '../system/entries.js';
+import { syncDirectorySync, syncPath, writeAndSync, writeAndSyncSync } from '../system/sync.js';
 
 /** The temporary file that replaces `path`. A crash may leave it behind. */
 export const getNextPath = (path: string): string => `${path}.next`;
@@ -17,8 +19,8 @@ export const getNextPath = (path: string): string => `${path}.next`;
 export function replaceFileSync(path: string, content: string, mode = 0o666): void {
   const temporary = getNextPath(path);
   try {
-    fs.writeFileSync(temporary, content, { flush: true, mode });
-    fs.renameSync(temporary, path);
+    writeAndSyncSync(temporary, content, mode);
+    renameOverSync(temporary, path);
   } catch (error) {
     discard(temporary);
     throw error;
@@ -57,7 +59,7 @@ export function beginReplacement(
   return async () => {
     if (isNewest()) await syncPath(temporary);
     if (!isNewest()) return;
-    fs.renameSync(temporary, path);
+    renameOverSync(temporary, path);
     await syncPath(dirname(path));
   };
 }
@@ -66,42 +68,6 @@ export function beginReplacement(
 export async function writeFileDurably(path: string, content: string | Uint8Array): Promise<void> {
   await writeAndSync(path, content);
   await syncPath(dirname(path));
-}
-
-/** Syncs a file or a directory. */
-export async function syncPath(path: string): Promise<void> {
-  const handle = await fsp.open(path, 'r');
-  await handle.sync().finally(() => handle.close());
-}
-
-/**
- * Does nothing where directories cannot be synced: on Windows, and on some network file systems,
- * which may hold a user's home. A manager's data directory fails there in `syncPath`.
- */
-export function syncDirectorySync(path: string): void {
-  if (process.platform === 'win32') return;
-  const descriptor = fs.openSync(path, 'r');
-  try {
-    fs.fsyncSync(descriptor);
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error;
-  } finally {
-    fs.closeSync(descriptor);
-  }
-}
-
-async function writeAndSync(
-  path: string,
-  content: string | Uint8Array | AsyncIterable<Uint8Array>,
-  mode = 0o666,
-): Promise<void> {
-  const file = await fsp.open(path, 'w', mode);
-  try {
-    await fsp.writeFile(file, content);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
 }
 
 function discard(temporary: string): void {

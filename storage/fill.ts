@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { WriteRequest } from '../raft/effects.js';
 import type { SnapshotMeta } from '../raft/entry.js';
 import { DATABASE, finishCreation, openDirectory, POSITION } from './directory.js';
-import { syncPath } from './files.js';
+import { syncPath } from '../system/sync.js';
 import { type LevelStorageOptions, openLevelStorage } from './level-storage.js';
 import { type SnapshotSource, StorageError } from './storage.js';
 

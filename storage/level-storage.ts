@@ -2,6 +2,7 @@ import * as fsp from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { Level } from 'level';
+import { isOpenExclusively } from '../system/folder-lock.js';
 import type { ServerId } from '../raft/ids.js';
 import type {
   Device,
@@ -69,6 +70,13 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
   }
 }
 
+const locked = (path: string, options?: ErrorOptions): StorageError =>
+  new StorageError(
+    'storageLocked',
+    `The data directory ${path} is in use by another process. Stop that one first; two managers never share a directory.`,
+    options,
+  );
+
 /** Rejects with `storageLocked` while another process uses the directory, even a damaged one. */
 export const requireUnlocked = (path: string): Promise<void> =>
   withLock(
@@ -78,6 +86,7 @@ export const requireUnlocked = (path: string): Promise<void> =>
 
 /** Like `requireUnlocked`, but writes nothing in the directory, whose disk may be read-only. */
 export async function probeLock(path: string): Promise<void> {
+  if (isOpenExclusively(join(path, DATABASE, 'LOCK'))) throw locked(path);
   let databasePath: string | undefined;
   try {
     const lockFile = await fsp.realpath(resolve(path, DATABASE, 'LOCK'));
@@ -98,6 +107,7 @@ async function withLock<Result>(
   directory: DataDirectory,
   work: () => Promise<Result>,
 ): Promise<Result> {
+  if (isOpenExclusively(join(directory.databasePath, 'LOCK'))) throw locked(directory.path);
   let lock: Database | null = null;
   try {
     const databasePath = await prepareLockDirectory(directory);
@@ -243,13 +253,7 @@ async function openDatabase(
   } catch (error) {
     const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
     const code = cause instanceof Error && 'code' in cause ? cause.code : null;
-    if (code === 'LEVEL_LOCKED') {
-      throw new StorageError(
-        'storageLocked',
-        `The data directory ${directory.path} is in use by another process. Stop that one first; two managers never share a directory.`,
-        { cause: error },
-      );
-    }
+    if (code === 'LEVEL_LOCKED') throw locked(directory.path, { cause: error });
     const text = formatErrorChain(error);
     if (code === 'LEVEL_CORRUPTION' || /corrupt|does not exist|missing files|CURRENT/i.test(text))
       throw damaged(`The database in ${directory.path} does not open: ${text}`, error);

@@ -2,6 +2,7 @@ import * as fs from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
+import { SyncedFile } from '../system/sync.js';
 import type { Device } from './device.js';
 import { type DataDirectory, POSITION } from './directory.js';
 import { writeFileDurably } from './files.js';
@@ -22,12 +23,11 @@ export class PositionFile {
   readonly identityBytes: Uint8Array;
   readonly slots: readonly [Uint8Array, Uint8Array];
   readonly note: Uint8Array;
-  /** A descriptor whose writes return when they are on disk. */
-  readonly #syncedFile: number;
+  readonly #syncedFile: SyncedFile;
   readonly #bufferedFile: number;
 
   private constructor(
-    syncedFile: number,
+    syncedFile: SyncedFile,
     bufferedFile: number,
     content: Buffer,
     identityBytes: Uint8Array,
@@ -67,30 +67,28 @@ export class PositionFile {
         HARD_STATE_UNKNOWN,
       );
     }
-    // PERF: O_DSYNC saves the second trip to the thread pool that a separate fdatasync would take.
-    const syncedFile = fs.openSync(
-      path,
-      fs.constants.O_RDWR | (fs.constants.O_DSYNC ?? fs.constants.O_SYNC),
-    );
+    const syncedFile = new SyncedFile(path);
     const bufferedFile = fs.openSync(path, fs.constants.O_RDWR);
     return new PositionFile(syncedFile, bufferedFile, content, identityBytes);
   }
 
-  writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void> {
-    return write(this.#syncedFile, slotIndex + 1, bytes);
+  async writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void> {
+    checkWritten(
+      await this.#syncedFile.write(bytes, (slotIndex + 1) * BLOCK_BYTES),
+      bytes.byteLength,
+    );
   }
 
   /** PERF: synchronous; a write to the page cache takes a tenth of a trip to the thread pool. */
   async writeNote(bytes: Uint8Array): Promise<void> {
-    const error = shortWrite(
+    checkWritten(
       fs.writeSync(this.#bufferedFile, bytes, 0, bytes.byteLength, NOTE * BLOCK_BYTES),
       bytes.byteLength,
     );
-    if (error !== null) throw error;
   }
 
   close(): void {
-    fs.closeSync(this.#syncedFile);
+    this.#syncedFile.close();
     fs.closeSync(this.#bufferedFile);
   }
 }
@@ -122,19 +120,9 @@ export function readBootId(): number {
   }
 }
 
-const shortWrite = (written: number, expected: number): Error | null =>
-  written === expected
-    ? null
-    : new Error(`only ${written} of ${expected} bytes were written to the position file`);
-
-function write(file: number, block: number, bytes: Uint8Array): Promise<void> {
-  return new Promise((done, failed) => {
-    fs.write(file, bytes, 0, bytes.byteLength, block * BLOCK_BYTES, (error, written) => {
-      const problem = error ?? shortWrite(written, bytes.byteLength);
-      if (problem === null) done();
-      else failed(problem);
-    });
-  });
+function checkWritten(written: number, expected: number): void {
+  if (written !== expected)
+    throw new Error(`only ${written} of ${expected} bytes were written to the position file`);
 }
 
 const readBlock = (content: Buffer, block: number): Uint8Array =>

@@ -3,7 +3,8 @@ import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import type { DroppedTail } from './device.js';
 import { createDirectory, type DataDirectory, IN_DOUBT, TAILS } from './directory.js';
-import { syncPath, writeFileDurably } from './files.js';
+import { syncPath } from '../system/sync.js';
+import { writeFileDurably } from './files.js';
 import type { TornTail } from './leveldb-files.js';
 
 const MAX_KEPT_TAILS = 8;

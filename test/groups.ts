@@ -31,6 +31,7 @@ const JOINED: Readonly<Record<string, string>> = {
   docs: 'cli',
   history: 'raft',
   examples: 'raft',
+  system: 'storage',
   install: 'root',
   long: 'root',
 };

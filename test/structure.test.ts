@@ -15,14 +15,15 @@ const root = packageRoot();
  */
 const ARROWS: Record<string, readonly string[]> = {
   raft: [],
-  storage: ['raft'],
+  system: [],
+  storage: ['raft', 'system'],
   examples: ['raft'],
   'src/model': [],
   'src/cluster': ['src/model'],
   'src/protocol': ['src/cluster', 'src/model'],
   'src/scheduler': ['src/cluster', 'src/model', 'src/protocol'],
   'src/metrics': [],
-  'src/client': ['src/protocol', 'src/cluster', 'src/model', 'src/shared'],
+  'src/client': ['src/protocol', 'src/cluster', 'src/model', 'system', 'src/shared'],
   'src/worker': [
     'storage/files.ts',
     'src/client',
@@ -30,6 +31,7 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/protocol',
     'src/cluster',
     'src/model',
+    'system',
     'src/shared',
   ],
   'src/manager': [
@@ -41,9 +43,18 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/model',
     'storage',
     'raft',
+    'system',
     'src/shared',
   ],
-  'src/agent': ['src/manager', 'src/worker', 'src/client', 'src/protocol', 'storage', 'src/shared'],
+  'src/agent': [
+    'src/manager',
+    'src/worker',
+    'src/client',
+    'src/protocol',
+    'storage',
+    'system',
+    'src/shared',
+  ],
   'src/cli': [
     'src/agent',
     'src/metrics',
@@ -56,6 +67,7 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/model',
     'storage',
     'raft',
+    'system',
     'src/shared',
   ],
   // Browser code imports only types and pure code.
@@ -174,7 +186,7 @@ function roomOf(path: string): string {
   return parts.length > 2 ? `src/${parts[1]}` : 'src';
 }
 
-const sources = ['raft', 'storage', 'src', 'examples']
+const sources = ['raft', 'system', 'storage', 'src', 'examples']
   .flatMap((folder) => walk(join(root, folder)))
   .map(readSource)
   // The example applications use the package from outside.
@@ -219,13 +231,18 @@ t.test(
   },
 );
 
-t.test('only storage/files.ts syncs files, so that no other writer forgets a sync', async (t) => {
-  const syncing = sources.filter(({ code }) => /\bfsync(Sync)?\(|\.sync\(\)/.test(code));
-  t.same(
-    syncing.map(({ path }) => path),
-    ['storage/files.ts'],
-  );
-});
+t.test(
+  'only system/sync.ts syncs files, because each operating system does that differently',
+  async (t) => {
+    const syncing = sources.filter(({ code }) =>
+      /\bf(data)?sync(Sync)?\(|\.(data)?sync\(\)|\bO_D?SYNC\b|\bflush: true/.test(code),
+    );
+    t.same(
+      syncing.map(({ path }) => path),
+      ['system/sync.ts'],
+    );
+  },
+);
 
 t.test('inside a folder, a layer imports only lower layers', async (t) => {
   const broken: string[] = [];
@@ -396,7 +413,7 @@ t.test('the required top-level files and folders exist', async (t) => {
     '.ci/run',
   ])
     t.ok(existsSync(join(root, name)), `${name} is there`);
-  for (const folder of ['src', 'raft', 'storage', 'bench', 'test', 'findings'])
+  for (const folder of ['src', 'raft', 'system', 'storage', 'bench', 'test', 'findings'])
     t.ok(existsSync(join(root, folder, 'README.md')), `${folder}/README.md is there`);
 });
 

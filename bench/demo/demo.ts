@@ -11,7 +11,15 @@ import { ProgressBar } from '../../src/cli/lib/progress.js';
 import { everyView, readJournals, getRecord, sameRevision } from './evidence.js';
 import { report } from './report.js';
 import { type Acknowledgement, judge, longestGap, type TaskRecord } from './verdict.js';
-import { digestAll, filesBelow, type Piece, planPieces, seeded, getTask } from './work.js';
+import {
+  digestAll,
+  filesBelow,
+  HASH_COMMAND,
+  type Piece,
+  planPieces,
+  seeded,
+  getTask,
+} from './work.js';
 
 /**
  * Three managers and four workers as real processes do real work while the leader and a worker are
@@ -21,7 +29,7 @@ import { digestAll, filesBelow, type Piece, planPieces, seeded, getTask } from '
 
 const HELP = `make demo, or node dist/bench/demo/demo.js [flags]
   --files N     only the first N files (default: every file under node_modules)
-  --commands N  also hash N of them with sha256sum (default 400)
+  --commands N  also hash N of them with ${HASH_COMMAND[0]} (default 400)
   --seed N      order of the work (default 1)
   --keep        keep the data directory
 Environment variables: QUORATE_DEMO_FILES, _COMMANDS, _SEED, _KEEP=1.`;
@@ -108,7 +116,7 @@ class Demo {
     );
     const pieces = planPieces(files, this.#options.commands, seeded(this.#options.seed));
     this.#say(
-      `${formatCount(files.length)} files under node_modules, each through a handler; ${formatCount(pieces.length - files.length)} of them through sha256sum as well`,
+      `${formatCount(files.length)} files under node_modules, each through a handler; ${formatCount(pieces.length - files.length)} of them through ${HASH_COMMAND[0]} as well`,
     );
     const startedMs = systemClock.nowMs();
     const cluster = await LocalCluster.start({

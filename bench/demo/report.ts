@@ -1,3 +1,4 @@
+import { HASH_COMMAND } from './work.js';
 import { formatCount, formatDuration, colorize } from '../../src/cli/lib/output.js';
 import { formatTable } from '../../src/cli/lib/table.js';
 import type { Verdict } from './verdict.js';
@@ -38,7 +39,7 @@ export function report(input: ReportInput): string {
   tell(
     'files',
     formatCount(input.files),
-    `hashed by a handler; ${formatCount(input.commands)} of them by sha256sum as well`,
+    `hashed by a handler; ${formatCount(input.commands)} of them by ${HASH_COMMAND[0]} as well`,
   );
   tell(
     'tasks acknowledged',

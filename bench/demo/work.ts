@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { readdir } from 'node:fs/promises';
@@ -5,6 +6,12 @@ import { join } from 'node:path';
 import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 
 /** The demo's input: the installed files, and the tasks that hash them. */
+
+/** macOS may lack GNU's sha256sum, but has Perl's shasum, which prints the same. */
+export const HASH_COMMAND: readonly string[] =
+  spawnSync('sha256sum', { stdio: 'ignore' }).status === 0
+    ? ['sha256sum']
+    : ['shasum', '-a', '256'];
 
 /** Every regular file below `folder`, in a fixed order. */
 export async function filesBelow(folder: string): Promise<string[]> {
@@ -60,14 +67,14 @@ export const getTask = ({ id, path, kind }: Piece): TaskRequest => ({
   run:
     kind === 'handler'
       ? { type: 'handler', name: 'sha256', input: { path } }
-      : { type: 'exec', argv: ['sha256sum', path] },
+      : { type: 'exec', argv: [...HASH_COMMAND, path] },
   resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
   maxAttempts: 20,
   backoff: { delay: 50 },
 });
 
 /**
- * A task's digest: the handler's value, or the first word printed by `sha256sum` (which starts with
+ * A task's digest: the handler's value, or the first word printed by HASH_COMMAND (which starts with
  * \ for unusual file names).
  */
 export function getDigest(

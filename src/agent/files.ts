@@ -1,6 +1,7 @@
 /** What an agent keeps beside its manager's data. Short commands load this, so it imports little. */
-import { existsSync, readFileSync, readlinkSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
+import { existsSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
+import { readLinkText, writeLinkText } from '../../system/entries.js';
 import { replaceFileSync } from '../../storage/files.js';
 
 /**
@@ -75,7 +76,7 @@ export function isRunning(identity: string): boolean {
 /** Records that this process serves the address. A link needs no space on a full disk. */
 export function markServing(dataDir: string): void {
   unmarkServing(dataDir);
-  symlinkSync(identifyProcess(process.pid), join(getAgentFolder(dataDir), 'process'));
+  writeLinkText(join(getAgentFolder(dataDir), 'process'), identifyProcess(process.pid));
 }
 
 export const unmarkServing = (dataDir: string): void =>
@@ -84,7 +85,7 @@ export const unmarkServing = (dataDir: string): void =>
 /** Whether the agent of this directory serves its address now. */
 export function isServing(dataDir: string): boolean {
   try {
-    return isRunning(readlinkSync(join(getAgentFolder(dataDir), 'process')));
+    return isRunning(readLinkText(join(getAgentFolder(dataDir), 'process')));
   } catch {
     return false;
   }

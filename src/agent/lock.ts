@@ -13,8 +13,8 @@ import { releaseReserveForStartup } from '../manager/disk-watch.js';
 import { LineSplitter } from '../protocol/ndjson.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
-import { connectToHolder, lockFolder } from '../worker/shared/folder-lock.js';
-import { createOwnDirectory } from '../worker/shared/root-directory.js';
+import { connectToHolder, lockFolder } from '../../system/folder-lock.js';
+import { createOwnDirectory } from '../../system/root-directory.js';
 import { getAgentFolder, getNodeFolder, toRealPath } from './files.js';
 import type { ManagerInfo } from './messages.js';
 

@@ -1,8 +1,9 @@
 import { Agent } from 'node:http';
 import { connect, isIP, type Socket } from 'node:net';
 import type { ConnectionOptions, PeerCertificate, SecureContext } from 'node:tls';
+import { connectToSocket } from '../../system/local-socket.js';
 import type { Clock } from '../shared/clock.js';
-import { connectToSocket, getSocketPath } from './unix-socket.js';
+import { getSocketPath } from './unix-socket.js';
 
 /** Options for tls.connect of Node.js. */
 export interface TlsOptions {
@@ -90,7 +91,18 @@ export class ConnectionPool {
     for (const socket of this.#sockets) socket.destroy(new Error('closed'));
   }
 
+  async #connectLocally(path: string): Promise<Socket> {
+    const socket = await connectToSocket(path);
+    if (this.#closed) {
+      socket.destroy();
+      throw new Error('closed');
+    }
+    this.#sockets.add(socket);
+    return socket.on('close', () => this.#sockets.delete(socket));
+  }
+
   async #connect(): Promise<Socket> {
+    if (this.#socketPath !== null) return this.#connectLocally(this.#socketPath);
     const { trust, clock, connectTimeoutMs } = this.#options;
     // Commands that need no TLS do not load it.
     const tls = this.url.protocol === 'https:' ? process.getBuiltinModule('node:tls') : null;
@@ -101,7 +113,7 @@ export class ConnectionPool {
     // No TLS session is resumed: only a full handshake checks the certificate.
     const socket =
       tls?.connect({ host, port, ...(isIP(host) ? {} : { servername: host }), ...trusted }) ??
-      (this.#socketPath === null ? connect({ host, port }) : connectToSocket(this.#socketPath));
+      connect({ host, port });
     this.#sockets.add(socket);
     socket.setNoDelay().on('close', () => this.#sockets.delete(socket));
     const timer = clock.after(connectTimeoutMs, () =>

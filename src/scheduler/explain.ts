@@ -416,7 +416,10 @@ function advice(
   if (run.type === 'handler' && verdicts.every(has('handlerMissing')))
     return [...help, `Start a worker that has the handler ${run.name}.`];
   if (verdicts.every(has('programsNotAllowed')))
-    return [...help, 'Start a worker that may run programs: quorate worker --allow exec.'];
+    return [
+      ...help,
+      'Start a worker that may run programs (not on Windows): quorate worker --allow exec.',
+    ];
   if (verdicts.every(has('noContainers')))
     return [
       ...help,

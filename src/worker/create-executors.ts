@@ -1,6 +1,7 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { resolve } from 'node:path';
+import { isWindows } from '../../system/platform.js';
 import type { Capabilities } from '../model/model.js';
 import { describeHandlers, type HandlerInfo } from './executors/handler/describe.js';
 import { isLoopback } from '../client/loopback.js';
@@ -38,7 +39,14 @@ export interface ExecutorSet {
 
 /** If all managers are local, any client that can submit tasks can already run programs here. */
 const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean =>
-  handlers === undefined && managers.every(isLoopback) && findOwnInstance() === null;
+  !isWindows && handlers === undefined && managers.every(isLoopback) && findOwnInstance() === null;
+
+/** Throws `invalidConfig` on Windows, where a worker runs only handlers. `option` asked for more. */
+export function rejectOnWindows(option: string, what: 'programs' | 'containers'): void {
+  if (!isWindows) return;
+  const message = `${option}: ${what} need Linux, and a worker on Windows runs only handlers. Leave this out, or start the worker in WSL 2`;
+  throw Object.assign(new Error(message), { code: 'invalidConfig' });
+}
 
 export function createExecutors(
   options: WorkerOptions,
@@ -50,6 +58,8 @@ export function createExecutors(
   const { maxProcesses } = options;
   if (maxProcesses !== undefined && !(Number.isInteger(maxProcesses) && maxProcesses >= 1))
     throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
+  if (options.exec) rejectOnWindows('exec', 'programs');
+  if (options.containers) rejectOnWindows('containers', 'containers');
   const runsPrograms =
     options.executors === undefined && (options.exec ?? runsProgramsByDefault(options));
   const execUser = runsPrograms ? resolveExecUser(options, logger) : null;

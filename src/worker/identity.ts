@@ -3,8 +3,8 @@ import { homedir, hostname, tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { v4 } from 'uuid';
 import { replaceFileSync } from '../../storage/files.js';
-import { type FolderLock, lockFolder } from './shared/folder-lock.js';
-import { createOwnDirectory } from './shared/root-directory.js';
+import { type FolderLock, lockFolder } from '../../system/folder-lock.js';
+import { createOwnDirectory } from '../../system/root-directory.js';
 import { findOwnInstance } from './own-instance.js';
 import type { Logger } from '../shared/logger.js';
 import { type Random, uuidBytes } from '../shared/random.js';
@@ -130,7 +130,8 @@ function openClusterDirectory(dataDir: string, managers: readonly string[]): str
   ignoreInGit(directory);
   for (const path of paths)
     try {
-      symlinkSync(basename(realpathSync(directory)), path);
+      // On Windows, only a junction needs no privilege. Other systems ignore the type.
+      symlinkSync(basename(realpathSync(directory)), path, 'junction');
     } catch {
       // It exists already.
     }

@@ -1,3 +1,4 @@
+import { isWindows } from '../../system/platform.js';
 import type { WorkerCloseOptions } from './options.js';
 import { findOwnInstance } from './own-instance.js';
 
@@ -42,7 +43,8 @@ function removeListeners(): void {
 function onSignal(signal: NodeJS.Signals): void {
   const raise = (): void => {
     removeListeners();
-    process.kill(process.pid, signal);
+    // Windows reports a closed console as SIGHUP, but cannot send that signal.
+    process.kill(process.pid, isWindows ? 'SIGTERM' : signal);
   };
   if (process.listenerCount(signal) > 1) {
     // Remove this listener, because some libraries end the process only if theirs is the last one.

@@ -10,11 +10,12 @@ export const NODES = [20, 22, 24, 26] as const;
  * The folder with the newest `node` of a release, fetched from npm once and kept in .out; null if
  * npm cannot fetch it.
  */
-export function fetchNode(release: number): string | null {
-  const name = `node-${process.platform === 'win32' ? 'win' : process.platform}-${process.arch}`;
-  const project = join(packageRoot(), '.out', `node-${release}`);
+export function fetchNode(release: number, platform = process.platform): string | null {
+  const isWindows = platform === 'win32';
+  const name = `node-${isWindows ? 'win' : platform}-${process.arch}`;
+  const project = join(packageRoot(), '.out', `node-${isWindows ? 'win-' : ''}${release}`);
   const bin = join(project, 'node_modules', name, 'bin');
-  if (existsSync(join(bin, 'node'))) return bin;
+  if (existsSync(join(bin, isWindows ? 'node.exe' : 'node'))) return bin;
   mkdirSync(project, { recursive: true });
   writeFileSync(join(project, 'package.json'), '{"private": true}\n');
   const { status } = spawnSync(
@@ -25,6 +26,8 @@ export function fetchNode(release: number): string | null {
       '--no-fund',
       '--fetch-retries=1',
       '--loglevel=error',
+      // npm otherwise refuses a package for another system.
+      ...(platform === process.platform ? [] : ['--force']),
       `${name}@${release}`,
     ],
     {

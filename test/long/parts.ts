@@ -260,6 +260,11 @@ export const PARTS: readonly Part[] = [
     args: [...TEST, TUTORIAL_TEST],
   },
   {
+    name: 'windows',
+    what: 'the SDK, agents, `quorate dev` and commands run on Node.js for Windows, under Wine',
+    args: ['dist/test/windows/main.js', '22', '20'],
+  },
+  {
     name: 'install',
     what: 'the packed file is installed and used on each supported release of Node.js',
     args: ['dist/test/install/main.js'],

@@ -14,7 +14,7 @@ import type { Edit, Mutant } from './mutant.js';
 
 /** The compiled tree this runs from: dist, or another outDir. */
 const COMPILED = join(import.meta.dirname, '../..');
-const FOLDERS = ['raft', 'storage', 'src', 'test', 'bench'];
+const FOLDERS = ['raft', 'system', 'storage', 'src', 'test', 'bench'];
 
 /** Returns the source with the bug applied. Throws unless the text occurs exactly once. */
 export function mutated(source: string, { file, find, replace }: Edit, id: string): string {

@@ -48,7 +48,7 @@ function transpile() {
   const flags = ['--outdir=dist', '--outbase=.', '--sourcemap', '--log-level=error'];
   const args = [...entryPoints, ...flags, `--target=${compilerOptions.target}`];
   if (entryPoints.length > 0 && !succeeds('node_modules/.bin/esbuild', ...args)) process.exit(1);
-  const isBundled = changed.some((path) => /^(src|raft|storage)\//.test(path));
+  const isBundled = changed.some((path) => /^(src|raft|system|storage)\//.test(path));
   if (isBundled && !succeeds(process.execPath, 'dist/src/build/library.js')) return false;
   if (!succeeds(process.execPath, 'dist/test/groups.js')) return false;
   writeFileSync(TRANSPILED, '');

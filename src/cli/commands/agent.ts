@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { Command } from 'commander';
+import { isWindows } from '../../../system/platform.js';
 import { readAccess } from '../../agent/files.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
 import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
@@ -51,7 +52,9 @@ function parseWorkerFlags({ advertise, dataDir: _dataDir, ...flags }: Flags) {
   const parsed = worker.parseNodeFlags(
     {
       ...flags,
-      allow: flags.allow ?? (flags.insecure === true ? ['handlers'] : ['exec', 'container']),
+      allow:
+        flags.allow ??
+        (flags.insecure === true || isWindows ? ['handlers'] : ['exec', 'container']),
       ...(advertise === undefined
         ? {}
         : { advertise: parseEndpoint(advertise)?.host ?? advertise }),

@@ -2,6 +2,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { Command, Option } from 'commander';
+import { isWindows } from '../../../system/platform.js';
 import { createDirectory, openFailed } from '../../../storage/directory.js';
 import { replaceFileSync } from '../../../storage/files.js';
 import type { QuorateClient } from '../../client/index.js';
@@ -54,6 +55,22 @@ const POLL_MS = 500;
 /** Task counts are printed at most this often. */
 const TASKS_MS = 3000;
 const READY_MS = 30_000;
+
+/** The hints are for PowerShell on Windows, where workers run no programs. */
+const SHELL = isWindows
+  ? {
+      setManagers: (addresses: string) => `$env:QUORATE_MANAGERS = '${addresses}'`,
+      kill: 'Stop-Process',
+      examples: ['quorate run --handler sleep'],
+    }
+  : {
+      setManagers: (addresses: string) => `export QUORATE_MANAGERS=${addresses}`,
+      kill: 'kill -9',
+      examples: [
+        'quorate run -- echo hello',
+        `quorate submit --handler sleep --input '{"ms":3000}' --wait`,
+      ],
+    };
 
 export const command = (): Command =>
   new Command('dev')
@@ -316,7 +333,7 @@ class DevCluster {
       currentContext() === null &&
       findRunningAgents().length === 0
         ? ''
-        : `\n  export QUORATE_MANAGERS=${addresses}`;
+        : `\n  ${SHELL.setManagers(addresses)}`;
     if (this.#flags.demo === true) {
       print(`
 Open the dashboard: ${members[0]?.address ?? ''}
@@ -326,18 +343,17 @@ The cluster fills within a few seconds. Then try to find out:
   Why did the deploy stop?
 Or ask from another terminal:${exportHint}
   quorate status
-Kill a manager (kill -9 PID) and watch; each of them serves the dashboard. Ctrl-C ends everything.
+Kill a manager (${SHELL.kill} PID) and watch; each of them serves the dashboard. Ctrl-C ends everything.
 `);
       return;
     }
     print(`
 Talk to it from another terminal:${exportHint}
   quorate status
-  quorate run -- echo hello
-  quorate submit --handler sleep --input '{"ms":3000}' --wait
+  ${SHELL.examples.join('\n  ')}
   curl ${members[0]?.address ?? ''}/v1/cluster
 Or look at it in a browser: ${members[0]?.address ?? ''}
-Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
+Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
 `);
   }
 

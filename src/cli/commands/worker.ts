@@ -1,3 +1,5 @@
+import { isWindows } from '../../../system/platform.js';
+import { rejectOnWindows } from '../../worker/create-executors.js';
 import { isHost, isPortRange, type WorkerOptions } from '../../worker/options.js';
 import { findOwnInstance } from '../../worker/own-instance.js';
 import { isRestartSignal } from '../../worker/signals.js';
@@ -301,7 +303,7 @@ function parseAllowFlags(
 } {
   const name = (flag: string): string => nameOf(flags, flag);
   // A worker that is an instance itself would take other instances along when it is replaced.
-  const { allow = findOwnInstance() === null ? undefined : ['handlers'] } = flags;
+  const { allow = findOwnInstance() === null && !isWindows ? undefined : ['handlers'] } = flags;
   const { allowMount, allowUser, allowNetwork, allowUlimit } = flags;
   const unknown = allow?.find((what) => !KINDS.includes(what));
   if (unknown !== undefined)
@@ -309,6 +311,8 @@ function parseAllowFlags(
   if (allow?.includes('handlers') === true && allow.length > 1)
     throw invalidConfig(`${name('--allow')} handlers excludes everything else: give it alone`);
   const containers = allow?.includes('container') ?? local;
+  if (allow?.includes('exec')) rejectOnWindows(`${name('--allow')} exec`, 'programs');
+  if (containers) rejectOnWindows(`${name('--allow')} container`, 'containers');
   for (const [flag, provided] of Object.entries({
     '--allow-mount': allowMount,
     '--allow-user': allowUser,

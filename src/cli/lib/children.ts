@@ -4,6 +4,7 @@ import { createServer } from 'node:net';
 import { devNull } from 'node:os';
 import { createInterface } from 'node:readline';
 import { join } from 'node:path';
+import { isWindows } from '../../../system/platform.js';
 import { systemClock } from '../../shared/clock.js';
 import { packageRoot } from '../../shared/package.js';
 
@@ -117,7 +118,9 @@ export class Child {
     graceMs = 20_000,
     signal: NodeJS.Signals = 'SIGTERM',
   ): Promise<{ readonly exit: ChildExit; readonly clean: boolean }> {
-    this.signal(signal);
+    // On Windows every signal kills at once, but the child also stops at the end of its input.
+    if (isWindows) this.#process.stdin?.end();
+    else this.signal(signal);
     const timer = systemClock.after(graceMs, () => this.signal('SIGKILL'));
     const exit = await this.exited;
     timer.cancel();

@@ -8,7 +8,7 @@ import {
 import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { type Trust, createTrust } from '../../client/trust.js';
-import { connectToSocket, getSocketPath } from '../../client/unix-socket.js';
+import { getSocketPath, toRequestOptions } from '../../client/unix-socket.js';
 import { systemClock } from '../../shared/clock.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
 import { KEY_PARAMETER, keyHeader, PAGE_ASSETS, PAGES } from '../../protocol/pages.js';
@@ -163,7 +163,7 @@ export class DashboardProxy {
     return new Promise((resolve) => {
       const sent = (secure ? secureRequest : plainRequest)(target, {
         ...tls,
-        ...(path === null ? {} : { createConnection: () => connectToSocket(path) }),
+        ...toRequestOptions(path),
         method: request.method,
         path: request.url,
         headers,

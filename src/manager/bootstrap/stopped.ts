@@ -4,7 +4,7 @@ import type { Entry } from '../../../raft/entry.js';
 import type { WriteSeq } from '../../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { KEYS, PEERS, START } from '../../../storage/directory.js';
-import { syncPath } from '../../../storage/files.js';
+import { syncPath } from '../../../system/sync.js';
 import { fillDirectory } from '../../../storage/fill.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';

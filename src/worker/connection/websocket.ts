@@ -2,7 +2,7 @@ import { WebSocket } from 'ws';
 import { toPermanentProblem, errorMessage } from '../../client/response.js';
 import { isPermanent, type Problem, problem } from '../../protocol/errors.js';
 import type { TlsOptions } from '../../client/trust.js';
-import { connectToSocket, getSocketPath } from '../../client/unix-socket.js';
+import { getSocketPath, toRequestOptions } from '../../client/unix-socket.js';
 import {
   type Dial,
   WORKER_CONNECT_PATH,
@@ -94,14 +94,17 @@ function open(
   events: DialEvents,
 ): Socket {
   const path = getSocketPath(address);
+  const onAccepted = () => events.onAccepted?.();
   const socket = new WebSocket(url, {
-    ...(path === null ? {} : { createConnection: () => connectToSocket(path) }),
+    ...toRequestOptions(path),
     // @types/ws declares another checkServerIdentity than node:tls, to which ws passes it.
     ...(tls as object),
     perMessageDeflate: false,
     maxPayload: MAX_MESSAGE_BYTES,
     finishRequest: (request) =>
-      request.once('socket', (tcp) => tcp.once('connect', () => events.onAccepted?.())).end(),
+      request
+        .once('socket', (tcp) => (path === null ? tcp.once('connect', onAccepted) : onAccepted()))
+        .end(),
     ...(token === null ? {} : { headers: { authorization: bearer(token) } }),
   });
   let error = new Error('closed');

@@ -2,6 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import { readFileSync } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { isWindows } from '../../../system/platform.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import { SECRET_NAME_PATTERN } from '../../model/ids.js';
 import type { Logger } from '../../shared/logger.js';
@@ -95,7 +96,8 @@ export class Secrets {
         : null;
       if (file?.isFile() !== true) continue;
       found.push(name);
-      if ((file.mode & OTHERS_READ) !== 0) worldReadable = true;
+      // On Windows, the mode says nothing about other users.
+      if (!isWindows && (file.mode & OTHERS_READ) !== 0) worldReadable = true;
     }
     const names = found.sort();
     if (names.join() === this.names.join()) return;

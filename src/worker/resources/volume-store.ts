@@ -3,7 +3,7 @@ import * as fs from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
-import { syncDirectorySync } from '../../../storage/files.js';
+import { overwriteAndSyncSync, syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
 import type { Logger } from '../../shared/logger.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import {
@@ -13,7 +13,7 @@ import {
   VOLUME_ID_PATTERN,
   type VolumeRef,
 } from '../../model/volume.js';
-import { requireRootOwner } from '../shared/root-directory.js';
+import { requireRootOwner } from '../../../system/root-directory.js';
 import { withParents } from './directories.js';
 
 /** Where a worker keeps volumes. The methods that change something throw the system's errors. */
@@ -82,7 +82,7 @@ export class VolumeDirectory implements VolumeStore {
     try {
       fs.mkdirSync(join(temporary, 'data'));
       fs.chmodSync(join(temporary, 'data'), 0o755);
-      fs.writeFileSync(join(temporary, 'id'), `${id}\n`, { flush: true });
+      writeAndSyncSync(join(temporary, 'id'), `${id}\n`);
       writeMarks(temporary, volume);
       syncDirectorySync(temporary);
       // This fails if a directory with content has the name.
@@ -130,15 +130,8 @@ function readMark(path: string): string {
 /** The generation has a fixed length and is overwritten in place, which works on a full disk. */
 function writeMarks(directory: string, volume: DeclaredVolume): void {
   const write = (name: string, text: string): void => {
-    const { O_WRONLY, O_CREAT, O_NOFOLLOW } = fs.constants;
     const isNew = !fs.existsSync(join(directory, name));
-    const file = fs.openSync(join(directory, name), O_WRONLY | O_CREAT | O_NOFOLLOW, 0o644);
-    try {
-      fs.ftruncateSync(file, fs.writeSync(file, `${text}\n`));
-      fs.fdatasyncSync(file);
-    } finally {
-      fs.closeSync(file);
-    }
+    overwriteAndSyncSync(join(directory, name), `${text}\n`, 0o644);
     if (isNew) syncDirectorySync(directory);
   };
   write('generation', String(generationOf(volume)).padStart(GENERATION_DIGITS, '0'));

@@ -1,5 +1,6 @@
 import { mkdirSync, readdirSync, statfsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+import { fromFileName, toFileName } from '../../../system/entries.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
@@ -80,7 +81,7 @@ export class LogStore implements OutputStoreFactory {
               file,
               epoch: Number(epoch),
               retentionMs: Number(retentionMs),
-              taskId,
+              taskId: fromFileName(taskId),
               from: Number(from),
             },
           ];
@@ -119,14 +120,21 @@ export class LogStore implements OutputStoreFactory {
 
   #add(epoch: number, retentionMs: number, taskId: string): Entry {
     const store = this;
-    const log = new StoredLog(join(this.#directory, `${epoch}-${retentionMs}-${taskId}`), {
-      get maxPartBytes() {
-        return store.#maxBytes / PARTS_PER_LOG / Math.max(1, store.#running.size);
+    const log = new StoredLog(
+      join(this.#directory, `${epoch}-${retentionMs}-${toFileName(taskId)}`),
+      {
+        get maxPartBytes() {
+          return store.#maxBytes / PARTS_PER_LOG / Math.max(1, store.#running.size);
+        },
+        reserve: (bytes) => this.#reserve(bytes),
+        onError: (action, { message: error }) =>
+          this.#logger.log('warn', `the log of a task cannot be ${action}`, {
+            taskId,
+            epoch,
+            error,
+          }),
       },
-      reserve: (bytes) => this.#reserve(bytes),
-      onError: (action, { message: error }) =>
-        this.#logger.log('warn', `the log of a task cannot be ${action}`, { taskId, epoch, error }),
-    });
+    );
     const entry = { epoch, log, taskId, retentionMs, finishedAt: null };
     this.#entries.set(epoch, entry);
     return entry;

@@ -20,7 +20,7 @@ import {
   type RunningAttempt,
   stoppedBeforeStart,
 } from '../executors/executor.js';
-import { type FolderLock, lockFolder } from '../shared/folder-lock.js';
+import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { findOrphanedVariables } from '../resources/processes.js';
 import {

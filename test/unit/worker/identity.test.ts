@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
 import { toLogger, silentLogger } from '../../../src/shared/logger.js';
 import { systemRandom } from '../../../src/shared/random.js';
-import { lockFolder } from '../../../src/worker/shared/folder-lock.js';
+import { lockFolder } from '../../../system/folder-lock.js';
 import { openIdentity } from '../../../src/worker/identity.js';
 import { parseBootId } from '../../../src/model/ids.js';
 import { Worker } from '../../../src/worker/worker.js';
@@ -74,7 +74,7 @@ t.test(
 t.test('of many contenders for the lock of a killed process, one wins', async (t) => {
   const path = join(folder(t), 'long'.repeat(40), 'lock');
   const program = `
-    const { lockFolder } = await import('${import.meta.resolve('../../../src/worker/shared/folder-lock.js')}');
+    const { lockFolder } = await import('${import.meta.resolve('../../../system/folder-lock.js')}');
     await lockFolder('${path}');
     process.kill(process.pid, 'SIGKILL');`;
   t.equal(spawnSync(process.execPath, ['--input-type=module', '-e', program]).signal, 'SIGKILL');

@@ -1,8 +1,9 @@
 /** How commands find an agent on this machine, with its token. */
 import { once } from 'node:events';
-import { existsSync, mkdirSync, readdirSync, readlinkSync, rmSync, symlinkSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join, resolve } from 'node:path';
+import { readLinkText, writeLinkText } from '../../../../system/entries.js';
 import {
   type AgentAccess,
   getAgentFolder,
@@ -25,7 +26,7 @@ const getFolder = (): string => join(configDirectory(), 'agents');
 
 /** Whether the value of --managers is the data directory of an agent, and not addresses. */
 export const isDirectory = (managers: string): boolean =>
-  /^(\.{0,2}\/|\.$)/.test(managers) ||
+  /^((\.{0,2}|[a-z]:)[\\/]|\.$)/i.test(managers) ||
   (/^[^:]+$/.test(managers) && existsSync(getAgentFolder(managers)));
 
 /** Throws a UsageError if the directory has no agent that this user may use. */
@@ -49,7 +50,7 @@ export function registerAgent(dataDir: string): void {
     for (const name of readdirSync(getFolder()))
       if (join(getFolder(), name) === link || !isRunning(name))
         rmSync(join(getFolder(), name), { force: true });
-    symlinkSync(resolve(dataDir), link);
+    writeLinkText(link, resolve(dataDir));
     process.once('exit', () => rmSync(link, { force: true }));
   } catch (error) {
     printStderr(
@@ -63,7 +64,7 @@ export function findAgents(): string[] {
   try {
     return readdirSync(getFolder())
       .filter(isRunning)
-      .map((name) => readlinkSync(join(getFolder(), name)))
+      .map((name) => readLinkText(join(getFolder(), name)))
       .sort((a, b) => Number(isServing(b)) - Number(isServing(a)));
   } catch {
     return [];

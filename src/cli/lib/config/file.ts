@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs';
+import { devNull } from 'node:os';
 import type { Node } from './yaml.js';
 import { invalidConfig } from '../exit.js';
 import { didYouMean } from '../../../protocol/nearest.js';
@@ -64,6 +65,8 @@ export async function readSettings(
 }
 
 function read(path: string): string | null {
+  // On Windows, the null device cannot be read like a file.
+  if (path === devNull) return '';
   try {
     return readFileSync(path, 'utf8');
   } catch (error) {

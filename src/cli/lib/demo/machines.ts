@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { isWindows } from '../../../../system/platform.js';
 import { packageRoot } from '../../../shared/package.js';
 
 /** The folder of the demo's handlers and of the program of its services. */
@@ -29,7 +30,7 @@ function worker(node: string, zone: string, ...more: string[]): [string, string[
   return [
     node,
     [
-      ...['--handlers', join(DEMO_DIRECTORY, handlers), '--allow', 'exec'],
+      ...['--handlers', join(DEMO_DIRECTORY, handlers), '--allow', isWindows ? 'handlers' : 'exec'],
       ...['--cpu', '4', '--memory', '8GiB', '--slots', '10'],
       ...['--label', `zone=eu-west-1${zone}`, '--label', 'pool=general'],
       ...more,

@@ -1,3 +1,4 @@
+import { isWindows } from '../../../../system/platform.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Manifest, ServiceDefinition } from '../../../protocol/schemas/services.js';
 import type { QuorateClient } from '../../../client/index.js';
@@ -31,7 +32,8 @@ export const service = (release: string, env: Record<string, string> = {}): Serv
 export const CRASHING_CHECKOUT = service('2.4.0', { NEW_PAYMENTS: 'on' });
 
 export const MANIFEST: Manifest = {
-  services: { api: service('1.18.2'), checkout: service('2.3.1') },
+  // Workers on Windows run no programs.
+  services: isWindows ? {} : { api: service('1.18.2'), checkout: service('2.3.1') },
   queues: {
     mail: { rateLimit: { max: 60, per: '1m', burst: 10 }, retention },
     images: { concurrency: 20, retention },

@@ -1,3 +1,4 @@
+import { isLinux } from '../../../../system/platform.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import { ProcessReaper } from './reaper.js';
@@ -84,6 +85,8 @@ export class LauncherPool {
     const failures: Record<string, string> = {};
     for (const mode of modes) {
       try {
+        // Elsewhere a supervisor starts, but can neither adopt orphans nor find them in /proc.
+        if (mode !== 'group' && !isLinux) throw new Error(`the isolation ${mode} needs Linux`);
         this.release(await this.#create(mode));
         const weak = mode === 'group' && isolation === null;
         logger.log(weak ? 'warn' : 'info', DESCRIPTIONS[mode], {

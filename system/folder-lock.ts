@@ -1,10 +1,24 @@
 import { once } from 'node:events';
-import { lstatSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
+import {
+  closeSync,
+  constants,
+  lstatSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+} from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { basename, dirname, join } from 'node:path';
-import { connectToSocket, openShortPath } from '../../client/unix-socket.js';
-import { randomString, systemRandom } from '../../shared/random.js';
+import { connectToSocket, openShortPath } from './local-socket.js';
+import { listenOnPipe } from './named-pipe.js';
+import { createRandomName, hasCode, isWindows } from './platform.js';
 import { createOwnDirectory } from './root-directory.js';
+
+/** UV_FS_O_EXLOCK of libuv on Windows: no other handle may have the file open. Node.js passes it on. */
+const O_EXLOCK = 0x1000_0000;
+const PIPE = 'pipe';
 
 /** Exclusive use of a folder until `release` or the end of the process. */
 export interface FolderLock {
@@ -28,7 +42,8 @@ export async function lockFolder(
   createOwnDirectory(path, 0o711);
   // The files behind a link would be taken for dead sockets, and deleted.
   if (lstatSync(path).isSymbolicLink()) throw new Error(`${path} is a link: remove it`);
-  const name = randomString(systemRandom, 12);
+  if (isWindows) return lockOnWindows(path, accept);
+  const name = createRandomName(6);
   const parent = openShortPath(dirname(path));
   const lock = join(parent.path, basename(path));
   const own = `${lock}.${name}`;
@@ -57,14 +72,47 @@ export async function lockFolder(
   }
 }
 
+/** Windows has no socket in a folder, but it can open a file exclusively. */
+async function lockOnWindows(
+  path: string,
+  accept: (socket: Socket) => void,
+): Promise<FolderLock | null> {
+  let file: number;
+  try {
+    file = openSync(join(path, 'held'), constants.O_RDWR | constants.O_CREAT | O_EXLOCK);
+  } catch (error) {
+    if (hasCode(error, 'EBUSY')) return null;
+    throw error;
+  }
+  const server = await listenOnPipe(join(path, PIPE), accept).catch((error: unknown) => {
+    closeSync(file);
+    throw error;
+  });
+  server.unref();
+  return {
+    async release() {
+      if (!server.listening) return;
+      server.close();
+      closeSync(file);
+    },
+  };
+}
+
+/** Whether a process has this file open exclusively. That is how LevelDB locks, but only on Windows. */
+export function isOpenExclusively(path: string): boolean {
+  try {
+    if (isWindows) closeSync(openSync(path, 'r'));
+    return false;
+  } catch (error) {
+    return hasCode(error, 'EBUSY');
+  }
+}
+
 /** Connects to the holder of a lock. Resolves to null if there is none, or it cannot be reached. */
 export async function connectToHolder(path: string): Promise<Socket | null> {
   try {
-    const [name] = readdirSync(path);
-    if (name === undefined) return null;
-    const socket = connectToSocket(join(path, name)).on('error', () => {});
-    await once(socket, 'connect');
-    return socket;
+    const name = isWindows ? PIPE : readdirSync(path)[0];
+    return name === undefined ? null : await connectToSocket(join(path, name));
   } catch {
     return null;
   }
@@ -81,6 +129,3 @@ async function isListening(path: string): Promise<boolean> {
     socket.destroy();
   }
 }
-
-const hasCode = (error: unknown, ...codes: string[]): boolean =>
-  codes.includes((error as NodeJS.ErrnoException).code ?? '');

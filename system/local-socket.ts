@@ -1,0 +1,93 @@
+/** A socket at a path of any length. Only users who can enter its folder can connect. */
+import { once } from 'node:events';
+import * as fs from 'node:fs';
+import { connect, createServer, type Socket } from 'node:net';
+import { basename, dirname, resolve } from 'node:path';
+import { connectToPipe, listenOnPipe } from './named-pipe.js';
+import { createRandomName, isWindows } from './platform.js';
+
+const BACKLOG = 1024;
+
+interface ListenOptions {
+  readonly path: string;
+  readonly backlog: number;
+  readonly exclusive: boolean;
+}
+
+export interface LocalListener {
+  /**
+   * Lets another server accept the further connections itself, without refusing one meanwhile. Null
+   * on Windows, where each connection must pass this listener's check.
+   */
+  readonly handOver: ((listen: (at: ListenOptions) => Promise<unknown>) => Promise<void>) | null;
+  close(): void;
+}
+
+/** Listens at a path that no other process uses. `accept` receives sockets that are not flowing. */
+export async function listenOnSocket(
+  path: string,
+  accept: (socket: Socket) => void,
+): Promise<LocalListener> {
+  if (isWindows) {
+    const pipe = await listenOnPipe(path, accept);
+    return { handOver: null, close: () => void pipe.close() };
+  }
+  const folder = openShortPath(dirname(path));
+  const shortPath = `${folder.path}/${basename(path)}`;
+  const server = createServer({ pauseOnConnect: true, allowHalfOpen: true }, accept);
+  try {
+    await once(server.listen(prepareSocket(shortPath)), 'listening');
+  } catch (error) {
+    folder.close();
+    throw error;
+  }
+  return {
+    async handOver(listen) {
+      await listen(prepareSocket(`${shortPath}.new`));
+      fs.renameSync(`${shortPath}.new`, shortPath);
+    },
+    close() {
+      // This removes the socket by its short path.
+      server.close();
+      folder.close();
+    },
+  };
+}
+
+/** Removes the socket of a process that was killed, and returns the options to listen there. */
+function prepareSocket(path: string): ListenOptions {
+  fs.rmSync(path, { force: true });
+  return { path, backlog: BACKLOG, exclusive: true };
+}
+
+/** Resolves with a connected socket, which needs no listener for errors. Rejects with the system's error. */
+export async function connectToSocket(path: string): Promise<Socket> {
+  if (isWindows) return connectToPipe(path);
+  const folder = openShortPath(dirname(path));
+  try {
+    const socket = connect(`${folder.path}/${basename(path)}`).on('error', () => {});
+    await once(socket, 'connect');
+    return socket;
+  } finally {
+    folder.close();
+  }
+}
+
+/**
+ * Another path to the folder, because the path of a socket has at most 103 bytes (unix(7)). `close`
+ * makes it invalid, and is idempotent. Not for Windows.
+ */
+export function openShortPath(folder: string): { readonly path: string; close(): void } {
+  const descriptor = fs.openSync(folder, 'r');
+  const hasProc = fs.existsSync(`/proc/self/fd/${descriptor}/.`);
+  const path = hasProc ? `/proc/self/fd/${descriptor}` : `/tmp/quorate-${createRandomName(8)}`;
+  if (!hasProc) fs.symlinkSync(resolve(folder), path);
+  let isOpen = true;
+  const close = (): void => {
+    if (!isOpen) return;
+    isOpen = false;
+    fs.closeSync(descriptor);
+    if (!hasProc) fs.unlinkSync(path);
+  };
+  return { path, close };
+}

@@ -1,0 +1,10 @@
+export const isLinux = process.platform === 'linux';
+export const isWindows = process.platform === 'win32';
+
+/** Whether this is an error of the system with one of these codes. */
+export const hasCode = (error: unknown, ...codes: string[]): boolean =>
+  codes.includes((error as NodeJS.ErrnoException).code ?? '');
+
+/** A name that no other user can predict. Short commands do not load node:crypto before this. */
+export const createRandomName = (bytes: number): string =>
+  Buffer.from(crypto.getRandomValues(new Uint8Array(bytes))).toString('hex');

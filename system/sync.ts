@@ -1,0 +1,85 @@
+/** Every sync but LevelDB's own. All functions throw the errors of the file system. */
+import * as fs from 'node:fs';
+import * as fsp from 'node:fs/promises';
+import { hasCode, isWindows } from './platform.js';
+
+/** Syncs a file or a directory. On Windows it syncs only files, which must be writable. */
+export async function syncPath(path: string): Promise<void> {
+  if (isWindows && (await fsp.stat(path)).isDirectory()) return;
+  const handle = await fsp.open(path, isWindows ? 'r+' : 'r');
+  await handle.sync().finally(() => handle.close());
+}
+
+/**
+ * Does nothing where directories cannot be synced: on Windows, and on some network file systems,
+ * which may hold a user's home. On the latter, a manager's data directory fails in `syncPath`.
+ */
+export function syncDirectorySync(path: string): void {
+  if (isWindows) return;
+  const descriptor = fs.openSync(path, 'r');
+  try {
+    fs.fsyncSync(descriptor);
+  } catch (error) {
+    if (!hasCode(error, 'EINVAL')) throw error;
+  } finally {
+    fs.closeSync(descriptor);
+  }
+}
+
+/** Creates or truncates a file, writes it, and syncs it, but not its directory. */
+export async function writeAndSync(
+  path: string,
+  content: string | Uint8Array | AsyncIterable<Uint8Array>,
+  mode = 0o666,
+): Promise<void> {
+  const file = await fsp.open(path, 'w', mode);
+  try {
+    await fsp.writeFile(file, content);
+    await file.sync();
+  } finally {
+    await file.close();
+  }
+}
+
+/** Like `writeAndSync`, for a small file. */
+export const writeAndSyncSync = (path: string, text: string, mode = 0o666): void =>
+  fs.writeFileSync(path, text, { flush: true, mode });
+
+/** Like `writeAndSyncSync`, but keeps the file's blocks, which works on a full disk. Follows no link. */
+export function overwriteAndSyncSync(path: string, text: string, mode: number): void {
+  const { O_WRONLY, O_CREAT, O_NOFOLLOW } = fs.constants;
+  const file = fs.openSync(path, O_WRONLY | O_CREAT | O_NOFOLLOW, mode);
+  try {
+    fs.ftruncateSync(file, fs.writeSync(file, text));
+    fs.fdatasyncSync(file);
+  } finally {
+    fs.closeSync(file);
+  }
+}
+
+/** An existing file whose writes complete only when they are synced. */
+export class SyncedFile {
+  readonly #descriptor: number;
+
+  constructor(path: string) {
+    // PERF: O_DSYNC saves the second trip to the thread pool that a separate fdatasync would take.
+    // Node.js lacks that flag on Windows.
+    const { O_RDWR, O_SYNC, O_DSYNC = O_SYNC } = fs.constants;
+    this.#descriptor = fs.openSync(path, isWindows ? O_RDWR : O_RDWR | O_DSYNC);
+  }
+
+  /** Resolves with the number of bytes written at `offset`. */
+  write(bytes: Uint8Array, offset: number): Promise<number> {
+    return new Promise((resolve, reject) => {
+      fs.write(this.#descriptor, bytes, 0, bytes.byteLength, offset, (error, written) => {
+        const settle = (cause: Error | null) => (cause === null ? resolve(written) : reject(cause));
+        if (isWindows && error === null) fs.fdatasync(this.#descriptor, settle);
+        else settle(error);
+      });
+    });
+  }
+
+  close(): void {
+    fs.closeSync(this.#descriptor);
+  }
+}

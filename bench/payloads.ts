@@ -3,7 +3,7 @@
  * the size of their input, `client.run`, the leader's CPU (beside that of the build in `--base`),
  * bytes written to disk, and submit to start on new managers. Windows are interleaved and start on
  * an idle machine. `node dist/bench/payloads.js [--rounds 5] [--warm 1] [--seconds 2] [--only
- * TEXT,TEXT] [--managers 3,1] [--no-tls] [--base CLONE] [--profile FOLDER]`
+ * TEXT,TEXT] [--managers 3,1] [--no-tls] [--slow-syncs] [--base CLONE] [--profile FOLDER]`
  */
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
@@ -19,6 +19,7 @@ import { printTable, progress, ratios, series, spread, writeResult } from './sup
 import { script } from './support/sides.js';
 import { packageRoot } from '../test/package-root.js';
 import { atRest } from './support/stolen.js';
+import { delaySyncs } from './support/sync-delay.js';
 
 const { values } = parseArgs({
   options: {
@@ -29,6 +30,7 @@ const { values } = parseArgs({
     managers: { type: 'string', default: '3,1' },
     base: { type: 'string' },
     'no-tls': { type: 'boolean', default: false },
+    'slow-syncs': { type: 'boolean', default: false },
     profile: { type: 'string' },
   },
 });
@@ -40,6 +42,8 @@ const isWanted = (row: string): boolean =>
   values.only.split(',').some((text) => row.includes(text));
 
 const KIB = 1024;
+/** What `--slow-syncs` adds to each sync of all systems. */
+const SYNC_DELAY_MS = 2;
 /** A manager writes its state at the latest after this time. */
 const STATE_WRITE_MS = 1500;
 const PICKUP = "submit to start in the managers' first minute, ms";
@@ -181,6 +185,7 @@ async function measureRates(systems: readonly System[]): Promise<void> {
   await Promise.all(loads.map((load) => load.end()));
 }
 
+if (values['slow-syncs']) delaySyncs(SYNC_DELAY_MS);
 const systems = await startSystems();
 try {
   if (isWanted(PICKUP)) await measurePickup(systems.filter((system) => !isBase(system)));
@@ -216,7 +221,10 @@ for (const managers of sizes)
       ...cells.map((cell) => (cell ? spread(cell) : '')),
     ]),
   );
-if (values.only === '' && values.managers === '3,1') {
+if (values['slow-syncs']) {
+  if (sizes.includes(3) && Object.keys(WINDOWS).every(isWanted))
+    writeResult('slow-syncs', { rounds, warm, seconds, columns: COLUMNS, results: tabulate(3) });
+} else if (values.only === '' && values.managers === '3,1') {
   const [results, oneManager] = sizes.map(tabulate);
   writeResult('payloads', { rounds, warm, seconds, columns: COLUMNS, results, oneManager });
 }

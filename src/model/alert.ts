@@ -28,6 +28,7 @@ export const ALERT_LEVELS = {
   serviceDegraded: 'bad',
   serviceBlocked: 'warn',
   spreadUneven: 'warn',
+  imageVolumeNotKept: 'warn',
   rolloutFailed: 'bad',
   rolloutRolledBack: 'warn',
   clusterPaused: 'warn',

@@ -15,16 +15,19 @@ export interface ServiceWarning {
 const withoutTag = (image: string): string => image.replace(/(:[^/@]*)?(@.*)?$/, '');
 const trimPath = (path: string): string => path.split('/').filter(Boolean).join('/');
 
+/** The paths at which a container has volumes and mounts. */
+export const listTargets = ({ task }: InstanceTemplate): string[] =>
+  [...volumesOf(task), ...((task.run.type === 'container' && task.run.mounts) || [])].flatMap(
+    ({ target }) => target ?? [],
+  );
+
 /**
- * Warns of each VOLUME of the image at which the template mounts nothing. A mount above it does not
+ * Lists each VOLUME of the image at which the template mounts nothing. A mount above it does not
  * help, because the engine covers it with a volume of its own. Only a node sees the image, so this
  * relies on the latest version with the same repository that has run.
  */
-export function listImageVolumeWarnings(
-  { versions }: Service,
-  { task }: InstanceTemplate,
-): ServiceWarning[] {
-  const { run } = task;
+export function listUnkeptPaths({ versions }: Service, template: InstanceTemplate): string[] {
+  const { run } = template.task;
   if (run.type !== 'container') return [];
   const known = versions.findLast(
     ({ imageVolumes, template: { task: other } }) =>
@@ -32,13 +35,18 @@ export function listImageVolumeWarnings(
       other.run.type === 'container' &&
       withoutTag(other.run.image) === withoutTag(run.image),
   );
-  const targets = [...volumesOf(task), ...(run.mounts ?? [])].map(({ target }) =>
-    trimPath(target ?? ''),
-  );
-  return (known?.imageVolumes ?? [])
-    .filter((path) => !targets.includes(trimPath(path)))
-    .map((path) => ({
-      code: 'imageVolumeNotKept',
-      text: `its image has a VOLUME at ${path}, whose data is lost at each update or restart: to keep it, add a volume with that target`,
-    }));
+  const targets = listTargets(template).map(trimPath);
+  return (known?.imageVolumes ?? []).filter((path) => !targets.includes(trimPath(path)));
 }
+
+export const describeUnkeptPath = (path: string): string =>
+  `its image has a VOLUME at ${path}, whose data is lost at each update or restart: to keep it, save what is there now, and add a volume with exactly that target`;
+
+export const listImageVolumeWarnings = (
+  service: Service,
+  template: InstanceTemplate,
+): ServiceWarning[] =>
+  listUnkeptPaths(service, template).map((path) => ({
+    code: 'imageVolumeNotKept',
+    text: describeUnkeptPath(path),
+  }));

@@ -410,6 +410,8 @@ export interface ServiceChange {
     readonly isHealthy?: true;
     /** It is kept unless the other services of its update group are still available by then. */
     readonly needsGroup?: true;
+    /** Its replacement needs room on this node. It is kept unless that is still free, and can be taken. */
+    readonly nextNodeId?: NodeId;
   }[];
   /** A healthy instance is stopped only if this many others are still healthy by then. */
   readonly minHealthy: number;

@@ -64,6 +64,10 @@ export const toVolumeRef = ({ name, id, generation }: VolumeRef): VolumeRef =>
 
 export const isSoleWriter = ({ readOnly, shared }: VolumeUse): boolean => !readOnly && !shared;
 
+/** Whether the two write to one volume, and may not do so at once. */
+export const areRivals = (a: VolumeUse, b: VolumeUse): boolean =>
+  a.name === b.name && !a.readOnly && !b.readOnly && !(a.shared && b.shared);
+
 /** The volumes of a template, or of the options of a task. */
 export const volumesOf = (task: { readonly volumes?: readonly VolumeUse[] }) =>
   task.volumes ?? NO_VOLUMES;

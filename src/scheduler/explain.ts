@@ -1,5 +1,3 @@
-import { VOLUME_PREFIX } from '../model/places.js';
-import { isSoleWriter, type VolumeUse } from '../model/volume.js';
 import { canEverFit } from '../cluster/state/fit.js';
 import { excludesNode, isPaced } from '../cluster/queries/avoid.js';
 import { attemptLimit, getStopCause, type StopCause } from '../model/attempts.js';
@@ -31,7 +29,7 @@ import { formatDuration } from '../model/durations.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
 import { isJob } from '../model/kind.js';
-import { findVolumeObstacle } from '../cluster/queries/volumes.js';
+import { findKeptVolume, findVolumeObstacle } from '../cluster/queries/volumes.js';
 import { describeSteps, describeUndo, explainSuspension } from './explain-steps.js';
 
 const MAX_LISTED_NODES = 100;
@@ -427,13 +425,7 @@ function advice(
     ];
   const lacksVolume = findVolumeObstacle(state, task.options.volumes);
   if (lacksVolume !== null) return [...help, `It waits, because ${lacksVolume}.`];
-  const isOwnedByReplica = ({ name }: VolumeUse, { node }: Verdict): boolean =>
-    [...state.services.placesOn(node.id)].some(
-      ([id, { room }]) => id !== task.options.serviceId && VOLUME_PREFIX + name in room,
-    );
-  const owned = task.options.volumes.find(
-    (use) => isSoleWriter(use) && verdicts.some((each) => isOwnedByReplica(use, each)),
-  );
+  const owned = findKeptVolume(state, task);
   if (owned !== undefined)
     return [
       ...help,

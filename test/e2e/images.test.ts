@@ -58,6 +58,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       [0, ['VOLUME at /lib/db']],
       stderr,
     );
+    t.match(await client.cluster.getAlerts(), [{ code: 'imageVolumeNotKept', subject: 'db' }]);
     t.match(await apply({ image: 'database:2' }, '--dry-run'), { stdout: /VOLUME at \/lib\/db/ });
     t.notMatch((await apply({ image: IMAGE }, '--dry-run')).stdout, /VOLUME/);
     const command = ['sh', '-c', 'cat /data/file >&2; echo more >> /data/file'];
@@ -65,6 +66,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       code: 1,
       stderr: /rows\n.*Read-only file system/,
     });
+    t.match(await apply({ image: IMAGE }, '--detach'), { stderr: /status warns of a VOLUME/ });
     await client.services.delete('db');
   });
 

@@ -1,7 +1,7 @@
 /** What cannot start stops nothing: a real worker, engine and registry. */
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
@@ -17,10 +17,29 @@ const skip =
     'docker-registry is not installed');
 const update = { minHealthyTime: 0, maxFailures: 0 };
 
+/** Programs that exist, but of which only `good` can start. */
+function writePrograms(folder: string): void {
+  const native = readFileSync('/bin/true');
+  const foreign = Buffer.from(native);
+  const RISC_V = 243;
+  foreign.writeUInt16LE(RISC_V, 18);
+  const programs = {
+    good: '#!/bin/sh -e\necho $RELEASE; exec sleep 3600\n',
+    windows: '#!/bin/sh\r\n',
+    script: '#!/programs/link\n',
+    dynamic: Buffer.from(native.toString('latin1').replace('/ld-', '/no-'), 'latin1'),
+    foreign,
+  };
+  for (const [name, content] of Object.entries(programs))
+    writeFileSync(join(folder, name), content, { mode: 0o755 });
+  symlinkSync('foreign', join(folder, 'link'));
+}
+
 t.test('preflights', { skip, timeout: 0 }, async (t) => {
   const folder = temporary(t);
   const at = (name: string): string => join(folder, name);
-  for (const name of ['secrets', 'taken']) mkdirSync(at(name));
+  for (const name of ['secrets', 'taken', 'programs']) mkdirSync(at(name));
+  writePrograms(at('programs'));
   writeFileSync(at('secrets/BINARY'), '\0', { mode: 0o600 });
   process.env['DOCKER_CONFIG'] = at('docker');
   const engine = await PrivateEngine.start();
@@ -45,6 +64,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
   const image = `${registry}/db:1`;
   const release = (name: string): void => {
     const base = engine.docker('create', IMAGE);
+    engine.docker('cp', at('programs'), `${base}:/`);
     engine.docker('commit', '--change', `ENV RELEASE=${name}`, base, image);
     engine.docker('rm', base);
     engine.docker('push', image);
@@ -57,7 +77,12 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     update,
   };
   const volumes = [{ name: 'db', target: '/data' }];
-  const db: ServiceDefinition = { ...container, pull: 'always', volumes };
+  const db: ServiceDefinition = {
+    ...container,
+    command: ['/programs/good'],
+    pull: 'always',
+    volumes,
+  };
 
   await t.test('a container that cannot start', async (t) => {
     release('first');
@@ -70,6 +95,9 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
       [{ image: `${registry}/db:l` }, /image(NotFound|PullFailed): image \S+db:l /],
       [{ command: ['postgress'] }, /has no executable postgress/],
       [{ healthCheck: { command: ['/bin'] } }, /has no executable \/bin$/],
+      [{ command: ['/programs/windows'] }, /has no executable \/bin\/sh\\r \(needed by/],
+      [{ command: ['/programs/dynamic'] }, /has no executable \S+\/no-/],
+      [{ command: ['/programs/script'] }, /has \/programs\/link for riscv64, but this node/],
       [{ user: 'postgress' }, /user "?postgress/],
       [{ network: 'nowhere' }, /network.* nowhere/],
       [{ mounts: [{ source: at('absent'), target: '/a' }] }, /mountMissing/],

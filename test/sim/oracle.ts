@@ -1,4 +1,5 @@
 import { PlaceChecker } from './checkers/places.js';
+import { DEFAULT_EVENT_RETENTION } from '../../src/cluster/state/event-recorder.js';
 import { type AttemptResult, type Json, type Task, revisionOf } from '../../src/model/model.js';
 import { createTask, specOf } from '../../src/model/spec.js';
 import { applyBatch } from '../../src/cluster/commands/apply.js';
@@ -60,7 +61,8 @@ export class Oracle {
   readonly workflows = new WorkflowChecker();
   readonly steps = new StepChecker();
   /** What each event has added to the digest of all records, oldest first. */
-  readonly eventShares: (EventPosition & { share: ReturnType<typeof getShare> })[] = [];
+  readonly eventShares: (EventPosition & { atMs: number; share: ReturnType<typeof getShare> })[] =
+    [];
   readonly places = new PlaceChecker();
   readonly services = new ServiceChecker();
   readonly versions = new VersionChecker();
@@ -140,7 +142,12 @@ export class Oracle {
         for (const change of this.#tail.next(1000)) {
           const share = getShare(...changeRecord(change));
           this.#all.put(share);
-          this.eventShares.push({ revision: change.revision, index: change.index, share });
+          this.eventShares.push({
+            revision: change.revision,
+            index: change.index,
+            atMs: this.state.nowMs,
+            share,
+          });
           if (change.actor === 'team' && (change.queue ?? 'work') !== 'work')
             throw new SimFailure('scopes', `a scoped caller has changed ${change.id}`);
           this.events.committed(change);
@@ -305,12 +312,16 @@ export function finishedLines(
 export class DiskDigest {
   readonly #digest = new RecordDigest();
 
-  /** Adds the events that the disk's log has dropped, as after a downtime beyond their retention. */
-  addExpired(logRecord: Uint8Array, { eventShares }: Oracle): void {
+  /** Adds the events that the disk's log has dropped, but only those beyond their retention. */
+  addExpired(logRecord: Uint8Array, { eventShares, state }: Oracle): void {
     const { begin } = (JSON.parse(getText(logRecord).slice(1)) as { all: { begin: EventPosition } })
       .all;
-    for (const { revision, index, share } of eventShares)
-      if ((revision - begin.revision || index - begin.index) < 0) this.#digest.put(share);
+    for (const { revision, index, atMs, share } of eventShares)
+      if (
+        (revision - begin.revision || index - begin.index) < 0 &&
+        atMs + DEFAULT_EVENT_RETENTION.ageMs <= state.nowMs
+      )
+        this.#digest.put(share);
   }
 
   add(key: string, value: Uint8Array): void {

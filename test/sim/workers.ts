@@ -25,6 +25,8 @@ import { SimVolumes, USAGE } from './volumes.js';
  * report to the checkers.
  */
 export class SimWorker {
+  /** What the machine measures. */
+  usage = USAGE;
   readonly nodeId: string;
   readonly #zone: string;
   readonly #world: World;
@@ -113,7 +115,7 @@ export class SimWorker {
         }),
         connection: world.lines(process, this.nodeId, this.#random.fork('lines')),
         identity: this.#identity,
-        ...(world.plan.services && { volumeStore: this.#volumes, measureUsage: () => USAGE }),
+        ...(world.plan.services && { volumeStore: this.#volumes, measureUsage: () => this.usage }),
         clock: process.clock,
         random: this.#random.fork('worker'),
         logger: world.logger(process),

@@ -69,7 +69,17 @@ async function apply(path: string, flags: Flags): Promise<void> {
       if (changes.some(({ fit }) => fit?.fits === false)) throw new ExitError(EXIT.failed);
       return;
     }
-    if (timeoutMs === null) return;
+    if (timeoutMs === null) {
+      if (
+        changes.some(
+          ({ kind, fields }) => kind === 'service' && fields.some(({ field }) => field === 'image'),
+        )
+      )
+        printStderr(
+          'once a new image runs, quorate status warns of a VOLUME in it whose data is not kept',
+        );
+      return;
+    }
     const services = changes.filter(({ version }) => version !== undefined);
     const versions = new Map(services.map(({ id, version }) => [id, version]));
     await forEachId([...versions.keys()], async (id) => {

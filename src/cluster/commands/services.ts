@@ -18,11 +18,13 @@ import {
   toBeforeRolloutSpec,
   toInstanceSpec,
 } from '../../model/service.js';
+import { volumesOf } from '../../model/volume.js';
 import { findRollbackTarget, hasWorked, isSame, observe, observeAll } from '../queries/services.js';
 import { findBeforeRollout, findHoldAction, hasFailedWhileHeld } from '../queries/version-holds.js';
 import { findUnresolved } from '../queries/addresses.js';
 import { findAwaitedMember } from '../queries/update-groups.js';
 import { findFinished, findSlot } from '../state/finished.js';
+import { canPlace } from '../state/fit.js';
 import { serviceBytes } from '../state/services.js';
 import { specBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
@@ -350,7 +352,16 @@ export function changeService(
       `it has no version ${command.version}: choose one of ${service.versions.map(({ number }) => number).join(', ')}`,
     );
   if (target.hold) return neverStarted(id, target);
-  if (target !== current) putService(context, restoreVersion(context, service, target));
+  if (target === current) return ok;
+  const deleted = volumesOf(target.template.task).find(
+    ({ name }) => !state.volumes.byName.has(name),
+  );
+  if (deleted !== undefined)
+    return conflict(
+      id,
+      `version ${target.number} uses volume ${deleted.name}, which does not exist: to start with an empty one, run quorate volumes create ${deleted.name} NODE`,
+    );
+  putService(context, restoreVersion(context, service, target));
   return ok;
 }
 
@@ -448,8 +459,9 @@ function stopInstances(
   if (stop.length === 0) return;
   const { state } = context;
   const awaitedMember = findAwaitedMember(state, id, state.nowMs);
+  const nextNodeIds: NodeId[] = [];
   let healthy = observeAll(state, id).filter((each) => each.state === 'healthy').length;
-  for (const { id: instanceId, reason, isFailure, isHealthy, needsGroup } of stop) {
+  for (const { id: instanceId, reason, isFailure, isHealthy, needsGroup, nextNodeId } of stop) {
     const instance = state.services.instances.get(instanceId);
     if (instance === undefined) continue;
     const current = observe(state, instance).state;
@@ -459,6 +471,10 @@ function stopInstances(
       // Keep it if other instances have failed since the plan, or if this one has begun to serve.
       if (healthy <= minHealthy || !isHealthy) continue;
       if (needsGroup && awaitedMember !== undefined) continue;
+      if (nextNodeId !== undefined) {
+        if (!hasRoomOn(state, id, nextNodeId)) continue;
+        nextNodeIds.push(nextNodeId);
+      }
       healthy--;
     }
     if (isFailure) state.services.putInstance({ ...instance, failure: reason });
@@ -466,6 +482,14 @@ function stopInstances(
       abandonAttempt(context, state.tasks.get(instanceId) as TaskEntry, 'lost', reason);
     else cancel(context, instanceId, reason);
   }
+  if (nextNodeIds.length > 0)
+    putWithPlaces(context, state.services.byId.get(id) as Service, nextNodeIds);
+}
+
+function hasRoomOn({ services, nodes }: ClusterState, id: string, nodeId: NodeId): boolean {
+  const service = asRunning(services.byId.get(id) as Service);
+  const node = nodes.get(nodeId);
+  return node !== undefined && canPlace(node, toInstanceSpec(service, getVersion(service)));
 }
 
 function findFreeId({ state, lookup }: ApplyContext, prefix: string): TaskId {

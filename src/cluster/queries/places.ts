@@ -20,7 +20,7 @@ import {
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
-import { getCapacity, getUsed, matches, sumKept, toAmounts } from '../state/fit.js';
+import { canPlace, getCapacity, getUsed, matches, sumKept, toAmounts } from '../state/fit.js';
 import { sumInstances } from '../state/kept-room.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import {
@@ -182,11 +182,12 @@ function dropSurplus(service: Service, needs: readonly Need[], sites: readonly S
     some.reduce((total, site) => total + get(site), 0);
   const countRunning = ({ instances, node }: Site): number =>
     isLeaving(node) ? 0 : count(instances, 'starting', 'healthy');
-  const rank = ({ nodeId, before, instances }: Site): number =>
-    8 * Number(service.dataNodeIds.includes(nodeId)) +
-    4 * Number(before !== undefined && before.awaited === undefined) +
-    2 * Number(count(instances, 'pending', 'failed') > 0) +
-    Number(count(instances, 'stopping') === 0);
+  const rank = ({ nodeId, node, before, instances }: Site): number =>
+    16 * Number(service.dataNodeIds.includes(nodeId)) +
+    8 * Number(before !== undefined && before.awaited === undefined) +
+    4 * Number(count(instances, 'pending', 'failed') > 0) +
+    2 * Number(count(instances, 'stopping') === 0) +
+    Number(node !== undefined && canPlace(node, (needs[0] as Need).spec));
   const keep = (some: readonly Site[], max: number): void => {
     let left = replicas && Math.max(0, max);
     for (const site of some.filter(({ vacant }) => vacant > 0).sort((a, b) => rank(b) - rank(a))) {

@@ -4,12 +4,14 @@ import {
   getDataNodeIds,
   getVersion,
   isRollingOut,
+  listPortKinds,
   type Preflight,
   type Service,
   stopsFirst,
   toInstanceSpec,
 } from '../../model/service.js';
-import type { ClusterState, TaskEntry } from '../state/state.js';
+import { canPlace } from '../state/fit.js';
+import type { ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
 import {
   findOpenNodes,
   fitsLater,
@@ -59,8 +61,21 @@ function listRequiredNodes(state: ClusterState, service: Service): NodeId[] {
   const isWanted = (id: NodeId): boolean =>
     used.has(id) || (placed.has(id) && !isExempt(state, service, id));
   const own = fitting.filter(isWanted);
+  if (own.length > 0 && used.size > 0 && mayMoveForRoom(service)) {
+    const spec = toInstanceSpec(service, version);
+    const next = fitting.find((id) => canPlace(state.nodes.get(id) as NodeEntry, spec));
+    if (next !== undefined && !own.includes(next)) own.push(next);
+  }
   // Without a place, any node may get the replacement. For the digest, one is enough.
   return own.length > 0 ? own : fitting.slice(0, used.size > 0 ? undefined : 1);
+}
+
+/** Whether a replica waits for room, and would stop for that of a node on which it has no place. */
+function mayMoveForRoom(service: Service): boolean {
+  const { replicas, update, places = [] } = service;
+  if (replicas === null || update.maxUnavailable === 0) return false;
+  const hasPort = listPortKinds(getVersion(service).template).length > 0;
+  return !hasPort && places.some(({ awaited }) => awaited !== undefined);
 }
 
 const isDraining = ({ nodes }: ClusterState, nodeId: NodeId | null): boolean =>

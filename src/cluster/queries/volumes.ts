@@ -1,8 +1,9 @@
 import type { NodeId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
 import { canSee, inScope, partsOf, type Scope } from '../../model/scope.js';
-import { getVersion } from '../../model/service.js';
+import { getVersion, type Service } from '../../model/service.js';
 import {
+  areRivals,
   FOREIGN_ID,
   generationOf,
   isOpen,
@@ -15,6 +16,7 @@ import {
   volumesOf,
 } from '../../model/volume.js';
 import { fromTemplate } from '../../model/workflow.js';
+import type { Requirements } from '../state/entries.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boolean =>
@@ -56,6 +58,17 @@ export function getVolumeChanges({ volumes }: ClusterState, nodeId: NodeId): Vol
   return own.every(({ state }) => state === 'created')
     ? null
     : { create: select('creating'), delete: select('deleting') };
+}
+
+/** The first of a task's volumes to which it cannot write while another service has a replica. */
+export function findKeptVolume({ services, volumes }: ClusterState, { options }: Requirements) {
+  return options.volumes.find((use) => {
+    const nodeId = volumes.byName.get(use.name)?.nodeId;
+    return [...(nodeId === undefined ? [] : services.placesOn(nodeId).keys())].some((id) => {
+      const { task } = getVersion(services.byId.get(id) as Service).template;
+      return id !== options.serviceId && volumesOf(task).some((other) => areRivals(use, other));
+    });
+  });
 }
 
 /** Stands for the users of a volume that the caller may not see. */

@@ -10,8 +10,9 @@ import {
 } from '../../cluster/queries/services.js';
 import { listUncheckedNodes } from '../../cluster/queries/preflights.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
+import { ALL_TASKS } from '../../cluster/state/queues/paused.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
-import type { TaskId } from '../../model/ids.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import {
   findFallback,
@@ -127,8 +128,11 @@ export class Plan {
     });
   }
 
-  stopOutdated(each: ObservedInstance): void {
+  /** `nextNodeId` has room for its replacement, if its own node has none. */
+  stopOutdated(each: ObservedInstance, nextNodeId?: NodeId): void {
     const { state, nowMs } = this.context;
+    // During a pause no replacement would start.
+    if (each.state !== 'pending' && state.paused.has(ALL_TASKS)) return;
     const hasOldAddress = hasOutdatedReference(this.service, each.instance);
     if (this.isHeld && each.state === 'healthy' && !this.isMoving(each) && !hasOldAddress) return;
     if (each.state === 'healthy' && findAwaitedMember(state, this.service.id, nowMs)) return;
@@ -141,7 +145,8 @@ export class Plan {
       : `node ${each.nodeId} is draining`;
     this.stop(each, this.isMoving(each) ? move : update);
     const stop = this.stops.get(each);
-    if (stop?.isHealthy) this.stops.set(each, { ...stop, needsGroup: true });
+    if (stop?.isHealthy)
+      this.stops.set(each, { ...stop, needsGroup: true, ...(nextNodeId && { nextNodeId }) });
   }
 
   /** In a drain, only an exclusive instance stops before its replacement serves. */

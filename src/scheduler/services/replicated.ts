@@ -203,10 +203,21 @@ class ReplicatedPlanner {
       // Of surplus instances, first those that make room for the next replacement.
       const each = findFirst(choice, spread, (one) => Number(isSurplus && !room.fitsInstead(one)));
       candidates.splice(candidates.indexOf(each), 1);
-      plan.stopOutdated(each);
+      const mustMove = !isSurplus && !room.fitsInPlaceOf(each);
+      const nextNodeId = mustMove ? this.#findNextNode(room, spread) : undefined;
+      plan.stopOutdated(each, nextNodeId);
       room.free(each);
-      if (!isSurplus) room.take();
+      if (!isSurplus) room.take(nextNodeId);
     }
+  }
+
+  /** A node with room both now and after what `room` counts on; if possible, one with a preflight. */
+  #findNextNode(room: Room, spread: Spread): NodeId | undefined {
+    const checked = new Set(this.#plan.service.preflights?.map(({ nodeId }) => nodeId));
+    return spread.nodes
+      .map(({ id }) => id)
+      .filter((id) => room.fits(id) && this.#plan.room().fits(id))
+      .sort((a, b) => Number(checked.has(b)) - Number(checked.has(a)) || spread.compare(a, b))[0];
   }
 
   /** Replaces lost instances by the old version. Pending ones of the new version give way. */
@@ -272,8 +283,10 @@ class ReplicatedPlanner {
     const spread = this.#count(beside, version);
     for (const { nodeId, at } of service.failures)
       if (context.nowMs - at < AVOID_MS) this.#avoided.add(nodeId);
-    const method = listPortKinds(version.template).length > 0 ? 'pin' : 'place';
-    if (method === 'pin' && spread.nodes.length === 0) return [];
+    const hasPort = listPortKinds(version.template).length > 0;
+    if (hasPort && spread.nodes.length === 0) return [];
+    // With a choice of nodes, a static port waits for the first that has room.
+    const method = hasPort && spread.feasibleNodes.length <= count ? 'pin' : 'place';
     if (!plan.isSingleWriter && !isSingleWriter(version)) {
       const places = this.#takeVacant(version, count, spread);
       while (places.length < count) places.push(spread[method](this.#avoided));

@@ -59,7 +59,11 @@ export class Room {
   fitsInstead(each: ObservedInstance): boolean {
     const mayMove =
       this.#fixedNodeIds?.includes(each.nodeId) === false && !this.#portNodeIds.has(each.nodeId);
-    if (mayMove && this.fits(null)) return true;
+    return (mayMove && this.fits(null)) || this.fitsInPlaceOf(each);
+  }
+
+  /** Whether it fits on the node of this instance once that has ended. */
+  fitsInPlaceOf(each: ObservedInstance): boolean {
     const node = this.nodes.get(each.nodeId);
     if (node === undefined) return false;
     const fits = node.kept !== null && this.isOwned(node.id) ? fitsLoad : canPlace;
@@ -83,8 +87,9 @@ export class Room {
   }
 
   /** Sets room aside for one instance, if it may run anywhere. Returns whether it did. */
-  take(): boolean {
-    const node = this.#fixedNodeIds?.length === 0 ? this.#findVacant() : null;
+  take(nodeId: NodeId | null = null): boolean {
+    if (this.#fixedNodeIds?.length !== 0) return false;
+    const node = this.nodes.get(nodeId) ?? this.#findVacant();
     if (node === null) return false;
     const load = copyLoad(node, this.#loads.get(node));
     addUsage(load, this.#spec, 1);

@@ -57,14 +57,14 @@ export class Spread {
     this.nodes = this.nodes.filter(({ id }) => !nodeIds.has(id));
   }
 
-  /** The zones in which an instance fits once ordinary tasks have ended. */
+  /** The nodes on which an instance fits once ordinary tasks have ended. */
+  get feasibleNodes(): NodeEntry[] {
+    return this.nodes.filter((node) => canPlace(node, this.#spec, getInstanceLoad(node)));
+  }
+
   get feasibleZones(): readonly string[] {
     this.#feasibleZones ??= [
-      ...new Set(
-        this.nodes
-          .filter((node) => canPlace(node, this.#spec, getInstanceLoad(node)))
-          .map((node) => this.#zoneOf(node.id)),
-      ),
+      ...new Set(this.feasibleNodes.map(({ id }) => this.#zoneOf(id))),
     ].sort();
     return this.#feasibleZones;
   }
@@ -124,7 +124,7 @@ export class Spread {
 
   /**
    * Chooses one of `nodes`, which must not be empty. Without room anywhere, the instance waits for
-   * one node, because the scheduler could put it beside another writer, or on a claimed port.
+   * one node, because the scheduler could put it beside another writer.
    */
   pin(avoided: ReadonlySet<NodeId | null>): Place {
     const node = this.findNode(avoided);

@@ -211,3 +211,72 @@ t.test(
     t.not(await pool.take(undefined, instance?.staticPorts), 19_300);
   },
 );
+
+t.test('a static port that must move gets the next free slot of any node', async (t) => {
+  for (const name of ['a drain', 'a lost node'])
+    for (const nodeId of ['w2', 'w3']) {
+      const c = await open({ s: WEB }, ['a', 'a', 'a']);
+      await MOVES[name]?.(c, WEB);
+      await c.elapse(8000);
+      await endJob(c, nodeId);
+      await c.elapse(1000);
+      t.same(nodesOf(await c.get('s')), [nodeId], name);
+      t.match(c.state.services.byId.get('s')?.places, [{ nodeId }]);
+    }
+});
+
+t.test('a replica that stops for room on another node has that room', async (t) => {
+  const c = await ServiceCluster.open(['a'], SLOTS);
+  await c.deploy('s', PLAIN);
+  for (const id of ['job-0', 'job-1']) await submit(c, id);
+  await c.elapse(200);
+  await c.join('w2', 'a', SLOTS);
+  c.holdsStops = true;
+  await c.apply('s', { ...PLAIN, resources: { slots: 2 } });
+  await c.until('s', ({ instances }) => instances[0]?.state === 'stopping');
+  t.ok(c.preflights.includes('w2'), 'and has passed a preflight there');
+  for (const id of ['job-2', 'job-3', 'job-4']) await submit(c, id);
+  await c.elapse(200);
+  c.holdsStops = false;
+  t.match(await c.settle('s'), { instances: [{ version: 2, nodeId: 'w2' }] });
+});
+
+t.test('an update stops nothing while the cluster is paused', async (t) => {
+  const c = await open({ s: DB });
+  const before = await c.listed('s');
+  await c.apply('s', { ...DB, resources: { slots: 2 } });
+  await c.elapse(1000);
+  await c.call('pause', { body: {} });
+  await endJob(c);
+  await c.elapse(1000);
+  t.same(await c.listed('s'), before);
+  await c.call('resume', { body: {} });
+  t.equal((await c.settle('s')).version, 2);
+});
+
+t.test(
+  'a schedule that would wait for the volume is refused, and a task is an alert',
+  async (t) => {
+    const c = await ServiceCluster.open(['a']);
+    const task = {
+      run: { type: 'handler', name: 'work' },
+      volumes: [{ name: 'db', shared: true }],
+    };
+    const refusal = { code: 'volumeConflict', message: /service s writes to volume db too/ };
+    const services = { s: { ...DB, command: ['serve'] } };
+    await t.rejects(
+      c.call('apply', { body: { services, schedules: { b: { every: '1h', task } } } }),
+      refusal,
+    );
+    await c.deploy('s', DB);
+    const schedule = (more: object) =>
+      c.call('upsertSchedule', { body: { id: 'b', every: '1h', ...more } });
+    await t.rejects(schedule({ task }), refusal);
+    await t.rejects(schedule({ workflow: { tasks: [{ id: 'a', ...task }] } }), refusal);
+    await schedule({ task: { ...task, volumes: [{ name: 'db', readOnly: true }] } });
+    await submit(c, 'writer', task);
+    t.match((await c.call('getOverview')).alerts, [
+      { code: 'taskUnschedulable', text: /scale that service to 0/ },
+    ]);
+  },
+);

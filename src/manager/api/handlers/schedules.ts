@@ -34,6 +34,7 @@ import { toError } from './rejections.js';
 import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound } from './errors.js';
+import { createWriterCheck } from './services/writers.js';
 import { validateTask, toTaskSpec } from './submit.js';
 import { canSee } from '../../../model/scope.js';
 import { type TaskSpec, TIME_OPTION_NAMES } from '../../../model/model.js';
@@ -97,6 +98,14 @@ export function scheduleHandlers(options: HandlersOptions) {
       for (let tries = 1; ; tries++) {
         // The command depends on the current state.
         const command = toUpsertCommand(replica, schedule);
+        const conflict = createWriterCheck(replica.state, [], caller?.queues)(command);
+        if (conflict !== null)
+          throw fieldError(
+            [body.workflow ? 'workflow' : 'task'],
+            conflict,
+            'schedule',
+            'volumeConflict',
+          );
         const outcome = await proposeOne(replica, command, caller, bytes + COMMAND_BYTES);
         if (outcome.code === 'stale' && tries < MAX_TRIES) continue;
         if (outcome.code === 'ok') return getView(body.id, caller);

@@ -78,6 +78,8 @@ interface ContainerDetails {
 
 export interface ImageDetails {
   readonly Id?: string;
+  /** As Go names it, such as `amd64`. */
+  readonly Architecture?: string;
   readonly RepoTags?: readonly string[] | null;
   /** Each is REPOSITORY@DIGEST. */
   readonly RepoDigests?: readonly string[] | null;
@@ -261,15 +263,17 @@ export class DockerClient {
     return (await this.#get<{ readonly DockerRootDir: string }>('/info')).DockerRootDir;
   }
 
+  async getKernelVersion(): Promise<string> {
+    return (await this.#get<{ readonly KernelVersion: string }>('/version')).KernelVersion;
+  }
+
   listImages(): Promise<ImageDetails[]> {
     return this.#get('/images/json');
   }
 
-  /** The ids of the images of all containers, in any state and of any owner. */
-  async listUsedImages(): Promise<string[]> {
-    const containers = await this.#get<{ readonly ImageID: string }[]>('/containers/json', {
-      all: true,
-    });
+  /** The ids of the images of any owner's containers. Without `all`, only running ones count. */
+  async listUsedImages(query = { all: true }): Promise<string[]> {
+    const containers = await this.#get<{ readonly ImageID: string }[]>('/containers/json', query);
     return containers.map(({ ImageID }) => ImageID);
   }
 

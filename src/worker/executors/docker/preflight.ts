@@ -3,6 +3,7 @@ import type { ContainerRun } from '../../../model/model.js';
 import type { PreflightOptions } from '../../../model/service.js';
 import { codedFailure, createOutcome, type ExecutionOutcome } from '../executor.js';
 import type { DockerClient } from './client.js';
+import { findStartProblem, readEntry } from './executables.js';
 import { findDigest } from './image.js';
 import { findUser } from './results-archive.js';
 
@@ -27,39 +28,15 @@ export async function checkCreated(
   const mounted = [...targets, ...mounts.map(({ target }) => target)];
   const isMounted = (file: string): boolean =>
     mounted.some((target) => !posix.relative(target, file).startsWith('..'));
-  if (Config.User && (await classify(docker, id, '/etc/passwd')) !== 'symlink')
+  if (Config.User && typeof (await readEntry(docker, id, '/etc/passwd')) !== 'string')
     if (!isMounted('/etc/passwd')) await findUser(docker, id);
   const path = Config.Env.findLast((each) => each.startsWith('PATH='))?.slice(5) ?? DEFAULT_PATH;
-  const exists = async (program: string): Promise<boolean> => {
-    for (const directory of program.includes('/') ? [''] : path.split(':')) {
-      const file = posix.resolve('/', Config.WorkingDir ?? '', directory, program);
-      if (isMounted(file) || (await classify(docker, id, file)) !== null) return true;
-    }
-    return false;
-  };
+  const container = { docker, id, cwd: Config.WorkingDir ?? '', path, isMounted };
   const own = [Config.Entrypoint ?? [], Config.Cmd ?? []].flat().filter(Boolean).slice(0, 1);
-  for (const program of [...own, ...programs])
-    if (!(await exists(program)))
-      return codedFailure('containerNotStarted', `image ${image} has no executable ${program}`);
+  for (const program of [...own, ...programs]) {
+    const problem = await findStartProblem(container, program);
+    if (problem !== null) return codedFailure('containerNotStarted', `image ${image} ${problem}`);
+  }
   const output = findDigest(image, await docker.inspectImage(Image)) ?? '';
   return createOutcome('succeeded', { output });
-}
-
-/** What a path of the container is, or null if it is neither. Links are not followed. */
-async function classify(docker: DockerClient, id: string, path: string) {
-  const { default: tar } = await import('tar-stream');
-  return docker.readArchive(
-    id,
-    path,
-    (archive) =>
-      new Promise<'symlink' | 'executable' | null>((resolve, reject) => {
-        const entries = tar.extract().on('entry', ({ type, mode = 0 }, content) => {
-          content.on('error', () => {});
-          if (type === 'symlink') resolve(type);
-          else resolve(type !== 'directory' && (mode & 0o111) !== 0 ? 'executable' : null);
-        });
-        entries.on('error', reject).on('finish', () => resolve(null));
-        archive.on('error', reject).pipe(entries);
-      }),
-  );
 }

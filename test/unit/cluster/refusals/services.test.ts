@@ -73,6 +73,12 @@ t.test('a restart or rollback needs a version that has started', async () => {
   c.accepts(rollback(1)).refuses(rollback(2), conflict(/version 2 has not passed/));
 });
 
+t.test('a rollback does not replace a deleted volume by an empty one', async () => {
+  const c = new Story();
+  c.accepts(putService('web', {}, { task: program(MOUNTS_V) }), putService('web'));
+  c.refuses(rollback(1), conflict(/version 1 uses volume v, which does not exist/));
+});
+
 t.test('a plan is refused if its service or a pending instance has changed', async () => {
   const c = new Story();
   const old = c.accepts(putService('web')).reconcileOf('web', { isDone: true });

@@ -7,6 +7,7 @@ import type { Overview, Throughput } from '../../../../protocol/schemas/overview
 import type { Replica } from '../../../replica/replica.js';
 import type { HandlersOptions } from '../options.js';
 import { toSummary } from '../services/views.js';
+import { computeImageVolumeAlerts } from './image-volume-alerts.js';
 import { computeQueueAlerts } from './queue-alerts.js';
 import { computeScheduleAlerts } from './schedule-alerts.js';
 import { computeServiceAlerts } from './service-alerts.js';
@@ -42,6 +43,7 @@ export function computeAlerts(
     ...computeWorkflowAlerts(state, replica.finished, scope, replica.clusterMs()),
     ...computeServiceAlerts(services, at),
     ...computeSpreadAlerts(state, services),
+    ...computeImageVolumeAlerts(state, scope, replica.clusterMs()),
     ...(cluster.nodes.ready > 0
       ? computeUnschedulableAlerts(state, scope)
       : computeNoNodeAlerts(cluster.tasks.pending)),

@@ -1,3 +1,4 @@
+import { findKeptVolume } from '../../../../cluster/queries/volumes.js';
 import { canEverFit } from '../../../../cluster/state/fit.js';
 import { isPaused } from '../../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
@@ -12,7 +13,10 @@ const MAX_CLASSES = 100;
 const MAX_NAMED_CLASSES = 3;
 const KINDS = { exec: 'programs', container: 'containers', workflow: 'workflows' } as const;
 
-/** The jobs that no node could run even if it were empty, the most numerous kinds first. */
+/**
+ * The jobs that no node could run even if it were empty, or whose volume a service keeps.
+ * The most numerous kinds come first.
+ */
 export function computeUnschedulableAlerts(state: ClusterState, scope?: Scope): Alert[] {
   const { queues, nodes, paused } = state;
   const all = [...nodes.values()];
@@ -22,7 +26,7 @@ export function computeUnschedulableAlerts(state: ClusterState, scope?: Scope): 
     .sort((a, b) => b.placeable - a.placeable);
   const stuck = largest
     .slice(0, MAX_CLASSES)
-    .filter((schedulingClass) => !all.some((node) => canEverFit(node, schedulingClass)));
+    .filter((each) => findKeptVolume(state, each) || !all.some((node) => canEverFit(node, each)));
   const alerts = stuck.slice(0, MAX_NAMED_CLASSES).flatMap((schedulingClass) => {
     const first = firstWaiting(schedulingClass);
     if (first === null) return [];

@@ -14,7 +14,7 @@ import type { NodeLoad } from '../../../../cluster/state/entries.js';
 import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { type FileOrigin, toLocalName } from '../../../../model/application.js';
+import type { FileOrigin } from '../../../../model/application.js';
 import type { CommandOf, ManifestPart, Rejection } from '../../../../model/command.js';
 import type { TaskSpec } from '../../../../model/model.js';
 import { QUEUE_PATCH } from '../../../../model/options/queue.js';
@@ -57,7 +57,7 @@ import { ExpansionBudget } from '../../../shared/page-size.js';
 import { volumesOf } from '../../../../model/volume.js';
 import { findVolumeObstacle } from '../../../../cluster/queries/volumes.js';
 import { withOptions } from '../../../../model/spec.js';
-import { inScope } from '../../../../model/scope.js';
+import { createWriterCheck } from './writers.js';
 
 type Change = ApplyResult['changes'][number];
 
@@ -270,35 +270,19 @@ function findField({ services }: ClusterState, id: string, { code }: QuorateErro
   return code === 'serviceConflict' && services.byId.has(id) ? ['queue'] : [];
 }
 
-/** Rejects a service that would wait for ever, because another one writes to its volume. */
-function checkWriters(
-  { services }: ClusterState,
-  items: readonly NamedItem[],
-  caller: Caller | null,
-) {
-  const given = items.flatMap(({ command }) => (command.type === 'upsertService' ? command : []));
-  const all = new Map<string, Pick<ParsedService, 'settings' | 'template'>>();
-  for (const each of services.byId.values())
-    if (!each.isRemoving) all.set(each.id, { ...getVersion(each), settings: each });
-  for (const each of given) all.set(each.settings.id, each);
-  for (const { command } of items) if (command.type === 'removeService') all.delete(command.id);
-  const getWritten = ({ settings, template }: Pick<ParsedService, 'settings' | 'template'>) =>
-    volumesOf(template.task).filter(({ readOnly }) => !readOnly && settings.replicas !== 0);
-  for (const own of given.toReversed())
-    for (const { name, shared } of getWritten(own))
-      for (const [id, other] of all) {
-        const rival = other !== own && getWritten(other).find((each) => each.name === name);
-        if (!rival || (shared && rival.shared)) continue;
-        const who = inScope(caller?.queues, other.settings.queue)
-          ? `service ${id}`
-          : 'another service';
-        throw fieldError(
-          ['services', toLocalName(own.settings.application, own.settings.id), 'volumes'],
-          `${who} writes to volume ${name} too: give one readOnly: true, or both shared: true`,
-          'body',
-          'volumeConflict',
-        );
-      }
+/** Rejects a service or schedule that would wait for ever, because a service writes to its volume. */
+function checkWriters(state: ClusterState, items: readonly NamedItem[], caller: Caller | null) {
+  const check = createWriterCheck(
+    state,
+    items.map(({ command }) => command),
+    caller?.queues,
+  );
+  for (const { name, command, change } of items.toReversed()) {
+    const reason = check(command);
+    if (reason === null) continue;
+    const path = change.kind === 'service' ? ['services', name, 'volumes'] : ['schedules', name];
+    throw fieldError(path, reason, 'body', 'volumeConflict');
+  }
 }
 
 function describe(kind: 'schedule' | 'queue', id: string, before: unknown, after: unknown): Change {

@@ -1,0 +1,39 @@
+import { isWithin } from '../../../../cluster/queries/services.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../../../model/alert.js';
+import {
+  describeUnkeptPath,
+  listTargets,
+  listUnkeptPaths,
+} from '../../../../model/image-volumes.js';
+import { inScope, type Scope } from '../../../../model/scope.js';
+import { getVersion } from '../../../../model/service.js';
+
+const MAX_ALERTS = 5;
+const RECENT_MS = 3_600_000;
+
+/**
+ * Names the services that do not keep a VOLUME of their image. It may hold only a cache, so the alert
+ * ends an hour after the version was made, unless the VOLUME hides a part of a volume or mount.
+ */
+export function computeImageVolumeAlerts(
+  state: ClusterState,
+  scope: Scope,
+  nowMs: number,
+): Alert[] {
+  return [...state.services.byId.values()]
+    .filter(({ queue, replicas }) => inScope(scope, queue) && replicas !== 0)
+    .sort((a, b) => (a.id < b.id ? -1 : 1))
+    .flatMap((service) => {
+      const { id } = service;
+      const { template, createdAt } = getVersion(service);
+      const paths = listUnkeptPaths(service, template);
+      const path =
+        paths.find((each) => listTargets(template).some((target) => isWithin(each, target))) ??
+        (nowMs - createdAt < RECENT_MS ? paths[0] : undefined);
+      if (path === undefined) return [];
+      const text = `Service ${id}: ${describeUnkeptPath(path)}.`;
+      return createAlert('imageVolumeNotKept', id, text, `services/${id}`);
+    })
+    .slice(0, MAX_ALERTS);
+}

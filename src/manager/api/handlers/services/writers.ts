@@ -1,0 +1,54 @@
+/* A service keeps its volumes between its instances, so another writer would wait for ever. */
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import type { ManifestPart } from '../../../../model/command.js';
+import type { TaskSpec } from '../../../../model/model.js';
+import { inScope, type Scope } from '../../../../model/scope.js';
+import { getVersion } from '../../../../model/service.js';
+import { areRivals, type VolumeUse, volumesOf } from '../../../../model/volume.js';
+import { workflowOf } from '../../../../model/workflow.js';
+
+interface Writer {
+  readonly queue: string;
+  readonly uses: readonly VolumeUse[];
+}
+
+function listScheduledUses(task: TaskSpec): VolumeUse[] {
+  const workflow = workflowOf(task);
+  return [task.options, workflow?.template ?? {}, ...(workflow?.members ?? [])].flatMap(volumesOf);
+}
+
+function listUses(part: ManifestPart): readonly VolumeUse[] {
+  if (part.type === 'upsertSchedule') return listScheduledUses(part.schedule.task);
+  const runs = part.type === 'upsertService' && part.settings.replicas !== 0;
+  return runs ? volumesOf(part.template.task) : [];
+}
+
+/**
+ * Returns a function that says why one of `parts` could not write to its volumes once all of them
+ * are stored, and what to do. That returns null if it can.
+ */
+export function createWriterCheck(
+  { services }: ClusterState,
+  parts: readonly ManifestPart[],
+  scope: Scope,
+): (part: ManifestPart) => string | null {
+  const writers = new Map<string, Writer>();
+  for (const each of services.byId.values())
+    if (!each.isRemoving && each.replicas !== 0)
+      writers.set(each.id, { queue: each.queue, uses: volumesOf(getVersion(each).template.task) });
+  for (const part of parts)
+    if (part.type === 'removeService') writers.delete(part.id);
+    else if (part.type === 'upsertService')
+      writers.set(part.settings.id, { queue: part.settings.queue, uses: listUses(part) });
+  return (part) => {
+    const ownId = part.type === 'upsertService' ? part.settings.id : null;
+    for (const use of listUses(part))
+      for (const [id, { queue, uses }] of writers) {
+        if (id === ownId || !uses.some((other) => areRivals(use, other))) continue;
+        if (!inScope(scope, use.name)) continue;
+        const who = inScope(scope, queue) ? `service ${id}` : 'another service';
+        return `${who} writes to volume ${use.name} too: give one readOnly: true, or both shared: true`;
+      }
+    return null;
+  };
+}

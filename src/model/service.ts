@@ -2,7 +2,7 @@ import type { ReferenceUpdate, ReferenceValues, ServiceReference } from './addre
 import type { ReplicaPlaces } from './places.js';
 import type { FileOrigin } from './application.js';
 import { withOptions } from './spec.js';
-import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
+import { NODE_ID_LABEL, type Epoch, type NodeId, type Revision, type TaskId } from './ids.js';
 import type { Constraint, Mount, ParameterValues, TaskSpec, TaskTemplate } from './model.js';
 import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
@@ -510,12 +510,16 @@ export function toInstanceSpec(
 export function toBeforeRolloutSpec(
   service: Service,
   id: TaskId,
-  pinnedNodeId: NodeId | null = null,
+  nodeId: NodeId | null = null,
 ): TaskSpec {
   const { template, tokenId } = getVersion(service);
-  return withOptions(fromTemplate({ ...(template.beforeRollout as TaskTemplate), id }), {
+  const spec = fromTemplate({ ...(template.beforeRollout as TaskTemplate), id });
+  // With `pinnedNodeId`, it would be taken for a preflight.
+  const constraints: Constraint[] = [...spec.options.constraints];
+  if (nodeId !== null) constraints.push({ label: NODE_ID_LABEL, operator: 'in', values: [nodeId] });
+  return withOptions(spec, {
     kind: 'rollout',
-    pinnedNodeId,
+    constraints,
     application: service.application ?? '',
     serviceId: service.id,
     queue: service.queue === 'default' ? '' : service.queue,

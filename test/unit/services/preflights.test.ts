@@ -156,3 +156,15 @@ t.test('nothing is migrated for a version that cannot start', async (t) => {
     t.equal(view.beforeRolloutTaskId, undefined);
   }
 });
+
+t.test('the migration of a service with a writable mount runs on its node', async (t) => {
+  const c = await ServiceCluster.open(['a', 'a']);
+  const db = { image: 'db:1', mounts: [{ source: '/srv/db', target: '/data' }], update };
+  await c.deploy('db', db);
+  await c.apply('db', { ...db, beforeRollout: { command: ['m'] } });
+  const view = await c.until('db', ({ blocked }) => /task, which is running/.test(`${blocked}`));
+  const id = view.beforeRolloutTaskId as string;
+  t.equal(c.state.tasks.get(id as never)?.status.nodeId, view.instances[0]?.nodeId);
+  await c.crash(id, 0);
+  t.equal((await c.settle('db')).version, 2);
+});

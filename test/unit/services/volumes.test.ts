@@ -240,7 +240,8 @@ t.test('a team neither rolls back to a foreign volume, nor learns who uses its o
 
   const volumes = [{ name: 'shop-db' }];
   await c.deploy('hidden', { volumes });
-  const task = { run: { type: 'handler', name: 'hidden' }, volumes };
+  const run = { type: 'handler', name: 'hidden' };
+  const task = { run, volumes: [{ name: 'shop-db', readOnly: true }] };
   await c.call('upsertSchedule', { body: { id: 'hidden', every: '1h', task } });
   const { usedBy } = await c.call('getVolume', named('shop-db'), team);
   t.strictSame(usedBy, ['the work of another team']);
